@@ -23,16 +23,36 @@ use crate::store::{
 type Table<'a> = TableDefinition<'a, &'static [u8], &'static [u8]>;
 type OpenTable = redb::ReadOnlyTable<&'static [u8], &'static [u8]>;
 
-/// The newest values by table and key; `None` if removed.
-type Rows = BTreeMap<String, BTreeMap<Vec<u8>, Option<Vec<u8>>>>;
+/// Lazy commits reach redb together when they have this many bytes: a commit costs as much as dozens of changes.
+const BUFFER_BYTES: usize = if cfg!(test) { 2 * 1024 } else { 256 * 1024 };
+
+/// Changes that are visible, but not yet in redb.
+#[derive(Default)]
+struct Buffer {
+    /// The newest values by table and key; `None` if removed.
+    rows: BTreeMap<String, BTreeMap<Vec<u8>, Option<Vec<u8>>>>,
+    /// The size of the changes, overwritten ones included.
+    bytes: usize,
+}
+
+/// What changes count in a [`Buffer`]. A cleared table cannot be shown there.
+fn buffered_bytes(ops: &[Op]) -> usize {
+    const ROW_BYTES: usize = 64;
+    let bytes = |op: &Op| match op {
+        Op::Put { key, value, .. } => ROW_BYTES + key.len() + value.len(),
+        Op::Delete { key, .. } => ROW_BYTES + key.len(),
+        Op::Clear { .. } => BUFFER_BYTES,
+    };
+    ops.iter().map(bytes).sum()
+}
 
 /// A redb file, with or without a journal.
 pub(crate) struct RedbKv {
     db: Database,
     path: PathBuf,
     journal: Option<Mutex<Journal>>,
-    /// Changes that are in the journal but not yet in redb. Lock the journal first if both are needed.
-    newest: Mutex<Rows>,
+    /// Commits of the journal, or lazy ones of a file without it. Lock the journal first if both are needed.
+    newest: Mutex<Buffer>,
     // Keeps the repo locked while the file is open.
     _lock: Option<Arc<Lock>>,
 }
@@ -111,7 +131,7 @@ impl RedbKv {
         Err(StoreError::Damaged { what, offset, reason })
     }
 
-    fn newest(&self) -> MutexGuard<'_, Rows> {
+    fn newest(&self) -> MutexGuard<'_, Buffer> {
         self.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -119,7 +139,7 @@ impl RedbKv {
     fn checkpoint(&self, journal: &mut Journal, mut ops: Vec<Op>) -> Result<(), StoreError> {
         // If this fails, redb may still have committed it, and voided all earlier frames.
         journal.fall_behind();
-        self.apply_journaled()?;
+        self.apply_buffered()?;
         ops.push(journal.mark());
         self.apply(ops, redb::Durability::Immediate)?;
         journal.reset();
@@ -142,32 +162,33 @@ impl RedbKv {
         self.checkpoint(journal, ops)
     }
 
-    /// Makes journaled changes visible without a redb commit, which would take as long as a sync.
+    /// Makes changes visible without a redb commit, which would take as long as a sync.
     fn publish(&self, ops: Vec<Op>) {
         let mut newest = self.newest();
+        newest.bytes += buffered_bytes(&ops);
         for op in ops {
             let (table, key, value) = match op {
                 Op::Put { table, key, value } => (table, key, Some(value)),
                 Op::Delete { table, key } => (table, key, None),
                 Op::Clear { .. } => continue,
             };
-            newest.entry(table).or_default().insert(key, value);
+            newest.rows.entry(table).or_default().insert(key, value);
         }
     }
 
-    /// Applies journaled changes to redb without a sync: scans read only redb.
-    fn apply_journaled(&self) -> Result<(), StoreError> {
+    /// Applies buffered changes to redb without a sync: scans read only redb.
+    fn apply_buffered(&self) -> Result<(), StoreError> {
         let mut newest = self.newest();
-        if newest.is_empty() {
+        if newest.rows.is_empty() {
             return Ok(());
         }
-        let rows = newest.iter().flat_map(|(table, rows)| rows.iter().map(move |row| (table.clone(), row)));
+        let rows = newest.rows.iter().flat_map(|(table, rows)| rows.iter().map(move |row| (table.clone(), row)));
         let ops = rows.map(|(table, (key, value))| match (key.clone(), value.clone()) {
             (key, Some(value)) => Op::Put { table, key, value },
             (key, None) => Op::Delete { table, key },
         });
         self.apply(ops.collect(), redb::Durability::None)?;
-        newest.clear();
+        *newest = Buffer::default();
         Ok(())
     }
 
@@ -207,9 +228,19 @@ impl RedbKv {
     }
 }
 
+impl Drop for RedbKv {
+    fn drop(&mut self) {
+        if self.journal.is_none()
+            && let Err(error) = self.apply_buffered()
+        {
+            tracing::warn!(%error, file = %self.path.display(), "lazy commits are undone, as by a crash");
+        }
+    }
+}
+
 impl Kv for RedbKv {
     fn get(&self, table: &str, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        if let Some(value) = self.newest().get(table).and_then(|rows| rows.get(key)) {
+        if let Some(value) = self.newest().rows.get(table).and_then(|rows| rows.get(key)) {
             return Ok(value.clone());
         }
         let view = self.db.begin_read().map_err(failed)?;
@@ -221,7 +252,9 @@ impl Kv for RedbKv {
         if is_empty_range(from, to) {
             return Ok(Vec::new());
         }
-        self.apply_journaled()?;
+        if self.newest().rows.contains_key(table) {
+            self.apply_buffered()?;
+        }
         let view = self.db.begin_read().map_err(failed)?;
         let Some(rows) = self.table(&view, table)? else { return Ok(Vec::new()) };
         let mut out = Vec::new();
@@ -233,7 +266,7 @@ impl Kv for RedbKv {
     }
 
     fn last(&self, table: &str) -> Result<Option<KvPair>, StoreError> {
-        self.apply_journaled()?;
+        self.apply_buffered()?;
         let view = self.db.begin_read().map_err(failed)?;
         let Some(rows) = self.table(&view, table)? else { return Ok(None) };
         Ok(rows.last().map_err(failed)?.map(|(k, v)| (k.value().to_vec(), v.value().to_vec())))
@@ -245,11 +278,17 @@ impl Kv for RedbKv {
             (Some(mut journal), Durability::Immediate) => self.commit_now(&mut journal, ops),
             (Some(mut journal), Durability::Lazy) => {
                 journal.fall_behind();
-                self.apply_journaled()?;
+                self.apply_buffered()?;
                 self.apply(ops, redb::Durability::None)
             }
-            (None, Durability::Immediate) => self.apply(ops, redb::Durability::Immediate),
-            (None, Durability::Lazy) => self.apply(ops, redb::Durability::None),
+            (None, Durability::Lazy) if self.newest().bytes + buffered_bytes(&ops) < BUFFER_BYTES => {
+                self.publish(ops);
+                Ok(())
+            }
+            (None, Durability::Lazy) => self.apply_buffered().and_then(|()| self.apply(ops, redb::Durability::None)),
+            (None, Durability::Immediate) => {
+                self.apply_buffered().and_then(|()| self.apply(ops, redb::Durability::Immediate))
+            }
         }
     }
 
@@ -258,7 +297,7 @@ impl Kv for RedbKv {
         tables: &[&str],
         row: &mut dyn FnMut(&str, &[u8], &[u8]) -> std::io::Result<()>,
     ) -> Result<(), StoreError> {
-        self.apply_journaled()?;
+        self.apply_buffered()?;
         let view = self.db.begin_read().map_err(failed)?;
         for &table in tables {
             let Some(rows) = self.table(&view, table)? else { continue };
@@ -300,7 +339,7 @@ impl Kv for RedbKv {
         // An immediate commit, even an empty one, makes earlier lazy ones durable.
         match self.journal() {
             Some(mut journal) => self.checkpoint(&mut journal, Vec::new()),
-            None => self.apply(Vec::new(), redb::Durability::Immediate),
+            None => self.commit(Batch::new(), Durability::Immediate),
         }
     }
 }
