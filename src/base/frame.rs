@@ -1,6 +1,6 @@
 //! Length-prefixed frames on a stream: a big-endian u32 length, then that many bytes of CBOR.
 
-use futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Stream, StreamExt, io::BufReader};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::cbor::{self, CborError};
@@ -41,6 +41,31 @@ pub async fn write<W: AsyncWrite + Unpin, T: Serialize + ?Sized>(io: &mut W, val
     io.write_all(&encode(value)?).await?;
     io.flush().await?;
     Ok(())
+}
+
+/// Writes a frame for each value. Values that are ready together leave in one write.
+pub(crate) async fn write_all<W: AsyncWrite + Unpin, T: Serialize>(
+    io: &mut W,
+    values: impl Stream<Item = T>,
+) -> Result<(), FrameError> {
+    const TOGETHER: usize = 64;
+    let mut batches = std::pin::pin!(values.map(|value| encode(&value)).ready_chunks(TOGETHER));
+    while let Some(frames) = batches.next().await {
+        let bytes = frames.into_iter().collect::<Result<Vec<_>, _>>()?.concat();
+        io.write_all(&bytes).await?;
+        io.flush().await?;
+    }
+    Ok(())
+}
+
+/// The frames of a stream, each of at most `limit` bytes, until it ends or fails.
+pub(crate) fn read_all<R: AsyncRead + Unpin, T: DeserializeOwned>(
+    io: R,
+    limit: usize,
+) -> impl Stream<Item = Result<T, FrameError>> {
+    futures::stream::try_unfold(BufReader::new(io), move |mut io| async move {
+        Ok(read(&mut io, limit).await?.map(|value| (value, io)))
+    })
 }
 
 /// Reads one frame of at most `limit` bytes; `None` if the stream ended before it.

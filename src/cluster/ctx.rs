@@ -27,11 +27,12 @@ use super::{
     raft::{ProposeError, Raft, RaftStatus, Timing},
     replication::progress::Progress,
     rpc::{self, Call, MAX_ADDRS, RpcRequest, RpcResponse},
+    rpc_pipeline::{self, Pipelines},
     rpc_server,
     service::Dependencies,
     settings::members::MemberValues,
     state::{Command, FEATURE_LEVEL, MAX_MEMBERS, Reply, Request},
-    tasks::receipt_waiters::ReceiptWaiters,
+    tasks::{receipt_waiters::ReceiptWaiters, signals::TaskSignals},
 };
 
 /// The most masters whose addresses are kept.
@@ -58,6 +59,8 @@ pub struct MasterSide {
     pub progress: Arc<Progress>,
     /// The values for settings of members, by this master's log; `None` until they are read.
     pub member_values: watch::Sender<Option<MemberValues>>,
+    /// Signals when the log has changed a task.
+    pub task_changes: TaskSignals,
 }
 
 impl MasterSide {
@@ -118,6 +121,7 @@ pub struct Ctx {
     pub leaving: AtomicBool,
     /// Cancelled when this node is to give up its role for the one in its membership file.
     pub switching: CancellationToken,
+    pipelines: Pipelines,
     file: Mutex<MemberFile>,
     leader: Mutex<Option<PeerId>>,
     masters_changed: watch::Sender<u64>,
@@ -150,6 +154,7 @@ impl Ctx {
             removed: CancellationToken::new(),
             leaving: AtomicBool::new(false),
             switching: CancellationToken::new(),
+            pipelines: Pipelines::default(),
             file: Mutex::new(file),
             leader: Mutex::new(None),
             masters_changed: watch::Sender::new(0),
@@ -324,6 +329,11 @@ impl Ctx {
 
     /// Calls one master.
     pub async fn call(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> Result<RpcResponse, ClusterError> {
+        if rpc_pipeline::carries(&ask)
+            && let Some(answer) = self.pipelines.call(self, peer, ask.clone(), limit).await.transpose()
+        {
+            return answer.inspect_err(|e| self.note_removal(e));
+        }
         let answer = rpc::call(&self.net, peer, &Call { certificate: Some(self.certificate()), ask }, limit).await;
         answer.inspect_err(|e| self.note_removal(e))
     }
@@ -336,7 +346,8 @@ impl Ctx {
     ) -> Result<RpcResponse, ClusterError> {
         if self.master.is_some() {
             let own = self.certificate();
-            return match tokio::time::timeout(limit, rpc_server::answer(self, &own, FEATURE_LEVEL, ask)).await {
+            return match tokio::time::timeout(limit, Box::pin(rpc_server::answer(self, &own, FEATURE_LEVEL, ask))).await
+            {
                 Ok(answer) => answer,
                 Err(_) => Err(ClusterError::Timeout { what: "an answer of the cluster".into(), limit }),
             };

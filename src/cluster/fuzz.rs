@@ -44,6 +44,9 @@ pub fn messages(data: &[u8]) {
         5 => drop(check_round_trip::<ToWorker>(bytes)),
         _ => drop(check_round_trip::<Entry>(bytes)),
     }
+    check_round_trip::<super::rpc_pipeline::Opening>(bytes);
+    let _ = cbor::from_slice::<(u64, super::rpc::RpcRequest)>(bytes, LIMIT);
+    let _ = cbor::from_slice::<(u64, super::rpc::RpcResponse)>(bytes, LIMIT);
 }
 
 /// Decodes the membership file, the log's identity file, and the log's votes and entries.

@@ -38,6 +38,7 @@ mod recovery;
 pub mod replication;
 mod resources;
 pub mod rpc;
+mod rpc_pipeline;
 mod rpc_server;
 mod service;
 pub mod session;
@@ -455,7 +456,10 @@ impl Cluster {
         ctx.clock.settled().await;
         let signed =
             tasks::submit::sign_with_priority(&ctx, priority, kind, input, params, timeout.max(MIN_TASK_LIFETIME))?;
-        self.submit_signed(signed, via, timeout).await
+        match via {
+            Via::Direct => tasks::submit::send(&ctx, signed, timeout).await,
+            Via::Gossip => self.submit_signed(signed, via, timeout).await,
+        }
     }
 
     /// Submits a signed spec. Submitting the same spec again is the same task.

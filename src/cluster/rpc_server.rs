@@ -243,7 +243,7 @@ pub async fn answer(
     match ask {
         RpcRequest::Join(_) => Err(ClusterError::Protocol { peer: from.peer, why: "it is a member already".into() }),
         RpcRequest::Hello { addrs, storage_id } => hello(ctx, side, from, level, addrs, storage_id).await,
-        RpcRequest::Submit(spec) => tasks::submit(ctx, *spec).await,
+        RpcRequest::Submit(spec) => tasks::submit(ctx, from, *spec).await,
         RpcRequest::Propose(requests) => {
             from.require(Role::Master)?;
             propose(ctx, side, requests).await

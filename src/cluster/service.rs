@@ -90,6 +90,8 @@ pub(super) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
         tasks.spawn("leader", leader::run(ctx.clone(), desk));
         tasks.spawn("settings of members", members::follow_log(ctx.clone()));
         tasks.spawn("placement of pins", replication::progress::follow_log(ctx.clone()));
+        tasks.spawn("changes of tasks", super::tasks::server::follow_log(ctx.clone()));
+        tasks.spawn("pipelined rpc server", super::rpc_pipeline::serve(ctx.clone()));
         tasks.spawn("sessions", session::server::run(ctx.clone()));
         tasks.spawn("clock server", clock::serve(ctx.clone(), asked));
         tasks.spawn("masters' addresses", connections::save_addresses(ctx.clone()));
@@ -142,7 +144,19 @@ async fn master(
     let standing = watch::Sender::new(Default::default());
     let alerts = watch::Sender::new(Vec::new());
     let (progress, member_values) = (Arc::default(), watch::Sender::new(None));
-    Ok((MasterSide { key, raft, leader_task: desk, health: standing, alerts, progress, member_values }, msgs))
+    Ok((
+        MasterSide {
+            task_changes: Default::default(),
+            key,
+            raft,
+            leader_task: desk,
+            health: standing,
+            alerts,
+            progress,
+            member_values,
+        },
+        msgs,
+    ))
 }
 
 /// Initialises the founder's log with the founding command; does nothing on other masters or when that is done.

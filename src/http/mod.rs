@@ -35,6 +35,9 @@ use crate::{base::Tasks, node::Node};
 /// The body limit of requests that are not uploads.
 const BODY_LIMIT_BYTES: usize = 256 * 1024;
 
+/// Connections that wait to be accepted. A client beyond them loses a second, and the default is 128.
+const BACKLOG: i32 = 4_096;
+
 /// How long pending requests may run on after the daemon was told to stop.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(150);
 
@@ -54,6 +57,9 @@ pub fn router(node: Node) -> Router {
 /// Serves `router` on `listener` until `tasks` are stopped. Pending requests then have [`SHUTDOWN_GRACE`] to finish
 /// before they fail, and connections that stay open are abandoned.
 pub fn serve(listener: TcpListener, router: Router, tasks: &Tasks) {
+    if let Err(error) = socket2::SockRef::from(&listener).listen(BACKLOG) {
+        tracing::debug!(%error, "the API keeps its default backlog");
+    }
     let group = tasks.clone();
     let router = router
         .layer(middleware::from_fn_with_state(tasks.clone(), until_stopped))

@@ -21,7 +21,10 @@ use crate::{
     cluster::{
         Assignment, BoxFuture, ClusterId, DataPlane, Fence, Outcome, SUSPENDED, TaskId, TaskOutcome, TaskOutput,
         TaskSpec,
-        model::needs::{FEATURE, Feature},
+        model::{
+            needs::{FEATURE, Feature},
+            spec::{BULK, NEAR},
+        },
         settings::ClusterKey,
     },
     config::cluster_keys,
@@ -110,7 +113,9 @@ impl TaskRunner {
     }
 
     async fn attempt(&self, assignment: Assignment, owner: &str) -> Result<TaskResult, WorkError> {
-        let Assignment { task, fence, spec, cancel } = assignment;
+        let Assignment { task, fence, mut spec, cancel } = assignment;
+        // The result must not depend on the scheduling.
+        spec.params.retain(|name, _| name != NEAR && name != BULK);
         let handler = self.registry.get(&spec.kind)?;
         // Protects its input and output from garbage collection while it runs.
         let _adding = self.content.repo().blocks().adding();

@@ -9,8 +9,11 @@ use std::{
 use crate::{
     base::{Cid, NodeId, Role},
     cluster::{
-        model::{Needs, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState},
-        plan::scheduler::{Placement, TaskRequirements, WorkerView},
+        model::{Needs, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState, spec::BULK},
+        plan::{
+            prefetch::{MAX_WINDOW, RETURNED},
+            scheduler::{PATIENCE_MS, TaskRequirements, WorkerView},
+        },
         raft::ProposeError,
         session::wire::ToWorker,
         state::{Command, Reply},
@@ -21,6 +24,7 @@ use super::{
     boot_ms,
     candidates::{AbsentWorkers, Candidates},
     leader_core::{Completion, Leader, MemberSession, Submission, SubmitReply},
+    round::Round,
     turns::Turns,
 };
 
@@ -33,9 +37,9 @@ const MAX_QUEUE: usize = 2_000;
 /// Most queued tasks whose kind no connected member runs, so that they do not block the others.
 const MAX_IDLE: usize = MAX_QUEUE / 2;
 /// Slots of a session's queue that holder queries leave free for other messages.
-const RESERVED_SLOTS: usize = 128;
+const RESERVED_SLOTS: usize = 3 * MAX_WINDOW;
 /// Most assignments in one proposal.
-const MAX_ASSIGN: usize = 128;
+const MAX_ASSIGN: usize = MAX_WINDOW;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum InputHolders {
@@ -72,6 +76,8 @@ pub(super) struct PendingTasks {
     in_flight: HashMap<TaskId, NodeId>,
     /// For assigned tasks with an input, whether the chosen member held it.
     held: HashMap<TaskId, bool>,
+    /// Whether tasks that could run were left in the replicated state for lack of room.
+    overflowed: bool,
 }
 
 impl PendingTasks {
@@ -80,16 +86,17 @@ impl PendingTasks {
             return;
         }
         let key = (self.turns.give(record), record.accepted_index, record.id);
+        let input = record.spec.near();
         let waiting = PendingTask {
             kind: record.spec.kind.clone(),
             // A spec of the first release may have another use for the parameter.
             needs: Needs::of(&record.spec.params).unwrap_or_default(),
-            input: record.spec.input,
+            input,
             attempts: record.attempts,
-            avoid: tried,
+            avoid: tried.filter(|_| record.error.as_deref() != Some(RETURNED)),
             not_before_ms: record.not_before_ms,
             since_ms: boot_ms(),
-            asked: if record.spec.input.is_some() { InputHolders::Unasked } else { InputHolders::Known },
+            asked: if input.is_some() { InputHolders::Unasked } else { InputHolders::Known },
             holders: BTreeSet::new(),
         };
         self.keys.insert(record.id, key);
@@ -184,6 +191,11 @@ impl PendingTasks {
         self.queries.clear();
     }
 
+    /// Whether the queue should be refilled before the regular time.
+    pub fn runs_dry(&self) -> bool {
+        self.overflowed && self.queue.len() < MAX_QUEUE
+    }
+
     pub fn len(&self) -> usize {
         self.queue.len()
     }
@@ -216,14 +228,19 @@ impl Leader {
                 let room = record.attempts > 0
                     || self.has_room(kind, MAX_QUEUE)
                     || self.runs(kind) && self.pending.precedes_last(&record);
+                self.pending.overflowed |= !room && self.runs(kind);
                 if record.state == TaskState::Pending && room {
-                    let tried = state.task_tried(&task).ok().and_then(|t| t.last().copied());
-                    self.pending.add(&record, tried);
+                    self.pending.add(&record, self.last_tried(&record));
                 }
             }
             Ok(_) => {}
             Err(e) => tracing::error!("a task cannot be read: {e}"),
         }
+    }
+
+    /// The member on which the task's last attempt failed.
+    fn last_tried(&self, record: &TaskRecord) -> Option<NodeId> {
+        if record.attempts == 0 { None } else { self.raft.state().task_tried(&record.id).ok()?.pop() }
     }
 
     fn has_room(&self, kind: &str, most: usize) -> bool {
@@ -258,12 +275,9 @@ impl Leader {
                     if !room {
                         continue;
                     }
-                    let tried = match record.attempts {
-                        0 => None,
-                        _ => self.raft.state().task_tried(&record.id).ok().and_then(|t| t.last().copied()),
-                    };
-                    self.pending.add(&record, tried);
+                    self.pending.add(&record, self.last_tried(&record));
                 }
+                self.pending.overflowed = full || more && self.pending.len() > MAX_IDLE;
                 if !more && !full {
                     self.refill_cursor = None;
                 }
@@ -275,6 +289,9 @@ impl Leader {
     /// Proposes a spec. When a worker is free for a task without input, the same entry assigns it, which saves one
     /// round of disk writes.
     pub(super) fn submit(&mut self, task: TaskId, spec: TaskSpec, answer: Option<SubmitReply>) {
+        if spec.params.contains_key(BULK) {
+            self.prefetch.bulk_submitted(boot_ms());
+        }
         let node = self.choose_idle_member(&task, &spec);
         let mut commands = vec![Command::Submit { task, spec }];
         if let Some(node) = node {
@@ -289,7 +306,7 @@ impl Leader {
     /// A free member for a new task, if the queue is empty and the task has no input.
     fn choose_idle_member(&self, task: &TaskId, spec: &TaskSpec) -> Option<NodeId> {
         let known = self.pending.in_flight.contains_key(task) || self.pending.keys.contains_key(task);
-        if !self.ready || known || spec.input.is_some() || !self.pending.queue.is_empty() {
+        if !self.ready || known || spec.near().is_some() || !self.pending.queue.is_empty() {
             return None;
         }
         let (now, kind) = (boot_ms(), &spec.kind);
@@ -300,10 +317,7 @@ impl Leader {
             Candidates::new(&self.sessions, &self.loads(), &self.accepting(now), &self.draining, missing);
         let want = TaskRequirements { kind, holders: &BTreeSet::new(), avoid: None, waited_ms: 0, all_here: false };
         let needs = Needs::of(&spec.params).unwrap_or_default();
-        match self.reliability.choose(&want, &fitting(candidates.of(kind), kind, &needs), now) {
-            Placement::Assign(node) => Some(node),
-            Placement::Wait => None,
-        }
+        Round::new(&self.reliability, &self.prefetch, now).choose(&want, 0, &fitting(candidates.of(kind), kind, &needs))
     }
 
     /// A spec's proposal ended: a submitter by RPC gets the reply, one by gossip a receipt. If the assignment failed,
@@ -348,6 +362,19 @@ impl Leader {
         let mut room: BTreeMap<NodeId, usize> = self.sessions.iter().map(room).collect();
         let mut ask: Vec<(NodeId, u64, Cid)> = Vec::new();
         let mut chosen: Vec<(TaskId, NodeId, u32)> = Vec::new();
+        let mut round = Round::new(&self.reliability, &self.prefetch, now);
+        let mut place = |task: TaskId, waiting: &PendingTask, waited_ms, candidates: &mut Vec<WorkerView<'_>>| {
+            let PendingTask { kind, holders, avoid, needs, attempts, .. } = waiting;
+            let all_here = missing == AbsentWorkers::None;
+            let want = TaskRequirements { kind, holders, avoid: *avoid, waited_ms, all_here };
+            let node = round.choose(&want, *attempts, &fitting(candidates, kind, needs))?;
+            if waiting.input.is_some() {
+                self.pending.held.insert(task, holders.contains(&node));
+            }
+            candidates.iter_mut().filter(|worker| worker.node == node).for_each(|worker| worker.load += 1);
+            Some((task, node, attempts + 1))
+        };
+        let mut movable = Vec::new();
         for ((_, _, task), waiting) in &mut self.pending.queue {
             if chosen.len() == MAX_ASSIGN {
                 break;
@@ -356,12 +383,12 @@ impl Leader {
                 continue;
             }
             let candidates = candidates.of(&waiting.kind);
-            let fit = fitting(candidates, &waiting.kind, &waiting.needs);
             if let (InputHolders::Unasked, Some(cid)) = (&waiting.asked, waiting.input) {
                 // A returning worker may hold the input.
                 if missing == AbsentWorkers::Returning {
                     continue;
                 }
+                let fit = fitting(candidates, &waiting.kind, &waiting.needs);
                 let able = |w: &&WorkerView<'_>| w.open && w.kinds.contains(&waiting.kind);
                 let asked: BTreeSet<NodeId> = fit.iter().filter(able).map(|w| w.node).collect();
                 // A worker with a full queue gets the remaining queries as it answers.
@@ -387,23 +414,20 @@ impl Leader {
                 self.pending.queries.remove(query);
                 waiting.asked = InputHolders::Known;
             }
-            let want = TaskRequirements {
-                kind: &waiting.kind,
-                holders: &waiting.holders,
-                avoid: waiting.avoid,
-                waited_ms: now.saturating_sub(waiting.since_ms),
-                all_here: missing == AbsentWorkers::None,
-            };
-            if let Placement::Assign(node) = self.reliability.choose(&want, &fit, now) {
-                if waiting.input.is_some() {
-                    self.pending.held.insert(*task, waiting.holders.contains(&node));
-                }
-                if let Some(worker) = candidates.iter_mut().find(|w| w.node == node) {
-                    worker.load += 1;
-                }
-                chosen.push((*task, node, waiting.attempts + 1));
+            // A task keeps waiting for a holder that completes other tasks.
+            let waited_ms = now.saturating_sub(waiting.since_ms);
+            let stalled_ms = waiting.holders.iter().map(|node| self.prefetch.stalled_ms(*node, now));
+            match place(*task, waiting, stalled_ms.fold(waited_ms, u64::min), candidates) {
+                Some(assignment) => chosen.push(assignment),
+                None if !waiting.holders.is_empty() && waited_ms >= PATIENCE_MS => movable.push((*task, &*waiting)),
+                None => {}
             }
         }
+        // Inputs move only to the slots that tasks with a local input have left free.
+        let moved = movable
+            .into_iter()
+            .filter_map(|(task, waiting)| place(task, waiting, PATIENCE_MS, candidates.of(&waiting.kind)));
+        chosen.extend(moved.take(MAX_ASSIGN - chosen.len()));
         for (node, query, cid) in ask {
             self.send(node, ToWorker::HoldsQuery { query, cid });
         }

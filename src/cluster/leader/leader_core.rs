@@ -18,6 +18,7 @@ use crate::{
             alerts::Alerts,
             health::{FailureDetector, HealthChange},
             lease::Leases,
+            prefetch::{PREFETCHES, Prefetch, RETURNED},
             reliability::Reliability,
             voters::CaughtUp,
         },
@@ -34,7 +35,7 @@ use super::{
 };
 
 /// Proposals and other background work at once; specs beyond it are dropped.
-pub(super) const MAX_WORK: usize = 1_024;
+pub(super) const MAX_WORK: usize = 2_048;
 /// An assignment sent this long ago that the worker does not list as running is sent again, in milliseconds.
 const RESEND_MS: u64 = 3_000;
 /// Heartbeats are acknowledged this long after a majority confirmed the leader, in milliseconds. With the worker's 7.5
@@ -126,6 +127,7 @@ pub(super) struct Leader {
     pub placement: Placement,
     pub quota: Quota,
     pub reliability: Reliability,
+    pub prefetch: Prefetch,
     pub alerts: Alerts,
     /// When problems were last looked for.
     pub alerts_ms: u64,
@@ -165,6 +167,7 @@ impl Leader {
             placement: Placement::default(),
             quota: Quota::default(),
             reliability: Reliability::default(),
+            prefetch: Prefetch::default(),
             alerts: Alerts::default(),
             alerts_ms: 0,
             confirmed_ms: None,
@@ -237,6 +240,7 @@ impl Leader {
         let now = boot_ms();
         let state = self.raft.state().clone();
         self.submitted_via.clear();
+        self.deadlines.clear();
         // Attempts whose end was missed must not count as load for ever.
         self.leases = Leases::default();
         self.pending.settle(|task| state.task(task).is_ok_and(|r| r.is_none_or(|r| r.state == TaskState::Pending)));
@@ -387,6 +391,7 @@ impl Leader {
     fn open_session(&mut self, new: NewSession) {
         let NewSession { id, node, peer, role, kinds, capacity, running, down } = new;
         tracing::info!(%node, %peer, %role, capacity, "a member opened a session");
+        self.prefetch.forget(node);
         self.kinds.insert(node, kinds.clone());
         self.sessions.insert(node, MemberSession { id, role, kinds, capacity, down, unconfirmed: None });
         self.heard(node);
@@ -471,7 +476,9 @@ impl Leader {
                 self.send_assignment(node, id, fence);
             }
             Event::TaskRequeued { id, node, fence } => {
-                self.reliability.failed(node, boot_ms());
+                if !matches!(self.raft.state().task(&id), Ok(Some(task)) if task.error.as_deref() == Some(RETURNED)) {
+                    self.reliability.failed(node, boot_ms());
+                }
                 self.leases.end(&id);
                 self.send(node, ToWorker::Cancel { task: id, fence });
                 self.enqueue(id);
@@ -487,6 +494,10 @@ impl Leader {
                 match self.raft.state().task(&id) {
                     Ok(Some(record)) => {
                         self.deadlines.remove(&(record.spec.not_after_ms, id));
+                        if let (TaskState::Completed, Some((node, _))) = (state, attempt) {
+                            let prefetches = self.sessions.get(&node).is_some_and(|session| session.runs(PREFETCHES));
+                            self.prefetch.completed(node, &record.spec.kind, prefetches, boot_ms());
+                        }
                         // Submitters by RPC ask for the outcome by RPC.
                         if self.submitted_via.remove(&id) != Some(Via::Direct) {
                             self.receipt(ReceiptBody::of(&record));
@@ -504,6 +515,7 @@ impl Leader {
             Event::MemberRemoved { node, .. } => {
                 self.health.forget(node);
                 self.sessions.remove(&node);
+                self.prefetch.forget(node);
                 self.kinds.remove(&node);
                 self.heard_masters.remove(&node);
                 self.draining.remove(&node);

@@ -1,7 +1,7 @@
 //! The leader task: scheduling, failure detection and Raft membership. Runs on every master, acts on the leader only.
 //!
 //! Sessions, heartbeats, leases and input holders live in memory only: a new leader gathers them anew and first renews
-//! every lease. Start with [`leader_core`]. [`quota`], [`turns`], [`candidates`] and [`assignment`] schedule tasks, [`periodic`] is timed
+//! every lease. Start with [`leader_core`]. [`quota`], [`turns`], [`candidates`], [`round`] and [`assignment`] schedule tasks, [`periodic`] is timed
 //! work, [`voters`] keeps the Raft membership in step with the masters, [`placement`] assigns pins to members, [`level`]
 //! raises the feature level,
 //! [`eviction`] removes lost workers from a full cluster, [`alerts`] tells of problems, [`receipts`], [`pending_reason`] and [`explanation`] answer submitters.
@@ -18,12 +18,17 @@ mod periodic;
 mod placement;
 mod quota;
 mod receipts;
+mod round;
 mod turns;
 mod voters;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use tokio::sync::{broadcast::error::RecvError, mpsc, oneshot, watch};
+use futures::FutureExt;
+use tokio::sync::{
+    broadcast::error::{RecvError, TryRecvError},
+    mpsc, oneshot, watch,
+};
 
 use crate::base::{NodeId, PeerId, Role, time};
 
@@ -210,6 +215,23 @@ async fn run_as_leader(
             done = leader.next_completion() => leader.handle_completion(done),
             _ = tick.tick() => leader.tick(),
         }
+        // A round of the scheduler reads the whole queue, so it follows all that has arrived.
+        for _ in 0..events.len() {
+            match events.try_recv() {
+                Ok((_, event)) => leader.handle_event(event),
+                Err(TryRecvError::Lagged(_)) => leader.reload(),
+                Err(_) => break,
+            }
+        }
+        for _ in 0..inbox.len() {
+            let Ok(msg) = inbox.try_recv() else { break };
+            leader.handle_message(msg);
+        }
+        for _ in 0..leader.work() {
+            let Some(done) = leader.next_completion().now_or_never() else { break };
+            leader.handle_completion(done);
+        }
         leader.assign_pending();
+        side.raft.set_linger(leader.prefetch.linger(leader.deadlines.len()));
     }
 }

@@ -31,6 +31,7 @@ impl Leader {
         }
         let now = boot_ms();
         self.expire(now);
+        self.prefetch.expire(now);
         self.log_health(now);
         self.update_membership();
         self.raise_feature_level(now);
@@ -41,7 +42,7 @@ impl Leader {
         if !self.forgetting && now.saturating_sub(self.last_forget_ms) >= FORGET_MS {
             self.forget(now);
         }
-        if now.saturating_sub(self.last_refill_ms) >= REFILL.as_millis() as u64 {
+        if self.pending.runs_dry() || now.saturating_sub(self.last_refill_ms) >= REFILL.as_millis() as u64 {
             self.refill();
         }
         self.publish_health(now);

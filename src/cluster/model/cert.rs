@@ -1,7 +1,12 @@
 //! Sans-IO: the cluster's key, and the membership certificates that it signs.
 
-use std::fmt;
+use std::{
+    fmt,
+    num::NonZeroUsize,
+    sync::{LazyLock, Mutex, PoisonError},
+};
 
+use lru::LruCache;
 use serde::{Deserialize, Serialize};
 
 use crate::base::{Keypair, NodeId, PeerId, Role, cbor};
@@ -12,6 +17,10 @@ const TAG: &[u8] = b"ipfs-kit certificate v1\0";
 
 /// Lifetime of a worker's or leecher's certificate, in milliseconds (30 days); masters' do not expire.
 pub const CERTIFICATE_MS: u64 = 30 * 24 * 3600 * 1000;
+
+/// Certificates with a valid signature, by their peers: every call, spec and receipt of a member shows the same one.
+static VERIFIED: LazyLock<Mutex<LruCache<PeerId, Certificate>>> =
+    LazyLock::new(|| Mutex::new(LruCache::new(NonZeroUsize::new(1_024).expect("it is not zero"))));
 
 /// The signed bytes: the tag of the type, then the value in CBOR.
 pub(super) fn message<T: Serialize>(tag: &[u8], value: &T) -> Vec<u8> {
@@ -145,13 +154,17 @@ impl Certificate {
             return Err(CertError::Foreign { expected: *cluster, found });
         }
         let forged = |why| CertError::Forged { peer: self.peer, why };
-        if !signed_by(&self.cluster_key, &self.message(), &self.signature) {
-            return Err(forged("the signature is not by the cluster's key"));
-        }
-        let key = libp2p::identity::PublicKey::try_decode_protobuf(&self.peer_key)
-            .map_err(|_| forged("it holds no public key"))?;
-        if key.to_peer_id() != self.peer {
-            return Err(forged("its public key is another peer's"));
+        let verified = || VERIFIED.lock().unwrap_or_else(PoisonError::into_inner);
+        if verified().get(&self.peer) != Some(self) {
+            if !signed_by(&self.cluster_key, &self.message(), &self.signature) {
+                return Err(forged("the signature is not by the cluster's key"));
+            }
+            let key = libp2p::identity::PublicKey::try_decode_protobuf(&self.peer_key)
+                .map_err(|_| forged("it holds no public key"))?;
+            if key.to_peer_id() != self.peer {
+                return Err(forged("its public key is another peer's"));
+            }
+            verified().put(self.peer, self.clone());
         }
         match self.expires_ms {
             Some(expires_ms) if expires_ms <= now_ms => Err(CertError::Expired { peer: self.peer, expires_ms }),

@@ -27,6 +27,12 @@ pub const MAX_PARAMS: usize = 32;
 /// All parameters' names and values together, in bytes.
 pub const MAX_PARAM_BYTES: usize = 8 * 1024;
 
+/// The parameter that names a CID whose holders should run the task, if that is not the input itself.
+pub const NEAR: &str = "ipfs-kit.near";
+
+/// The parameter of a task that is one of many, for which throughput counts and not latency. Its value is empty.
+pub const BULK: &str = "ipfs-kit.bulk";
+
 /// A task to run. Its hash is the task's id, so a spec that arrives twice is one task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -54,6 +60,11 @@ impl TaskSpec {
     /// The task's id.
     pub fn id(&self) -> TaskId {
         TaskId(Sha256::digest(message(TAG, self)).into())
+    }
+
+    /// The content whose holders should run the task: the parameter [`NEAR`], or else the input.
+    pub fn near(&self) -> Option<Cid> {
+        self.params.get(NEAR).and_then(|cid| cid.parse().ok()).or(self.input)
     }
 
     /// Checks the limits that need no key and no clock.

@@ -10,6 +10,7 @@ pub mod growth;
 pub mod health;
 pub mod lease;
 pub mod placement;
+pub(crate) mod prefetch;
 pub mod reliability;
 pub mod resources;
 pub mod scheduler;

@@ -132,6 +132,11 @@ impl Raft {
         self.inner.proposer.propose(requests).await
     }
 
+    /// Sets how long commands about tasks wait for others to share their log entry.
+    pub(in crate::cluster) fn set_linger(&self, linger: Duration) {
+        self.inner.proposer.linger.send_replace(linger);
+    }
+
     /// Linearizable read: returns when all entries committed before the call are applied here. On the leader only.
     pub async fn read_barrier(&self) -> Result<(), ProposeError> {
         match timeout(READ_LIMIT, self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex)).await {

@@ -10,12 +10,12 @@ use openraft::{
     raft::ClientWriteResult,
 };
 use tokio::{
-    sync::{mpsc, oneshot},
+    sync::{mpsc, oneshot, watch},
     time::timeout,
 };
 
 use crate::{
-    base::{Kind, NodeId, Tasks, cbor},
+    base::{Kind, NodeId, Tasks, cbor, time::now},
     cluster::{
         clock::Clock,
         state::{
@@ -52,6 +52,9 @@ type OpenRaft = openraft::Raft<TypeConfig, StateMachine>;
 const QUEUE: usize = 4_096;
 /// Entries that are replicated at once.
 const IN_FLIGHT: usize = 16;
+/// How long after an entry the next one waits for its commit. An entry costs every master more than dozens of requests in
+/// it, but distant masters need several entries in flight.
+const BEHIND: Duration = Duration::from_millis(5);
 /// The most bytes of requests in one entry; the rest of the limit is for its encoding.
 const CLOSE_BYTES: usize = MAX_ENTRY_BYTES / 2;
 /// Time limit of a proposal.
@@ -69,18 +72,31 @@ struct Proposal {
     answer: oneshot::Sender<ProposeResult>,
 }
 
+impl Proposal {
+    /// Whether it may wait for others to share its entry.
+    fn may_linger(&self) -> bool {
+        let about_task = |request: &Request| {
+            matches!(request.command, Command::Submit { .. } | Command::Assign { .. } | Command::Complete { .. })
+        };
+        self.requests.iter().all(about_task)
+    }
+}
+
 /// Queues proposals. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Proposer {
     queue: mpsc::Sender<Proposal>,
+    /// The interval between entries that are about tasks only and not full.
+    pub linger: watch::Sender<Duration>,
 }
 
 impl Proposer {
     /// Starts the task that proposes.
     pub fn start(node: NodeId, raft: OpenRaft, last_ms: u64, time: LogClock, tasks: &Tasks) -> Self {
         let (queue, inbox) = mpsc::channel(QUEUE);
-        tasks.spawn("raft proposer", run(node, raft, last_ms, time, inbox));
-        Proposer { queue }
+        let linger = watch::Sender::new(Duration::ZERO);
+        tasks.spawn("raft proposer", run(node, raft, last_ms, time, linger.subscribe(), inbox));
+        Proposer { queue, linger }
     }
 
     /// See [`Raft::propose`](super::Raft::propose).
@@ -114,9 +130,17 @@ impl Proposer {
     }
 }
 
-async fn run(node: NodeId, raft: OpenRaft, mut last_ms: u64, time: LogClock, mut inbox: mpsc::Receiver<Proposal>) {
+async fn run(
+    node: NodeId,
+    raft: OpenRaft,
+    mut last_ms: u64,
+    time: LogClock,
+    linger: watch::Receiver<Duration>,
+    mut inbox: mpsc::Receiver<Proposal>,
+) {
     let mut in_flight: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
     let mut next_proposal: Option<Proposal> = None;
+    let mut last_entry = now();
     loop {
         let first = match next_proposal.take() {
             Some(proposal) => proposal,
@@ -136,7 +160,19 @@ async fn run(node: NodeId, raft: OpenRaft, mut last_ms: u64, time: LogClock, mut
         let mut batch = vec![first];
         let (mut bytes, mut count) = (batch[0].bytes, batch[0].requests.len());
         let mut admits = batch[0].admits;
-        while let Ok(next) = inbox.try_recv() {
+        let mut lingers = batch[0].may_linger();
+        loop {
+            let pause = if lingers { *linger.borrow() } else { Duration::ZERO };
+            let due = last_entry + if in_flight.is_empty() { pause } else { pause.max(BEHIND) };
+            let next = match inbox.try_recv() {
+                Ok(next) => next,
+                Err(_) if now() >= due => break,
+                Err(_) => tokio::select! {
+                    Some(next) = inbox.recv() => next,
+                    Some(()) = in_flight.next() => continue,
+                    () = tokio::time::sleep_until(due.into()) => break,
+                },
+            };
             let fits = bytes + next.bytes <= CLOSE_BYTES && count + next.requests.len() <= MAX_ENTRY_REQUESTS;
             if !fits || (admits && next.admits) {
                 next_proposal = Some(next);
@@ -145,8 +181,10 @@ async fn run(node: NodeId, raft: OpenRaft, mut last_ms: u64, time: LogClock, mut
             bytes += next.bytes;
             count += next.requests.len();
             admits |= next.admits;
+            lingers &= next.may_linger();
             batch.push(next);
         }
+        last_entry = now();
         last_ms = last_ms.max(time.now_ms());
         let mut requests = Vec::with_capacity(count);
         let mut callers = Vec::with_capacity(batch.len());

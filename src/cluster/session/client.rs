@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{AsyncReadExt, AsyncWriteExt};
 use tokio::{sync::mpsc, time::MissedTickBehavior};
+use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{
     base::{HasKind, Kind, PeerId, backoff::Backoff, frame, random},
@@ -15,7 +16,7 @@ use crate::{
             MasterInfo,
             needs::{FEATURE, Feature},
         },
-        plan::resources::Resources,
+        plan::{prefetch::PREFETCHES, resources::Resources},
         resources,
     },
     net::Class,
@@ -55,6 +56,7 @@ pub(in crate::cluster) async fn run_on(ctx: Arc<Ctx>, kv: Arc<dyn Kv>) {
     }
     let outbox = open_outbox(&ctx, kv).await;
     let (mut runner, mut ends) = Runner::new(ctx.data.clone(), outbox, ctx.tasks.clone(), ctx.metrics.clone());
+    runner.set_capacity(capacity(&ctx));
     let (mut failures, mut hint) = (0u32, None);
     loop {
         let (mut progress, mut refused) = (false, false);
@@ -137,17 +139,21 @@ fn store_outcome(runner: &mut Runner, ended: PendingOutcome) -> Option<ToLeader>
     taken.inspect_err(|e| tracing::error!(%task, "an outcome is lost; its lease will run out: {e}")).ok()
 }
 
+/// How many tasks this member runs at once. Half of a master's capacity is left to the cluster's log.
+fn capacity(ctx: &Ctx) -> u32 {
+    if ctx.master.is_some() { ctx.data.capacity().div_ceil(2) } else { ctx.data.capacity() }
+}
+
 fn hello(ctx: &Ctx, mut kinds: Vec<String>, runner: &Runner) -> ToLeader {
-    let capacity = ctx.data.capacity();
     let Resources { cores, memory_total, .. } = resources::measure(ctx.repo.dir(), 0);
     let machine = [Feature::counted("cores", cores.into()), Feature::counted("memory", memory_total)];
     kinds.extend(machine.iter().map(|feature| format!("{FEATURE}{feature}")));
+    kinds.push(PREFETCHES.into());
     ToLeader::Hello {
         certificate: Box::new(ctx.certificate()),
         storage_id: ctx.repo.storage_id(),
         kinds,
-        // Half of a master's capacity is left to the cluster's log.
-        capacity: if ctx.master.is_some() { capacity.div_ceil(2) } else { capacity },
+        capacity: capacity(ctx),
         addrs: ctx.own_addrs(),
         running: runner.list(),
     }
@@ -238,13 +244,10 @@ async fn read(mut reader: futures::io::ReadHalf<crate::net::Stream>, out: mpsc::
     }
 }
 
-async fn write(mut writer: futures::io::WriteHalf<crate::net::Stream>, mut ups: mpsc::Receiver<ToLeader>) {
-    while let Some(up) = ups.recv().await {
-        if frame::write(&mut writer, &up).await.is_err() {
-            return;
-        }
+async fn write(mut writer: futures::io::WriteHalf<crate::net::Stream>, ups: mpsc::Receiver<ToLeader>) {
+    if frame::write_all(&mut writer, ReceiverStream::new(ups)).await.is_ok() {
+        let _ = writer.close().await;
     }
-    let _ = writer.close().await;
 }
 
 /// Runs one session until it is lost, or until the kinds of tasks change that this node runs: the next session has them.
@@ -278,8 +281,8 @@ async fn serve(
                 }
                 seq += 1;
                 runner.guard().sent(seq, boot_ms());
-                if up.try_send(ToLeader::Beat { seq, running: runner.list() }).is_err() {
-                    return;
+                if let Err(full) = up.try_send(ToLeader::Beat { seq, running: runner.list() }) {
+                    outgoing.push_front(full.into_inner());
                 }
                 match runner.tell_again() {
                     Ok(again) => outgoing.extend(again),

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -12,7 +12,10 @@ use crate::{
         metrics::ClusterMetrics,
         model::{Fence, Outcome, TaskId, TaskSpec},
         options::{Assignment, DataPlane},
-        plan::lease::LeaseGuard,
+        plan::{
+            lease::LeaseGuard,
+            prefetch::{RETURN_AFTER, RETURNED},
+        },
     },
 };
 
@@ -37,6 +40,8 @@ pub struct Runner {
     tasks: Tasks,
     counts: ClusterMetrics,
     running: HashMap<TaskId, Running>,
+    /// Prefetched attempts wait for one of these.
+    slots: Arc<Semaphore>,
     outbox: Outbox,
     ended: mpsc::Sender<PendingOutcome>,
     guard: LeaseGuard,
@@ -54,7 +59,13 @@ impl Runner {
     ) -> (Self, mpsc::Receiver<PendingOutcome>) {
         let (ended, ends) = mpsc::channel(MAX_RUNNING);
         let guard = LeaseGuard::new(boot_ms());
-        (Runner { data, tasks, counts, running: HashMap::new(), outbox, ended, guard, failing: false }, ends)
+        let slots = Arc::new(Semaphore::new(MAX_RUNNING));
+        (Runner { data, tasks, counts, running: HashMap::new(), slots, outbox, ended, guard, failing: false }, ends)
+    }
+
+    /// Sets how many attempts run at once; call it before the first.
+    pub(super) fn set_capacity(&mut self, capacity: u32) {
+        self.slots = Arc::new(Semaphore::new(capacity as usize));
     }
 
     /// The worker's view of its leases.
@@ -90,10 +101,16 @@ impl Runner {
         let assignment = Assignment { task, fence, spec, cancel: cancel.clone() };
         self.running.insert(task, Running { fence, cancel });
         self.counts.running(self.running.len());
-        let (attempt, ended) = (self.data.start(assignment), self.ended.clone());
-        tracing::debug!(%task, %fence, "attempt starts");
+        let (data, slots, ended) = (self.data.clone(), self.slots.clone(), self.ended.clone());
         self.tasks.spawn("attempt", async move {
-            let outcome = attempt.await;
+            let slot = tokio::time::timeout(RETURN_AFTER, assignment.cancel.run_until_cancelled(slots.acquire())).await;
+            let outcome = match slot {
+                Ok(Some(_slot)) => {
+                    tracing::debug!(%task, %fence, "attempt starts");
+                    data.start(assignment).await
+                }
+                _ => Outcome::Failure { message: RETURNED.into(), retryable: true },
+            };
             // The receiver is gone only when the node stops.
             let _ = ended.send(PendingOutcome::new(task, fence, outcome, not_after_ms)).await;
         });

@@ -11,6 +11,7 @@ use std::{
 
 use futures::{AsyncReadExt, AsyncWriteExt, FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::sync::{Semaphore, mpsc};
+use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{
     base::{HasKind, Kind, NodeId, PeerId, Role, frame, time},
@@ -20,6 +21,7 @@ use crate::{
         leader::{LeaderMsg, NewSession},
         model::{Fence, MemberState, Outcome, TaskId},
         peer_limits::{PeerLimits, Permit},
+        plan::prefetch::MAX_WINDOW,
         raft::ProposeError,
         state::{Command, Reply, Request},
     },
@@ -31,10 +33,12 @@ use super::wire::{MAX_FRAME_BYTES, MAX_RUNNING, PROTOCOL, ToLeader, ToWorker, Ve
 const BOUND: usize = 256;
 /// The most sessions of one master; more are refused.
 const MAX_SESSIONS: usize = 4_096;
-/// Messages queued in each direction; a worker that does not keep up loses its session.
-const QUEUE: usize = 256;
+/// Frames queued between a session and its stream.
+const FRAMES: usize = 256;
+/// Messages queued for a worker; a worker that does not keep up loses its session.
+const QUEUE: usize = 4 * MAX_WINDOW;
 /// Concurrent commits of outcomes of one worker.
-const MAX_COMMITS: usize = 64;
+const MAX_COMMITS: usize = MAX_RUNNING;
 const FIRST_LIMIT: Duration = Duration::from_secs(5);
 const WRITE_LIMIT: Duration = Duration::from_secs(5);
 const BUSY_PAUSE: Duration = Duration::from_millis(200);
@@ -92,8 +96,8 @@ async fn serve(
     let Ok(_slot) = slots.try_acquire_owned() else { return Ok(()) };
     drop(permit);
     send(&mut stream, &ToWorker::Welcome { masters: ctx.masters() }).await?;
-    let (mut reader, writer) = stream.split();
-    let (read, ups) = mpsc::channel::<ToLeader>(QUEUE);
+    let (mut reader, mut writer) = stream.split();
+    let (read, ups) = mpsc::channel::<ToLeader>(FRAMES);
     let group = ctx.tasks.child();
     group.spawn("session reader", async move {
         while let Ok(Some(up)) = frame::read(&mut reader, MAX_FRAME_BYTES).await {
@@ -102,7 +106,15 @@ async fn serve(
             }
         }
     });
-    let ended = serve_session(ctx, side, session, ups, WorkerLink::Stream(writer), downs).await;
+    let (link, frames) = mpsc::channel(FRAMES);
+    let writing = group.spawn("session writer", async move {
+        if frame::write_all(&mut writer, ReceiverStream::new(frames)).await.is_ok() {
+            let _ = writer.close().await;
+        }
+    });
+    let ended = serve_session(ctx, side, session, ups, link, downs).await;
+    // The last frame may name the next leader.
+    let _ = tokio::time::timeout(WRITE_LIMIT, writing).await;
     group.stop();
     ended
 }
@@ -113,7 +125,7 @@ pub async fn serve_self(ctx: Arc<Ctx>, hello: ToLeader, ups: mpsc::Receiver<ToLe
         let side = ctx.master("serve sessions")?;
         let (down, downs) = mpsc::channel(QUEUE);
         let session = authenticate(&ctx, side, ctx.peer, hello, down)?;
-        serve_session(&ctx, side, session, ups, WorkerLink::Local(link), downs).await
+        serve_session(&ctx, side, session, ups, link, downs).await
     };
     if let Err(e) = held.await {
         tracing::debug!("this master's session with itself ended: {e}");
@@ -126,7 +138,7 @@ async fn serve_session(
     side: &MasterSide,
     session: NewSession,
     ups: mpsc::Receiver<ToLeader>,
-    link: WorkerLink,
+    link: mpsc::Sender<ToWorker>,
     downs: mpsc::Receiver<ToWorker>,
 ) -> Result<(), ClusterError> {
     let (node, id) = (session.node, session.id);
@@ -134,21 +146,6 @@ async fn serve_session(
     let ended = forward(ctx, side, (node, id), ups, link, downs).await;
     let _ = side.leader_task.send(LeaderMsg::SessionEnded { node, id }).await;
     ended
-}
-
-/// Where a session's messages to the worker go: to a stream, or to the client in this process.
-enum WorkerLink {
-    Stream(futures::io::WriteHalf<Stream>),
-    Local(mpsc::Sender<ToWorker>),
-}
-
-impl WorkerLink {
-    async fn send(&mut self, down: ToWorker) -> Result<(), ClusterError> {
-        match self {
-            WorkerLink::Stream(writer) => send(writer, &down).await,
-            WorkerLink::Local(queue) => queue.send(down).await.map_err(|_| ClusterError::Stopped),
-        }
-    }
 }
 
 fn authenticate(
@@ -190,7 +187,7 @@ async fn forward(
     side: &MasterSide,
     (node, id): (NodeId, u64),
     mut ups: mpsc::Receiver<ToLeader>,
-    mut link: WorkerLink,
+    link: mpsc::Sender<ToWorker>,
     mut downs: mpsc::Receiver<ToWorker>,
 ) -> Result<(), ClusterError> {
     let mut status = side.raft.watch();
@@ -249,15 +246,12 @@ async fn forward(
             }
             () = &mut silence => break Ok(()),
         };
-        if let Err(e) = link.send(down).await {
-            break Err(e);
+        if link.send_timeout(down, WRITE_LIMIT).await.is_err() {
+            break Err(ClusterError::Timeout { what: "a frame to a worker".into(), limit: WRITE_LIMIT });
         }
     };
     if !side.raft.watch().borrow().is_leader {
-        let _ = link.send(ToWorker::Redirect { leader: ctx.leader(), masters: ctx.masters() }).await;
-    }
-    if let WorkerLink::Stream(mut writer) = link {
-        let _ = tokio::time::timeout(WRITE_LIMIT, writer.close()).await;
+        let _ = link.try_send(ToWorker::Redirect { leader: ctx.leader(), masters: ctx.masters() });
     }
     ended
 }

@@ -12,6 +12,7 @@ pub mod receipt_cache;
 pub mod receipt_waiters;
 pub mod reports;
 pub(in crate::cluster) mod server;
+pub(in crate::cluster) mod signals;
 pub mod submit;
 pub mod topics;
 

@@ -2,30 +2,27 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use tokio::sync::watch;
-
 use crate::cluster::model::{Receipt, TaskId};
 
-use super::receipt_cache::{ReceiptCache, TaskReceipts};
+use super::{
+    receipt_cache::{ReceiptCache, TaskReceipts},
+    signals::TaskSignals,
+};
 
 /// A [`ReceiptCache`] that submitters can wait on.
+#[derive(Default)]
 pub struct ReceiptWaiters {
     cache: Mutex<ReceiptCache>,
-    changes: watch::Sender<u64>,
-}
-
-impl Default for ReceiptWaiters {
-    fn default() -> Self {
-        ReceiptWaiters { cache: Mutex::default(), changes: watch::Sender::new(0) }
-    }
+    changes: TaskSignals,
 }
 
 impl ReceiptWaiters {
     /// Stores a verified receipt and wakes the waiters.
     pub fn note(&self, receipt: Receipt) {
+        let task = receipt.body.task();
         let new = self.cache.lock().unwrap_or_else(PoisonError::into_inner).note(receipt);
         if new {
-            self.changes.send_modify(|n| *n += 1);
+            self.changes.wake(&task);
         }
     }
 
@@ -36,16 +33,12 @@ impl ReceiptWaiters {
 
     /// Waits until `pick` returns a value for a task's receipts.
     pub async fn wait<T>(&self, task: &TaskId, pick: impl Fn(TaskReceipts) -> Option<T>) -> T {
-        let mut changes = self.changes.subscribe();
+        let mut changes = self.changes.subscribe(*task);
         loop {
-            changes.mark_unchanged();
             if let Some(found) = pick(self.get(task)) {
                 return found;
             }
-            // Never an error: `self` owns the sender.
-            if changes.changed().await.is_err() {
-                std::future::pending::<()>().await;
-            }
+            changes.woken().await;
         }
     }
 }

@@ -2,10 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::sync::{
-    broadcast::{self, error::RecvError},
-    oneshot,
-};
+use tokio::sync::{broadcast::error::RecvError, oneshot};
 
 use crate::{
     base::{Kind, Role},
@@ -25,12 +22,15 @@ use super::reports::TaskOutput;
 /// How long a read waits for the leader to confirm that a task does not exist. Callers try another master after 3 s.
 const LEADER_LIMIT: Duration = Duration::from_millis(2_500);
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
+/// How long a master waits for its own log before it asks the leader about an unknown task.
+const APPLY_WAIT: Duration = Duration::from_millis(250);
 /// Most tasks in one answer: with the largest parameters they take 3 MiB.
 const PAGE: usize = 256;
 
 /// Accepts a task; answers with the signed receipt.
-pub async fn submit(ctx: &Arc<Ctx>, signed: SignedSpec) -> Result<RpcResponse, ClusterError> {
-    let task = signed.verify(&ctx.cluster, ctx.log_ms())?;
+pub async fn submit(ctx: &Arc<Ctx>, from: &Certificate, signed: SignedSpec) -> Result<RpcResponse, ClusterError> {
+    // This node has signed or verified the specs that it submits itself.
+    let task = if from.peer == ctx.peer { signed.spec.id() } else { signed.verify(&ctx.cluster, ctx.log_ms())? };
     match ctx.propose_one(Command::Submit { task, spec: signed.spec }, LOG_LIMIT).await? {
         Reply::Task { id, index, .. } => {
             let body = ReceiptBody::Accepted { task: id, log_index: index };
@@ -97,12 +97,14 @@ pub async fn outcome(
     wait_ms: u32,
 ) -> Result<RpcResponse, ClusterError> {
     let limit = Duration::from_millis(u64::from(wait_ms));
-    let mut events = side.raft.events();
+    let mut changes = side.task_changes.subscribe(task);
     let waiting = async {
         loop {
             match side.raft.state().task(&task).map_err(storage)? {
                 Some(record) if record.state.is_final() => return Ok(record),
                 Some(_) => {}
+                // A follower may be about to apply the submission.
+                None if tokio::time::timeout(APPLY_WAIT.min(limit / 2), changes.woken()).await.is_ok() => continue,
                 None => match record(ctx, side, task).await? {
                     Some(record) if record.state.is_final() => return Ok(record),
                     // The leader has it, so this master will apply it soon.
@@ -110,7 +112,7 @@ pub async fn outcome(
                     None => return Err(ClusterError::NoTask { task }),
                 },
             }
-            next_event(&mut events, task).await?;
+            changes.woken().await;
         }
     };
     match tokio::time::timeout(limit, waiting).await {
@@ -122,23 +124,23 @@ pub async fn outcome(
     }
 }
 
-/// Returns when the log has changed a task, or may have.
-async fn next_event(events: &mut broadcast::Receiver<(u64, Event)>, task: TaskId) -> Result<(), ClusterError> {
+/// Signals the changes of tasks to the calls that wait for them, until the node stops.
+pub async fn follow_log(ctx: Arc<Ctx>) {
+    let Some(side) = &ctx.master else { return };
+    let mut events = side.raft.events();
+    // Calls may have begun before the subscription.
+    side.task_changes.wake_all();
     loop {
-        let changed = match events.recv().await {
-            Ok((_, event)) => match event {
+        match events.recv().await.map(|(_, event)| event) {
+            Ok(
                 Event::TaskSubmitted { id }
                 | Event::TaskAssigned { id, .. }
                 | Event::TaskRequeued { id, .. }
-                | Event::TaskEnded { id, .. } => id == task,
-                Event::Reloaded => true,
-                _ => false,
-            },
-            Err(RecvError::Lagged(_)) => true,
-            Err(RecvError::Closed) => return Err(ClusterError::Stopped),
-        };
-        if changed {
-            return Ok(());
+                | Event::TaskEnded { id, .. },
+            ) => side.task_changes.wake(&id),
+            Ok(Event::Reloaded) | Err(RecvError::Lagged(_)) => side.task_changes.wake_all(),
+            Ok(_) => {}
+            Err(RecvError::Closed) => return,
         }
     }
 }
@@ -151,13 +153,13 @@ pub async fn changed(
     after: u64,
     wait_ms: u32,
 ) -> Result<TaskRecord, ClusterError> {
-    let mut events = side.raft.events();
+    let mut changes = side.task_changes.subscribe(task);
     let mut known = record(ctx, side, task).await?.ok_or(ClusterError::NoTask { task })?;
     let limit = tokio::time::sleep(Duration::from_millis(u64::from(wait_ms)));
     tokio::pin!(limit);
     while known.changed_index <= after {
         tokio::select! {
-            event = next_event(&mut events, task) => event?,
+            () = changes.woken() => {}
             () = &mut limit => break,
         }
         // The leader, which was asked above, may be ahead of this master.

@@ -106,16 +106,34 @@ pub async fn by_gossip(ctx: &Arc<Ctx>, signed: &SignedSpec, limit: Duration) -> 
 
 /// Submits by RPC to a master.
 pub async fn direct(ctx: &Arc<Ctx>, signed: SignedSpec, limit: Duration) -> Result<Submitted, ClusterError> {
-    let id = signed.verify(&ctx.cluster, ctx.log_ms())?;
+    signed.verify(&ctx.cluster, ctx.log_ms())?;
+    send(ctx, signed, limit).await
+}
+
+/// As [`direct`], for a spec that this node has just signed or verified.
+pub(in crate::cluster) async fn send(
+    ctx: &Arc<Ctx>,
+    signed: SignedSpec,
+    limit: Duration,
+) -> Result<Submitted, ClusterError> {
+    let id = signed.spec.id();
     let RpcResponse::Receipt(receipt) = ask(ctx, RpcRequest::Submit(Box::new(signed)), limit).await? else {
         return Err(unexpected(ctx.peer));
     };
-    receipt.verify(&ctx.cluster, ctx.clock.now_ms())?;
+    check(ctx, &receipt)?;
     if receipt.body.task() != id {
         return Err(unexpected(receipt.certificate.peer));
     }
     ctx.receipts.note((*receipt).clone());
     Ok(Submitted { id, accepted: *receipt })
+}
+
+/// Verifies the receipt of a call. A master answers its own calls, so it has signed the receipt itself.
+fn check(ctx: &Ctx, receipt: &Receipt) -> Result<(), ClusterError> {
+    if ctx.master.is_none() {
+        receipt.verify(&ctx.cluster, ctx.clock.now_ms())?;
+    }
+    Ok(())
 }
 
 /// Waits for a task's outcome receipt. A spec `published` by this node is published again, which makes the leader
@@ -140,7 +158,7 @@ pub async fn outcome(
             let question = RpcRequest::Outcome { task, wait_ms: OUTCOME_WAIT_MS.min(rpc_server::MAX_WAIT_MS) };
             match ask(ctx, question, limit).await {
                 Ok(RpcResponse::Receipt(receipt)) => {
-                    receipt.verify(&ctx.cluster, ctx.clock.now_ms())?;
+                    check(ctx, &receipt)?;
                     if receipt.body.task() == task {
                         ctx.receipts.note(*receipt);
                     }
@@ -153,6 +171,8 @@ pub async fn outcome(
         }
     };
     tokio::select! {
+        // A receipt that has arrived is not asked for again.
+        biased;
         outcome = ctx.receipts.wait(&task, |r| r.outcome) => Ok(outcome),
         failed = repeating => failed,
         () = tokio::time::sleep(limit) => {

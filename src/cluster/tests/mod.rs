@@ -8,6 +8,8 @@ mod gossip;
 mod leader_failure;
 mod malformed_streams;
 mod manage;
+mod pipeline;
+mod prefetch;
 mod recovery;
 mod replication;
 mod settings;
@@ -46,6 +48,8 @@ struct CountingDataPlane {
     confirmed: AtomicUsize,
     refused: AtomicUsize,
     gate: watch::Sender<bool>,
+    /// Attempts beyond this number never end.
+    stall_after: AtomicUsize,
     /// The copies of the cluster's pins, by their owners.
     copies: Mutex<BTreeMap<String, Cid>>,
     /// Whether copies fail.
@@ -61,6 +65,7 @@ impl Default for CountingDataPlane {
             confirmed,
             refused,
             gate: watch::Sender::new(true),
+            stall_after: AtomicUsize::new(usize::MAX),
             copies: Mutex::default(),
             broken: AtomicBool::new(false),
         }
@@ -85,7 +90,9 @@ impl DataPlane for CountingDataPlane {
     }
 
     fn start(&self, Assignment { spec, .. }: Assignment) -> BoxFuture<'static, TaskOutcome> {
-        self.runs.fetch_add(1, Ordering::SeqCst);
+        if self.runs.fetch_add(1, Ordering::SeqCst) >= self.stall_after.load(Ordering::SeqCst) {
+            return Box::pin(std::future::pending());
+        }
         let result = spec.input.filter(|_| spec.kind == "echo");
         let mut gate = self.gate.subscribe();
         Box::pin(async move {

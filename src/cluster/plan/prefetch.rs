@@ -1,0 +1,124 @@
+//! Sans-IO: prefetching: a worker that completes tasks quickly gets further ones before it has a free slot.
+//!
+//! Its window for a kind is about as many tasks as it completed in the last second, so long tasks are never prefetched.
+//! If tasks become slow, the worker returns those that it could not start.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+
+use crate::base::NodeId;
+
+/// The feature of a worker that queues the attempts beyond its capacity. Others would start them at once.
+pub const PREFETCHES: &str = "#ipfs-kit.prefetch";
+/// How long an attempt waits for a slot before the worker returns it.
+pub const RETURN_AFTER: Duration = Duration::from_secs(3);
+/// The error of a returned attempt. It does not count against the worker.
+pub const RETURNED: &str = "the worker had no free slot in time and returned the task";
+/// The largest window.
+pub const MAX_WINDOW: usize = 512;
+/// How long a completion counts, in milliseconds.
+const RECENT_MS: u64 = 1_000;
+/// Up to this many short tasks at once, no log entry is delayed.
+const UNDELAYED: usize = 128;
+/// The delay for each further one; at most 77 ms in all.
+const LINGER_PER_TASK: Duration = Duration::from_micros(200);
+
+/// The recent completions of each member.
+#[derive(Debug, Default)]
+pub struct Prefetch {
+    /// Their times by kind, the oldest first.
+    recent: BTreeMap<NodeId, BTreeMap<String, VecDeque<u64>>>,
+    last_ms: BTreeMap<NodeId, u64>,
+    /// The times of recent submissions of bulk tasks.
+    bulk: VecDeque<u64>,
+}
+
+fn note(times: &mut VecDeque<u64>, now_ms: u64) {
+    if times.len() == MAX_WINDOW {
+        times.pop_front();
+    }
+    times.push_back(now_ms);
+}
+
+impl Prefetch {
+    /// A task with the parameter [`BULK`](crate::cluster::model::spec::BULK) was submitted.
+    pub fn bulk_submitted(&mut self, now_ms: u64) {
+        note(&mut self.bulk, now_ms);
+    }
+
+    /// A member has completed a task; `prefetches` says whether it has the feature [`PREFETCHES`].
+    pub fn completed(&mut self, node: NodeId, kind: &str, prefetches: bool, now_ms: u64) {
+        self.last_ms.insert(node, now_ms);
+        if prefetches {
+            note(self.recent.entry(node).or_default().entry(kind.into()).or_default(), now_ms);
+        }
+    }
+
+    /// Forgets completions that no longer count.
+    pub fn expire(&mut self, now_ms: u64) {
+        self.bulk.retain(|at| now_ms.saturating_sub(*at) < RECENT_MS);
+        self.recent.retain(|_, kinds| {
+            kinds.retain(|_, times| {
+                times.retain(|at| now_ms.saturating_sub(*at) < RECENT_MS);
+                !times.is_empty()
+            });
+            !kinds.is_empty()
+        });
+    }
+
+    /// Forgets a member whose session has ended.
+    pub fn forget(&mut self, node: NodeId) {
+        self.recent.remove(&node);
+        self.last_ms.remove(&node);
+    }
+
+    /// How many tasks a member may have when it gets one of this kind.
+    pub fn window(&self, node: NodeId, kind: &str, capacity: u32) -> u32 {
+        let recent = self.recent.get(&node).and_then(|kinds| kinds.get(kind)).map_or(0, VecDeque::len);
+        // Long tasks that began together end together.
+        (recent as u32).saturating_sub(capacity).max(capacity)
+    }
+
+    /// Milliseconds since a member completed its last task.
+    pub fn stalled_ms(&self, node: NodeId, now_ms: u64) -> u64 {
+        self.last_ms.get(&node).map_or(u64::MAX, |last| now_ms.saturating_sub(*last))
+    }
+
+    /// The interval between log entries about tasks while `live` tasks have not ended: workers with prefetched tasks
+    /// stay busy while commands are batched.
+    pub fn linger(&self, live: usize) -> Duration {
+        // The author of bulk tasks has more of them at hand.
+        let live = if live == 0 { 0 } else { live.max(self.bulk.len()) };
+        if live <= UNDELAYED {
+            return Duration::ZERO;
+        }
+        let widest = self.recent.values().flat_map(BTreeMap::values).map(VecDeque::len).max().unwrap_or(0);
+        LINGER_PER_TASK * live.min(widest).saturating_sub(UNDELAYED) as u32
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_window_follows_the_rate_of_completions_of_a_kind() {
+        let (mut prefetch, fast, old) = (Prefetch::default(), NodeId(1), NodeId(2));
+        (0..8).for_each(|_| prefetch.completed(fast, "long", true, 0));
+        assert_eq!(prefetch.linger(10_000), Duration::ZERO);
+        for _ in 0..10_000 {
+            prefetch.completed(fast, "short", true, 100);
+            prefetch.completed(old, "short", false, 100);
+        }
+        let windows = [(fast, "short"), (fast, "long"), (old, "short")].map(|(n, kind)| prefetch.window(n, kind, 8));
+        assert_eq!(windows, [504, 8, 8]);
+        assert_eq!([128, 10_000].map(|live| prefetch.linger(live).as_millis()), [0, 76]);
+        (0..1_000).for_each(|_| prefetch.bulk_submitted(100));
+        assert_eq!(prefetch.linger(1).as_millis(), 76);
+        prefetch.expire(100 + RECENT_MS);
+        assert_eq!((prefetch.window(fast, "short", 8), prefetch.linger(10_000)), (8, Duration::ZERO));
+        assert_eq!(prefetch.stalled_ms(old, 500), 400);
+    }
+}

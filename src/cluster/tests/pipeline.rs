@@ -1,0 +1,49 @@
+//! Pipelined calls: more waits than streams, and what a master refuses.
+
+use futures::future::join_all;
+
+use super::*;
+use crate::cluster::{
+    rpc::{RpcRequest, RpcResponse},
+    rpc_pipeline::{self, Opening},
+};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_calls_get_their_own_responses_and_need_a_certificate() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let leecher = Node::joined(&master, Role::Leecher).await;
+    let (ctx, peer) = (leecher.cluster.ctx().unwrap(), master.net.local_peer());
+    // Without retries, and more than the streams that a leecher may open at once.
+    let run = async |_| {
+        let signed = tasks::submit::sign(&ctx, "noop", None, BTreeMap::new(), TIMEOUT).unwrap();
+        let task = signed.spec.id();
+        for request in [RpcRequest::Submit(Box::new(signed)), RpcRequest::Outcome { task, wait_ms: 20_000 }] {
+            let response = ctx.call(peer, request, TIMEOUT).await.unwrap();
+            assert!(matches!(response, RpcResponse::Receipt(receipt) if receipt.body.task() == task));
+        }
+    };
+    join_all((0..200).map(run)).await;
+    assert_eq!(master.data.runs.load(Ordering::SeqCst), 200);
+
+    let outcome = RpcRequest::Outcome { task: TaskId([1; 32]), wait_ms: 5_000 };
+    for (certificate, request, kind) in [
+        (ctx.certificate(), outcome.clone(), Kind::NotFound),
+        (ctx.certificate(), RpcRequest::Status, Kind::Invalid),
+        (master.cluster.ctx().unwrap().certificate(), outcome.clone(), Kind::Denied),
+        // The genuine one is in the cache of verified certificates.
+        (Certificate { role: Role::Master, ..ctx.certificate() }, outcome, Kind::Denied),
+    ] {
+        let (_, mut stream) =
+            leecher.net.streams().open(peer, &[rpc_pipeline::PROTOCOL], Class::Control).await.unwrap();
+        frame::write(&mut stream, &Opening { level: 1, certificate }).await.unwrap();
+        frame::write(&mut stream, &(1u64, request)).await.unwrap();
+        let response = frame::read(&mut stream, rpc_pipeline::MAX_FRAME_BYTES).await.unwrap();
+        let Some((1u64, RpcResponse::Error(error))) = response else { panic!("{response:?}") };
+        assert_eq!(ClusterError::from(error).kind(), kind);
+    }
+    drop(ctx);
+    for node in [leecher, master] {
+        node.stop().await;
+    }
+}
