@@ -14,6 +14,7 @@ mod car_tests;
 mod cid_set;
 mod dag_walk;
 mod dagnode;
+mod directory;
 mod entry_sorter;
 mod error;
 mod extract;

@@ -18,6 +18,7 @@ pub use super::rest::{
     cluster_config::{HistoryReply, ProposalReply, RollbackReply, SettingReply, SettingsReply},
     cluster_pins::{ClusterPinsReply, CopyReply, ReplicasReply},
     content::NodeStatReply,
+    jobs::JobEvent,
     members::{ChangedMember, LeaderReply, LeaveReply},
     metadata::{MetaFound, MetaImported, MetaLocations, MetaPage, MetaRecord, MetaRecords, MetaStats, MetaSynced},
     operations::HealthReply,

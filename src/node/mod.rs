@@ -9,6 +9,7 @@ mod builder;
 mod cluster_settings;
 mod dht_store;
 mod error;
+mod job;
 mod metadata;
 mod reprovide;
 mod storage_limit;
@@ -21,6 +22,7 @@ use tokio::sync::watch;
 pub use bootstrap::public as public_bootstrap_peers;
 pub use builder::NodeBuilder;
 pub use error::NodeError;
+pub use job::{FailedTask, Job, JobError, JobOutput, JobProgress};
 pub use metadata::MetadataSpace;
 
 use crate::{

@@ -13,6 +13,7 @@ mod flood;
 mod formats;
 mod help;
 mod interface;
+mod jobs;
 mod joins;
 mod journey;
 mod json;

@@ -140,7 +140,7 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
 }
 
 /// Submits a task.
-pub async fn submit(client: &Client, order: &TaskOrder) -> Result<TaskReply, ClientError> {
+async fn submit(client: &Client, order: &TaskOrder) -> Result<TaskReply, ClientError> {
     client.post_json("/api/v1/tasks", order).await
 }
 

@@ -118,6 +118,11 @@ impl Client {
         self.send(Ask::post(path).json(body)).await?.json().await
     }
 
+    /// As [`Client::post_json`], for a reply with one JSON value a line.
+    pub async fn post_lines(&self, path: &'static str, body: &impl Serialize) -> Result<Lines, ClientError> {
+        Ok(self.send(Ask::post(path).json(body)).await?.lines())
+    }
+
     /// Calls a route of Kubo's RPC, such as `/api/v0/ping`, with its arguments (`arg`) and options. Read the reply with
     /// [`Reply::json`], [`Reply::lines`] or [`Reply::bytes`].
     pub async fn call_kubo(&self, path: &'static str, query: &[(&'static str, &str)]) -> Result<Reply, ClientError> {

@@ -6,6 +6,7 @@ pub mod cluster_config;
 pub mod cluster_pins;
 pub mod content;
 pub mod doctor;
+pub mod jobs;
 pub mod members;
 pub mod metadata;
 pub mod operations;
@@ -62,6 +63,7 @@ pub fn routes() -> Router<Node> {
         .route("/cluster/config/rollback", post(cluster_config::rollback))
         .route("/cluster/config/propose", post(cluster_config::propose))
         .route("/cluster/config/vote", post(cluster_config::vote))
+        .route("/jobs", post(jobs::run))
         .route("/meta", get(metadata::get))
         .route("/meta", post(metadata::put))
         .route("/meta/import", post(metadata::import))

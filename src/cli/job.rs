@@ -1,0 +1,117 @@
+//! `job`: runs a kind of task over the entries of a folder.
+
+use std::num::NonZeroUsize;
+
+use clap::{Args, Subcommand};
+
+use super::{
+    daemon::Stop,
+    output::{Context, Failure},
+    reach::{self, Need},
+    schema::json_help,
+    task::{Line, need, pair, with_needs},
+};
+use crate::{
+    http::model::JobEvent,
+    node::{Job, JobOutput, JobProgress},
+};
+
+/// Runs a kind of task over many inputs
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit job run word-count --over CID")]
+pub struct JobArgs {
+    #[command(subcommand)]
+    command: JobCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum JobCommand {
+    /// Run a kind of task over the entries of a folder, and put the results into one folder
+    #[command(after_help = json_help::<JobOutput>(
+        "Each task gets a folder with some of the entries as its input. If --over is a text file instead, each task gets some of its lines,
+in a file called 'list'. The files of all results are merged into one folder, which is pinned; a result that is a file is called
+result-N there. Two different files of the same name are an error.
+The exit code is 1 if a task has failed; the results of the others are there all the same.
+
+Examples:
+  ipfs-kit job run word-count --over CID
+  ipfs-kit job run thumbnail --over CID --chunk 20 --param size=200
+  ipfs-kit job run render --over CID --with layout=CID2
+  ipfs-kit job run hash --over CID --then word-count"))]
+    Run {
+        /// The kind of task
+        kind: String,
+        /// CID of a folder or a list, or a path to one
+        #[arg(long, value_name = "CID")]
+        over: String,
+        /// Something that every task needs, as a further entry of its input; may be repeated
+        #[arg(long, value_name = "NAME=CID", value_parser = pair)]
+        with: Vec<(String, String)>,
+        /// Entries for each task [default: as many as make 100 tasks]
+        #[arg(long, value_name = "N")]
+        chunk: Option<NonZeroUsize>,
+        /// Most tasks at a time; 0 runs them on this node alone, without a cluster [default: 256, more while tasks are short]
+        #[arg(long, value_name = "N")]
+        parallel: Option<usize>,
+        /// Run this kind over the results then; may be repeated
+        #[arg(long, value_name = "KIND")]
+        then: Vec<String>,
+        /// A parameter of every task; may be repeated
+        #[arg(long = "param", value_name = "KEY=VALUE", value_parser = pair)]
+        params: Vec<(String, String)>,
+        /// What the machines that run its tasks have to have: a label, cores=N or memory=SIZE; may be repeated
+        #[arg(long, value_name = "NEED", value_parser = need)]
+        needs: Vec<String>,
+        /// Its tasks come earlier than others: ten turns for each step
+        #[arg(long, value_name = "0..255", default_value_t = 0)]
+        priority: u8,
+    },
+}
+
+impl JobOutput {
+    fn text(&self) -> String {
+        let failed = self.failed.iter().map(|task| {
+            let (first, id) =
+                (task.entries.first().map_or("", String::as_str), task.id.as_deref().unwrap_or("no task"));
+            format!("failed: {id}, with {} entries from '{first}' on: {}\n", task.entries.len(), task.error)
+        });
+        let failed: String = failed.collect();
+        let done = self.tasks - self.failed.len();
+        format!("{failed}{done} of {} tasks completed, over {} entries\n{}", self.tasks, self.entries, self.cid)
+    }
+}
+
+pub async fn run(args: JobArgs, context: &Context) -> Result<(), Failure> {
+    let JobCommand::Run { kind, over, with, chunk, parallel, then, params, needs, priority } = args.command;
+    let node = reach::node(context, Need::Daemon).await?;
+    let (with, params) = (with.into_iter().collect(), with_needs(params, &needs));
+    let job = Job { kind, over, with, chunk, parallel, then, params, priority };
+    let mut stop = Stop::listen()?;
+    let line = Line::new(context, "reading the input".to_owned());
+    let running = async {
+        let mut events = node.client().clone().with_timeout(None).post_lines("/api/v1/jobs", &job).await?;
+        loop {
+            match events.next().await? {
+                Some(JobEvent::Progress(JobProgress { tasks: 0, .. })) => {}
+                Some(JobEvent::Progress(JobProgress { tasks, ended, seconds_left })) => {
+                    let left = seconds_left.map(|seconds| format!(", about {seconds} s left")).unwrap_or_default();
+                    line.set(format!("{ended} of {tasks} tasks have ended{left}"));
+                }
+                Some(JobEvent::Done(output)) => return Ok(output),
+                None => return Err(Failure::new("the daemon ended the job before it was done; see its log")),
+            }
+        }
+    };
+    let output = tokio::select! {
+        output = running => output,
+        never = line.draw() => never,
+        () = stop.wait() => Err(Failure::Stopped),
+    }?;
+    drop(line);
+    context.show(&output, || output.text())?;
+    match output.failed.len() {
+        0 => Ok(()),
+        count => Err(Failure::new(format!("{count} of {} tasks did not complete", output.tasks))),
+    }
+}

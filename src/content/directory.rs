@@ -1,0 +1,54 @@
+//! Reads the links of a directory and makes one of links, without reading the entries themselves.
+
+use futures::{StreamExt, TryStreamExt};
+
+use super::{
+    Content, ContentError,
+    read::{MAX_ENTRIES, list},
+};
+use crate::{
+    base::Cid,
+    dag::{DagError, ImportParams, dir::DirBuilder, hamt::HamtBuilder, read::DirEntry},
+};
+
+impl Content {
+    /// The entries of a directory, sorted by name; at most a million.
+    pub(crate) async fn directory_links(&self, directory: Cid) -> Result<Vec<DirEntry>, ContentError> {
+        let source = self.source(directory);
+        let mut entries: Vec<DirEntry> = list(&source, directory).take(MAX_ENTRIES + 1).try_collect().await?;
+        if entries.len() > MAX_ENTRIES {
+            let (count, limit) = (entries.len() as u64, MAX_ENTRIES as u64);
+            return Err(DagError::TooLarge { what: "entries of a directory to list at once", count, limit }.into());
+        }
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(entries)
+    }
+
+    /// Stores a directory, sharded if it is large, and neither syncs nor pins it. Returns its CID and the DAG's size.
+    pub(crate) async fn put_directory(
+        &self,
+        entries: &[DirEntry],
+        params: &ImportParams,
+    ) -> Result<(Cid, u64), ContentError> {
+        let (mut plain, mut blocks) = (DirBuilder::new(), Vec::new());
+        entries.iter().try_for_each(|entry| plain.add(&entry.name[..], entry.cid, entry.tsize))?;
+        let root = match plain.build(params) {
+            Err(DagError::WouldShard { .. }) => {
+                let mut sharded = HamtBuilder::new();
+                entries.iter().try_for_each(|entry| sharded.add(&entry.name[..], entry.cid, entry.tsize))?;
+                sharded.build(params, &mut |shard| {
+                    blocks.push(shard);
+                    Ok(())
+                })?
+            }
+            built => {
+                let (node, tsize) = built?;
+                let cid = *node.block.cid();
+                blocks.push(node);
+                (cid, tsize)
+            }
+        };
+        self.repo.blocks().put(blocks).await?;
+        Ok(root)
+    }
+}

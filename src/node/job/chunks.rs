@@ -1,0 +1,80 @@
+//! Divides the folder or list of a job into the inputs of its tasks.
+
+use std::num::NonZeroUsize;
+
+use super::{Job, JobError, Node};
+use crate::{
+    base::Cid,
+    content::{AddOptions, ContentError},
+    dag::read::DirEntry,
+};
+
+/// The name of a list's part in the input of a task.
+const LIST: &str = "list";
+/// The largest list, in bytes and in lines.
+const MAX_LIST_BYTES: u64 = 64 * 1024 * 1024;
+const MAX_LINES: usize = 1_000_000;
+/// How many tasks a job has by default, if it has as many entries.
+const TASKS: usize = 100;
+
+/// The part of the input that one task gets.
+pub enum Chunk {
+    Entries(Vec<DirEntry>),
+    Lines(Vec<String>),
+}
+
+impl Chunk {
+    pub fn len(&self) -> usize {
+        match self {
+            Chunk::Entries(entries) => entries.len(),
+            Chunk::Lines(lines) => lines.len(),
+        }
+    }
+
+    /// The names of the entries, or the lines.
+    pub fn names(&self) -> Vec<String> {
+        match self {
+            Chunk::Entries(entries) => entries.iter().map(|e| String::from_utf8_lossy(&e.name).into_owned()).collect(),
+            Chunk::Lines(lines) => lines.clone(),
+        }
+    }
+
+    /// Its entries in the folder of a task; lines are stored as a file.
+    pub async fn entries(&self, node: &Node) -> Result<Vec<DirEntry>, ContentError> {
+        match self {
+            Chunk::Entries(entries) => Ok(entries.clone()),
+            Chunk::Lines(lines) => {
+                let options = AddOptions { pin: false, params: node.config().import.clone(), ..AddOptions::default() };
+                let file = node.content().offline().add_bytes(lines.join("\n") + "\n", options).await?;
+                Ok(vec![node.link(LIST, file.cid).await?.0])
+            }
+        }
+    }
+}
+
+/// The chunks of the folder or list `over`. The entries of a folder are not fetched.
+pub async fn divide(node: &Node, over: Cid, job: &Job) -> Result<Vec<Chunk>, JobError> {
+    let invalid = |problem: &str| JobError::Invalid(format!("{over} {problem}"));
+    let size = |total: usize| match total {
+        0 => Err(invalid("is empty; --over needs a folder with entries or a list with lines")),
+        _ => Ok(job.chunk.map_or_else(|| total.div_ceil(TASKS), NonZeroUsize::get)),
+    };
+    let unique = |name: &str| match job.with.contains_key(name) {
+        true => Err(invalid(&format!("has an entry '{name}' too; choose another name in --with"))),
+        false => Ok(()),
+    };
+    if let (_, true) = node.link("", over).await? {
+        let entries = node.content().directory_links(over).await?;
+        entries.iter().try_for_each(|entry| unique(&String::from_utf8_lossy(&entry.name)))?;
+        return Ok(entries.chunks(size(entries.len())?).map(|part| Chunk::Entries(part.to_vec())).collect());
+    }
+    unique(LIST)?;
+    let bytes = node.content().cat_all(over, MAX_LIST_BYTES).await?;
+    let text = str::from_utf8(&bytes).map_err(|_| invalid("is neither a folder nor a text in UTF-8"))?;
+    let lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim().is_empty());
+    let lines: Vec<String> = lines.take(MAX_LINES + 1).map(str::to_owned).collect();
+    if lines.len() > MAX_LINES {
+        return Err(invalid(&format!("has more than {MAX_LINES} lines; split the list")));
+    }
+    Ok(lines.chunks(size(lines.len())?).map(|part| Chunk::Lines(part.to_vec())).collect())
+}

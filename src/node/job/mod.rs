@@ -1,0 +1,170 @@
+//! Jobs: runs a kind of task over the entries of a folder or the lines of a list, and merges the results.
+//!
+//! The cluster knows only the tasks; the job lives in the node that runs it. [`chunks`] divides the input, [`stage`] runs
+//! the tasks of one kind, [`results`] merges their outputs. Start with [`Node::run_job`].
+
+mod chunks;
+mod results;
+mod stage;
+
+use std::{collections::BTreeMap, num::NonZeroUsize};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::{Node, NodeError};
+use crate::{
+    base::{Cid, HasKind, Kind},
+    cluster::ClusterError,
+    content::{ContentError, EntryKind},
+    dag::{DagPath, read::DirEntry},
+    store::PinKind,
+};
+
+/// What a job does.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Job {
+    /// The kind of task.
+    pub kind: String,
+    /// CID of a folder or a list, or a path to one.
+    pub over: String,
+    /// Further entries of every task's input: CIDs or paths by their names.
+    pub with: BTreeMap<String, String>,
+    /// Entries for each task; by default as many as make 100 tasks.
+    pub chunk: Option<NonZeroUsize>,
+    /// Most tasks at a time; 0 runs them on this node alone. By default 256, and more while tasks are short.
+    pub parallel: Option<usize>,
+    /// The kinds of later stages, each of which runs over the results of the one before.
+    pub then: Vec<String>,
+    /// Parameters of every task.
+    pub params: BTreeMap<String, String>,
+    /// Priority of every task.
+    pub priority: u8,
+}
+
+impl Job {
+    /// A job of one stage.
+    pub fn new(kind: impl Into<String>, over: impl ToString) -> Self {
+        Job { kind: kind.into(), over: over.to_string(), ..Job::default() }
+    }
+}
+
+/// How far the current stage is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobProgress {
+    /// Its tasks.
+    pub tasks: usize,
+    /// Those that have ended.
+    pub ended: usize,
+    /// Estimated seconds until its end; `None` before a task has ended.
+    pub seconds_left: Option<u64>,
+}
+
+/// The outcome of a job.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct JobOutput {
+    /// CID of the folder with the results
+    pub cid: String,
+    /// Number of entries
+    pub entries: usize,
+    /// Number of tasks
+    pub tasks: usize,
+    /// The tasks that did not complete
+    pub failed: Vec<FailedTask>,
+}
+
+/// A task of a job that did not complete.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct FailedTask {
+    /// Task ID; null if it was not accepted
+    pub id: Option<String>,
+    /// Why it failed
+    pub error: String,
+    /// Names of its entries
+    pub entries: Vec<String>,
+}
+
+/// Why a job as a whole failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum JobError {
+    /// Its input or a result cannot be used.
+    #[error("{0}")]
+    Invalid(String),
+    /// Content cannot be read or written.
+    #[error(transparent)]
+    Content(#[from] ContentError),
+    /// The node has no network, or the cluster accepts none of its tasks.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+}
+
+impl From<ClusterError> for JobError {
+    fn from(error: ClusterError) -> Self {
+        JobError::Node(error.into())
+    }
+}
+
+impl HasKind for JobError {
+    fn kind(&self) -> Kind {
+        match self {
+            JobError::Invalid(_) => Kind::Invalid,
+            JobError::Content(error) => error.kind(),
+            JobError::Node(error) => error.kind(),
+        }
+    }
+}
+
+impl Node {
+    /// Runs a job and pins the folder with its results. Failed tasks are listed in the output, and no stage follows
+    /// theirs. Dropping the future submits no further task.
+    ///
+    /// # Errors
+    /// See [`JobError`].
+    pub async fn run_job(&self, job: &Job, progress: &watch::Sender<JobProgress>) -> Result<JobOutput, JobError> {
+        if self.online()?.cluster.membership().is_none() && job.parallel != Some(0) {
+            return Err(ClusterError::NotMember.into());
+        }
+        // Keeps the inputs of tasks and their results from garbage collection.
+        let _adding = self.repo().blocks().adding();
+        let mut over = self.resolve_text(&job.over).await?;
+        let mut shared = Vec::new();
+        for (name, path) in &job.with {
+            shared.push(self.link(name, self.resolve_text(path).await?).await?.0);
+        }
+        let mut roots = Vec::new();
+        for cid in shared.iter().map(|entry| entry.cid).chain([over]).collect::<Vec<_>>() {
+            roots.push(self.repo().pins().under_way(&cid));
+            self.content().protect(cid).await?;
+        }
+        let mut output = JobOutput::default();
+        for kind in std::iter::once(&job.kind).chain(&job.then) {
+            let chunks = chunks::divide(self, over, job).await?;
+            output.entries += chunks.iter().map(chunks::Chunk::len).sum::<usize>();
+            output.tasks += chunks.len();
+            (over, output.failed) = stage::Stage::new(self, job, kind, &shared).run(&chunks, progress).await?;
+            if !output.failed.is_empty() {
+                break;
+            }
+        }
+        self.content().pin(&over, PinKind::Recursive, None).await?;
+        Ok(JobOutput { cid: over.to_string(), ..output })
+    }
+
+    async fn resolve_text(&self, path: &str) -> Result<Cid, ContentError> {
+        self.content().resolve(&DagPath::parse(path)?).await
+    }
+
+    /// A directory's entry for `cid`, and whether that is a directory itself.
+    async fn link(&self, name: &str, cid: Cid) -> Result<(DirEntry, bool), ContentError> {
+        let stat = self.content().node_stat(&cid.into()).await?;
+        let tsize = stat.cumulative_size.unwrap_or(stat.block_size);
+        Ok((DirEntry { name: name.into(), cid, tsize }, stat.kind == EntryKind::Directory))
+    }
+}

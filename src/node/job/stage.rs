@@ -1,0 +1,136 @@
+//! One stage of a job: submits a task for each chunk, a limited number at a time, and collects results as they come.
+
+use std::time::Duration;
+
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::sync::{Mutex, Semaphore, watch};
+
+use super::{FailedTask, Job, JobError, JobProgress, Node, chunks::Chunk, results::Results};
+use crate::{
+    base::{Cid, HasKind, Kind, PeerId, time},
+    cluster::{
+        ClusterError, ReceiptBody, TaskId, TaskState, Via,
+        model::spec::{BULK, NEAR},
+    },
+    dag::read::DirEntry,
+};
+
+/// Tasks at a time by default, besides as many as end in [`AHEAD`]. More long ones might expire in the queue.
+const AT_ONCE: usize = 256;
+const AHEAD: Duration = Duration::from_secs(4);
+/// Most tasks at a time: fewer than the calls that a master serves for one member.
+const MAX_AT_ONCE: usize = 1_536;
+/// Results that are fetched at once.
+const FETCHES: usize = 64;
+/// Time limit for the acceptance of a task, and of one wait for its outcome.
+const RECEIPT_LIMIT: Duration = Duration::from_secs(60);
+
+pub struct Stage<'a> {
+    node: &'a Node,
+    job: &'a Job,
+    kind: &'a str,
+    /// Entries of every input.
+    shared: &'a [DirEntry],
+    results: Mutex<Results>,
+    fetches: Semaphore,
+}
+
+/// The result of a completed task and the worker that has it, or why the task did not complete.
+type Ended = Result<(Option<Cid>, Option<PeerId>), String>;
+
+impl<'a> Stage<'a> {
+    pub fn new(node: &'a Node, job: &'a Job, kind: &'a str, shared: &'a [DirEntry]) -> Self {
+        Stage { node, job, kind, shared, results: Mutex::default(), fetches: Semaphore::new(FETCHES) }
+    }
+
+    /// Returns the CID of all results, and the tasks that failed.
+    pub async fn run(
+        self,
+        chunks: &[Chunk],
+        progress: &watch::Sender<JobProgress>,
+    ) -> Result<(Cid, Vec<FailedTask>), JobError> {
+        let (tasks, began) = (chunks.len(), time::now());
+        let (mut running, mut failed) = (FuturesUnordered::new(), Vec::new());
+        for ended in 0..tasks {
+            let per_second = ended as f64 / began.elapsed().as_secs_f64().max(0.001);
+            let seconds_left = (ended > 0).then(|| ((tasks - ended) as f64 / per_second) as u64);
+            progress.send_replace(JobProgress { tasks, ended, seconds_left });
+            let default = AT_ONCE + (per_second * AHEAD.as_secs_f64()) as usize;
+            let at_once = self.job.parallel.filter(|most| *most > 0).unwrap_or(default).min(MAX_AT_ONCE);
+            for (number, chunk) in chunks.iter().enumerate().take(ended + at_once).skip(ended + running.len()) {
+                running.push(self.run_chunk(number, chunk));
+            }
+            failed.extend(running.next().await.transpose()?.flatten());
+        }
+        drop(running);
+        Ok((self.results.into_inner().store(self.node).await?, failed))
+    }
+
+    /// Runs the task of a chunk and merges its result. Errors that every task would have end the job.
+    async fn run_chunk(&self, number: usize, chunk: &Chunk) -> Result<Option<FailedTask>, JobError> {
+        let mut entries = Box::pin(chunk.entries(self.node)).await?;
+        // No worker stores the new folder, but one may store its entries. Shared ones are fetched once at most.
+        let largest = entries.iter().max_by_key(|entry| entry.tsize).map(|entry| entry.cid);
+        entries.extend_from_slice(self.shared);
+        let (input, _) = self.node.content().put_directory(&entries, &self.node.config().import).await?;
+        let (id, ended) = if self.job.parallel == Some(0) {
+            let ran = Box::pin(self.node.run_task(self.kind.into(), Some(input), self.job.params.clone())).await;
+            (None, ran.map(|result| (result.cid, None)).map_err(|error| error.to_string()))
+        } else {
+            self.run_in_cluster(input, largest).await?
+        };
+        let error = match ended {
+            Ok((Some(result), worker)) => {
+                Box::pin(self.collect(number, result, worker)).await.err().map(|e| e.to_string())
+            }
+            ended => ended.err(),
+        };
+        Ok(error.map(|error| FailedTask { id: id.map(|id| id.to_string()), error, entries: chunk.names() }))
+    }
+
+    async fn run_in_cluster(&self, input: Cid, near: Option<Cid>) -> Result<(Option<TaskId>, Ended), JobError> {
+        let (cluster, mut params) = (&self.node.online()?.cluster, self.job.params.clone());
+        if let Some(near) = near {
+            params.entry(NEAR.into()).or_insert_with(|| near.to_string());
+        }
+        if self.job.parallel.is_none_or(|most| most >= MAX_AT_ONCE) {
+            params.insert(BULK.into(), String::new());
+        }
+        // For workers without a connection to this node.
+        self.node.content().announce(&input).await;
+        let priority = self.job.priority;
+        let submitting =
+            cluster.submit_with_priority(priority, self.kind, Some(input), params, Via::Direct, RECEIPT_LIMIT);
+        let id = match Box::pin(submitting).await {
+            Ok(submitted) => submitted.id,
+            Err(error) if matches!(error.kind(), Kind::Invalid | Kind::Denied) => return Err(error.into()),
+            Err(error) => return Ok((None, Err(error.to_string()))),
+        };
+        let ended = loop {
+            match Box::pin(cluster.wait_outcome(id, RECEIPT_LIMIT)).await.map(|receipt| receipt.body) {
+                Ok(ReceiptBody::Outcome { state: TaskState::Completed, result, worker, .. }) => {
+                    break Ok((result, worker));
+                }
+                Ok(ReceiptBody::Outcome { state, error, .. }) => break Err(error.unwrap_or_else(|| state.to_string())),
+                Ok(ReceiptBody::Accepted { .. })
+                | Err(ClusterError::Timeout { .. } | ClusterError::NoLeader { .. }) => {}
+                Err(error) => break Err(error.to_string()),
+            }
+        };
+        Ok((Some(id), ended))
+    }
+
+    /// Fetches a result, which its worker keeps for a limited time, and merges it: the entries of a folder, or a file.
+    async fn collect(&self, number: usize, result: Cid, worker: Option<PeerId>) -> Result<(), JobError> {
+        let _slot = self.fetches.acquire().await;
+        if let Some(worker) = worker.filter(|worker| *worker != self.node.peer_id()) {
+            self.node.online()?.routing.hint(&result, worker, Vec::new());
+        }
+        self.node.content().fetch(&result).await?;
+        let entries = match self.node.link(&format!("result-{number}"), result).await? {
+            (_, true) => self.node.content().directory_links(result).await?,
+            (file, false) => vec![file],
+        };
+        self.results.lock().await.add(self.node, entries).await
+    }
+}

@@ -1,0 +1,48 @@
+//! Jobs on a cluster of processes: tasks run next to their entries, and outlive the leader.
+
+use std::{fs, process::Stdio};
+
+use crate::common::{Cluster, binary, eventually, http};
+
+#[test]
+fn the_tasks_of_a_job_run_where_their_entries_are() {
+    let (cluster, folder) = (Cluster::start(1, 2), tempfile::tempdir().unwrap());
+    let (master, mut files) = (&cluster.masters[0], Vec::new());
+    master.ok(&["files", "mkdir", "/all"]);
+    for number in 0..12 {
+        let (path, holder) = (folder.path().join(number.to_string()), usize::from(number % 3 == 0));
+        fs::write(&path, format!("file {number}")).unwrap();
+        let cid = cluster.workers[holder].json(&["add", path.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+        master.ok(&["files", "cp", &format!("/ipfs/{cid}"), &format!("/all/{number}")]);
+        files.push((cid, holder));
+    }
+    let all = String::from_utf8(master.ok(&["files", "stat", "--hash", "/all"])).unwrap();
+    assert_eq!(master.json(&["job", "run", "hash", "--over", all.trim(), "--chunk", "1"])["tasks"], 12);
+    for (cid, holder) in files {
+        let request = format!("POST /api/v0/block/stat?offline=true&arg={cid}");
+        let stores = [holder, 1 - holder].map(|worker| http(&cluster.workers[worker], &request, &[], "").0 == 200);
+        assert_eq!(stores, [true, false], "{cid}");
+    }
+}
+
+#[test]
+#[ignore = "slow; .ci/run slow runs it"]
+fn a_job_outlives_its_leader_and_a_worker() {
+    const TASKS: usize = 600;
+    let (mut cluster, folder) = (Cluster::start(3, 2), tempfile::tempdir().unwrap());
+    (0..TASKS).for_each(|number| fs::write(folder.path().join(number.to_string()), number.to_string()).unwrap());
+    let (doomed, author) = (cluster.workers.remove(0), cluster.workers.remove(0));
+    let over = author.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    doomed.ok(&["pin", "add", &over]);
+    let completed = || author.json(&["task", "list", "--state", "completed"])["tasks"].as_array().unwrap().len();
+    let run = ["--api-url", &author.api, "--format", "json", "job", "run", "noop", "--over", &over, "--chunk", "1"];
+    let job = binary().args(run).stdout(Stdio::piped()).spawn().unwrap();
+    eventually("the job runs", || (completed() > 0).then_some(()));
+    let status = author.status_when("a leader", |status| status["leader"].is_string());
+    let leader = cluster.masters.iter().position(|master| status["leader"] == master.peer.as_str()).unwrap();
+    cluster.masters.remove(leader).kill();
+    doomed.kill();
+    let job: serde_json::Value = serde_json::from_slice(&job.wait_with_output().unwrap().stdout).unwrap();
+    assert!(job["tasks"] == TASKS && job["failed"] == serde_json::json!([]), "{job}");
+    eventually("each task has completed once", || (completed() == TASKS).then_some(()));
+}
