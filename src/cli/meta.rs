@@ -1,7 +1,7 @@
 //! `meta`: says what CIDs are, and finds CIDs by that.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeSet, HashSet, VecDeque},
     fs::File,
     io::{BufRead, BufReader, Read},
     path::{Path, PathBuf},
@@ -71,8 +71,8 @@ Examples:
         cids: Vec<String>,
     },
     /// Find CIDs by what they are
-    #[command(after_help = json_help::<MetaFound>("A condition is FIELD=VALUE, also with != ~ < <= > >=, where ~ finds words; a word alone is looked for in name, title, description and tags.
-Fields: name, title, description, type, size, tag, time, author, cid, and properties by their names. A * at the end of a value stands for any rest.
+    #[command(after_help = json_help::<MetaFound>("A condition is FIELD=VALUE, also with != ~ < <= > >=, where ~ finds words; a word alone is looked for in name, title, description, creator and tags.
+Fields: name, title, description, creator, type, size, tag, time, author, cid, and properties by their names. A * at the end of a value stands for any rest.
 'and' may be left out; 'or', 'not' and parentheses are known.
 
 Examples:
@@ -117,6 +117,9 @@ Examples:
         /// Write a table for spreadsheets, with a column for each property
         #[arg(long)]
         csv: bool,
+        /// Write a Parquet file with typed columns; needs a build with the feature 'parquet'
+        #[arg(long, conflicts_with = "csv")]
+        parquet: bool,
     },
     /// Take over records from such a file, as this node's own
     #[command(after_help = json_help::<MetaImported>("Tables may have commas, semicolons or tabs between their cells; the first line names the columns, of which only 'cid' is needed.
@@ -147,6 +150,9 @@ struct PutArgs {
     /// Description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
+    /// Person, organisation or program that made it
+    #[arg(long, value_name = "NAME")]
+    creator: Option<String>,
     /// Media type, such as application/pdf
     #[arg(long = "type", value_name = "TYPE")]
     media_type: Option<String>,
@@ -209,6 +215,7 @@ fn whole(record: &MetaRecord) -> String {
     for (name, text) in [
         ("", record.description.clone().unwrap_or_default()),
         ("", properties.join(", ")),
+        ("created by ", record.creator.clone().unwrap_or_default()),
         ("made from ", record.derived_from.join(", ")),
         ("said by ", said.join("")),
     ] {
@@ -234,7 +241,8 @@ pub async fn run(args: MetaArgs, context: &Context) -> Result<(), Failure> {
 async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Result<(), Failure> {
     match command {
         MetaCommand::Put(args) => {
-            let PutArgs { cid, name, title, description, media_type, size, tags, derived_from, properties } = *args;
+            let PutArgs { cid, name, title, description, creator, media_type, size, tags, derived_from, properties } =
+                *args;
             let (tags, properties) = (tags.into_iter().collect(), properties.into_iter().collect());
             let (author, time) = (None, None);
             let record = MetaRecord {
@@ -242,6 +250,7 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
                 name,
                 title,
                 description,
+                creator,
                 media_type,
                 size,
                 tags,
@@ -293,8 +302,14 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
             context
                 .show(&output, || format!("{} new records, by comparing with {} members", output.new, output.members))
         }
-        MetaCommand::Export { csv: true } => export_table(client).await,
-        MetaCommand::Export { csv: false } => export(client).await,
+        #[cfg(feature = "parquet")]
+        MetaCommand::Export { parquet: true, .. } => super::meta_parquet::export(client).await,
+        #[cfg(not(feature = "parquet"))]
+        MetaCommand::Export { parquet: true, .. } => Err(Failure::new(
+            "this build writes no Parquet; install with 'cargo install --features parquet', or use --csv",
+        )),
+        MetaCommand::Export { csv: true, .. } => export_table(client).await,
+        MetaCommand::Export { .. } => export(client).await,
         MetaCommand::Import { file, csv } => {
             context.note_stdin(std::slice::from_ref(&file));
             let output = import(&file, csv, client).await?;
@@ -304,7 +319,10 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
 }
 
 /// Calls `each` for every page of all records.
-async fn pages(client: &Client, mut each: impl FnMut(Vec<MetaRecord>) -> Result<(), Failure>) -> Result<(), Failure> {
+pub async fn pages(
+    client: &Client,
+    mut each: impl FnMut(Vec<MetaRecord>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let mut after = None::<String>;
     loop {
         let query = after.iter().map(|after| ("after", after.as_str())).collect::<Vec<_>>();
@@ -385,6 +403,8 @@ async fn import(file: &Path, csv: bool, client: &Client) -> Result<MetaImported,
     // Several requests at once keep both ends busy.
     let (mut sent, mut total) = (FuturesOrdered::new(), 0);
     let (mut waiting, mut size, mut wrong) = (Vec::new(), 0, None);
+    // The CIDs of the latest requests, the one being filled last.
+    let mut cids = VecDeque::from([HashSet::new()]);
     for record in records(file, csv)? {
         let record = match record {
             Ok(record) => record,
@@ -397,10 +417,14 @@ async fn import(file: &Path, csv: bool, client: &Client) -> Result<MetaImported,
         if size + bytes > REQUEST_BYTES {
             sent.push_back(take_over(client, std::mem::take(&mut waiting)));
             size = 0;
-            if sent.len() == PARALLEL {
-                total += sent.next().await.transpose()?.map_or(0, |part| part.imported);
-            }
+            cids.push_back(HashSet::new());
         }
+        // The last line about a CID wins, so an earlier request with it has to end first.
+        while sent.len() == PARALLEL || cids.iter().take(sent.len()).any(|earlier| earlier.contains(&record.cid)) {
+            total += sent.next().await.transpose()?.map_or(0, |part| part.imported);
+            cids.pop_front();
+        }
+        cids[sent.len()].insert(record.cid.clone());
         size += bytes;
         waiting.push(record);
     }

@@ -7,10 +7,18 @@ use encoding_rs::{UTF_8, WINDOWS_1252};
 use crate::{http::model::MetaRecord, metadata::Property};
 
 /// The columns of an export before those of the properties.
-const COLUMNS: [&str; 10] =
-    ["cid", "name", "title", "description", "type", "size", "tags", "derived_from", "author", "time"];
+const COLUMNS: [&str; 11] =
+    ["cid", "name", "title", "description", "creator", "type", "size", "tags", "derived_from", "author", "time"];
 /// Separates tags and CIDs in one cell.
 const INNER: char = '|';
+/// Begins the column of a property whose name is taken.
+const PROPERTY: &str = "property:";
+
+/// The name of a property's column.
+pub fn column(property: &str) -> String {
+    let taken = COLUMNS.contains(&property.to_lowercase().as_str()) || property.starts_with(PROPERTY);
+    if taken { format!("{PROPERTY}{property}") } else { property.into() }
+}
 
 /// The text of a file in UTF-8, in UTF-16 with a byte order mark, or else in Windows-1252.
 fn decoded(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
@@ -46,8 +54,10 @@ pub fn property(text: &str) -> Property {
 /// Reads a table. Its first line names the columns; those that are no part of a record become properties.
 pub fn read(bytes: &[u8]) -> Result<Vec<MetaRecord>, String> {
     let text = decoded(bytes);
+    // Excel may name the separator in a line of its own.
+    let text = text.strip_prefix("sep=").and_then(|rest| rest.split_once('\n')).map_or(&*text, |(_, table)| table);
     let mut rows = csv::ReaderBuilder::new();
-    let mut rows = rows.delimiter(separator(&text)).flexible(true).trim(csv::Trim::All).from_reader(text.as_bytes());
+    let mut rows = rows.delimiter(separator(text)).flexible(true).trim(csv::Trim::All).from_reader(text.as_bytes());
     let header = rows.headers().map_err(|e| e.to_string())?.clone();
     let columns: Vec<String> = header.iter().map(str::to_lowercase).collect();
     if !columns.iter().any(|column| column == "cid") {
@@ -68,6 +78,7 @@ pub fn read(bytes: &[u8]) -> Result<Vec<MetaRecord>, String> {
                 "name" => record.name = Some(text),
                 "title" => record.title = Some(text),
                 "description" => record.description = Some(text),
+                "creator" => record.creator = Some(text),
                 "type" => record.media_type = Some(text),
                 "size" => {
                     let size = number(cell).and_then(|size| u64::try_from(size).ok());
@@ -78,7 +89,9 @@ pub fn read(bytes: &[u8]) -> Result<Vec<MetaRecord>, String> {
                 "derived_from" => record.derived_from = parts().collect(),
                 // Both are those of the import.
                 "author" | "time" => {}
-                _ => drop(record.properties.insert(title.to_owned(), property(cell))),
+                _ => drop(
+                    record.properties.insert(title.strip_prefix(PROPERTY).unwrap_or(title).to_owned(), property(cell)),
+                ),
             }
         }
         if record.cid.is_empty() {
@@ -86,6 +99,7 @@ pub fn read(bytes: &[u8]) -> Result<Vec<MetaRecord>, String> {
         }
         out.push(record);
     }
+    super::meta_dates::normalise(&mut out);
     Ok(out)
 }
 
@@ -98,7 +112,8 @@ impl Writer {
     /// A writer, and the line with the names of the columns. It begins with the mark by which spreadsheets know UTF-8.
     pub fn new(properties: BTreeSet<String>) -> (Writer, Vec<u8>) {
         let properties: Vec<String> = properties.into_iter().collect();
-        let columns = COLUMNS.iter().copied().chain(properties.iter().map(String::as_str));
+        let more: Vec<String> = properties.iter().map(|name| column(name)).collect();
+        let columns = COLUMNS.iter().copied().chain(more.iter().map(String::as_str));
         let header = ["\u{feff}".as_bytes(), &line(columns)].concat();
         (Writer { properties }, header)
     }
@@ -112,6 +127,7 @@ impl Writer {
             or_empty(&record.name),
             or_empty(&record.title),
             or_empty(&record.description),
+            or_empty(&record.creator),
             or_empty(&record.media_type),
             record.size.map(|size| size.to_string()).unwrap_or_default(),
             join(record.tags.iter().map(String::as_str).collect()),
@@ -151,7 +167,14 @@ mod tests {
         let windows = WINDOWS_1252.encode(&table).0.into_owned();
         let comma = table.replace("; 2026", " 2026").replace(';', ",").replace("Zürich 2026", "Zürich; 2026");
         let marked = format!("\u{feff}{}", comma.replace(',', "\t"));
-        for bytes in [table.clone().into_bytes(), utf16, windows, comma.into_bytes(), marked.into_bytes()] {
+        for bytes in [
+            format!("sep=;\r\n{table}").into_bytes(),
+            table.clone().into_bytes(),
+            utf16,
+            windows,
+            comma.into_bytes(),
+            marked.into_bytes(),
+        ] {
             let records = read(&bytes).unwrap();
             let [record] = &records[..] else { panic!("{records:?}") };
             assert_eq!((record.cid.as_str(), record.name.as_deref()), ("bafy", Some("Zürich; 2026.pdf")));
@@ -171,11 +194,14 @@ mod tests {
             cid: "bafy".into(),
             title: Some("a \"quoted\", title\nin two lines".into()),
             tags: ["x".to_owned(), "y".to_owned()].into(),
-            properties: [("draft".to_owned(), Property::Flag(true)), ("no".to_owned(), Property::Text("0041".into()))]
-                .into(),
+            properties: [
+                ("draft".to_owned(), Property::Flag(true)),
+                ("Size".to_owned(), Property::Text("0041".into())),
+            ]
+            .into(),
             ..MetaRecord::default()
         };
-        let (writer, mut bytes) = Writer::new(["draft".to_owned(), "no".to_owned(), "other".to_owned()].into());
+        let (writer, mut bytes) = Writer::new(["draft".to_owned(), "Size".to_owned(), "other".to_owned()].into());
         bytes.extend(writer.line(&record));
         assert_eq!(read(&bytes).unwrap(), [record]);
     }

@@ -34,6 +34,9 @@ mod list_pins;
 mod ls;
 mod members;
 mod meta;
+mod meta_dates;
+#[cfg(feature = "parquet")]
+mod meta_parquet;
 mod meta_table;
 mod output;
 mod peers;

@@ -1,19 +1,25 @@
 //! Metadata about content: what a CID names, as signed records that members of a space share without a server.
 //!
-//! [`record`] has the records, [`store`] keeps them with their index, [`query`] is the query language, and [`sync`] exchanges
-//! records with other members: new ones by gossip, and what gossip lost by set reconciliation with one of them at a time, for which [`sketch`] finds few differences at once.
+//! [`record`] has the records, [`store`] keeps them with their [`index`], [`query`] is the query language, and [`sync`] exchanges
+//! records with other members: new ones by gossip, and what gossip lost by set reconciliation with one of them at a time ([`replica`]), for which [`sketch`] finds few differences at once.
 //! Invariants: the newest record of an author about a CID replaces older ones, on every node alike; nothing is stored without a
 //! valid signature by an author that the space allows. Start with [`Metadata`].
 
 mod error;
+mod fair_queue;
 #[cfg(test)]
 mod fault_tests;
+mod index;
 pub mod media_type;
 pub mod query;
 pub mod record;
+mod replica;
+mod search;
+mod signature;
 pub mod sketch;
 pub mod store;
 pub mod sync;
+mod tables;
 #[cfg(test)]
 mod tests;
 pub mod wire;
@@ -90,12 +96,14 @@ impl Metadata {
     /// # Errors
     /// [`MetadataError::Invalid`] for a record beyond the limits, and then none is stored; errors of the disk.
     pub async fn put(&self, records: Vec<(Cid, Option<Record>)>) -> Result<Vec<Entry>, MetadataError> {
+        self.put_at(records, time::unix_ms()).await
+    }
+
+    async fn put_at(&self, records: Vec<(Cid, Option<Record>)>, now_ms: u64) -> Result<Vec<Entry>, MetadataError> {
         let key = self.inner.repo.keypair().clone();
         let entries = self.with(move |store| {
-            let stamps = store.stamps(time::unix_ms(), records.len());
-            let signed =
-                records.into_iter().zip(stamps).map(|((cid, record), stamp)| Entry::sign(&key, cid, stamp, record));
-            let entries = signed.collect::<Result<Vec<_>, _>>()?;
+            let stamps = store.stamps(&key.public().to_peer_id(), now_ms, records.len())?;
+            let entries = signature::sign(&key, records.into_iter().zip(stamps))?;
             store.insert(entries.clone(), &[], Durability::Immediate)?;
             Ok(entries)
         });
@@ -163,7 +171,9 @@ pub(crate) fn fuzz(data: &[u8]) {
     {
         query.scan();
     }
-    let _ = wire::Message::decode(data);
+    for entry in wire::Message::decode(data).iter().flat_map(|message| &message.entries) {
+        let _ = (entry.verify(), query::scan::terms(entry));
+    }
     if let Some(found) = sketch::Sketch::from_bytes(data) {
         let salt = found.salt();
         let _ = found.difference(&sketch::Sketch::new(salt));

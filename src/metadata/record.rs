@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::MetadataError;
+use super::{MetadataError, signature};
 use crate::base::{Cid, Keypair, PeerId, cbor};
 
 const TAG: &[u8] = b"ipfs-kit metadata v1\0";
 
-/// The largest encoded entry, in bytes.
+/// The largest encoded entry without its signature, in bytes.
 pub const MAX_ENTRY_BYTES: usize = 16 * 1024;
 /// Most tags, properties and sources of a record, each.
 const MAX_ITEMS: usize = 64;
@@ -27,6 +27,9 @@ pub struct Record {
     pub title: Option<String>,
     /// A description.
     pub description: Option<String>,
+    /// The person, organisation or program that made the content.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub creator: Option<String>,
     /// The media type, such as `application/pdf`; `inode/directory` for a folder.
     pub media_type: Option<String>,
     /// The size of all its files, in bytes.
@@ -52,6 +55,11 @@ pub enum Property {
 }
 
 impl Record {
+    /// The texts whose words are searched.
+    pub(super) fn texts(&self) -> impl Iterator<Item = &String> {
+        [&self.name, &self.title, &self.description, &self.creator].into_iter().flatten().chain(&self.tags)
+    }
+
     /// Checks the limits that the size alone does not set.
     fn check(&self) -> Result<(), MetadataError> {
         let invalid = |reason: String| Err(MetadataError::Invalid { reason });
@@ -71,7 +79,7 @@ impl Record {
     }
 }
 
-/// When an author wrote a record: the author's clock, or one after the newest stamp it knows if that is ahead. So a later
+/// When an author wrote a record: the author's clock, or one after its newest stamp if that is ahead. So a later
 /// record of an author has a greater stamp, even if its clock goes back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -88,7 +96,6 @@ impl Stamp {
         match self.count.checked_add(1) {
             _ if now_ms > self.ms => Stamp { ms: now_ms, count: 0 },
             Some(count) => Stamp { count, ..self },
-            // Another author may have sent the greatest count.
             None => Stamp { ms: self.ms.saturating_add(1), count: 0 },
         }
     }
@@ -106,39 +113,35 @@ pub struct Entry {
     pub stamp: Stamp,
     /// The record; `None` = the author has removed it.
     pub record: Option<Record>,
-    /// The author's signature over all of the above.
+    /// The author's signature over all of the above, or over the root of its batch.
     #[serde(with = "serde_bytes")]
     pub signature: Vec<u8>,
+    /// The hashes that lead from its id to the root of its batch; empty if it was signed alone.
+    #[serde(default, with = "serde_bytes", skip_serializing_if = "Vec::is_empty")]
+    pub path: Vec<u8>,
 }
 
 impl Entry {
     /// Signs a record with the author's key.
     pub fn sign(author: &Keypair, cid: Cid, stamp: Stamp, record: Option<Record>) -> Result<Self, MetadataError> {
-        record.as_ref().map_or(Ok(()), Record::check)?;
-        let invalid = |reason: &str| MetadataError::Invalid { reason: reason.into() };
-        let mut entry = Entry { author: author.public().to_peer_id(), cid, stamp, record, signature: Vec::new() };
-        if entry.author_key().is_none() {
-            return Err(invalid(
-                "this node has an RSA key, which its peer ID does not contain; an Ed25519 key is needed",
-            ));
-        }
-        entry.signature = author.sign(&entry.message()).map_err(|_| invalid("it cannot be signed"))?;
-        let bytes = cbor::to_vec(&entry).len();
+        Ok(signature::sign(author, [((cid, record), stamp)])?.remove(0))
+    }
+
+    /// [`Entry::message`], if the entry is within the limits.
+    pub(super) fn checked_message(&self) -> Result<Vec<u8>, MetadataError> {
+        self.record.as_ref().map_or(Ok(()), Record::check)?;
+        let message = self.message();
+        let bytes = message.len();
         if bytes > MAX_ENTRY_BYTES {
             return Err(MetadataError::Invalid {
                 reason: format!("it takes {bytes} bytes, at most {MAX_ENTRY_BYTES} are allowed"),
             });
         }
-        Ok(entry)
+        Ok(message)
     }
 
-    /// The author's public key, which the peer ID holds unless the key is long.
-    fn author_key(&self) -> Option<libp2p::identity::PublicKey> {
-        let hash = self.author.as_ref();
-        (hash.code() == 0).then(|| libp2p::identity::PublicKey::try_decode_protobuf(hash.digest()).ok()).flatten()
-    }
-
-    fn message(&self) -> Vec<u8> {
+    /// The bytes that are signed or hashed.
+    pub(super) fn message(&self) -> Vec<u8> {
         let mut message = TAG.to_vec();
         message.extend(cbor::to_vec(&(&self.author, &self.cid, self.stamp, &self.record)));
         message
@@ -146,12 +149,7 @@ impl Entry {
 
     /// Checks limits and signature.
     pub fn verify(&self) -> Result<(), MetadataError> {
-        self.record.as_ref().map_or(Ok(()), Record::check)?;
-        let signed = self.author_key().is_some_and(|key| key.verify(&self.message(), &self.signature));
-        if signed {
-            return Ok(());
-        }
-        Err(MetadataError::Refused { author: self.author, reason: "its signature is wrong".into() })
+        signature::Verifier::default().verify(self)
     }
 
     /// The entry's id, by which nodes compare what they have.

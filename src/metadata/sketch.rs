@@ -87,7 +87,7 @@ impl Sketch {
         while let Some(at) = open.pop() {
             let Cell { count, id, check } = self.cells[at];
             // A cell with one id shows it, and without that one other cells may have one left.
-            if count.abs() != 1 || check != self.check(id) || !self.positions(id).contains(&at) {
+            if count.unsigned_abs() != 1 || check != self.check(id) || !self.positions(id).contains(&at) {
                 continue;
             }
             if own.len() + others.len() == CELLS {
@@ -170,6 +170,9 @@ mod tests {
     fn damaged_bytes_are_refused_or_end_in_no_answer() {
         let bytes = sketch(3, 0..50).to_bytes();
         assert_eq!(Sketch::from_bytes(&bytes[1..]), None);
+        let mut least = Sketch::new(3);
+        least.cells[0].count = i16::MIN;
+        assert_eq!(least.difference(&Sketch::new(3)), None);
         for at in (8..bytes.len()).step_by(97) {
             let mut bytes = bytes.clone();
             bytes[at] ^= 0x55;

@@ -1,5 +1,7 @@
 //! Records in a repo, and two nodes that exchange theirs.
 
+mod simulation;
+
 use std::{sync::Arc, time::Duration};
 
 use negentropy::NegentropyStorageBase;
@@ -48,7 +50,12 @@ async fn records_are_found_replaced_removed_and_still_there_after_a_restart() {
     let video = Record { media_type: Some("video/mp4".into()), ..record("Trip.mp4", &["holiday"], 5_000) };
     let report = Record {
         title: Some("Annual report".into()),
-        properties: [("pages".to_owned(), Property::Number(12))].into(),
+        properties: [
+            ("pages".to_owned(), Property::Number(12)),
+            ("due".to_owned(), Property::Text("2026-03-01".into())),
+        ]
+        .into(),
+        creator: Some("Ada Lovelace".into()),
         ..record("a.pdf", &["report", "Work"], 70)
     };
     let records = vec![(cid("a"), Some(report)), (cid("b"), Some(video)), (cid("c"), Some(record("c", &[], 1)))];
@@ -63,6 +70,9 @@ async fn records_are_found_replaced_removed_and_still_there_after_a_restart() {
         ("size>=70", &["Trip.mp4", "a.pdf"]),
         ("pages>10 pages<13", &["a.pdf"]),
         ("pages=12", &["a.pdf"]),
+        ("creator=ada* lovelace", &["a.pdf"]),
+        ("due>2026-02-28 due<=2026-03-01", &["a.pdf"]),
+        ("due>2026-03-01", &[]),
         ("not tag=report time>1h", &["c", "Trip.mp4"]),
         ("name=c or holiday", &["c", "Trip.mp4"]),
         ("time<1h", &[]),
@@ -95,17 +105,27 @@ async fn every_index_finds_what_a_look_at_all_records_finds() {
     let metadata = new(&folder);
     let words = ["Zürich", "report", "re", "a b", "x".repeat(100).leak(), "A-B", "ἀρχή", "re*"];
     let random = |n: u64| n.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
-    let records = (0..400u64).map(|n| {
+    let records = (0..1_200u64).map(|n| {
         let word = |salt| words[random(n * 7 + salt) as usize % words.len()];
         let record = Record {
             title: Some(format!("{} {}", word(1), word(2))),
             media_type: Some(format!("text/{}", random(n) % 3)),
-            properties: [("p".to_owned(), Property::Text(word(3).into()))].into(),
+            properties: [
+                ("p".to_owned(), Property::Text(word(3).into())),
+                ("n".to_owned(), Property::Number(n as i64 % 9 - 4)),
+            ]
+            .into(),
             ..record(word(4), &[word(5)], random(n + 9) % 50)
         };
-        (cid(&n.to_string()), Some(record))
+        // Most replace or remove earlier ones, and they arrive in any order.
+        let stamp = Stamp { ms: time::unix_ms() - random(n * n) % 7_200_000, count: n as u32 };
+        ((cid(&(random(n * 31) % 400).to_string()), Some(record).filter(|_| n % 10 > 0)), stamp)
     });
-    metadata.put(records.collect()).await.unwrap();
+    let entries = signature::sign(&Keypair::generate_ed25519(), records).unwrap();
+    let insert = |store: &Store, part: &[Entry]| store.insert(part.to_vec(), &[], Durability::Immediate).map(drop);
+    metadata.with(move |store| entries.chunks(50).try_for_each(|part| insert(store, part))).await.unwrap();
+    drop(metadata);
+    let metadata = new(&folder);
     let (all, _) = metadata.page(None).await.unwrap();
     let mut indexes = std::collections::BTreeSet::new();
     let fields = ["name", "title", "tag", "type", "p", "text", "description"];
@@ -114,13 +134,22 @@ async fn every_index_finds_what_a_look_at_all_records_finds() {
         values.flat_map(move |value| ["=", "~"].map(|sign| format!("{field}{sign}\"{value}\"")))
     });
     let numbers = ["size<7", "size<=7", "size>7", "size>=7", "size=7", "size!=7", "time>1h", "time<1h", "time<=0s"];
-    for text in texts.chain(numbers.map(str::to_owned)) {
+    let several =
+        ["n<0", "n>=-1 size>20", "tag=re or report or n=3", "(re or zürich) type=text/1 time<1h", "re or not a"];
+    let own = [format!("cid={}", all[0].cid), format!("author={}", all[0].author)];
+    for text in texts.chain(numbers.map(str::to_owned)).chain(several.map(str::to_owned)).chain(own) {
         let mut query = Query::parse(&text, time::unix_ms()).unwrap();
         query.limit = 1_000;
         let found = metadata.find(query.clone()).await.unwrap();
         indexes.insert(found.index.split(' ').next().unwrap_or_default().to_owned());
-        let expected = all.iter().filter(|entry| query.condition.matches(entry)).count();
-        assert_eq!(found.entries.len(), expected, "{text} by {}", found.index);
+        let mut expected: Vec<_> = all.iter().filter(|entry| query.condition.matches(entry)).cloned().collect();
+        expected.sort_by_key(|entry| std::cmp::Reverse(entry.stamp));
+        assert!(found.entries == expected, "{text} by {}", found.index);
+        for order in [Order::Newest, Order::Oldest] {
+            let first = metadata.find(Query { order, limit: 7, ..query.clone() }).await.unwrap();
+            assert!(first.entries.iter().eq(expected.iter().take(7)), "{text}, {order:?}");
+            expected.reverse();
+        }
     }
     assert!(indexes.len() >= 7, "{indexes:?}");
 }
@@ -214,20 +243,42 @@ async fn a_lost_index_is_made_anew_from_the_records() {
     let folder = tempfile::tempdir().unwrap();
     let repo = Repo::open(folder.path(), StoreOptions::default()).unwrap();
     let metadata = Metadata::new(repo.clone());
-    let records = ["a", "b"].map(|name| (cid(name), Some(record(name, &["kept"], 1)))).to_vec();
-    metadata.put(records).await.unwrap();
-    assert_eq!(found(&metadata, "tag=kept").await, ["b", "a"]);
+    let records = (0..300).map(|n| (cid(&n.to_string()), Some(record(&n.to_string(), &["kept"], n))));
+    metadata.put(records.collect()).await.unwrap();
+    assert_eq!(found(&metadata, "size<2").await, ["1", "0"]);
     let kv = repo.open_kv(FILE).unwrap();
+    // Also the totals and counts of version 2.
     let mut batch = crate::store::Batch::new();
-    batch.delete("meta", &b"indexed"[..]);
+    batch.put("meta", &b"indexed"[..], [1, 0, 0, 0, 1, 44]);
+    batch.put("meta", &b"totals"[..], [&[2], &cbor::to_vec(&metadata.totals().await.unwrap())[..]].concat());
+    batch.put("counts", repo.keypair().public().to_peer_id().to_bytes(), 300u64.to_be_bytes());
     batch.clear("terms");
-    batch.clear("by_id");
     kv.commit(batch, Durability::Immediate).unwrap();
     // The records are there, the rows that find them are not.
-    assert_eq!(found(&metadata, "tag=kept").await, [""; 0]);
+    assert_eq!(found(&metadata, "size<2").await, [""; 0]);
     let metadata = Metadata::new(repo);
-    assert_eq!(found(&metadata, "tag=kept").await, ["b", "a"]);
-    assert_eq!(metadata.with(|store| store.ids()).await.unwrap().size().unwrap(), 2);
+    assert_eq!(found(&metadata, "size<2").await, ["1", "0"]);
+    metadata.put_at(vec![(cid("1"), None)], 0).await.unwrap();
+    assert_eq!(found(&metadata, "size<2").await, ["0"]);
+    assert_eq!(metadata.with(|store| store.ids()).await.unwrap().size().unwrap(), 300);
+}
+
+#[tokio::test]
+async fn a_common_term_costs_no_more_than_the_results_and_every_word_is_found() {
+    let folder = tempfile::tempdir().unwrap();
+    let metadata = new(&folder);
+    let words: Vec<String> = (0..2_000).map(|n| format!("w{n}")).collect();
+    let long = Record { description: Some(words.join(" ")), ..record("long", &[], 1) };
+    let short = (0..600).map(|n| (cid(&n.to_string()), Some(record("short", &["common"], n))));
+    metadata
+        .put(["a", "b", "c"].map(|name| (cid(name), Some(long.clone()))).into_iter().chain(short).collect())
+        .await
+        .unwrap();
+    assert_eq!(found(&metadata, "w999").await, ["long"; 3]);
+    for text in ["tag=common time>7d", "tag=common size<300", "tag=none or short"] {
+        let found = metadata.find(Query { limit: 10, ..Query::parse(text, time::unix_ms()).unwrap() }).await.unwrap();
+        assert_eq!((found.entries.len(), found.compared), (10, 10), "{text} by {}", found.index);
+    }
 }
 
 #[tokio::test]

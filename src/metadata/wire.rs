@@ -58,13 +58,14 @@ impl Message {
         let mut out: Vec<(usize, Message)> = Vec::new();
         for entry in entries {
             let Some(credential) = credential(&entry)? else { continue };
-            let bytes = cbor::to_vec(&entry).len() + credential.len() + 64;
-            if out.last().is_none_or(|(size, _)| size + bytes > MAX_MESSAGE_BYTES - 64) {
+            let (bytes, author_bytes) = (cbor::to_vec(&entry).len(), credential.len() + 64);
+            if out.last().is_none_or(|(size, _)| size + bytes + author_bytes > MAX_MESSAGE_BYTES - 64) {
                 out.push((0, Message { v: 1, ..Message::default() }));
             }
             let Some((size, message)) = out.last_mut() else { continue };
             *size += bytes;
             if !message.authors.iter().any(|(author, _)| *author == entry.author) {
+                *size += author_bytes;
                 message.authors.push((entry.author, credential));
             }
             message.entries.push(entry);

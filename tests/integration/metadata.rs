@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use ipfs_kit::base::{Block, Codec, Hash};
+
 use crate::common::{Daemon, Start, binary, eventually};
 
 #[test]
@@ -48,4 +50,50 @@ fn nodes_that_name_the_same_space_share_the_records_of_its_authors() {
     assert_eq!((&record["title"], &record["cid"]), (&other["title"], &other["cid"]));
     fs::write(&table, "name;size\na;1\n").unwrap();
     assert!(third.fails(&["meta", "import", table.to_str().unwrap()]).contains("no column 'cid'"));
+}
+
+fn cid(text: &str) -> String {
+    Block::new(Codec::Raw, Hash::Sha2_256, text.as_bytes().to_vec()).unwrap().cid().to_string()
+}
+
+#[test]
+#[ignore = "slow; .ci/run slow runs it"]
+fn five_members_agree_after_three_were_killed_while_they_wrote() {
+    let (mut cluster, folder) = (crate::common::Cluster::start(1, 3), tempfile::tempdir().unwrap());
+    let (file, mut acknowledged) = (folder.path().join("records.jsonl"), Vec::new());
+    for round in 0..3 {
+        let (writer, mut names) = (cluster.workers.remove(0), (0..).map(|n| cid(&format!("{round} {n}"))));
+        let records = || writer.json(&["meta", "query", &format!("author={}", writer.peer)])["records"].clone();
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                for _ in 0..200 {
+                    let cids: Vec<String> = names.by_ref().take(40).collect();
+                    let lines: String = cids.iter().map(|cid| format!("{{\"cid\": \"{cid}\"}}\n")).collect();
+                    fs::write(&file, lines).unwrap();
+                    if !binary()
+                        .args(["--api-url", &writer.api, "meta", "import"])
+                        .arg(&file)
+                        .output()
+                        .unwrap()
+                        .status
+                        .success()
+                    {
+                        break;
+                    }
+                    acknowledged.extend(cids);
+                }
+            });
+            eventually("it writes", || (records().as_array().unwrap().len() == 100).then_some(()));
+            writer.signal(rustix::process::Signal::KILL);
+        });
+        let restarted = cluster.restart(&writer.kill());
+        cluster.workers.push(restarted);
+    }
+    let digest = |daemon: &Daemon| daemon.json(&["meta", "stats"])["digest"].clone();
+    eventually("the same records", || {
+        let wanted = digest(&cluster.leecher);
+        cluster.workers.iter().chain(&cluster.masters).all(|member| digest(member) == wanted).then_some(())
+    });
+    let exported = String::from_utf8(cluster.leecher.ok(&["meta", "export"])).unwrap();
+    assert!(acknowledged.len() >= 240 && acknowledged.iter().all(|cid| exported.contains(cid)));
 }

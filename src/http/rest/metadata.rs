@@ -38,6 +38,8 @@ pub struct MetaRecord {
     pub title: Option<String>,
     /// Description
     pub description: Option<String>,
+    /// Person, organisation or program that made the content
+    pub creator: Option<String>,
     /// Media type, such as `application/pdf`; `inode/directory` for a folder
     #[serde(rename = "type")]
     pub media_type: Option<String>,
@@ -148,7 +150,7 @@ type Reply<T> = Result<axum::Json<T>, HttpError>;
 
 impl From<Entry> for MetaRecord {
     fn from(Entry { author, cid, stamp, record, .. }: Entry) -> Self {
-        let Record { name, title, description, media_type, size, tags, derived_from, properties } =
+        let Record { name, title, description, creator, media_type, size, tags, derived_from, properties } =
             record.unwrap_or_default();
         let time = i64::try_from(stamp.ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
         MetaRecord {
@@ -156,6 +158,7 @@ impl From<Entry> for MetaRecord {
             name,
             title,
             description,
+            creator,
             media_type,
             size,
             tags,
@@ -169,9 +172,9 @@ impl From<Entry> for MetaRecord {
 
 impl MetaRecord {
     fn read(self) -> Result<(Cid, Record), HttpError> {
-        let MetaRecord { name, title, description, media_type, size, tags, properties, .. } = self;
+        let MetaRecord { name, title, description, creator, media_type, size, tags, properties, .. } = self;
         let derived_from = self.derived_from.iter().map(|text| cid::parse(text)).collect::<Result<_, _>>()?;
-        let record = Record { name, title, description, media_type, size, tags, derived_from, properties };
+        let record = Record { name, title, description, creator, media_type, size, tags, derived_from, properties };
         Ok((cid::parse(&self.cid)?, record))
     }
 }

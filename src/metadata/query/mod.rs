@@ -18,7 +18,7 @@ pub const MAX_LIMIT: usize = 10_000;
 /// A part of a record that conditions name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Field {
-    /// Name, title, description and tags.
+    /// Name, title, description, creator and tags.
     Text,
     /// The CID.
     Cid,
@@ -30,6 +30,8 @@ pub enum Field {
     Title,
     /// The description.
     Description,
+    /// The creator.
+    Creator,
     /// The media type.
     Type,
     /// The size in bytes.
@@ -138,10 +140,8 @@ impl Field {
         let Some(record) = &entry.record else { return Vec::new() };
         let one = |text: &Option<String>| text.iter().cloned().collect::<Vec<_>>();
         match self {
-            Field::Text => {
-                let texts = [&record.name, &record.title, &record.description];
-                texts.into_iter().flatten().chain(&record.tags).cloned().collect()
-            }
+            Field::Text => record.texts().cloned().collect(),
+            Field::Creator => one(&record.creator),
             Field::Cid => vec![entry.cid.to_string()],
             Field::Author => vec![entry.author.to_string()],
             Field::Name => one(&record.name),
@@ -200,17 +200,25 @@ impl Condition {
                     wanted.iter().all(|word| found.iter().any(|found| fits(found, word)))
                 }
                 _ => {
-                    let (Some(found), Some(limit)) = (field.number(entry), *number) else { return false };
-                    match operator {
-                        Operator::Less => found < limit,
-                        Operator::LessOrEqual => found <= limit,
-                        Operator::Greater => found > limit,
-                        _ => found >= limit,
-                    }
+                    let order = match number {
+                        Some(limit) => field.number(entry).map(|found| found.cmp(limit)),
+                        None => field.texts(entry).first().and_then(|found| Some(day(found)?.cmp(&day(text)?))),
+                    };
+                    order.is_some_and(|order| match operator {
+                        Operator::Less => order.is_lt(),
+                        Operator::LessOrEqual => order.is_le(),
+                        Operator::Greater => order.is_gt(),
+                        _ => order.is_ge(),
+                    })
                 }
             },
         }
     }
+}
+
+/// The day with which a text begins, written as 2026-12-31.
+fn day(text: &str) -> Option<jiff::civil::Date> {
+    text.get(..10)?.parse().ok()
 }
 
 /// Whether a text is the pattern, or begins with what is before its `*`.

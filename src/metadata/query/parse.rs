@@ -130,6 +130,7 @@ impl<'a> Parser<'a> {
             "name" => Field::Name,
             "title" => Field::Title,
             "description" => Field::Description,
+            "creator" => Field::Creator,
             "type" => Field::Type,
             "size" => Field::Size,
             "tag" => Field::Tag,
@@ -142,10 +143,12 @@ impl<'a> Parser<'a> {
         let text = if matches!(field, Field::Cid | Field::Author) { text } else { text.to_lowercase() };
         let number = self.number(&field, &text);
         let compares = operator.is_some_and(|o| !matches!(o, Operator::Equal | Operator::Words));
-        if number.is_none() && (compares || field == Field::Size || field == Field::Time) {
+        let is_day = matches!(field, Field::Property(_)) && text.len() == 10 && super::day(&text).is_some();
+        if number.is_none() && !is_day && (compares || field == Field::Size || field == Field::Time) {
             self.at = start;
             return Err(self.wrong(match field {
                 Field::Time => "a time is written as 2026-12-31, 2026-12-31T10:00:00Z or, back from now, as 12h or 7d",
+                Field::Property(_) => "a number is needed, such as 100 or 10MiB, or a day such as 2026-12-31",
                 _ => "a number is needed, such as 100 or 10MiB",
             }));
         }

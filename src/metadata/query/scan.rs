@@ -1,184 +1,231 @@
-//! Sans-IO: the index of the records, and which part of it a query reads.
+//! Sans-IO: the terms under which a record is indexed, and which of them a query reads.
 //!
-//! A row's key is a kind, a term and the number of the entry; its value is empty. Terms of numbers have 8 bytes, others end with
-//! a zero byte. The rows of a term are so in the order in which its entries were stored, which makes most writes appends.
+//! A term begins with its kind. Numbers have 8 bytes, texts end with a zero byte.
 
-use std::collections::BTreeSet;
+use std::{
+    fmt,
+    ops::{Range, RangeInclusive},
+};
+
+use sha2::{Digest, Sha256};
 
 use super::{Condition, Field, Operator, words};
-use crate::metadata::record::Entry;
+use crate::{
+    base::{Cid, PeerId},
+    metadata::record::{Entry, Property},
+};
 
 /// Longest term of a text, in bytes; longer ones are cut, so every candidate is checked anyway.
 const MAX_TERM_BYTES: usize = 64;
-/// Most words of a record in the index.
-const MAX_WORDS: usize = 256;
 
-/// The number of an entry, as the tables have it.
-pub type Number = [u8; 5];
-
-/// The bytes of a number.
-pub fn number(value: u64) -> Number {
-    let [.., a, b, c, d, e] = value.to_be_bytes();
-    [a, b, c, d, e]
-}
-
-/// The number of these bytes.
-pub fn value([a, b, c, d, e]: Number) -> u64 {
-    u64::from_be_bytes([0, 0, 0, a, b, c, d, e])
-}
-
-/// The kinds of terms, in the first byte of a key.
+/// The kinds of terms, in their first byte. Lower ones promise fewer records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 enum Kind {
-    Time = 1,
-    Word = 2,
-    Tag = 3,
-    Type = 4,
-    Name = 5,
-    Property = 6,
-    Size = 7,
+    Cid = 1,
+    Name = 2,
+    Property = 3,
+    Tag = 4,
+    Word = 5,
+    Creator = 6,
+    Type = 7,
     Author = 8,
+    Number = 9,
+    Size = 10,
 }
 
-fn number_term(kind: Kind, number: i64) -> Vec<u8> {
-    // The sign bit is turned over, so that bytes have the order of the numbers.
-    [&[kind as u8][..], &(number as u64 ^ 1 << 63).to_be_bytes()].concat()
+fn short_hash(bytes: &[u8]) -> [u8; 8] {
+    let digest = Sha256::digest(bytes);
+    std::array::from_fn(|at| digest[at])
 }
 
-/// A text's beginning of a key, without the zero byte at its end.
-fn text_start(kind: Kind, text: &str) -> Vec<u8> {
-    let text = text.to_lowercase().replace('\0', " ");
-    let mut end = text.len().min(MAX_TERM_BYTES);
-    while !text.is_char_boundary(end) {
-        end -= 1;
+/// What stands for a CID in the index.
+pub fn cid_hash(cid: &Cid) -> [u8; 8] {
+    short_hash(cid.hash().digest())
+}
+
+fn hash_term(kind: Kind, hash: [u8; 8]) -> Vec<u8> {
+    [&[kind as u8][..], &hash].concat()
+}
+
+fn author_term(author: &PeerId) -> Vec<u8> {
+    hash_term(Kind::Author, short_hash(author.as_ref().digest()))
+}
+
+fn number_term(kind: Kind, name: &str, number: i64) -> Vec<u8> {
+    let mut term = text_term(kind, name);
+    // The sign bit is inverted, so that bytes have the order of the numbers.
+    term.extend((number as u64 ^ 1 << 63).to_be_bytes());
+    term
+}
+
+fn text_term(kind: Kind, text: &str) -> Vec<u8> {
+    let mut term = Vec::with_capacity(text.len().min(MAX_TERM_BYTES) + 10);
+    term.push(kind as u8);
+    term.extend(text.to_lowercase().bytes().take(MAX_TERM_BYTES).map(|byte| byte.max(1)));
+    term.push(0);
+    term
+}
+
+/// The terms of an entry, each once. Removed records have none.
+pub fn terms(entry: &Entry) -> Vec<Vec<u8>> {
+    let Some(record) = &entry.record else { return Vec::new() };
+    let mut out = Vec::with_capacity(24);
+    out.extend([author_term(&entry.author), hash_term(Kind::Cid, cid_hash(&entry.cid))]);
+    out.extend(record.tags.iter().map(|tag| text_term(Kind::Tag, tag)));
+    for (kind, text) in [(Kind::Type, &record.media_type), (Kind::Name, &record.name), (Kind::Creator, &record.creator)]
+    {
+        out.extend(text.iter().map(|text| text_term(kind, text)));
     }
-    [&[kind as u8], &text.as_bytes()[..end]].concat()
-}
-
-/// Newest first, so that most queries end early.
-fn time_term(ms: i64) -> Vec<u8> {
-    number_term(Kind::Time, -ms)
-}
-
-/// The keys of an entry's rows. Removed records have none.
-pub fn rows(entry: &Entry, number: Number) -> impl IntoIterator<Item = Vec<u8>> {
-    // The newest of a millisecond comes first, too.
-    let inverted = number.map(|byte| !byte);
-    let row = move |term: Vec<u8>| [&term[..], if term[0] == Kind::Time as u8 { &inverted } else { &number }].concat();
-    terms(entry).into_iter().map(row)
-}
-
-fn terms(entry: &Entry) -> BTreeSet<Vec<u8>> {
-    let Some(record) = &entry.record else { return BTreeSet::new() };
-    let text = |kind, text: &str| [&text_start(kind, text)[..], &[0]].concat();
-    let mut out = BTreeSet::from([time_term(i64::try_from(entry.stamp.ms).unwrap_or(i64::MAX))]);
-    out.insert(text(Kind::Author, &entry.author.to_string()));
-    out.extend(record.tags.iter().map(|tag| text(Kind::Tag, tag)));
-    out.extend(record.media_type.iter().map(|found| text(Kind::Type, found)));
-    out.extend(record.name.iter().map(|name| text(Kind::Name, name)));
-    out.extend(record.properties.iter().map(|(name, value)| text(Kind::Property, &format!("{name}={value}"))));
-    out.extend(record.size.and_then(|size| i64::try_from(size).ok()).map(|size| number_term(Kind::Size, size)));
-    let words: BTreeSet<String> = Field::Text.texts(entry).iter().flat_map(|text| words(text)).collect();
-    out.extend(words.iter().take(MAX_WORDS).map(|word| text(Kind::Word, word)));
-    out
-}
-
-/// The entry's number in the key of a row.
-pub fn entry_number(row: &[u8]) -> Option<Number> {
-    let number: Number = *row.last_chunk()?;
-    Some(if row[0] == Kind::Time as u8 { number.map(|byte| !byte) } else { number })
-}
-
-/// The rows that a query reads.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Scan {
-    /// The first key.
-    pub from: Vec<u8>,
-    /// The key after the last.
-    pub to: Vec<u8>,
-    /// What the index finds, for people.
-    pub about: String,
-    /// Whether the rows come newest first.
-    pub newest_first: bool,
-    /// How few records it promises: the smallest is chosen.
-    cost: u8,
-}
-
-fn everything() -> Scan {
-    let (from, to) = (vec![Kind::Time as u8], vec![Kind::Time as u8 + 1]);
-    Scan { from, to, about: "all records, newest first".into(), newest_first: true, cost: u8::MAX }
-}
-
-/// The key after all that begin with `start`.
-fn after(start: &[u8]) -> Vec<u8> {
-    // The first byte is a kind, which is never 255.
-    let kept = start.iter().rposition(|byte| *byte != u8::MAX).unwrap_or(0);
-    let mut out = start[..=kept].to_vec();
-    out[kept] += 1;
-    out
-}
-
-/// The index that finds the fewest candidates, as far as that can be told from the query alone.
-pub fn choose(condition: &Condition) -> Scan {
-    match condition {
-        Condition::All(all) => all.iter().map(choose).min_by_key(|scan| scan.cost).unwrap_or_else(everything),
-        Condition::Any(_) | Condition::Not(_) => everything(),
-        Condition::Compare { field, operator, text, number } => {
-            compare(field, *operator, text, *number).unwrap_or_else(everything)
+    for (name, value) in &record.properties {
+        out.push(text_term(Kind::Property, &format!("{name}={value}")));
+        if let Property::Number(number) = value {
+            out.push(number_term(Kind::Number, name, *number));
         }
     }
+    out.extend(Field::Size.number(entry).map(|size| number_term(Kind::Size, "", size)));
+    out.extend(record.texts().flat_map(|text| words(text)).map(|word| text_term(Kind::Word, &word)));
+    out.sort_unstable();
+    out.dedup();
+    out
+}
+
+/// The part of the index that a query reads. It finds at least the records that match.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scan {
+    /// The records with a term in a range.
+    Terms {
+        /// Terms of one kind.
+        range: Range<Vec<u8>>,
+        /// What they stand for, for people.
+        about: String,
+        /// Lower for fewer records.
+        cost: u8,
+    },
+    /// The records that any of these finds.
+    Union(Vec<Scan>),
+    /// The records that the cheapest scan finds, narrowed by the others while they are many.
+    Intersection(Box<Scan>, Vec<Scan>),
+}
+
+impl Scan {
+    /// The terms from those that begin with `first` to those that begin with `last`.
+    fn between(first: Vec<u8>, last: &[u8], about: String, wide: bool) -> Scan {
+        // The first byte is a kind, which is never 255.
+        let kept = last.iter().rposition(|byte| *byte != u8::MAX).unwrap_or(0);
+        let mut after = last[..=kept].to_vec();
+        after[kept] += 1;
+        Scan::Terms { cost: first[0] + 10 * u8::from(wide), range: first..after, about }
+    }
+
+    fn cost(&self) -> u8 {
+        match self {
+            Scan::Terms { cost, .. } => *cost,
+            Scan::Union(scans) => scans.iter().map(Scan::cost).max().unwrap_or(0),
+            Scan::Intersection(first, _) => first.cost(),
+        }
+    }
+}
+
+impl fmt::Display for Scan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let joined = |scans: &[Scan], by| scans.iter().map(Scan::to_string).collect::<Vec<_>>().join(by);
+        match self {
+            Scan::Terms { about, .. } => f.write_str(about),
+            Scan::Union(scans) => write!(f, "({})", joined(scans, " or ")),
+            Scan::Intersection(first, others) => write!(f, "{first} and {}", joined(others, " and ")),
+        }
+    }
+}
+
+/// The scan that finds the fewest candidates, as far as the query alone tells.
+pub fn choose(condition: &Condition) -> Scan {
+    let about = if times(condition) == (0..=u64::MAX) { "all records" } else { "time" };
+    // Every record has one author.
+    let any = [Kind::Author as u8];
+    indexed(condition).unwrap_or_else(|| Scan::between(any.into(), &any, about.into(), true))
+}
+
+/// The times in which matching records were written, in milliseconds. Every row of the index has its record's.
+pub fn times(condition: &Condition) -> RangeInclusive<u64> {
+    match condition {
+        Condition::All(all) => {
+            all.iter().map(times).fold(0..=u64::MAX, |a, b| *a.start().max(b.start())..=*a.end().min(b.end()))
+        }
+        Condition::Compare { field: Field::Time, operator, number: Some(ms), .. } => {
+            let (least, most) = bounds(*operator, *ms);
+            least.max(0) as u64..=most.max(0) as u64
+        }
+        _ => 0..=u64::MAX,
+    }
+}
+
+fn bounds(operator: Operator, number: i64) -> (i64, i64) {
+    match operator {
+        Operator::Less => (i64::MIN, number.saturating_sub(1)),
+        Operator::LessOrEqual => (i64::MIN, number),
+        Operator::Greater => (number.saturating_add(1), i64::MAX),
+        Operator::GreaterOrEqual => (number, i64::MAX),
+        Operator::Equal => (number, number),
+        Operator::Words => (i64::MIN, i64::MAX),
+    }
+}
+
+fn indexed(condition: &Condition) -> Option<Scan> {
+    match condition {
+        Condition::All(all) => intersection(all.iter().filter_map(indexed).collect()),
+        Condition::Any(any) => any.iter().map(indexed).collect::<Option<_>>().map(Scan::Union),
+        Condition::Not(_) => None,
+        Condition::Compare { field, operator, text, number } => compare(field, *operator, text, *number),
+    }
+}
+
+fn intersection(mut scans: Vec<Scan>) -> Option<Scan> {
+    scans.sort_by_key(Scan::cost);
+    if scans.len() < 2 { scans.pop() } else { Some(Scan::Intersection(Box::new(scans.remove(0)), scans)) }
+}
+
+/// The term of a text, or with a `*` at its end those that begin with it.
+fn pattern(kind: Kind, text: &str, about: String) -> Scan {
+    let start = text.strip_suffix('*');
+    let mut term = text_term(kind, start.unwrap_or(text));
+    if start.is_some() {
+        term.pop();
+    }
+    Scan::between(term.clone(), &term, about, start.is_some())
 }
 
 fn compare(field: &Field, operator: Operator, text: &str, number: Option<i64>) -> Option<Scan> {
-    let exact = |kind: Kind, text: &str, cost: u8, about: String| {
-        let (start, prefix) = match text.strip_suffix('*') {
-            Some(start) => (text_start(kind, start), true),
-            None => (text_start(kind, text), false),
-        };
-        // A term that was cut begins many.
-        let open = prefix || start.len() > MAX_TERM_BYTES - 3;
-        let from = if open { start } else { [&start[..], &[0]].concat() };
-        Some(Scan { to: after(&from), from, about, newest_first: false, cost: cost + u8::from(prefix) * 10 })
+    let exact = |term: Vec<u8>, name| Scan::between(term.clone(), &term, format!("{name} {text}"), false);
+    let numbers = |kind, name: &str, about: &str| {
+        let (least, most) = bounds(operator, number?);
+        Some(Scan::between(number_term(kind, name, least), &number_term(kind, name, most), about.into(), least < most))
     };
-    match (field, operator) {
-        (Field::Name, Operator::Equal) => exact(Kind::Name, text, 1, format!("name {text}")),
+    Some(match (field, operator) {
+        (Field::Cid, Operator::Equal) => exact(hash_term(Kind::Cid, cid_hash(&text.parse().ok()?)), "cid"),
+        (Field::Author, Operator::Equal) => exact(author_term(&text.parse().ok()?), "author"),
+        (Field::Name, Operator::Equal) => pattern(Kind::Name, text, format!("name {text}")),
+        (Field::Tag, Operator::Equal) => pattern(Kind::Tag, text, format!("tag {text}")),
+        (Field::Type, Operator::Equal) => pattern(Kind::Type, text, format!("type {text}")),
+        (Field::Creator, Operator::Equal) => pattern(Kind::Creator, text, format!("creator {text}")),
         (Field::Property(name), Operator::Equal) => {
-            exact(Kind::Property, &format!("{name}={text}"), 2, format!("{name} {text}"))
+            pattern(Kind::Property, &format!("{name}={text}"), format!("{name} {text}"))
         }
-        (Field::Tag, Operator::Equal) => exact(Kind::Tag, text, 3, format!("tag {text}")),
-        (Field::Text | Field::Name | Field::Title | Field::Description | Field::Tag, Operator::Words) => {
-            // The longest word is in the fewest records.
+        (
+            Field::Text | Field::Name | Field::Title | Field::Description | Field::Creator | Field::Tag,
+            Operator::Words,
+        ) => {
             let mut all: Vec<String> = words(text).collect();
             if let Some(last) = all.last_mut().filter(|_| text.ends_with('*')) {
                 last.push('*');
             }
-            let word = all.iter().max_by_key(|word| (!word.ends_with('*'), word.len()))?;
-            exact(Kind::Word, word, 4, format!("word {word}"))
+            // The longest word is in the fewest records.
+            all.sort_by_key(|word| std::cmp::Reverse(word.len()));
+            intersection(all.iter().map(|word| pattern(Kind::Word, word, format!("word {word}"))).collect())?
         }
-        (Field::Type, Operator::Equal) => exact(Kind::Type, text, 6, format!("type {text}")),
-        (Field::Author, Operator::Equal) => exact(Kind::Author, text, 7, format!("author {text}")),
-        (Field::Size | Field::Time, operator) => {
-            let (number, time) = (number?, *field == Field::Time);
-            let (least, most) = match operator {
-                Operator::Less => (i64::MIN + 1, number.checked_sub(1)?),
-                Operator::LessOrEqual => (i64::MIN + 1, number),
-                Operator::Greater => (number.checked_add(1)?, i64::MAX),
-                Operator::GreaterOrEqual => (number, i64::MAX),
-                Operator::Equal => (number, number),
-                Operator::Words => return None,
-            };
-            let term = |number| if time { time_term(number) } else { number_term(Kind::Size, number) };
-            let (from, last) = if time { (term(most), term(least)) } else { (term(least), term(most)) };
-            let about = if time { "time" } else { "size" };
-            Some(Scan {
-                from,
-                to: after(&last),
-                about: about.into(),
-                newest_first: time,
-                cost: if time { 20 } else { 21 },
-            })
-        }
-        _ => None,
-    }
+        (_, Operator::Words) => return None,
+        (Field::Size, _) => numbers(Kind::Size, "", "size")?,
+        (Field::Property(name), _) => numbers(Kind::Number, name, name)?,
+        _ => return None,
+    })
 }

@@ -1,8 +1,8 @@
 #!/bin/bash
-# Makes a virtual environment with aioipfs at the pinned versions, unless it is there:  venv.sh FOLDER
+# Makes a virtual environment with the pinned versions of NAME/requirements.txt, unless it is there:  venv.sh NAME FOLDER
 set -u
-HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-VENV=$1
+HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)/$1
+VENV=$2
 cmp -s "$HERE/requirements.txt" "$VENV/requirements.txt" && exit 0
 rm -rf "$VENV"
 python3 -m venv "$VENV" || { echo "no virtual environment can be made: install python3-venv"; exit 1; }

@@ -1,0 +1,317 @@
+//! The index of the entries, in segments of consecutive entry numbers.
+//!
+//! The newest segment is in memory, and is read from its entries at the start. A full one is sorted and written once, so
+//! that no write goes to a random place. A replaced entry only loses its bit in [`Segment::live`], until half of a segment
+//! is dead and it is written anew. All of it can be rebuilt from the entries.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{BuildHasher, RandomState},
+    ops::{Bound, Range},
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Entry, MetadataError, Stamp,
+    query::scan::{cid_hash, terms},
+    tables::{self, META, SEGMENTS, SUMMARIES, TERMS, damaged},
+};
+use crate::{
+    base::{Cid, cbor},
+    store::{Batch, Durability, Kv},
+};
+
+/// The key of [`VERSION`] in the table [`META`].
+const VERSION_KEY: &[u8] = b"indexed";
+/// The format of the index, which is rebuilt when it is another one.
+const VERSION: u8 = 2;
+/// The tables of version 1.
+const FORMER_TABLES: [&str; 2] = ["numbers", "by_id"];
+/// Entry numbers of a segment.
+const SLOTS: u64 = if cfg!(test) { 128 } else { 16_384 };
+/// A segment whose rows take this many bytes ends early.
+const MAX_ROW_BYTES: usize = 512 * SLOTS as usize;
+/// Bytes of rows in one value, which with its key fits a page of redb.
+const BLOCK_BYTES: usize = 3_900;
+/// Bytes of a row behind its term: stamp and slot.
+const SUFFIX_BYTES: usize = 8 + 4 + 2;
+/// Bytes of a summary: slot, hash of the CID, time, id.
+const SUMMARY_BYTES: usize = 2 + 8 + 8 + 32;
+/// The bits of an entry's number.
+const NUMBER_MASK: u64 = (1 << 40) - 1;
+
+/// What is kept in memory of every segment.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Segment {
+    pub oldest: Stamp,
+    pub newest: Stamp,
+    /// A bit for each slot whose entry was not replaced.
+    #[serde(with = "serde_bytes")]
+    live: Vec<u8>,
+    /// Entries that have rows, and how many of them were replaced.
+    entries: u64,
+    dead: u64,
+}
+
+impl Default for Segment {
+    fn default() -> Self {
+        let (oldest, live) = (Stamp { ms: u64::MAX, count: 0 }, vec![0; SLOTS as usize / 8]);
+        Segment { oldest, newest: Stamp::default(), live, entries: 0, dead: 0 }
+    }
+}
+
+impl Segment {
+    fn is_live(&self, slot: u64) -> bool {
+        self.live.get(slot as usize / 8).is_some_and(|bits| bits & 1 << (slot % 8) != 0)
+    }
+
+    fn flip(&mut self, slot: u64) {
+        self.live[slot as usize / 8] ^= 1 << (slot % 8);
+    }
+}
+
+/// What reconciliation and lookups by CID need of an entry.
+pub struct Summary {
+    pub number: u64,
+    pub ms: u64,
+    pub id: [u8; 32],
+    cid_hash: u64,
+}
+
+fn big_endian(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0, |value, byte| value << 8 | u64::from(*byte))
+}
+
+fn segment_key(segment: usize) -> [u8; 4] {
+    (segment as u32).to_be_bytes()
+}
+
+/// Splits rows, each of which follows its length in one byte.
+fn rows(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = bytes.split_first()?;
+        let row;
+        (row, bytes) = rest.split_at_checked(usize::from(*length))?;
+        Some(row)
+    })
+}
+
+/// A segment in memory.
+#[derive(Default)]
+struct OpenSegment {
+    segment: Segment,
+    /// Unsorted rows by their first byte, the kind of term.
+    rows: BTreeMap<u8, Vec<u8>>,
+    summaries: Vec<u8>,
+}
+
+impl OpenSegment {
+    fn add(&mut self, number: u64, entry: &Entry, id: &[u8; 32]) {
+        let (stamp, slot) = (entry.stamp, ((number % SLOTS) as u16).to_be_bytes());
+        let suffix = [&stamp.ms.to_be_bytes()[..], &stamp.count.to_be_bytes(), &slot].concat();
+        for term in terms(entry) {
+            let rows = self.rows.entry(term[0]).or_default();
+            rows.push((term.len() + SUFFIX_BYTES) as u8);
+            rows.extend_from_slice(&term);
+            rows.extend_from_slice(&suffix);
+        }
+        for part in [&slot[..], &cid_hash(&entry.cid), &stamp.ms.to_be_bytes(), id] {
+            self.summaries.extend_from_slice(part);
+        }
+        let segment = &mut self.segment;
+        (segment.oldest, segment.newest) = (segment.oldest.min(stamp), segment.newest.max(stamp));
+        segment.entries += 1;
+        segment.flip(number % SLOTS);
+    }
+
+    /// Writes it as the segment `at`. The key of a block ends with its last row.
+    fn seal(self, at: usize, batch: &mut Batch) -> Segment {
+        let key = segment_key(at);
+        for of_kind in self.rows.values() {
+            let mut sorted: Vec<&[u8]> = rows(of_kind).collect();
+            sorted.sort_unstable();
+            let mut block = Vec::new();
+            for (position, row) in sorted.iter().enumerate() {
+                block.push(row.len() as u8);
+                block.extend_from_slice(row);
+                if sorted.get(position + 1).is_none_or(|next| block.len() + next.len() >= BLOCK_BYTES) {
+                    batch.put(TERMS, [&key[..], row].concat(), std::mem::take(&mut block));
+                }
+            }
+        }
+        batch.put(SUMMARIES, key, self.summaries);
+        batch.put(SEGMENTS, key, cbor::to_vec(&self.segment));
+        self.segment
+    }
+}
+
+/// See the module. Changes go into a batch; if that is not committed, the index must be loaded again.
+#[derive(Default)]
+pub struct Index {
+    sealed: Vec<Segment>,
+    open: OpenSegment,
+    /// The number after the last entry's.
+    next: u64,
+    /// For each entry 24 bits of its CID's hash, then its number; read at the first lookup.
+    by_cid: Option<BTreeSet<u64>>,
+    /// Keeps authors from choosing CIDs that share these bits.
+    salt: RandomState,
+}
+
+impl Index {
+    /// Reads the index, and adds the entries that it lacks.
+    pub fn load(kv: &dyn Kv) -> Result<Self, MetadataError> {
+        if kv.get(META, VERSION_KEY)?.as_deref() != Some(&[VERSION]) {
+            let mut batch = Batch::new();
+            [TERMS, SUMMARIES, SEGMENTS].iter().chain(&FORMER_TABLES).for_each(|table| batch.clear(table));
+            batch.put(META, VERSION_KEY, [VERSION]);
+            kv.commit(batch, Durability::Lazy)?;
+        }
+        let mut index = Index::default();
+        while let Some(bytes) = kv.get(SEGMENTS, &segment_key(index.sealed.len()))? {
+            index.sealed.push(cbor::from_slice(&bytes, SLOTS as usize + 256).map_err(damaged)?);
+        }
+        index.next = index.sealed.len() as u64 * SLOTS;
+        tables::each_entry(kv, index.next..NUMBER_MASK, &mut |number, entry| {
+            let mut batch = Batch::new();
+            index.add_at(number, &entry, &entry.id(), &mut batch);
+            if batch.is_empty() { Ok(()) } else { Ok(kv.commit(batch, Durability::Immediate)?) }
+        })?;
+        Ok(index)
+    }
+
+    /// All segments, the open one last.
+    pub fn segments(&self) -> impl Iterator<Item = &Segment> {
+        self.sealed.iter().chain([&self.open.segment])
+    }
+
+    fn segment(&self, at: usize) -> &Segment {
+        self.sealed.get(at).unwrap_or(&self.open.segment)
+    }
+
+    fn cid_bits(&self, hash: u64) -> u64 {
+        self.salt.hash_one(hash) & !NUMBER_MASK
+    }
+
+    /// Adds an entry; returns its number.
+    pub fn add(&mut self, entry: &Entry, id: &[u8; 32], batch: &mut Batch) -> u64 {
+        let full = self.open.rows.values().map(Vec::len).sum::<usize>() >= MAX_ROW_BYTES;
+        let number = if full { self.next.next_multiple_of(SLOTS) } else { self.next };
+        self.add_at(number, entry, id, batch);
+        number
+    }
+
+    fn add_at(&mut self, number: u64, entry: &Entry, id: &[u8; 32], batch: &mut Batch) {
+        while (self.sealed.len() as u64) < number / SLOTS {
+            self.sealed.push(std::mem::take(&mut self.open).seal(self.sealed.len(), batch));
+        }
+        self.open.add(number, entry, id);
+        self.next = number + 1;
+        let key = self.cid_bits(big_endian(&cid_hash(&entry.cid))) | number;
+        if let Some(by_cid) = &mut self.by_cid {
+            by_cid.insert(key);
+        }
+    }
+
+    /// Removes entries, given with their numbers.
+    pub fn remove(&mut self, entries: &[(u64, Entry)], batch: &mut Batch) {
+        let mut changed = BTreeSet::new();
+        for (number, entry) in entries {
+            let (at, key) = ((number / SLOTS) as usize, self.cid_bits(big_endian(&cid_hash(&entry.cid))) | number);
+            if let Some(by_cid) = &mut self.by_cid {
+                by_cid.remove(&key);
+            }
+            let segment = self.sealed.get_mut(at).unwrap_or(&mut self.open.segment);
+            segment.flip(number % SLOTS);
+            segment.dead += 1;
+            changed.insert(at);
+        }
+        for at in changed.range(..self.sealed.len()) {
+            batch.put(SEGMENTS, segment_key(*at), cbor::to_vec(&self.sealed[*at]));
+        }
+    }
+
+    /// Writes the segments anew whose entries are mostly replaced.
+    pub fn compact(&mut self, kv: &dyn Kv) -> Result<(), MetadataError> {
+        for (at, segment) in self.sealed.iter_mut().enumerate().filter(|(_, s)| 2 * s.dead > s.entries) {
+            let (mut batch, mut fresh, first) = (Batch::new(), OpenSegment::default(), at as u64 * SLOTS);
+            let (from, to) = (segment_key(at), segment_key(at + 1));
+            for (key, _) in kv.scan(TERMS, Bound::Included(&from), Bound::Excluded(&to), usize::MAX)? {
+                batch.delete(TERMS, key);
+            }
+            tables::each_entry(kv, first..first + SLOTS, &mut |number, entry| {
+                fresh.add(number, &entry, &entry.id());
+                Ok(())
+            })?;
+            let fresh = fresh.seal(at, &mut batch);
+            kv.commit(batch, Durability::Lazy)?;
+            *segment = fresh;
+        }
+        Ok(())
+    }
+
+    /// The entries of all authors about a CID, with their numbers.
+    pub fn about(&mut self, kv: &dyn Kv, cid: &Cid) -> Result<Vec<(u64, Entry)>, MetadataError> {
+        if self.by_cid.is_none() {
+            let mut keys = Vec::new();
+            for at in 0..=self.sealed.len() {
+                self.summaries(kv, at, &mut |entry| keys.push(self.cid_bits(entry.cid_hash) | entry.number))?;
+            }
+            self.by_cid = Some(keys.into_iter().collect());
+        }
+        let (bits, mut out) = (self.cid_bits(big_endian(&cid_hash(cid))), Vec::new());
+        for key in self.by_cid.iter().flat_map(|keys| keys.range(bits..=bits | NUMBER_MASK)) {
+            let entry = tables::entry(kv, key & NUMBER_MASK)?.ok_or_else(|| damaged("an entry is missing"))?;
+            if entry.cid == *cid {
+                out.push((key & NUMBER_MASK, entry));
+            }
+        }
+        Ok(out)
+    }
+
+    /// Calls `each` for the entries of the segment `at`.
+    pub fn summaries(&self, kv: &dyn Kv, at: usize, each: &mut dyn FnMut(Summary)) -> Result<(), MetadataError> {
+        let bytes = match at < self.sealed.len() {
+            true => &kv.get(SUMMARIES, &segment_key(at))?.ok_or_else(|| damaged("a part of the index is missing"))?,
+            false => &self.open.summaries,
+        };
+        for summary in bytes.as_chunks::<SUMMARY_BYTES>().0 {
+            let [slot, cid_hash, ms] = [0..2, 2..10, 10..18].map(|part| big_endian(&summary[part]));
+            if self.segment(at).is_live(slot) {
+                let id = std::array::from_fn(|byte| summary[18 + byte]);
+                each(Summary { number: at as u64 * SLOTS + slot, ms, id, cid_hash });
+            }
+        }
+        Ok(())
+    }
+
+    /// Stamps and numbers of the entries in the segment `at` that have a term in a range of one kind; unsorted.
+    pub fn find(&self, kv: &dyn Kv, at: usize, terms: &Range<Vec<u8>>) -> Result<Vec<(Stamp, u64)>, MetadataError> {
+        let mut out = Vec::new();
+        let mut read = |block: &[u8]| {
+            let within = rows(block).filter(|row| **row >= *terms.start && **row < *terms.end);
+            for suffix in within.filter_map(<[u8]>::last_chunk::<SUFFIX_BYTES>) {
+                let [ms, count, slot] = [0..8, 8..12, 12..14].map(|part| big_endian(&suffix[part]));
+                if self.segment(at).is_live(slot) {
+                    out.push((Stamp { ms, count: count as u32 }, at as u64 * SLOTS + slot));
+                }
+            }
+        };
+        if at >= self.sealed.len() {
+            read(self.open.rows.get(&terms.start[0]).map_or(&[], Vec::as_slice));
+            return Ok(out);
+        }
+        let [mut from, to] = [&terms.start, &terms.end].map(|term| [&segment_key(at)[..], term].concat());
+        // Most ranges lie within one block.
+        let mut blocks = 1;
+        while from < to {
+            let mut page = kv.scan(TERMS, Bound::Excluded(&from), Bound::Excluded(&segment_key(at + 1)), blocks)?;
+            page.iter().for_each(|(_, block)| read(block));
+            let Some((last, _)) = page.pop() else { break };
+            (from, blocks) = (last, (2 * blocks).min(16));
+        }
+        Ok(out)
+    }
+}

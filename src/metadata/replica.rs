@@ -1,0 +1,284 @@
+//! One member's copy of a space: which entries it takes and passes on, and both sides of a comparison over any stream.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use futures::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use negentropy::{Id, Negentropy};
+use serde_bytes::ByteBuf;
+
+use super::{
+    Entry, Metadata, MetadataError, Totals,
+    signature::Verifier,
+    sketch::{MAX_DIFFERENCE, ShortId, Sketch},
+    store::{MAX_CREDENTIAL_BYTES, Store},
+    sync::Members,
+    wire::{Frame, MAX_FRAME_BYTES, MAX_WANTED, Message},
+};
+use crate::{
+    base::{PeerId, frame, random, time},
+    store::Durability,
+};
+
+/// How far an author's clock may be ahead, in milliseconds.
+const MAX_AHEAD_MS: u64 = 24 * 3_600_000;
+/// Bytes of a step of the comparison.
+const STEP_BYTES: u64 = 64 * 1024;
+/// Most differences that one comparison looks for; the next finds more.
+const MAX_DIFFERENCES: usize = 1_000_000;
+
+/// See the module.
+pub struct Replica {
+    pub name: String,
+    pub metadata: Metadata,
+    me: PeerId,
+    members: Arc<dyn Members>,
+    verifier: Arc<Mutex<Verifier>>,
+}
+
+/// What became of a message's entries.
+pub struct Taken {
+    pub new: usize,
+    /// Why some were left out. The others count, since members may differ in their clocks and lists of authors.
+    pub refusal: Option<MetadataError>,
+}
+
+/// Digests of two members that compared their entries in vain: those that differ may not be shared.
+pub type InVain = HashMap<PeerId, ([u8; 32], [u8; 32])>;
+
+/// The first bytes of ids: those that only this node has, and those that only the other one has.
+type Differences = (Vec<ShortId>, Vec<ShortId>);
+
+pub fn protocol(reason: impl ToString) -> MetadataError {
+    MetadataError::Protocol { reason: reason.to_string() }
+}
+
+impl Replica {
+    pub fn new(name: String, metadata: Metadata, members: Arc<dyn Members>) -> Self {
+        let me = metadata.inner.repo.keypair().public().to_peer_id();
+        Replica { name, metadata, me, members, verifier: Arc::default() }
+    }
+
+    /// Checks and stores entries of others. Their authors had to be members when they wrote them, or at `at_ms`.
+    pub async fn take(&self, message: Message, at_ms: Option<u64>) -> Result<Taken, MetadataError> {
+        let Message { authors, mut entries, .. } = message;
+        let (members, verifier, now) = (self.members.clone(), self.verifier.clone(), time::unix_ms());
+        let stored = self.metadata.with(move |store| {
+            let (mut allowed, mut refusal) = (HashMap::new(), None);
+            let allows = |(author, at_ms): &(PeerId, u64)| {
+                let shown = authors.iter().find(|(peer, _)| peer == author).map(|(_, credential)| credential);
+                shown.is_some_and(|shown| {
+                    shown.len() <= MAX_CREDENTIAL_BYTES && members.allows(author, shown, *at_ms, true)
+                })
+            };
+            entries.retain(|&Entry { author, stamp, .. }| {
+                let reason = match *allowed.entry((author, at_ms.unwrap_or(stamp.ms))).or_insert_with_key(allows) {
+                    false => "its author may not publish here",
+                    true if stamp.ms > now + MAX_AHEAD_MS => "its time is more than a day ahead",
+                    true => return true,
+                };
+                refusal = Some(MetadataError::Refused { author, reason: reason.into() });
+                false
+            });
+            entries
+                .iter()
+                .try_for_each(|entry| verifier.lock().unwrap_or_else(PoisonError::into_inner).verify(entry))?;
+            Ok(Taken { new: store.insert(entries, &authors, Durability::Lazy)?, refusal })
+        });
+        stored.await
+    }
+
+    /// Messages with the entries that may be shared in this space.
+    pub async fn messages(
+        &self,
+        entries: impl FnOnce(&Store) -> Result<Vec<Entry>, MetadataError> + Send + 'static,
+    ) -> Result<Vec<Message>, MetadataError> {
+        let (me, members) = (self.me, self.members.clone());
+        let pack = move |store: &Store| {
+            let mut checked: HashMap<(PeerId, u64), Option<ByteBuf>> = HashMap::new();
+            Message::pack(entries(store)?, |Entry { author, stamp, .. }| {
+                if let Some(credential) = checked.get(&(*author, stamp.ms)) {
+                    return Ok(credential.clone());
+                }
+                let credential =
+                    if *author == me { members.credential().map(ByteBuf::from) } else { store.credential(author)? };
+                let credential = credential.filter(|credential| members.allows(author, credential, stamp.ms, true));
+                Ok(checked.entry((*author, stamp.ms)).or_insert(credential).clone())
+            })
+        };
+        self.metadata.with(pack).await
+    }
+
+    fn hello(&self, totals: &Totals, vain: Option<[u8; 32]>) -> Frame {
+        let credential = ByteBuf::from(self.members.credential().unwrap_or_default());
+        let vain = vain.map(|digest| ByteBuf::from(digest.to_vec()));
+        Frame::Hello { space: self.name.to_string(), credential, totals: *totals, vain }
+    }
+
+    /// Reads the other member's greeting: what it has, and the digest with which it has compared in vain.
+    async fn greeted(
+        &self,
+        peer: &PeerId,
+        stream: &mut (impl AsyncRead + Unpin),
+    ) -> Result<(Totals, Option<ByteBuf>), MetadataError> {
+        let Frame::Hello { space, credential, totals, vain } = read(stream).await? else {
+            return Err(protocol("the first frame is no greeting"));
+        };
+        if *space != *self.name || !self.members.allows(peer, &credential, time::unix_ms(), false) {
+            return Err(MetadataError::Refused { author: *peer, reason: "it is no member of this space".into() });
+        }
+        Ok((totals, vain))
+    }
+
+    /// Compares entries with another member's; returns how many were new here.
+    pub async fn compare(
+        &self,
+        peer: PeerId,
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        in_vain: &mut InVain,
+    ) -> Result<usize, MetadataError> {
+        let own = self.metadata.totals().await?;
+        let vain = in_vain.get(&peer).filter(|(mine, _)| *mine == own.digest).map(|(_, other)| *other);
+        write(&mut stream, &self.hello(&own, vain)).await?;
+        let (other, _) = self.greeted(&peer, &mut stream).await?;
+        if other.digest == own.digest || vain == Some(other.digest) {
+            return Ok(0);
+        }
+        let Frame::Sketch(sketch) = read(&mut stream).await? else { return Err(protocol("no summary follows")) };
+        let (have, need) = match self.few_differences(&sketch).await? {
+            Some(found) => found,
+            None => self.many_differences(&mut stream).await?,
+        };
+        if !have.is_empty() {
+            let numbers = self.metadata.with(move |store| Ok(store.locator()?.numbers(&have))).await?;
+            self.send(&mut stream, numbers).await?;
+        }
+        let mut new = 0;
+        for part in need.chunks(MAX_WANTED) {
+            write(&mut stream, &Frame::Want(part.iter().cloned().map(ByteBuf::from).collect())).await?;
+            loop {
+                match read(&mut stream).await? {
+                    Frame::Entries(message) => new += self.take(message, None).await?.new,
+                    Frame::Done => break,
+                    _ => return Err(protocol("records were asked for")),
+                }
+            }
+        }
+        let _ = stream.close().await;
+        if new == 0 {
+            in_vain.insert(peer, (own.digest, other.digest));
+        }
+        Ok(new)
+    }
+
+    /// The ids that only this node has, and those that only the other one has, by its summary.
+    async fn few_differences(&self, sketch: &[u8]) -> Result<Option<Differences>, MetadataError> {
+        let Some(theirs) = Sketch::from_bytes(sketch) else { return Ok(None) };
+        let salt = theirs.salt();
+        Ok(self.metadata.with(move |store| store.sketch(salt)).await?.difference(&theirs))
+    }
+
+    /// The same in several steps, which take more time and bytes, but find any number.
+    async fn many_differences(
+        &self,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    ) -> Result<Differences, MetadataError> {
+        let ids = self.metadata.with(|store| store.ids()).await?;
+        let (mut have, mut need) = (Vec::new(), Vec::new());
+        let mut comparison = Negentropy::owned(ids, STEP_BYTES).map_err(protocol)?;
+        let mut step = Some(comparison.initiate().map_err(protocol)?);
+        while let Some(bytes) = step.take().filter(|_| have.len() + need.len() < MAX_DIFFERENCES) {
+            write(stream, &Frame::Compare(bytes.into())).await?;
+            let Frame::Compare(answer) = read(stream).await? else { return Err(protocol("no step follows")) };
+            // A step may sum all ids.
+            let stepping = self.metadata.with(move |_| {
+                let (mut own, mut others) = (Vec::new(), Vec::new());
+                let step = comparison.reconcile_with_ids(&answer, &mut own, &mut others).map_err(protocol)?;
+                let short = |id: Id| -> ShortId { std::array::from_fn(|at| id.as_bytes()[at]) };
+                have.extend(own.into_iter().map(short));
+                need.extend(others.into_iter().map(short));
+                Ok((comparison, step, have, need))
+            });
+            (comparison, step, have, need) = stepping.await?;
+        }
+        Ok((have, need))
+    }
+
+    /// Sends the entries with these numbers.
+    async fn send(&self, stream: &mut (impl AsyncWrite + Unpin), numbers: Vec<u64>) -> Result<(), MetadataError> {
+        for part in numbers.chunks(MAX_WANTED) {
+            let part = part.to_vec();
+            for message in self.messages(move |store| store.by_number(&part)).await? {
+                write(stream, &Frame::Entries(message)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers another member's comparison; calls `news` when it has brought new entries.
+    pub async fn answer(
+        &self,
+        peer: PeerId,
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        news: impl Fn(),
+    ) -> Result<(), MetadataError> {
+        let (other, vain) = self.greeted(&peer, &mut stream).await?;
+        let own = self.metadata.totals().await?;
+        write(&mut stream, &self.hello(&own, None)).await?;
+        if other.digest == own.digest || vain.is_some_and(|digest| *digest == own.digest) {
+            return Ok(());
+        }
+        let count = |totals: &Totals| totals.records.saturating_add(totals.removed);
+        let sketch = match count(&own).abs_diff(count(&other)) {
+            0..=MAX_DIFFERENCE => self.metadata.with(|store| Ok(store.sketch(random::u64())?.to_bytes())).await?,
+            _ => Vec::new(),
+        };
+        write(&mut stream, &Frame::Sketch(sketch.into())).await?;
+        let (mut comparison, mut locator) = (None, None);
+        loop {
+            let frame = match frame::read(&mut stream, MAX_FRAME_BYTES).await.map_err(protocol)? {
+                Some(frame) => frame,
+                None => return Ok(()),
+            };
+            match frame {
+                Frame::Compare(step) => {
+                    let stepping = self.metadata.with(move |store| {
+                        let begin = || Negentropy::owned(store.ids()?, STEP_BYTES).map_err(protocol);
+                        let mut comparison = comparison.map_or_else(begin, Ok)?;
+                        Ok((comparison.reconcile(&step).map_err(protocol)?, Some(comparison)))
+                    });
+                    let answer;
+                    (answer, comparison) = stepping.await?;
+                    write(&mut stream, &Frame::Compare(answer.into())).await?;
+                }
+                Frame::Entries(message) => {
+                    if self.take(message, None).await?.new > 0 {
+                        news();
+                    }
+                }
+                Frame::Want(ids) => {
+                    if ids.len() > MAX_WANTED || ids.iter().any(|id| !(16..=32).contains(&id.len())) {
+                        return Err(protocol("wrong ids"));
+                    }
+                    let locator = match &mut locator {
+                        Some(locator) => locator,
+                        none => none.insert(self.metadata.with(Store::locator).await?),
+                    };
+                    self.send(&mut stream, locator.numbers(&ids)).await?;
+                    write(&mut stream, &Frame::Done).await?;
+                }
+                Frame::Hello { .. } | Frame::Sketch(_) | Frame::Done => return Err(protocol("an unexpected frame")),
+            }
+        }
+    }
+}
+
+async fn write(stream: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> Result<(), MetadataError> {
+    frame::write(stream, frame).await.map_err(protocol)
+}
+
+async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Frame, MetadataError> {
+    frame::read(stream, MAX_FRAME_BYTES).await.map_err(protocol)?.ok_or_else(|| protocol("the stream ended early"))
+}

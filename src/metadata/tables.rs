@@ -1,0 +1,61 @@
+//! The tables of `metadata.redb`, and reading the entries in them.
+
+use std::ops::{Bound, Range};
+
+use super::{Entry, MetadataError, record::MAX_ENTRY_BYTES};
+use crate::{base::cbor, store::Kv};
+
+/// Entries by their numbers, which grow.
+pub const ENTRIES: &str = "records";
+/// For each author's peer id the number of its entries, and its newest stamp.
+pub const COUNTS: &str = "counts";
+/// The credentials by which authors were let in, by their peer ids.
+pub const AUTHORS: &str = "authors";
+/// Totals and versions.
+pub const META: &str = "meta";
+/// The tables of the [index](super::index), whose keys begin with the segment.
+pub const TERMS: &str = "terms";
+pub const SUMMARIES: &str = "summaries";
+pub const SEGMENTS: &str = "segments";
+/// Entries read at once.
+pub const PAGE: usize = 1_000;
+
+pub fn damaged(reason: impl ToString) -> MetadataError {
+    MetadataError::Damaged { reason: reason.to_string() }
+}
+
+/// The key of an entry.
+pub fn key(number: u64) -> [u8; 5] {
+    let [_, _, _, key @ ..] = number.to_be_bytes();
+    key
+}
+
+pub fn decode(bytes: &[u8]) -> Result<Entry, MetadataError> {
+    // The limit of an entry leaves its signature out.
+    cbor::from_slice(bytes, MAX_ENTRY_BYTES + 1024).map_err(damaged)
+}
+
+/// An entry, unless it was replaced.
+pub fn entry(kv: &dyn Kv, number: u64) -> Result<Option<Entry>, MetadataError> {
+    kv.get(ENTRIES, &key(number))?.map(|bytes| decode(&bytes)).transpose()
+}
+
+/// Calls `each` for the entries with these numbers, in order.
+pub fn each_entry(
+    kv: &dyn Kv,
+    mut numbers: Range<u64>,
+    each: &mut dyn FnMut(u64, Entry) -> Result<(), MetadataError>,
+) -> Result<(), MetadataError> {
+    loop {
+        let page = kv.scan(ENTRIES, Bound::Included(&key(numbers.start)), Bound::Excluded(&key(numbers.end)), PAGE)?;
+        for (key, bytes) in &page {
+            let [a, b, c, d, e] = key[..] else { return Err(damaged("an entry's number is cut")) };
+            let number = u64::from_be_bytes([0, 0, 0, a, b, c, d, e]);
+            each(number, decode(bytes)?)?;
+            numbers.start = number + 1;
+        }
+        if page.len() < PAGE {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Fifty members with real stores and the real protocol, on a simulated network with simulated time.
+//!
+//! Gossip loses a fifth of its messages, repeats and reorders others. The network is split in three for a minute, members
+//! restart, and their clocks jump by an hour.
+
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, HashSet},
+    time::Duration,
+};
+
+use rand::{RngExt, SeedableRng, rngs::StdRng};
+use tokio_util::compat::TokioAsyncReadCompatExt;
+
+use crate::base::PeerId;
+use crate::metadata::{
+    record::tests::cid,
+    replica::{InVain, Replica},
+    sync::{NEXT, pause},
+    tests::{Open, new, record},
+    wire::Message,
+    *,
+};
+
+const MEMBERS: usize = 50;
+const HOUR_MS: u64 = 3_600_000;
+/// Members write until the split ends.
+const SPLIT_MS: std::ops::Range<u64> = 5_000..65_000;
+/// What a comparison takes: three round trips of 50 ms.
+const COMPARISON: Duration = Duration::from_millis(150);
+const STEP_MS: u64 = 50;
+
+fn replica(metadata: Metadata) -> Replica {
+    Replica::new("space".into(), metadata, Arc::new(Open))
+}
+
+fn peer(replica: &Replica) -> PeerId {
+    replica.metadata.inner.repo.keypair().public().to_peer_id()
+}
+
+/// Returns whether the caller and the called member got new entries.
+async fn compare(caller: &Replica, called: &Replica, in_vain: &mut InVain) -> (bool, bool) {
+    let ((near, far), news) = (tokio::io::duplex(64 * 1024), Cell::new(false));
+    let calling = caller.compare(peer(called), near.compat(), in_vain);
+    let (new, ()) = tokio::try_join!(calling, called.answer(peer(caller), far.compat(), || news.set(true))).unwrap();
+    (new > 0, news.get())
+}
+
+#[tokio::test]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn fifty_members_hold_the_same_records_ten_seconds_after_a_split() {
+    let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
+    let (mut random, start_ms) = (StdRng::seed_from_u64(seed), time::unix_ms());
+    let folders: Vec<_> = (0..MEMBERS).map(|_| tempfile::tempdir().unwrap()).collect();
+    let mut members: Vec<_> = folders.iter().map(|folder| replica(new(folder))).collect();
+    let mut in_vain = vec![InVain::new(); MEMBERS];
+    let mut due: Vec<u64> = (0..MEMBERS).map(|_| random.random_range(0..4_000)).collect();
+    let (mut gossip, mut expected) = (Vec::<(u64, usize, Message)>::new(), BTreeMap::new());
+    for now in (0..).step_by(STEP_MS as usize) {
+        let reachable = |from: usize| -> Vec<usize> {
+            (0..MEMBERS).filter(|to| *to != from && (!SPLIT_MS.contains(&now) || to % 3 == from % 3)).collect()
+        };
+        if now < SPLIT_MS.end && random.random_bool(0.15) {
+            let (author, about) = (random.random_range(0..MEMBERS), cid(&random.random_range(0..3).to_string()));
+            let written = random.random_bool(0.8).then(|| record(&now.to_string(), &[], now));
+            let clock = start_ms + now - HOUR_MS + HOUR_MS * random.random_range(0..3u64);
+            let entries = members[author].metadata.put_at(vec![(about, written.clone())], clock).await.unwrap();
+            expected.insert((peer(&members[author]), about), written);
+            if random.random_bool(0.2) {
+                // It restarts before it has published the entry.
+                members[author] = replica(Metadata::new(members[author].metadata.inner.repo.clone()));
+                in_vain[author].clear();
+            } else {
+                let message = members[author].messages(|_| Ok(entries)).await.unwrap().remove(0);
+                for to in reachable(author) {
+                    for _ in 0..[0, 1, 1, 1, 2][random.random_range(0..5)] {
+                        gossip.push((now + random.random_range(0..3_000), to, message.clone()));
+                    }
+                }
+            }
+        }
+        for (_, to, message) in gossip.extract_if(.., |(at, ..)| *at <= now) {
+            assert!(members[to].take(message, Some(start_ms + now)).await.unwrap().refusal.is_none());
+        }
+        for caller in 0..MEMBERS {
+            if due[caller] <= now {
+                let others = reachable(caller);
+                let called = others[random.random_range(0..others.len())];
+                let (got, gave) = compare(&members[caller], &members[called], &mut in_vain[caller]).await;
+                due[caller] = now + (COMPARISON + pause(got.then_some(COMPARISON), random.random())).as_millis() as u64;
+                if gave {
+                    due[called] = due[called].min(now + (COMPARISON + NEXT).as_millis() as u64);
+                }
+            }
+        }
+        let Some(healed_ms) = now.checked_sub(SPLIT_MS.end) else { continue };
+        let mut digests = HashSet::new();
+        for member in &members {
+            digests.insert(member.metadata.totals().await.unwrap().digest);
+        }
+        if digests.len() == 1 {
+            assert!(healed_ms > 0, "the split has had an effect");
+            println!("SEED={seed}: the same records {healed_ms} ms after the split");
+            break;
+        }
+        assert!(healed_ms < 10_000, "SEED={seed}: {} different sets of records", digests.len());
+    }
+    expected.retain(|_, record| record.is_some());
+    for member in &members {
+        let found = member.metadata.find(Query { limit: 1_000, ..Query::parse("", 0).unwrap() }).await.unwrap();
+        let held: BTreeMap<_, _> = found.entries.into_iter().map(|e| ((e.author, e.cid), e.record)).collect();
+        assert!(held == expected, "SEED={seed}: the last write of each author wins");
+    }
+}
+
+#[tokio::test]
+async fn a_wrong_clock_neither_ends_a_comparison_nor_moves_the_time_of_others() {
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [wrong, right] = folders.each_ref().map(|folder| replica(new(folder)));
+    let one = |name: &str| vec![(cid(name), Some(record(name, &[], 1)))];
+    for (name, hours) in [("taken", 1), ("refused", 48)] {
+        wrong.metadata.put_at(one(name), time::unix_ms() + hours * HOUR_MS).await.unwrap();
+    }
+    right.metadata.put(one("own")).await.unwrap();
+    assert_eq!(compare(&wrong, &right, &mut InVain::new()).await, (true, true));
+    assert_eq!(right.metadata.totals().await.unwrap().records, 2);
+    assert!(right.metadata.put(one("later")).await.unwrap()[0].stamp.ms <= time::unix_ms());
+}
