@@ -109,6 +109,28 @@ def job(node, scratch):
     return node.kit("cluster", "status")["committed"] - before, time.monotonic() - began
 
 
+def moved(node, workers, scratch):
+    """What the workers receive during a job, divided by half of its input, which random placement would move."""
+    size, connection = 256 * 1024, node.connection()
+    node.kit("files", "mkdir", "/all")
+    for number, worker in enumerate(workers):
+        files = scratch / f"inputs-{number}"
+        files.mkdir()
+        for _ in range(500):
+            (files / os.urandom(8).hex()).write_bytes(os.urandom(size))
+        folder = worker.kit("add", "-r", files)["cid"]
+        for file in files.iterdir():
+            connection.request("POST", f"/api/v0/files/cp?arg=/ipfs/{folder}/{file.name}&arg=/all/{file.name}")
+            connection.getresponse().read()
+
+    def received():
+        return sum(post(worker.connection(), "/api/v0/bitswap/stat", {})["DataReceived"] for worker in workers)
+
+    before, folder = received(), post(connection, "/api/v0/files/stat?arg=/all", {})["Hash"]
+    assert node.kit("job", "run", "hash", "--over", folder, "--chunk", "1")["tasks"] == 1_000
+    return (received() - before) / (500 * size)
+
+
 def main():
     with tempfile.TemporaryDirectory() as folder:
         scratch, nodes = pathlib.Path(folder), []
@@ -123,11 +145,14 @@ def main():
             gaps = transfers(nodes[:3])
             print("| a cluster of three masters and a worker | |\n|---|---|")
             print(f"| planned hand-over, longest pause between writes, ms: median and most of {TRANSFERS} | {gaps[len(gaps) // 2]:.0f}, {gaps[-1]:.0f} |")
-            print(f"| pins accepted a second, one by one | {pins(nodes[0], 1, 1_000):.0f} |")
-            print(f"| pins accepted a second, 1,000 at a time | {pins(nodes[0], 1_000, 50_000):.0f} |")
             entries, seconds = job(nodes[0], scratch)
             print(f"| log entries of a job with {JOB} tasks | {entries} |")
             print(f"| seconds of that job | {seconds:.1f} |")
+            nodes.append(Node(scratch / "w2", "--join", nodes[0].address, "--token", token))
+            print(f"| bytes moved for 1,000 tasks with inputs on two workers, of random placement's | {moved(nodes[0], nodes[3:], scratch):.3f} |")
+            # Last, because the workers search for the content of these pins from then on.
+            print(f"| pins accepted a second, one by one | {pins(nodes[0], 1, 1_000):.0f} |")
+            print(f"| pins accepted a second, 1,000 at a time | {pins(nodes[0], 1_000, 50_000):.0f} |")
         finally:
             for node in nodes:
                 node.process.terminate()

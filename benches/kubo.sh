@@ -16,11 +16,12 @@ timed() {
 # noted ROW SIDE SECONDS: records a time measured elsewhere.
 noted() { TIMES[$1/$2]+=" $(awk -v s="$3" 'BEGIN {printf "%d", s * 1000}')"; }
 
-# kubo_start NAME [sync]: a Kubo daemon on a fresh repo. Sets KUBO_PID and KUBO_API (HOST:PORT).
+# kubo_start NAME [sync]: a Kubo daemon on a fresh repo, which listens on LISTEN if that is set. Sets KUBO_PID and KUBO_API (HOST:PORT).
 kubo_start() {
   export IPFS_PATH=$SCRATCH/$1 IPFS_TELEMETRY=off
   "$IPFS_BIN" init --profile=test --empty-repo >/dev/null || return 1
   "$IPFS_BIN" config --json Bootstrap '[]' >/dev/null
+  [ -n "${LISTEN:-}" ] && "$IPFS_BIN" config --json Addresses.Swarm "[\"$LISTEN\"]"
   [ "${2:-}" = sync ] && { jq '(.Datastore.Spec.mounts[] | select(.child.type == "flatfs") | .child.sync) = true' "$IPFS_PATH/config" >"$SCRATCH/config" && cp "$SCRATCH/config" "$IPFS_PATH/config"; }
   rm -f "$SCRATCH/$1.log"
   "$IPFS_BIN" daemon >"$SCRATCH/$1.log" 2>&1 </dev/null &

@@ -27,3 +27,16 @@ start_cluster() {
   three_voters() { [ "$(kit m1 cluster status --format json | jq '[.members[] | select(.voter)] | length')" = 3 ]; }
   wait_for 300 three_voters || { echo "three voters never came to be"; kit m1 cluster status; exit 1; }
 }
+
+# rate_row CLIENTS SIDE…: a row with our median rate and p99, and each side's with the ratio. The files kit.CLIENTS and
+# SIDE.CLIENTS have both figures in a line for each round.
+rate_row() {
+  local clients=$1 side rate ours; shift
+  printf '| %s ' "$clients"
+  for side in kit "$@"; do
+    rate=$(median $(cut -d' ' -f1 "$SCRATCH/$side.$clients"))
+    printf '| %s (%s) ' "$rate" "$(median $(cut -d' ' -f2 "$SCRATCH/$side.$clients"))"
+    if [ "$side" = kit ]; then ours=$rate; else awk -v a="$ours" -v b="$rate" 'BEGIN {printf "| %.2f ", a / b}'; fi
+  done
+  echo '|'
+}

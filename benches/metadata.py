@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures records about CIDs beside SQLite: imports, then queries by index.
+"""Measures records about CIDs beside SQLite: imports, queries by index, then a second node that gets them all.
 
     metadata.py [RECORDS]      default 1000000; IPFS_KIT_BIN names the binary (target/release/ipfs-kit)
 
@@ -8,6 +8,7 @@ process; a query of ours is an HTTP request to a daemon, and its records are sig
 """
 
 import base64
+import contextlib
 import hashlib
 import http.client
 import json
@@ -94,6 +95,48 @@ def measured(queries, ask):
     return times[len(times) // 2], times[len(times) * 99 // 100], found
 
 
+@contextlib.contextmanager
+def daemon_on(repo, settings):
+    """Yields the process, its swarm address and a function that calls its API."""
+    args = ["daemon", "--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0", "--config", settings]
+    process = subprocess.Popen([BIN, "--repo", repo, *args], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
+    try:
+        address = next(line for line in process.stdout if line.startswith("Swarm listening")).split()[-1]
+        next(line for line in process.stdout if line.startswith("Daemon is ready"))
+        api = http.client.HTTPConnection(":".join((repo / "api").read_text().strip().split("/")[2::2]))
+
+        def call(path, method="GET"):
+            api.request(method, path)
+            return json.loads(api.getresponse().read())
+
+        yield process, address, call
+    finally:
+        process.terminate()
+        process.wait()
+
+
+def memory(process):
+    """Anonymous and all resident memory in MiB."""
+    status = dict(line.split(":", 1) for line in pathlib.Path(f"/proc/{process.pid}/status").read_text().splitlines())
+    return ", ".join(str(int(status[key].split()[0]) // 1024) for key in ("RssAnon", "VmRSS"))
+
+
+def cpu_seconds(process):
+    return sum(map(int, pathlib.Path(f"/proc/{process.pid}/stat").read_text().split()[13:15])) / os.sysconf("SC_CLK_TCK")
+
+
+def receive(repo, settings, address):
+    with daemon_on(repo, settings) as (reader, _, call):
+        began = time.monotonic()
+        call(f"/api/v0/swarm/connect?arg={address}", "POST")
+        while call("/api/v1/meta/stats")["records"] < COUNT:
+            assert time.monotonic() - began < 900, "the second node does not get the records"
+            time.sleep(0.2)
+        print(f"| a new node gets all records, s | {time.monotonic() - began:.1f} | | |")
+        print(f"| records that it receives, checks and stores in a second of its CPU | {COUNT / cpu_seconds(reader):.0f} | | |")
+        print(f"| its memory right afterwards, MiB: anonymous, in all | {memory(reader)} | | |")
+
+
 def main():
     rng = random.Random(2)
     tags = [f"tag{rng.randrange(5_000)}" for _ in range(QUERIES)]
@@ -113,20 +156,13 @@ def main():
         ours = time.monotonic() - began
         print("| | ipfs-kit | SQLite | SQLite's time by ours |\n|---|---|---|---|")
         print(f"| import of {COUNT} records, s | {ours:.1f} | {theirs:.1f} | {theirs / ours:.2f} |")
+        author, settings = json.loads(subprocess.check_output([*kit, "id", "--format", "json"]))["id"], folder / "settings.yaml"
+        settings.write_text(f"metadata: {{space: bench, authors: [{author}]}}\n")
         began = time.monotonic()
-        args = ["daemon", "--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0"]
-        daemon = subprocess.Popen([*kit, *args], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
-        try:
-            next(line for line in daemon.stdout if line.startswith("Daemon is ready"))
-            address = (folder / "repo/api").read_text().strip().removeprefix("http://")
-            if address.startswith("/"):
-                address = ":".join(address.split("/")[2::2])
-            api = http.client.HTTPConnection(address)
+        with daemon_on(folder / "repo", settings) as (daemon, address, call):
 
             def get(path):
-                api.request("GET", path)
-                answer = json.loads(api.getresponse().read())
-                return answer["records"]
+                return call(path)["records"]
 
             get("/api/v1/meta/query?limit=1")
             print(f"| start with all records, until the first answer, s | {time.monotonic() - began:.2f} | | |")
@@ -136,17 +172,15 @@ def main():
                 ("word", "text~", words, f"{tables} join words w on w.rowid = r.id where words match ? order by r.time desc limit 100"),
                 ("name", "name=", names, f"{tables} where name = ? order by time desc limit 100"),
                 ("property", "pages=", pages, f"{tables} where pages = ? order by time desc limit 100"),
+                ("type", "type=", TYPES * (QUERIES // 5), f"{tables} where type = ? order by id desc limit 100"),
             ]:
                 a = measured(values, lambda value: get("/api/v1/meta/query?q=" + urllib.parse.quote(field + value)))
                 b = measured(values, lambda value: db.execute(sql, (value,)).fetchall())
                 assert a[2] == b[2], f"{what}: {a[2]} records, SQLite has {b[2]}"
                 print(f"| query by {what}, ms, p50 and p99 | {a[0]:.2f}, {a[1]:.2f} | {b[0]:.2f}, {b[1]:.2f} | {b[1] / a[1]:.2f} |")
-            status = pathlib.Path(f"/proc/{daemon.pid}/status").read_text()
-            memory = next(line for line in status.splitlines() if line.startswith("VmRSS")).split()[1]
-            print(f"| memory of the daemon afterwards, MiB | {int(memory) / 1024:.0f} | | |")
-        finally:
-            daemon.terminate()
-            daemon.wait()
+            assert len(get(f"/api/v1/meta?arg={cid(0)}")) == 1
+            print(f"| memory of the daemon afterwards, MiB: anonymous, in all | {memory(daemon)} | | |")
+            receive(folder / "reader", settings, address)
 
 
 if __name__ == "__main__":

@@ -2,7 +2,21 @@
 # Measures fetches from peer to peer over loopback TCP: between two of this program, two of Kubo, and one of each in both directions.
 #   peers.sh [ROUNDS]    default 3; BYTES (1 GiB), FOLDERS (10), FILES (1000 in each, of 1 KiB)
 # IPFS_BIN names the Kubo binary; without it only the first pair is measured. Every fetch has a fresh receiver and connects before the clock starts.
+# RTT=50 puts that many milliseconds of round trip between the peers, in a network namespace of its own; needs root and nft.
+[ -n "${RTT:-}" ] && [ -z "${IN_NAMESPACE:-}" ] && IN_NAMESPACE=1 exec unshare --net "$0" "$@"
 . "$(dirname "$0")/kubo.sh"
+LISTEN=/ip4/127.0.0.1/tcp/0
+ROWS=('get 1 file' 'pin 1 file' 'get many files')
+GOAL=([get 1 file/kit-kit]=6 [pin 1 file/kit-kit]=3 [get many files/kit-kit]=100)
+if [ -n "${RTT:-}" ]; then
+  LISTEN=/ip4/10.9.0.1/tcp/0 BYTES=${BYTES:-104857600} ROWS=('pin 1 file' 'pin many files')
+  GOAL=([pin 1 file/kit-kit]=2.5 [pin many files/kit-kit]=9)
+  cc -O2 -o "$SCRATCH/reflector" "$ROOT/benches/reflector.c" && ip link set lo up && ip tuntap add far mode tun &&
+    ip addr add 10.9.0.1/30 dev far && ip link set far txqueuelen 30000 up || exit 1
+  # Peers learn the address without the delay from each other.
+  nft 'add table t; add chain t c { type filter hook input priority 0; }; add rule t c iif lo ip daddr 10.9.0.1 tcp flags syn drop' || exit 1
+  "$SCRATCH/reflector" far $((RTT * 500)) & PIDS+=("$!")
+fi
 ROUNDS=${1:-3}
 BYTES=${BYTES:-1073741824}
 FOLDERS=${FOLDERS:-10}
@@ -12,7 +26,7 @@ have_kubo && PAIRS+=("kubo kubo" "kubo kit" "kit kubo")
 
 # start SIDE NAME: a daemon of `kit` or `kubo` on a fresh repo. Sets PID_OF[NAME] and SWARM_OF[NAME].
 start() {
-  if [ "$1" = kit ]; then start_daemon "$2" || exit 1; return; fi
+  if [ "$1" = kit ]; then start_daemon "$2" --swarm "$LISTEN" || exit 1; return; fi
   kubo_start "$2" || exit 1
   PID_OF[$2]=$KUBO_PID
   SWARM_OF[$2]=$(kubo id -f '<addrs>' | grep -m 1 /tcp/)
@@ -38,7 +52,7 @@ fetch() {
   for pair in "${PAIRS[@]}"; do
     read -r giver taker <<<"$pair"
     start "$taker" taker
-    on "$taker" taker connect "${SWARM_OF[$giver]}" >/dev/null || exit 1
+    on "$taker" taker connect "${SWARM_OF[$giver]/10.9.0.1/10.9.0.2}" >/dev/null || exit 1
     timed "$1" "$giver-$taker" on "$taker" taker "$2" "$3" || exit 1
     [ "$2" = pin ] || diff -rq "$SCRATCH/fetched" "$4" || exit 1
     stop taker
@@ -56,20 +70,19 @@ for ((round = 1; round <= ROUNDS; round++)); do
     start kubo kubo
     [ "$(kubo add -Q --progress=false "$SCRATCH/big") $(kubo add -r -Q --progress=false "$SCRATCH/tree")" = "$big $tree" ] || { echo "the CIDs differ"; exit 1; }
   fi
-  fetch 'get 1 file' get "$big" "$SCRATCH/big"
-  fetch 'pin 1 file' pin "$big"
-  fetch 'get many files' get "$tree" "$SCRATCH/tree"
+  for row in "${ROWS[@]}"; do
+    if [[ $row == *many* ]]; then fetch "$row" "${row%% *}" "$tree" "$SCRATCH/tree"; else fetch "$row" "${row%% *}" "$big" "$SCRATCH/big"; fi
+  done
   stop kit
   have_kubo && stop kubo
   rm -rf "$SCRATCH/big" "$SCRATCH/tree"
 done
 
-GOAL=([get 1 file/kit-kit]=6 [pin 1 file/kit-kit]=3 [get many files/kit-kit]=100)
-for row in 'get 1 file' 'pin 1 file' 'get many files'; do GOAL[$row/kubo-kit]=1 GOAL[$row/kit-kubo]=1; done
+for row in "${ROWS[@]}"; do GOAL[$row/kubo-kit]=1 GOAL[$row/kit-kubo]=1; done
 echo "<!-- $(machine); $(have_kubo && "$IPFS_BIN" version); $ROUNDS rounds -->"
 echo "| ms, median (range) of $ROUNDS | ipfs-kit to ipfs-kit | Kubo to Kubo | Kubo to ipfs-kit | ipfs-kit to Kubo | times Kubo: ipfs-kit to ipfs-kit | Kubo to ipfs-kit | ipfs-kit to Kubo |"
 echo "|---|---|---|---|---|---|---|---|"
-for row in 'get 1 file' 'pin 1 file' 'get many files'; do
+for row in "${ROWS[@]}"; do
   kubo=$(shown "$row/kubo-kubo")
   printf '| %s ' "$row" "$(shown "$row/kit-kit")" "$kubo" "$(shown "$row/kubo-kit")" "$(shown "$row/kit-kubo")"
   for pair in kit-kit kubo-kit kit-kubo; do printf '| %s ' "$(reached "$row" "$pair" "$(times "$(shown "$row/$pair")" "$kubo")")"; done

@@ -2,9 +2,11 @@
 //
 //	nats server N FIRST_PORT DIR   one of the servers, N from 0 to 2
 //	nats worker URL                runs tasks, which do nothing, and stores their results
+//	nats prefetching URL           the same, with many tasks at a time
+//	nats load URL CLIENTS SECONDS  prints the tasks a second and the p99 in milliseconds
 //	nats latency URL COUNT         submits one task after another and prints p50, p99 and the maximum in milliseconds
 //
-// Driven by benches/tasks.sh.
+// Driven by benches/tasks.sh and benches/throughput.sh.
 package main
 
 import (
@@ -12,6 +14,7 @@ import (
 	"log"
 	"net/url"
 	"os"
+	"slices"
 	"sort"
 	"strconv"
 	"time"
@@ -22,7 +25,7 @@ import (
 
 func main() {
 	log.SetFlags(0)
-	usage := "usage: nats server N FIRST_PORT DIR | worker URL | latency URL COUNT"
+	usage := "usage: nats server N FIRST_PORT DIR | worker URL | prefetching URL | load URL CLIENTS SECONDS | latency URL COUNT"
 	if len(os.Args) < 3 {
 		log.Fatal(usage)
 	}
@@ -33,6 +36,10 @@ func main() {
 		work(args[0])
 	case os.Args[1] == "latency" && len(args) == 2:
 		measure(args[0], number(args[1]))
+	case os.Args[1] == "prefetching":
+		prefetch(args[0])
+	case os.Args[1] == "load" && len(args) == 3:
+		load(args[0], number(args[1]), time.Duration(number(args[2]))*time.Second)
 	default:
 		log.Fatal(usage)
 	}
@@ -94,8 +101,55 @@ func work(address string) {
 	}
 }
 
-func measure(address string, count int) {
+func prefetch(address string) {
 	_, js := connect(address)
+	run := func(task *nats.Msg) {
+		go func() {
+			_, err := js.Publish("results", task.Data)
+			must(err)
+			must(task.Ack())
+		}()
+	}
+	for err := error(nats.ErrStreamNotFound); err != nil; time.Sleep(50 * time.Millisecond) {
+		_, err = js.QueueSubscribe("tasks", "workers", run, nats.ManualAck(), nats.AckWait(10*time.Second))
+	}
+	select {}
+}
+
+func load(address string, clients int, length time.Duration) {
+	_, js := connect(address)
+	results, started := streams(js), map[string]time.Time{}
+	submit := func() {
+		id := nats.NewInbox()
+		started[id] = time.Now()
+		_, err := js.PublishAsync("tasks", []byte(id))
+		must(err)
+	}
+	await := func() time.Duration {
+		result, err := results.NextMsg(30 * time.Second)
+		must(err)
+		defer delete(started, string(result.Data))
+		return time.Since(started[string(result.Data)])
+	}
+	// The first one waits for the workers.
+	submit()
+	await()
+	var times []time.Duration
+	began := time.Now()
+	for len(started) > 0 || time.Since(began) < length {
+		if len(started) < clients && time.Since(began) < length {
+			submit()
+		} else if len(started) > 0 {
+			times = append(times, await())
+		}
+	}
+	rate := float64(len(times)) / time.Since(began).Seconds()
+	slices.Sort(times)
+	fmt.Printf("%.0f %.1f\n", rate, times[len(times)*99/100].Seconds()*1000)
+}
+
+// streams creates both streams and subscribes to the results.
+func streams(js nats.JetStreamContext) *nats.Subscription {
 	for name, subject := range map[string]string{"TASKS": "tasks", "RESULTS": "results"} {
 		config := &nats.StreamConfig{Name: name, Subjects: []string{subject}, Replicas: 3, Storage: nats.FileStorage}
 		for try := 0; ; try++ {
@@ -111,6 +165,12 @@ func measure(address string, count int) {
 	}
 	results, err := js.SubscribeSync("results", nats.OrderedConsumer(), nats.DeliverNew())
 	must(err)
+	return results
+}
+
+func measure(address string, count int) {
+	_, js := connect(address)
+	results := streams(js)
 	var accepted, ended []time.Duration
 	for round := range count + 10 {
 		id := fmt.Sprintf("%d-%d", os.Getpid(), round)
