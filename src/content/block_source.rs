@@ -56,6 +56,10 @@ impl BlockSource {
         self
     }
 
+    pub(crate) fn is_paced(&self) -> bool {
+        self.pace.is_some()
+    }
+
     /// The same source without the network.
     pub(crate) fn offline(mut self) -> Self {
         self.exchange = None;

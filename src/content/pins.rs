@@ -26,6 +26,9 @@ use crate::{
 
 /// Concurrent block requests while a DAG is fetched.
 const CONCURRENT_FETCHES: usize = 64;
+/// While blocks are small there are more, for this many bytes, so that a round trip brings more than 64 of them.
+const AHEAD_BYTES: u64 = 4 * 1024 * 1024;
+const MAX_FETCHES: usize = 768;
 /// Leaves counted from the index before the task yields to the runtime.
 const LEAVES_PER_YIELD: usize = 4096;
 /// Pins read from the store at a time.
@@ -301,10 +304,15 @@ pub(super) async fn fetch_all(
     let mut open = vec![(root, base.map(Box::new))];
     let mut coming = FuturesUnordered::new();
     let mut leaves = 0;
+    // A wide window would pass a bandwidth limit in bursts.
+    let mut widens = !source.is_paced();
     loop {
-        while coming.len() < CONCURRENT_FETCHES {
+        let blocks = if widens { progress.blocks() } else { 0 };
+        let window = (blocks * AHEAD_BYTES / progress.bytes().max(1)).min(4 * blocks) as usize;
+        while coming.len() < window.clamp(CONCURRENT_FETCHES, MAX_FETCHES) {
             let Some((cid, base)) = open.pop() else { break };
-            coming.push(async move {
+            let again = (coming.len() >= CONCURRENT_FETCHES).then(|| (cid, base.clone()));
+            let fetching = async move {
                 let bytes = source.claim(&cid).await?;
                 let links = source.links(&cid).await?;
                 let before = match &base {
@@ -313,10 +321,19 @@ pub(super) async fn fetch_all(
                 };
                 progress.count(bytes);
                 Ok::<_, ContentError>((links, before))
-            });
+            };
+            coming.push(futures::FutureExt::map(fetching, move |found| (found, again)));
         }
         let Some(found) = coming.next().await else { return Ok(()) };
-        let (links, before) = found?;
+        let (links, before) = match found {
+            // It may have timed out behind hundreds of blocks that were large after all.
+            (Err(_), Some(again)) => {
+                widens = false;
+                open.push(again);
+                continue;
+            }
+            (found, _) => found?,
+        };
         let new = changed(links, before);
         let new: Vec<_> = new.into_iter().filter(|(cid, _)| seen.insert(cid)).collect();
         // Most links of a local DAG lead to leaves, which the index knows without a read.

@@ -123,3 +123,21 @@ async fn verification_lists_missing_blocks_per_pin() {
     }
     assert_eq!(broken, 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_that_is_missing_in_a_wide_window_fails_the_pin() {
+    let fixture = fixture();
+    let (content, params, mut entries) = (&fixture.content, crate::dag::ImportParams::default(), Vec::new());
+    for number in 0..400u32 {
+        let block = crate::base::Block::new(Codec::Raw, Hash::Sha2_256, number.to_be_bytes().to_vec()).unwrap();
+        let file = crate::dag::read::DirEntry { name: format!("{number:03}").into(), cid: *block.cid(), tsize: 4 };
+        if number != 200 {
+            content.repo().blocks().put(vec![crate::base::LinkedBlock { block, links: Vec::new() }]).await.unwrap();
+        }
+        let (cid, tsize) = content.put_directory(std::slice::from_ref(&file), &params).await.unwrap();
+        entries.push(crate::dag::read::DirEntry { cid, tsize, ..file });
+    }
+    let (root, _) = content.put_directory(&entries, &params).await.unwrap();
+    let error = content.pin(&root, PinKind::Recursive, None).await.unwrap_err();
+    assert!(matches!(error, ContentError::NotFoundOffline { .. }), "{error}");
+}
