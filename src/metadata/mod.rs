@@ -54,11 +54,26 @@ pub struct Metadata {
 struct Inner {
     repo: Repo,
     /// Opened at the first use.
-    store: OnceLock<Arc<Store>>,
+    store: OnceLock<Store>,
     opening: Mutex<()>,
+    /// The queue of [`Metadata::on_own_thread`], whose thread starts at the first use and ends with it.
+    thread: OnceLock<Option<mpsc::Sender<Work>>>,
     new: broadcast::Sender<Entry>,
     /// Requests for a comparison with other members; the space that the node takes part in locks the receiver.
     requests: (mpsc::Sender<SyncReply>, tokio::sync::Mutex<mpsc::Receiver<SyncReply>>),
+}
+
+type Work = Box<dyn FnOnce() + Send>;
+
+impl Inner {
+    fn store(&self) -> Result<&Store, MetadataError> {
+        let _one = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(store) = self.store.get() {
+            return Ok(store);
+        }
+        let store = Store::open(self.repo.open_kv(FILE)?)?;
+        Ok(self.store.get_or_init(|| store))
+    }
 }
 
 /// Receives the number of members that were asked, and of records that were new.
@@ -70,7 +85,7 @@ impl Metadata {
         let (store, opening, new) = (OnceLock::new(), Mutex::default(), broadcast::Sender::new(QUEUE));
         let (request, asked) = mpsc::channel(1);
         let requests = (request, tokio::sync::Mutex::new(asked));
-        Metadata { inner: Arc::new(Inner { repo, store, opening, new, requests }) }
+        Metadata { inner: Arc::new(Inner { repo, store, opening, thread: OnceLock::new(), new, requests }) }
     }
 
     /// Runs `work` on the store, on a thread that may block.
@@ -79,15 +94,34 @@ impl Metadata {
         work: impl FnOnce(&Store) -> Result<T, MetadataError> + Send + 'static,
     ) -> Result<T, MetadataError> {
         let inner = self.inner.clone();
-        let done = spawn_blocking(move || {
-            if inner.store.get().is_none() {
-                let _one = inner.opening.lock().unwrap_or_else(PoisonError::into_inner);
-                if inner.store.get().is_none() {
-                    let _ = inner.store.set(Arc::new(Store::open(inner.repo.open_kv(FILE)?)?));
+        spawn_blocking(move || work(inner.store()?)).await.map_err(|_| MetadataError::Stopped)?
+    }
+
+    /// As [`Metadata::with`], always on the same thread: the allocator keeps the memory of bulk work once for each thread
+    /// that has done some.
+    async fn on_own_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Store) -> Result<T, MetadataError> + Send + 'static,
+    ) -> Result<T, MetadataError> {
+        let queue = self.inner.thread.get_or_init(|| {
+            let (queue, mut queued) = mpsc::channel::<Work>(1);
+            let working = move || {
+                while let Some(work) = queued.blocking_recv() {
+                    // As in the blocking pool, a panic ends its own work only.
+                    let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
                 }
-            }
-            inner.store.get().ok_or(MetadataError::Stopped).and_then(|store| work(store))
+            };
+            std::thread::Builder::new().name("metadata".into()).spawn(working).ok().map(|_| queue)
         });
+        let Some(queue) = queue else { return self.with(work).await };
+        let (inner, (reply, done)) = (self.inner.clone(), oneshot::channel());
+        let work = Box::new(move || {
+            let result = inner.store().and_then(work);
+            // The caller may reopen the repo at once.
+            drop(inner);
+            let _ = reply.send(result);
+        });
+        queue.send(work).await.map_err(|_| MetadataError::Stopped)?;
         done.await.map_err(|_| MetadataError::Stopped)?
     }
 

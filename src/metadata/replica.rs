@@ -65,7 +65,7 @@ impl Replica {
     pub async fn take(&self, message: Message, at_ms: Option<u64>) -> Result<Taken, MetadataError> {
         let Message { authors, mut entries, .. } = message;
         let (members, verifier, now) = (self.members.clone(), self.verifier.clone(), time::unix_ms());
-        let stored = self.metadata.with(move |store| {
+        let stored = self.metadata.on_own_thread(move |store| {
             let (mut allowed, mut refusal) = (HashMap::new(), None);
             let allows = |(author, at_ms): &(PeerId, u64)| {
                 let shown = authors.iter().find(|(peer, _)| peer == author).map(|(_, credential)| credential);
@@ -108,7 +108,7 @@ impl Replica {
                 Ok(checked.entry((*author, stamp.ms)).or_insert(credential).clone())
             })
         };
-        self.metadata.with(pack).await
+        self.metadata.on_own_thread(pack).await
     }
 
     fn hello(&self, totals: &Totals, vain: Option<[u8; 32]>) -> Frame {
@@ -152,7 +152,7 @@ impl Replica {
             None => self.many_differences(&mut stream).await?,
         };
         if !have.is_empty() {
-            let numbers = self.metadata.with(move |store| Ok(store.locator()?.numbers(&have))).await?;
+            let numbers = self.metadata.on_own_thread(move |store| Ok(store.locator()?.numbers(&have))).await?;
             self.send(&mut stream, numbers).await?;
         }
         let mut new = 0;
@@ -177,7 +177,7 @@ impl Replica {
     async fn few_differences(&self, sketch: &[u8]) -> Result<Option<Differences>, MetadataError> {
         let Some(theirs) = Sketch::from_bytes(sketch) else { return Ok(None) };
         let salt = theirs.salt();
-        Ok(self.metadata.with(move |store| store.sketch(salt)).await?.difference(&theirs))
+        Ok(self.metadata.on_own_thread(move |store| store.sketch(salt)).await?.difference(&theirs))
     }
 
     /// The same in several steps, which take more time and bytes, but find any number.
@@ -185,7 +185,7 @@ impl Replica {
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ) -> Result<Differences, MetadataError> {
-        let ids = self.metadata.with(|store| store.ids()).await?;
+        let ids = self.metadata.on_own_thread(|store| store.ids()).await?;
         let (mut have, mut need) = (Vec::new(), Vec::new());
         let mut comparison = Negentropy::owned(ids, STEP_BYTES).map_err(protocol)?;
         let mut step = Some(comparison.initiate().map_err(protocol)?);
@@ -193,7 +193,7 @@ impl Replica {
             write(stream, &Frame::Compare(bytes.into())).await?;
             let Frame::Compare(answer) = read(stream).await? else { return Err(protocol("no step follows")) };
             // A step may sum all ids.
-            let stepping = self.metadata.with(move |_| {
+            let stepping = self.metadata.on_own_thread(move |_| {
                 let (mut own, mut others) = (Vec::new(), Vec::new());
                 let step = comparison.reconcile_with_ids(&answer, &mut own, &mut others).map_err(protocol)?;
                 let short = |id: Id| -> ShortId { std::array::from_fn(|at| id.as_bytes()[at]) };
@@ -232,7 +232,9 @@ impl Replica {
         }
         let count = |totals: &Totals| totals.records.saturating_add(totals.removed);
         let sketch = match count(&own).abs_diff(count(&other)) {
-            0..=MAX_DIFFERENCE => self.metadata.with(|store| Ok(store.sketch(random::u64())?.to_bytes())).await?,
+            0..=MAX_DIFFERENCE => {
+                self.metadata.on_own_thread(|store| Ok(store.sketch(random::u64())?.to_bytes())).await?
+            }
             _ => Vec::new(),
         };
         write(&mut stream, &Frame::Sketch(sketch.into())).await?;
@@ -244,7 +246,7 @@ impl Replica {
             };
             match frame {
                 Frame::Compare(step) => {
-                    let stepping = self.metadata.with(move |store| {
+                    let stepping = self.metadata.on_own_thread(move |store| {
                         let begin = || Negentropy::owned(store.ids()?, STEP_BYTES).map_err(protocol);
                         let mut comparison = comparison.map_or_else(begin, Ok)?;
                         Ok((comparison.reconcile(&step).map_err(protocol)?, Some(comparison)))
@@ -264,7 +266,7 @@ impl Replica {
                     }
                     let locator = match &mut locator {
                         Some(locator) => locator,
-                        none => none.insert(self.metadata.with(Store::locator).await?),
+                        none => none.insert(self.metadata.on_own_thread(Store::locator).await?),
                     };
                     self.send(&mut stream, locator.numbers(&ids)).await?;
                     write(&mut stream, &Frame::Done).await?;
