@@ -10,6 +10,7 @@ use std::{
 };
 
 use futures::{AsyncReadExt, StreamExt, TryStreamExt, stream::FuturesUnordered};
+use libp2p::swarm::ConnectionId;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -72,9 +73,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The caller's side: the queues of the open streams, by master.
+/// A master, and the latest connection to it: after a restart it gets another stream.
+type Route = (PeerId, Option<ConnectionId>);
+
+/// The caller's side: the queues of the open streams.
 #[derive(Default)]
-pub struct Pipelines(Mutex<HashMap<PeerId, mpsc::Sender<Queued>>>);
+pub struct Pipelines(Mutex<HashMap<Route, mpsc::Sender<Queued>>>);
 
 impl Pipelines {
     /// Calls a master; `None` if it lacks the protocol.
@@ -104,7 +108,9 @@ impl Pipelines {
 
     fn queue(&self, ctx: &Ctx, peer: PeerId) -> mpsc::Sender<Queued> {
         let mut open = lock(&self.0);
-        open.retain(|_, queue| !queue.is_closed());
+        let route = (peer, ctx.net.streams().latest(&peer, Class::Control));
+        // A stream on a former route ends with its last call.
+        open.retain(|known, queue| !queue.is_closed() && (known.0 != peer || *known == route));
         let start = || {
             let (queue, calls) = mpsc::channel(QUEUE);
             let (net, opening) = (ctx.net.clone(), Opening { level: FEATURE_LEVEL, certificate: ctx.certificate() });
@@ -115,7 +121,7 @@ impl Pipelines {
             });
             queue
         };
-        open.entry(peer).or_insert_with(start).clone()
+        open.entry(route).or_insert_with(start).clone()
     }
 }
 

@@ -47,3 +47,31 @@ async fn concurrent_calls_get_their_own_responses_and_need_a_certificate() {
         node.stop().await;
     }
 }
+
+/// A QUIC connection stays open for seconds after its process was killed.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_reach_a_restarted_master_while_its_former_connection_is_open() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let leecher = Node::joined(&master, Role::Leecher).await;
+    let (ctx, peer) = (leecher.cluster.ctx().unwrap(), master.net.local_peer());
+    let request = RpcRequest::Outcome { task: TaskId([1; 32]), wait_ms: 5_000 };
+    assert_eq!(ctx.call(peer, request.clone(), TIMEOUT).await.unwrap_err().kind(), Kind::NotFound);
+
+    let options = NetOptions::new(master.repo.keypair().clone());
+    let restarted = Net::start(options, Arc::new(MemoryDhtStore::default()), &master.tasks).await.unwrap();
+    let mut calls = restarted.streams().accept(&[rpc_pipeline::PROTOCOL], Class::Control, 1);
+    let mut greetings = leecher.net.streams().accept(&["/greeting"], Class::Control, 1);
+    restarted.peers().add_address(ctx.peer, leecher.addrs());
+    let (_, mut greeting) = restarted.streams().open(ctx.peer, &["/greeting"], Class::Control).await.unwrap();
+    frame::write(&mut greeting, &()).await.unwrap();
+    greetings.recv().await.unwrap();
+    tokio::select! {
+        response = ctx.call(peer, request, TIMEOUT) => panic!("the former process was called: {response:?}"),
+        call = calls.recv() => assert_eq!(call.unwrap().peer, ctx.peer),
+    }
+    drop(ctx);
+    for node in [leecher, master] {
+        node.stop().await;
+    }
+}

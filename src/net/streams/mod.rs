@@ -19,6 +19,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use libp2p::swarm::ConnectionId;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot};
 
@@ -286,6 +287,12 @@ impl Streams {
     /// The classes of the connections to a peer, oldest first; `None` for one without a class.
     pub fn classes(&self, peer: &PeerId) -> Vec<Option<Class>> {
         self.shared.table().classes(peer)
+    }
+
+    /// The latest connection of a class. Streams on an earlier one may lead to a process that has been killed, which QUIC
+    /// notices only after seconds.
+    pub(crate) fn latest(&self, peer: &PeerId, class: Class) -> Option<ConnectionId> {
+        self.shared.table().latest(peer, class)
     }
 
     /// The open connections and streams.

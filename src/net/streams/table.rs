@@ -102,6 +102,11 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
         entries.iter().rfind(direct).map_or(Pick::Dial, |entry| Pick::DialOr(entry.conn.clone()))
     }
 
+    /// The latest connection that has `class`.
+    pub(super) fn latest(&self, peer: &PeerId, class: Class) -> Option<K> {
+        self.peers.get(peer)?.iter().rfind(|entry| entry.class == Some(class)).map(|entry| entry.id)
+    }
+
     /// The connections to a peer.
     pub(super) fn of(&self, peer: &PeerId) -> impl Iterator<Item = &C> {
         self.peers.get(peer).into_iter().flatten().map(|entry| &entry.conn)
