@@ -67,6 +67,7 @@ pub mod fuzz {
         ("unixfs", dag::fuzz::unixfs),
         ("upload", http::rpc::fuzz::upload),
         ("wal", store::wal::fuzz::wal),
+        ("yamux", net::fuzz_yamux),
     ];
 
     /// Decodes table rows and small repo files that no other target covers.

@@ -12,6 +12,7 @@ mod error;
 mod filters;
 mod gossip;
 mod mdns;
+mod muxer;
 mod observed;
 mod options;
 mod peers;
@@ -61,6 +62,8 @@ pub use discovery::{Discovery, PUBLIC_BOOTSTRAP};
 pub use error::NetError;
 pub use filters::AddressFilter;
 pub use gossip::{Gossip, Incoming};
+#[cfg(any(fuzzing, test))]
+pub(crate) use muxer::fuzz as fuzz_yamux;
 pub use options::{Connectivity, NetLimits, NetOptions, Profile};
 pub use peers::{Direction, PeerEvent, PeerInfo, Peers};
 pub use reachability::{PortMapping, Reachability};

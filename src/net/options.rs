@@ -106,7 +106,7 @@ pub struct NetLimits {
     pub pending_connections: u32,
     /// Concurrent inbound raw streams of one connection.
     pub inbound_streams_per_connection: usize,
-    /// Concurrent streams of one QUIC connection, of any protocol (TCP: see `YAMUX_STREAMS` in `swarm.rs`).
+    /// Concurrent streams of one QUIC connection, of any protocol (TCP: see `MAX_STREAMS` in `muxer.rs`).
     pub streams_per_connection: usize,
     /// How long an idle connection stays open.
     pub idle_timeout: Duration,

@@ -16,20 +16,18 @@ use libp2p::{
         transport::{Boxed, DialOpts, ListenerId, PortUse, TransportError, TransportEvent, timeout::TransportTimeout},
         upgrade::Version,
     },
-    dns, quic, relay, tcp, websocket, yamux,
+    dns, quic, relay, tcp, websocket,
 };
 
 use super::{
     address,
     error::NetError,
+    muxer::Yamux,
     options::{Connectivity, NetOptions},
     peers::AddressBook,
     security::Security,
 };
 use crate::base::{Multiaddr, PeerId};
-
-/// The stream limit of a yamux connection.
-const YAMUX_STREAMS: usize = 4093;
 
 type Connections = Boxed<(PeerId, StreamMuxerBox)>;
 
@@ -87,11 +85,7 @@ where
     T::Dial: Send,
     T::ListenerUpgrade: Send,
 {
-    let mut yamux = yamux::Config::default();
-    // Sets the receive window too: the crate divides a fixed 1 GiB among this many streams, so none exceeds 1 MiB.
-    // js-libp2p sends a frame as large as the window it is given, and this crate ends connections over larger frames.
-    yamux.set_max_num_streams(YAMUX_STREAMS);
-    let upgraded = sockets.upgrade(Version::V1Lazy).authenticate(security.clone()).multiplex(yamux);
+    let upgraded = sockets.upgrade(Version::V1Lazy).authenticate(security.clone()).multiplex(Yamux);
     upgraded.map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer))).boxed()
 }
 

@@ -1,0 +1,179 @@
+//! Yamux with receive windows for distant peers.
+//!
+//! js-libp2p sends a frame as large as the window it is given, and the yamux crate ends a connection over a frame of more
+//! than 1 MiB. [`SplitFrames`] cuts such frames up before the crate reads them.
+
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use futures::{AsyncRead, AsyncWrite, future::Ready};
+use libp2p::{
+    core::{
+        UpgradeInfo,
+        upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade},
+    },
+    yamux,
+};
+
+/// The stream limit of a connection. The crate reserves 256 KiB of a fixed 1 GiB for each; windows grow into the rest,
+/// which is 16 MiB.
+const MAX_STREAMS: usize = 4096 - 64;
+/// The largest body of a frame that the crate reads, in bytes.
+const MAX_BODY: u32 = 1024 * 1024;
+
+/// A header: version, type, two bytes of flags, stream, length.
+const HEADER_BYTES: usize = 12;
+const DATA: u8 = 0;
+/// SYN and ACK, which belong to the first piece of a frame; FIN and RST belong to the last.
+const OPENING_FLAGS: u8 = 0b11;
+
+/// The upgrade of an encrypted connection.
+#[derive(Clone)]
+pub(super) struct Yamux;
+
+fn config() -> yamux::Config {
+    let mut config = yamux::Config::default();
+    config.set_max_num_streams(MAX_STREAMS);
+    config
+}
+
+impl UpgradeInfo for Yamux {
+    type Info = &'static str;
+    type InfoIter = <yamux::Config as UpgradeInfo>::InfoIter;
+
+    fn protocol_info(&self) -> Self::InfoIter {
+        config().protocol_info()
+    }
+}
+
+impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> InboundConnectionUpgrade<C> for Yamux {
+    type Output = yamux::Muxer<SplitFrames<C>>;
+    type Error = io::Error;
+    type Future = Ready<io::Result<Self::Output>>;
+
+    fn upgrade_inbound(self, socket: C, name: &'static str) -> Self::Future {
+        config().upgrade_inbound(SplitFrames::new(socket), name)
+    }
+}
+
+impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> OutboundConnectionUpgrade<C> for Yamux {
+    type Output = yamux::Muxer<SplitFrames<C>>;
+    type Error = io::Error;
+    type Future = Ready<io::Result<Self::Output>>;
+
+    fn upgrade_outbound(self, socket: C, name: &'static str) -> Self::Future {
+        config().upgrade_outbound(SplitFrames::new(socket), name)
+    }
+}
+
+/// A connection whose inbound data frames have at most [`MAX_BODY`] bytes. It buffers headers only.
+pub(super) struct SplitFrames<C> {
+    socket: C,
+    /// The header of the next frame or of the rest of a large one, and how many of its bytes have arrived.
+    next: ([u8; HEADER_BYTES], usize),
+    /// The header of the current piece, and the bytes of its body that are still to be read.
+    header: io::Cursor<[u8; HEADER_BYTES]>,
+    body: usize,
+}
+
+impl<C> SplitFrames<C> {
+    fn new(socket: C) -> Self {
+        let mut header = io::Cursor::default();
+        header.set_position(HEADER_BYTES as u64);
+        SplitFrames { socket, next: Default::default(), header, body: 0 }
+    }
+
+    fn begin_piece(&mut self) {
+        let (next, arrived) = &mut self.next;
+        let mut piece = *next;
+        let [_, kind, .., a, b, c, d] = piece;
+        let length = if kind == DATA { u32::from_be_bytes([a, b, c, d]) } else { 0 };
+        if length > MAX_BODY {
+            piece[3] &= OPENING_FLAGS;
+            piece[8..].copy_from_slice(&MAX_BODY.to_be_bytes());
+            next[3] &= !OPENING_FLAGS;
+            next[8..].copy_from_slice(&(length - MAX_BODY).to_be_bytes());
+        } else {
+            *arrived = 0;
+        }
+        (self.header, self.body) = (io::Cursor::new(piece), length.min(MAX_BODY) as usize);
+    }
+}
+
+impl<C: AsyncRead + Unpin> AsyncRead for SplitFrames<C> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        while this.header.position() == HEADER_BYTES as u64 {
+            let (socket, (next, arrived)) = (Pin::new(&mut this.socket), &mut this.next);
+            if this.body > 0 {
+                let most = this.body.min(out.len());
+                let count = ready!(socket.poll_read(cx, &mut out[..most]))?;
+                this.body -= count;
+                return Poll::Ready(Ok(count));
+            } else if *arrived == HEADER_BYTES {
+                this.begin_piece();
+            } else {
+                match ready!(socket.poll_read(cx, &mut next[*arrived..]))? {
+                    0 if *arrived == 0 => return Poll::Ready(Ok(0)),
+                    0 => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
+                    count => *arrived += count,
+                }
+            }
+        }
+        Poll::Ready(io::Read::read(&mut this.header, out))
+    }
+}
+
+impl<C: AsyncWrite + Unpin> AsyncWrite for SplitFrames<C> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_close(cx)
+    }
+}
+
+/// Reads any bytes as frames.
+#[cfg(any(fuzzing, test))]
+pub(crate) fn fuzz(data: &[u8]) {
+    let (mut frames, mut out) = (SplitFrames::new(data), Vec::new());
+    let _ = futures::executor::block_on(futures::AsyncReadExt::read_to_end(&mut frames, &mut out));
+    assert!(out.len() <= data.len() + data.len() / MAX_BODY as usize * HEADER_BYTES);
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{AsyncReadExt, TryStreamExt, stream};
+
+    use super::*;
+
+    fn frame(kind: u8, flags: u8, length: usize, body: &[u8]) -> Vec<u8> {
+        [&[0, kind, 0, flags, 0, 0, 0, 7][..], &(length as u32).to_be_bytes(), body].concat()
+    }
+
+    #[tokio::test]
+    async fn large_frames_are_split_and_others_pass_unchanged() {
+        const ACK: u8 = 2;
+        const FIN: u8 = 4;
+        let (data, max) = (|flags, body: &[u8]| frame(DATA, flags, body.len(), body), MAX_BODY as usize);
+        let body: Vec<u8> = (0..2 * max + 5).map(|at| (at % 251) as u8).collect();
+        // The length of a window update is no body's.
+        let others = [frame(1, 0, 8 * max, &[]), data(FIN, &[]), data(0, &body[..max])].concat();
+        let sent = [data(ACK | FIN, &body), others.clone()].concat();
+        let pieces = [data(ACK, &body[..max]), data(0, &body[max..2 * max]), data(FIN, &body[2 * max..]), others];
+        for packet in [11, sent.len()] {
+            let (socket, mut read) = (stream::iter(sent.chunks(packet).map(Ok)).into_async_read(), Vec::new());
+            SplitFrames::new(socket).read_to_end(&mut read).await.unwrap();
+            assert!(read == pieces.concat(), "in packets of {packet} bytes");
+        }
+        assert!(SplitFrames::new(&sent[..5]).read_to_end(&mut Vec::new()).await.is_err());
+    }
+}
