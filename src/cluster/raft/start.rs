@@ -66,6 +66,8 @@ fn config(timing: Timing, snapshots: SnapshotPolicy) -> Result<Config, ClusterEr
         // A leader killed during an fdatasync may lose entries that followers have stored. If it led on in the same
         // term, it could reuse their log ids for other entries.
         enable_leader_restore: Some(false),
+        // A leader without a majority pauses its heartbeats, so that the followers it still reaches may vote for another.
+        quorum_loss_probe_interval: Some(timing.election_max_ms.saturating_mul(3)),
         max_payload_entries: 256,
         snapshot_policy: RaftSnapshotPolicy::LogsSinceLast(snapshots.every),
         // `maintain_log` purges: by bytes too, and not before slow followers have the entries.

@@ -7,6 +7,7 @@ mod masters;
 mod membership;
 mod network;
 mod released;
+mod scenarios;
 mod simulation;
 mod snapshot_transfer;
 mod snapshots;
