@@ -299,6 +299,11 @@ impl Repo {
 
     /// Opens or creates the redb file `NAME.redb`; returns the same engine while it is open.
     pub fn open_kv(&self, name: &str) -> Result<Arc<dyn Kv>, StoreError> {
+        self.open_kv_with_cache(name, self.inner.options.kv_cache_bytes)
+    }
+
+    /// As [`Repo::open_kv`], with a page cache of another size.
+    pub(crate) fn open_kv_with_cache(&self, name: &str, cache_bytes: usize) -> Result<Arc<dyn Kv>, StoreError> {
         check_name(name)?;
         if name == "repo" {
             return Ok(Arc::clone(&self.inner.state));
@@ -309,7 +314,7 @@ impl Repo {
         }
         let path = self.inner.dir.join(format!("{name}.redb"));
         let lock = Some(Arc::clone(&self.inner.lock));
-        let kv: Arc<dyn Kv> = Arc::new(RedbKv::open(&path, self.inner.options.kv_cache_bytes, lock)?);
+        let kv: Arc<dyn Kv> = Arc::new(RedbKv::open(&path, cache_bytes, lock)?);
         kvs.insert(name.into(), Arc::downgrade(&kv));
         Ok(kv)
     }

@@ -5,6 +5,7 @@ use std::{
     fs::{self, File},
     io,
     ops::Bound,
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
@@ -46,8 +47,16 @@ fn buffered_bytes(ops: &[Op]) -> usize {
     ops.iter().map(bytes).sum()
 }
 
+/// A read transaction with the tables that were opened in it.
+struct View {
+    transaction: ReadTransaction,
+    tables: BTreeMap<String, Option<Arc<OpenTable>>>,
+}
+
 /// A redb file, with or without a journal.
 pub(crate) struct RedbKv {
+    /// Shared by reads until the next commit: opening a table costs more than a lookup in it. Dropped before `db`.
+    view: Mutex<Option<View>>,
     db: Database,
     path: PathBuf,
     journal: Option<Mutex<Journal>>,
@@ -71,6 +80,14 @@ fn damaged(path: &Path, reason: &dyn std::fmt::Display) -> StoreError {
     StoreError::Damaged { what: path.display().to_string(), offset: 0, reason }
 }
 
+/// Whether redb has closed the file, which it records only when every sync has succeeded.
+pub(super) fn was_closed(file: &File) -> bool {
+    // The flags follow the magic number; see "File format" in redb's design document.
+    const RECOVERY_REQUIRED: u8 = 2;
+    let mut header = [0; 10];
+    file.read_exact_at(&mut header, 0).is_ok() && header[9] & RECOVERY_REQUIRED == 0
+}
+
 impl RedbKv {
     /// Opens or creates the file at `path`, with a page cache of `cache_bytes`.
     pub(crate) fn open(path: &Path, cache_bytes: usize, lock: Option<Arc<Lock>>) -> Result<Self, StoreError> {
@@ -79,7 +96,9 @@ impl RedbKv {
         let made = path.with_extension("redb.tmp");
         let _ = fs::remove_file(&made);
         let target = if fresh { &made } else { path };
-        if let Ok(file) = File::open(target) {
+        if let Ok(file) = File::open(target)
+            && !was_closed(&file)
+        {
             drop_page_cache(&file);
         }
         let db = Database::builder().set_cache_size(cache_bytes).create(target).map_err(|e| match e.into() {
@@ -92,7 +111,14 @@ impl RedbKv {
             fs::rename(&made, path).map_err(&io)?;
             path.parent().map_or(Ok(()), sync_dir).map_err(&io)?;
         }
-        Ok(RedbKv { db, path: path.into(), journal: None, newest: Mutex::default(), _lock: lock })
+        Ok(RedbKv {
+            view: Mutex::default(),
+            db,
+            path: path.into(),
+            journal: None,
+            newest: Mutex::default(),
+            _lock: lock,
+        })
     }
 
     /// As [`RedbKv::open`], with a journal: immediate commits are one write and one sync there, and reach redb when the
@@ -216,7 +242,29 @@ impl RedbKv {
                 next = ops.next_if(|op| op.table() == name && !matches!(op, Op::Clear { .. }));
             }
         }
-        txn.commit().map_err(failed)
+        // Before, so that the view keeps no freed pages from being used again; after, because a read may have begun one.
+        *self.view() = None;
+        let committed = txn.commit().map_err(failed);
+        *self.view() = None;
+        committed
+    }
+
+    fn view(&self) -> MutexGuard<'_, Option<View>> {
+        self.view.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A table as of the last commit.
+    fn current(&self, name: &str) -> Result<Option<Arc<OpenTable>>, StoreError> {
+        let mut view = self.view();
+        let View { transaction, tables } = match &mut *view {
+            Some(view) => view,
+            none => none.insert(View { transaction: self.db.begin_read().map_err(failed)?, tables: BTreeMap::new() }),
+        };
+        if let Some(table) = tables.get(name) {
+            return Ok(table.clone());
+        }
+        let table = self.table(transaction, name)?.map(Arc::new);
+        Ok(tables.entry(name.into()).or_insert(table).clone())
     }
 
     fn table(&self, view: &ReadTransaction, name: &str) -> Result<Option<OpenTable>, StoreError> {
@@ -243,8 +291,7 @@ impl Kv for RedbKv {
         if let Some(value) = self.newest().rows.get(table).and_then(|rows| rows.get(key)) {
             return Ok(value.clone());
         }
-        let view = self.db.begin_read().map_err(failed)?;
-        let Some(rows) = self.table(&view, table)? else { return Ok(None) };
+        let Some(rows) = self.current(table)? else { return Ok(None) };
         Ok(rows.get(key).map_err(failed)?.map(|v| v.value().to_vec()))
     }
 
@@ -255,8 +302,7 @@ impl Kv for RedbKv {
         if self.newest().rows.contains_key(table) {
             self.apply_buffered()?;
         }
-        let view = self.db.begin_read().map_err(failed)?;
-        let Some(rows) = self.table(&view, table)? else { return Ok(Vec::new()) };
+        let Some(rows) = self.current(table)? else { return Ok(Vec::new()) };
         let mut out = Vec::new();
         for row in rows.range::<&[u8]>((from, to)).map_err(failed)?.take(limit) {
             let (key, value) = row.map_err(failed)?;
@@ -267,8 +313,7 @@ impl Kv for RedbKv {
 
     fn last(&self, table: &str) -> Result<Option<KvPair>, StoreError> {
         self.apply_buffered()?;
-        let view = self.db.begin_read().map_err(failed)?;
-        let Some(rows) = self.table(&view, table)? else { return Ok(None) };
+        let Some(rows) = self.current(table)? else { return Ok(None) };
         Ok(rows.last().map_err(failed)?.map(|(k, v)| (k.value().to_vec(), v.value().to_vec())))
     }
 

@@ -365,3 +365,19 @@ fn a_redb_file_opens_without_a_full_scan_after_a_crash() {
         assert!(opened.is_ok(), "journaled: {journaled}: {:?}", opened.err());
     }
 }
+
+/// Otherwise a start would trust cached pages that a failed sync has not written.
+#[test]
+fn a_redb_file_counts_as_closed_only_after_its_close() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("a.redb");
+    let closed = || super::redb::was_closed(&fs::File::open(&path).unwrap());
+    for _ in 0..2 {
+        let kv = RedbKv::open(&path, 1 << 20, None).unwrap();
+        assert!(!closed());
+        kv.commit(batch(&[Change::Put(0, vec![1], vec![2])]), Durability::Immediate).unwrap();
+        assert_eq!((kv.get(TABLES[0], &[1]).unwrap(), closed()), (Some(vec![2]), false));
+        drop(kv);
+        assert!(closed());
+    }
+}
