@@ -134,7 +134,8 @@ def receive(repo, settings, address):
             time.sleep(0.2)
         print(f"| a new node gets all records, s | {time.monotonic() - began:.1f} | | |")
         print(f"| records that it receives, checks and stores in a second of its CPU | {COUNT / cpu_seconds(reader):.0f} | | |")
-        print(f"| its memory right afterwards, MiB: anonymous, in all | {memory(reader)} | | |")
+        time.sleep(5)
+        print(f"| its memory five seconds later, MiB: anonymous, in all | {memory(reader)} | | |")
 
 
 def main():

@@ -32,6 +32,8 @@ use crate::{
 const REQUEST_BYTES: usize = 192 * 1024;
 /// The largest table, in bytes.
 const MAX_TABLE_BYTES: u64 = 1 << 30;
+/// The longest line of JSON, in bytes: the largest record fits with every character escaped.
+const MAX_LINE_BYTES: u64 = 128 * 1024;
 /// Requests of an import at once.
 const PARALLEL: usize = 4;
 
@@ -165,6 +167,9 @@ struct PutArgs {
     /// What it was made from; may be repeated
     #[arg(long, value_name = "CID")]
     derived_from: Vec<String>,
+    /// Where a copy is, as a peer ID or a URL; may be repeated [default: this node, if it pins the CID]
+    #[arg(long = "location", value_name = "WHERE")]
+    locations: Vec<String>,
     /// Anything else, such as pages=12; may be repeated
     #[arg(long = "property", value_name = "NAME=VALUE", value_parser = property)]
     properties: Vec<(String, Property)>,
@@ -217,6 +222,7 @@ fn whole(record: &MetaRecord) -> String {
         ("", properties.join(", ")),
         ("created by ", record.creator.clone().unwrap_or_default()),
         ("made from ", record.derived_from.join(", ")),
+        ("copies at ", Vec::from_iter(record.locations.iter().map(String::as_str)).join(", ")),
         ("said by ", said.join("")),
     ] {
         if !text.is_empty() {
@@ -241,8 +247,19 @@ pub async fn run(args: MetaArgs, context: &Context) -> Result<(), Failure> {
 async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Result<(), Failure> {
     match command {
         MetaCommand::Put(args) => {
-            let PutArgs { cid, name, title, description, creator, media_type, size, tags, derived_from, properties } =
-                *args;
+            let PutArgs {
+                cid,
+                name,
+                title,
+                description,
+                creator,
+                media_type,
+                size,
+                tags,
+                derived_from,
+                locations,
+                properties,
+            } = *args;
             let (tags, properties) = (tags.into_iter().collect(), properties.into_iter().collect());
             let (author, time) = (None, None);
             let record = MetaRecord {
@@ -255,6 +272,7 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
                 size,
                 tags,
                 derived_from,
+                locations: locations.into_iter().collect(),
                 properties,
                 author,
                 time,
@@ -366,7 +384,7 @@ type Records = Box<dyn Iterator<Item = Result<MetaRecord, String>>>;
 /// The records of a file, as lines of JSON or as a table.
 fn records(file: &Path, csv: bool) -> Result<Records, Failure> {
     let failed = |e: std::io::Error| Failure::new(format!("{}: {e}", file.display()));
-    let input: Box<dyn BufRead> = match file.as_os_str() == "-" {
+    let mut input: Box<dyn BufRead> = match file.as_os_str() == "-" {
         true => Box::new(BufReader::new(std::io::stdin())),
         false => Box::new(BufReader::new(File::open(file).map_err(failed)?)),
     };
@@ -382,16 +400,25 @@ fn records(file: &Path, csv: bool) -> Result<Records, Failure> {
         let records = meta_table::read(&bytes).map_err(|why| Failure::new(format!("{}: {why}", file.display())))?;
         return Ok(Box::new(records.into_iter().map(Ok)));
     }
-    let record = |(number, line): (usize, std::io::Result<String>)| {
-        let line = match line {
-            Ok(line) => line,
-            Err(error) => return Some(Err(error.to_string())),
-        };
-        let text = line.trim_start_matches('\u{feff}').trim();
-        let read = || serde_json::from_str(text).map_err(|error| format!("line {}: {error}", number + 1));
-        (!text.is_empty()).then(read)
+    let lines = std::iter::from_fn(move || {
+        let mut line = Vec::new();
+        match input.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line).map(|bytes| bytes as u64) {
+            Ok(0) => None,
+            Ok(MAX_LINE_BYTES) => Some(Err("it has 128 KiB or more; write one record a line".to_owned())),
+            Ok(_) => {
+                Some(String::from_utf8(line).map_err(|_| "it is not UTF-8; save the file in that encoding".into()))
+            }
+            Err(error) => Some(Err(error.to_string())),
+        }
+    });
+    let record = |(number, line): (usize, Result<String, String>)| {
+        let record = line.and_then(|line| match line.trim_start_matches('\u{feff}').trim() {
+            "" => Ok(None),
+            text => serde_json::from_str(text).map(Some).map_err(|error| error.to_string()),
+        });
+        record.map_err(|why| format!("line {}: {why}", number + 1)).transpose()
     };
-    Ok(Box::new(input.lines().enumerate().filter_map(record)))
+    Ok(Box::new(lines.enumerate().filter_map(record)))
 }
 
 /// Has the node take over some records.

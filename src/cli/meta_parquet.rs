@@ -31,6 +31,7 @@ const SCHEMA: &str = "message records {
     optional int64 size (UINT_64);
     required group tags (LIST) { repeated group list { required binary element (UTF8); } }
     required group derived_from (LIST) { repeated group list { required binary element (UTF8); } }
+    required group locations (LIST) { repeated group list { required binary element (UTF8); } }
     optional binary author (UTF8);
     optional int64 time (TIMESTAMP(MILLIS, true));
 }";
@@ -108,6 +109,7 @@ fn write_group(
     group.column::<Int64Type>(&|record| Vec::from_iter(record.size.map(u64::cast_signed)))?;
     group.column::<ByteArrayType>(&|record| texts(&record.tags))?;
     group.column::<ByteArrayType>(&|record| texts(&record.derived_from))?;
+    group.column::<ByteArrayType>(&|record| texts(&record.locations))?;
     group.column::<ByteArrayType>(&|record| texts(&record.author))?;
     let ms = |time: &String| time.parse().ok().map(jiff::Timestamp::as_millisecond);
     group.column::<Int64Type>(&|record| record.time.iter().filter_map(ms).collect())?;

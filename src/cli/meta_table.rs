@@ -7,8 +7,20 @@ use encoding_rs::{UTF_8, WINDOWS_1252};
 use crate::{http::model::MetaRecord, metadata::Property};
 
 /// The columns of an export before those of the properties.
-const COLUMNS: [&str; 11] =
-    ["cid", "name", "title", "description", "creator", "type", "size", "tags", "derived_from", "author", "time"];
+const COLUMNS: [&str; 12] = [
+    "cid",
+    "name",
+    "title",
+    "description",
+    "creator",
+    "type",
+    "size",
+    "tags",
+    "derived_from",
+    "locations",
+    "author",
+    "time",
+];
 /// Separates tags and CIDs in one cell.
 const INNER: char = '|';
 /// Begins the column of a property whose name is taken.
@@ -87,6 +99,7 @@ pub fn read(bytes: &[u8]) -> Result<Vec<MetaRecord>, String> {
                 }
                 "tags" => record.tags = parts().filter(|tag| !tag.is_empty()).collect(),
                 "derived_from" => record.derived_from = parts().collect(),
+                "locations" => record.locations = parts().collect(),
                 // Both are those of the import.
                 "author" | "time" => {}
                 _ => drop(
@@ -132,6 +145,7 @@ impl Writer {
             record.size.map(|size| size.to_string()).unwrap_or_default(),
             join(record.tags.iter().map(String::as_str).collect()),
             join(record.derived_from.iter().map(String::as_str).collect()),
+            join(record.locations.iter().map(String::as_str).collect()),
             or_empty(&record.author),
             or_empty(&record.time),
         ];
@@ -194,6 +208,7 @@ mod tests {
             cid: "bafy".into(),
             title: Some("a \"quoted\", title\nin two lines".into()),
             tags: ["x".to_owned(), "y".to_owned()].into(),
+            locations: ["https://example.org/a".to_owned()].into(),
             properties: [
                 ("draft".to_owned(), Property::Flag(true)),
                 ("Size".to_owned(), Property::Text("0041".into())),

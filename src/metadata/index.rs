@@ -147,6 +147,33 @@ impl OpenSegment {
     }
 }
 
+/// For each entry 24 bits of its CID's hash, then its number. Keys of replaced entries stay until the next merge.
+struct CidKeys {
+    sorted: Vec<u64>,
+    /// Added since the last segment was sealed.
+    recent: BTreeSet<u64>,
+}
+
+impl CidKeys {
+    /// Merges in place, from the end.
+    fn merge(&mut self, is_live: impl Fn(u64) -> bool) {
+        self.sorted.retain(|key| is_live(key & NUMBER_MASK));
+        let mut end = self.sorted.len();
+        self.sorted.resize(end + self.recent.len(), 0);
+        for (smaller, key) in std::mem::take(&mut self.recent).into_iter().enumerate().rev() {
+            let at = self.sorted[..end].partition_point(|other| *other < key);
+            self.sorted.copy_within(at..end, at + smaller + 1);
+            (self.sorted[at + smaller], end) = (key, at);
+        }
+    }
+
+    fn numbers(&self, bits: u64) -> impl Iterator<Item = u64> {
+        let from = &self.sorted[self.sorted.partition_point(|key| *key < bits)..];
+        let keys = from.iter().take_while(move |key| **key <= bits | NUMBER_MASK);
+        keys.chain(self.recent.range(bits..=bits | NUMBER_MASK)).map(|key| key & NUMBER_MASK)
+    }
+}
+
 /// See the module. Changes go into a batch; if that is not committed, the index must be loaded again.
 #[derive(Default)]
 pub struct Index {
@@ -154,9 +181,9 @@ pub struct Index {
     open: OpenSegment,
     /// The number after the last entry's.
     next: u64,
-    /// For each entry 24 bits of its CID's hash, then its number; read at the first lookup.
-    by_cid: Option<BTreeSet<u64>>,
-    /// Keeps authors from choosing CIDs that share these bits.
+    /// Read at the first lookup.
+    by_cid: Option<CidKeys>,
+    /// Keeps authors from choosing CIDs that share the bits of their keys.
     salt: RandomState,
 }
 
@@ -191,6 +218,10 @@ impl Index {
         self.sealed.get(at).unwrap_or(&self.open.segment)
     }
 
+    fn is_live(&self, number: u64) -> bool {
+        self.segment((number / SLOTS) as usize).is_live(number % SLOTS)
+    }
+
     fn cid_bits(&self, hash: u64) -> u64 {
         self.salt.hash_one(hash) & !NUMBER_MASK
     }
@@ -206,23 +237,24 @@ impl Index {
     fn add_at(&mut self, number: u64, entry: &Entry, id: &[u8; 32], batch: &mut Batch) {
         while (self.sealed.len() as u64) < number / SLOTS {
             self.sealed.push(std::mem::take(&mut self.open).seal(self.sealed.len(), batch));
+            if let Some(mut by_cid) = self.by_cid.take() {
+                by_cid.merge(|number| self.is_live(number));
+                self.by_cid = Some(by_cid);
+            }
         }
         self.open.add(number, entry, id);
         self.next = number + 1;
         let key = self.cid_bits(big_endian(&cid_hash(&entry.cid))) | number;
         if let Some(by_cid) = &mut self.by_cid {
-            by_cid.insert(key);
+            by_cid.recent.insert(key);
         }
     }
 
     /// Removes entries, given with their numbers.
     pub fn remove(&mut self, entries: &[(u64, Entry)], batch: &mut Batch) {
         let mut changed = BTreeSet::new();
-        for (number, entry) in entries {
-            let (at, key) = ((number / SLOTS) as usize, self.cid_bits(big_endian(&cid_hash(&entry.cid))) | number);
-            if let Some(by_cid) = &mut self.by_cid {
-                by_cid.remove(&key);
-            }
+        for (number, _) in entries {
+            let at = (number / SLOTS) as usize;
             let segment = self.sealed.get_mut(at).unwrap_or(&mut self.open.segment);
             segment.flip(number % SLOTS);
             segment.dead += 1;
@@ -255,17 +287,18 @@ impl Index {
     /// The entries of all authors about a CID, with their numbers.
     pub fn about(&mut self, kv: &dyn Kv, cid: &Cid) -> Result<Vec<(u64, Entry)>, MetadataError> {
         if self.by_cid.is_none() {
-            let mut keys = Vec::new();
+            let mut keys = tables::long_list();
             for at in 0..=self.sealed.len() {
                 self.summaries(kv, at, &mut |entry| keys.push(self.cid_bits(entry.cid_hash) | entry.number))?;
             }
-            self.by_cid = Some(keys.into_iter().collect());
+            keys.sort_unstable();
+            self.by_cid = Some(CidKeys { sorted: keys, recent: BTreeSet::new() });
         }
         let (bits, mut out) = (self.cid_bits(big_endian(&cid_hash(cid))), Vec::new());
-        for key in self.by_cid.iter().flat_map(|keys| keys.range(bits..=bits | NUMBER_MASK)) {
-            let entry = tables::entry(kv, key & NUMBER_MASK)?.ok_or_else(|| damaged("an entry is missing"))?;
+        for number in self.by_cid.iter().flat_map(|keys| keys.numbers(bits)).filter(|number| self.is_live(*number)) {
+            let entry = tables::entry(kv, number)?.ok_or_else(|| damaged("an entry is missing"))?;
             if entry.cid == *cid {
-                out.push((key & NUMBER_MASK, entry));
+                out.push((number, entry));
             }
         }
         Ok(out)

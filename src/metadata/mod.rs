@@ -42,6 +42,8 @@ use store::Store;
 
 /// The file in the repo, without its extension.
 const FILE: &str = "metadata";
+/// Enough for the inner pages of a million records. Leaves are seldom read twice, and the kernel caches them.
+const CACHE_BYTES: usize = 4 * 1024 * 1024;
 /// New records that wait for their publication; reconciliation finds those that are dropped.
 const QUEUE: usize = 1_024;
 
@@ -71,7 +73,7 @@ impl Inner {
         if let Some(store) = self.store.get() {
             return Ok(store);
         }
-        let store = Store::open(self.repo.open_kv(FILE)?)?;
+        let store = Store::open(self.repo.open_kv_with_cache(FILE, CACHE_BYTES)?)?;
         Ok(self.store.get_or_init(|| store))
     }
 }

@@ -12,7 +12,7 @@ const TAG: &[u8] = b"ipfs-kit metadata v1\0";
 
 /// The largest encoded entry without its signature, in bytes.
 pub const MAX_ENTRY_BYTES: usize = 16 * 1024;
-/// Most tags, properties and sources of a record, each.
+/// Most tags, properties, sources and locations of a record, each.
 const MAX_ITEMS: usize = 64;
 /// Longest name of a tag or a property, in bytes.
 const MAX_NAME_BYTES: usize = 128;
@@ -38,6 +38,9 @@ pub struct Record {
     pub tags: BTreeSet<String>,
     /// What it was made from.
     pub derived_from: Vec<Cid>,
+    /// Where copies were when the record was written: peer IDs, or addresses such as URLs.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub locations: BTreeSet<String>,
     /// Anything else, by name.
     pub properties: BTreeMap<String, Property>,
 }
@@ -63,8 +66,12 @@ impl Record {
     /// Checks the limits that the size alone does not set.
     fn check(&self) -> Result<(), MetadataError> {
         let invalid = |reason: String| Err(MetadataError::Invalid { reason });
-        let counts =
-            [("tags", self.tags.len()), ("sources", self.derived_from.len()), ("properties", self.properties.len())];
+        let counts = [
+            ("tags", self.tags.len()),
+            ("sources", self.derived_from.len()),
+            ("locations", self.locations.len()),
+            ("properties", self.properties.len()),
+        ];
         if let Some((what, count)) = counts.into_iter().find(|(_, count)| *count > MAX_ITEMS) {
             return invalid(format!("it has {count} {what}, at most {MAX_ITEMS} are allowed"));
         }

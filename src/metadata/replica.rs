@@ -15,6 +15,7 @@ use super::{
     sketch::{MAX_DIFFERENCE, ShortId, Sketch},
     store::{MAX_CREDENTIAL_BYTES, Store},
     sync::Members,
+    tables::long_list,
     wire::{Frame, MAX_FRAME_BYTES, MAX_WANTED, Message},
 };
 use crate::{
@@ -28,6 +29,8 @@ const MAX_AHEAD_MS: u64 = 24 * 3_600_000;
 const STEP_BYTES: u64 = 64 * 1024;
 /// Most differences that one comparison looks for; the next finds more.
 const MAX_DIFFERENCES: usize = 1_000_000;
+/// A member with this many fewer entries is far behind.
+const FAR_BEHIND: u64 = 1_000;
 
 /// See the module.
 pub struct Replica {
@@ -50,6 +53,10 @@ pub type InVain = HashMap<PeerId, ([u8; 32], [u8; 32])>;
 
 /// The first bytes of ids: those that only this node has, and those that only the other one has.
 type Differences = (Vec<ShortId>, Vec<ShortId>);
+
+fn count(totals: &Totals) -> u64 {
+    totals.records.saturating_add(totals.removed)
+}
 
 pub fn protocol(reason: impl ToString) -> MetadataError {
     MetadataError::Protocol { reason: reason.to_string() }
@@ -133,11 +140,15 @@ impl Replica {
     }
 
     /// Compares entries with another member's; returns how many were new here.
+    ///
+    /// Unless the user has `requested` it, a member that is far behind is left to compare by itself: otherwise all others
+    /// would send it the same entries at once.
     pub async fn compare(
         &self,
         peer: PeerId,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
         in_vain: &mut InVain,
+        requested: bool,
     ) -> Result<usize, MetadataError> {
         let own = self.metadata.totals().await?;
         let vain = in_vain.get(&peer).filter(|(mine, _)| *mine == own.digest).map(|(_, other)| *other);
@@ -147,6 +158,9 @@ impl Replica {
             return Ok(0);
         }
         let Frame::Sketch(sketch) = read(&mut stream).await? else { return Err(protocol("no summary follows")) };
+        if !requested && count(&own).saturating_sub(count(&other)) > FAR_BEHIND {
+            return Ok(0);
+        }
         let (have, need) = match self.few_differences(&sketch).await? {
             Some(found) => found,
             None => self.many_differences(&mut stream).await?,
@@ -186,7 +200,7 @@ impl Replica {
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ) -> Result<Differences, MetadataError> {
         let ids = self.metadata.on_own_thread(|store| store.ids()).await?;
-        let (mut have, mut need) = (Vec::new(), Vec::new());
+        let (mut have, mut need) = (long_list(), long_list());
         let mut comparison = Negentropy::owned(ids, STEP_BYTES).map_err(protocol)?;
         let mut step = Some(comparison.initiate().map_err(protocol)?);
         while let Some(bytes) = step.take().filter(|_| have.len() + need.len() < MAX_DIFFERENCES) {
@@ -230,7 +244,6 @@ impl Replica {
         if other.digest == own.digest || vain.is_some_and(|digest| *digest == own.digest) {
             return Ok(());
         }
-        let count = |totals: &Totals| totals.records.saturating_add(totals.removed);
         let sketch = match count(&own).abs_diff(count(&other)) {
             0..=MAX_DIFFERENCE => {
                 self.metadata.on_own_thread(|store| Ok(store.sketch(random::u64())?.to_bytes())).await?

@@ -276,8 +276,7 @@ impl Store {
 
     /// The times and ids of all entries, for reconciliation.
     pub fn ids(&self) -> Result<NegentropyStorageVector, MetadataError> {
-        let totals = self.totals();
-        let mut ids = NegentropyStorageVector::with_capacity((totals.records + totals.removed) as usize);
+        let mut ids = NegentropyStorageVector::with_capacity(tables::mapped_capacity::<Id>());
         self.summaries(&mut |entry| {
             ids.insert(entry.ms, Id::from_byte_array(entry.id)).expect("it is not sealed yet")
         })?;
@@ -294,7 +293,7 @@ impl Store {
 
     /// Finds the present entries by their ids.
     pub fn locator(&self) -> Result<Locator, MetadataError> {
-        let mut ids = Vec::new();
+        let mut ids = tables::long_list();
         self.summaries(&mut |entry| ids.push((std::array::from_fn(|at| entry.id[at]), entry.number)))?;
         ids.sort_unstable_by_key(|(id, _)| u64::from_be_bytes(*id));
         Ok(Locator(ids))

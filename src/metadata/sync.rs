@@ -155,7 +155,7 @@ impl Space {
                 let (mut reached, mut new) = (0, 0);
                 for peer in others.into_iter().take(MAX_ASKED) {
                     if let Ok(Ok(more)) =
-                        tokio::time::timeout(COMPARE_LIMIT, self.compare_with(peer, &mut in_vain)).await
+                        tokio::time::timeout(COMPARE_LIMIT, self.compare_with(peer, &mut in_vain, true)).await
                     {
                         (reached, new) = (reached + 1, new + more);
                     }
@@ -168,7 +168,7 @@ impl Space {
                 continue;
             }
             let (peer, began) = (others[random::u64() as usize % others.len()], time::now());
-            match tokio::time::timeout(COMPARE_LIMIT, self.compare_with(peer, &mut in_vain)).await {
+            match tokio::time::timeout(COMPARE_LIMIT, self.compare_with(peer, &mut in_vain, false)).await {
                 Ok(Ok(0)) => {}
                 Ok(Ok(new)) => {
                     tracing::debug!(%peer, new, "metadata that was missing here");
@@ -180,9 +180,9 @@ impl Space {
         }
     }
 
-    async fn compare_with(&self, peer: PeerId, in_vain: &mut InVain) -> Result<usize, MetadataError> {
+    async fn compare_with(&self, peer: PeerId, in_vain: &mut InVain, requested: bool) -> Result<usize, MetadataError> {
         let (_, stream) = self.net.streams().open(peer, &[PROTOCOL], Class::Bulk).await.map_err(protocol)?;
-        self.replica.compare(peer, stream, in_vain).await
+        self.replica.compare(peer, stream, in_vain, requested).await
     }
 
     async fn serve(&self, mut inbound: mpsc::Receiver<Inbound>) {

@@ -24,6 +24,17 @@ pub fn damaged(reason: impl ToString) -> MetadataError {
     MetadataError::Damaged { reason: reason.to_string() }
 }
 
+/// A capacity for a list with an item for each entry. glibc maps 32 MiB or more by itself and returns it to the system;
+/// after a smaller list it would keep twice that size for each thread. Unused capacity takes no memory.
+pub const fn mapped_capacity<T>() -> usize {
+    (32 << 20) / size_of::<T>() + 1
+}
+
+/// An empty list with [`mapped_capacity`].
+pub fn long_list<T>() -> Vec<T> {
+    Vec::with_capacity(mapped_capacity::<T>())
+}
+
 /// The key of an entry.
 pub fn key(number: u64) -> [u8; 5] {
     let [_, _, _, key @ ..] = number.to_be_bytes();

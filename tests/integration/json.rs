@@ -223,7 +223,8 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
     let file = text(&run("add", &["--no-pin", &format!("{tree}/a")]), "cid");
     let both = run("add", &["--no-pin", &format!("{tree}/a"), &format!("{tree}/b")]);
     assert_eq!((&both["roots"][0]["name"], &both["roots"][1]["name"]), (&"a".into(), &"b".into()), "{both}");
-    let said = ["--title", "One", "--tag", "short", "--property", "lines=1", "--derived-from", &cid];
+    let said =
+        ["--title", "One", "--tag", "short", "--property", "lines=1", "--derived-from", &cid, "--location", "far"];
     let put = run("meta put", &[&[file.as_str()][..], &said].concat());
     assert_eq!((&put["type"], &put["size"], &put["properties"]["lines"]), (&"text/plain".into(), &3.into(), &1.into()));
     assert_eq!(run("meta get", &[&file])["records"][0], put);

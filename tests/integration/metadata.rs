@@ -35,6 +35,7 @@ fn nodes_that_name_the_same_space_share_the_records_of_its_authors() {
         titles.collect::<std::collections::BTreeSet<_>>()
     };
     eventually("the author's record", || (titles(&reader).len() == 2).then_some(()));
+    assert_eq!(reader.json(&["meta", "query", "tag=report"])["records"][0]["locations"][0], *author.peer);
     // What the reader said stays with it, also after the next record that both have.
     let other = author.json(&["meta", "put", cid, "--title", "second", "--property", "pages=12"]);
     eventually("the next record", || titles(&reader).contains("second").then_some(()));
@@ -54,6 +55,30 @@ fn nodes_that_name_the_same_space_share_the_records_of_its_authors() {
 
 fn cid(text: &str) -> String {
     Block::new(Codec::Raw, Hash::Sha2_256, text.as_bytes().to_vec()).unwrap().cid().to_string()
+}
+
+#[test]
+fn an_import_keeps_the_last_line_about_a_cid_and_an_export_is_content() {
+    let (folder, start) = (tempfile::tempdir().unwrap(), Start { namespace: "import", ..Start::default() });
+    let (node, file) = (Daemon::start(&folder.path().join("repo"), &start), folder.path().join("records.jsonl"));
+    let path = file.to_str().unwrap();
+    // Six requests, of which the last is the shortest.
+    let line = |n: usize| {
+        let (cid, description) = (cid(&(n % 20).to_string()), "x".repeat(10_000));
+        format!("{}\n", serde_json::json!({"cid": cid, "size": n, "description": description, "locations": ["shelf"]}))
+    };
+    fs::write(&file, (0..97).map(line).collect::<String>()).unwrap();
+    assert_eq!(node.json(&["meta", "import", path])["imported"], 97);
+    assert_eq!(node.json(&["meta", "query", "size>=77"])["records"].as_array().unwrap().len(), 20);
+    assert_eq!(node.ok(&["meta", "locations", &cid("1")]), b"shelf (record)\n");
+
+    fs::write(&file, node.ok(&["meta", "export"])).unwrap();
+    let export = node.json(&["add", path])["cid"].clone();
+    fs::write(&file, node.ok(&["cat", export.as_str().unwrap()])).unwrap();
+    assert_eq!(node.json(&["meta", "import", path])["imported"], 20);
+
+    fs::write(&file, line(0) + &"x".repeat(200_000)).unwrap();
+    assert!(node.fails(&["meta", "import", path]).contains("line 2: it has 128 KiB"));
 }
 
 #[test]

@@ -19,6 +19,7 @@ use crate::{
     http::{HttpError, params::Params},
     metadata::{Entry, Order, Property, Query, Record, media_type},
     node::Node,
+    store::PinKind,
 };
 
 /// Most providers of a search for copies, and its time limit unless the request has one.
@@ -49,6 +50,8 @@ pub struct MetaRecord {
     pub tags: BTreeSet<String>,
     /// CIDs that it was made from
     pub derived_from: Vec<String>,
+    /// Where copies were when it was said: peer IDs or URLs
+    pub locations: BTreeSet<String>,
     /// Other properties by name: texts, whole numbers, true and false
     #[schemars(with = "serde_json::Value")]
     pub properties: BTreeMap<String, Property>,
@@ -132,9 +135,9 @@ pub struct MetaLocations {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct MetaLocation {
-    /// Its peer ID
+    /// Its peer ID, or the address that a record names
     pub peer: String,
-    /// `here` for this node, `cluster` for a member that pins it, `provider` for a node that says in the DHT that it has it
+    /// `here` for this node, `cluster` for a member that pins it, `provider` for a node that says in the DHT that it has it, `record` if only a record names it
     pub source: String,
 }
 
@@ -149,8 +152,14 @@ pub struct MetaRemoval {
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
 impl From<Entry> for MetaRecord {
-    fn from(Entry { author, cid, stamp, record, .. }: Entry) -> Self {
-        let Record { name, title, description, creator, media_type, size, tags, derived_from, properties } =
+    fn from(entry: Entry) -> Self {
+        MetaRecord::by(entry.author.to_string(), entry)
+    }
+}
+
+impl MetaRecord {
+    fn by(author: String, Entry { cid, stamp, record, .. }: Entry) -> Self {
+        let Record { name, title, description, creator, media_type, size, tags, derived_from, locations, properties } =
             record.unwrap_or_default();
         let time = i64::try_from(stamp.ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
         MetaRecord {
@@ -163,28 +172,37 @@ impl From<Entry> for MetaRecord {
             size,
             tags,
             derived_from: derived_from.iter().map(Cid::to_string).collect(),
+            locations,
             properties,
-            author: Some(author.to_string()),
+            author: Some(author),
             time: time.map(|time| time.to_string()),
         }
     }
-}
 
-impl MetaRecord {
     fn read(self) -> Result<(Cid, Record), HttpError> {
-        let MetaRecord { name, title, description, creator, media_type, size, tags, properties, .. } = self;
+        let MetaRecord { name, title, description, creator, media_type, size, tags, locations, properties, .. } = self;
         let derived_from = self.derived_from.iter().map(|text| cid::parse(text)).collect::<Result<_, _>>()?;
-        let record = Record { name, title, description, creator, media_type, size, tags, derived_from, properties };
+        let record =
+            Record { name, title, description, creator, media_type, size, tags, derived_from, locations, properties };
         Ok((cid::parse(&self.cid)?, record))
     }
 }
 
 fn all(entries: Vec<Entry>) -> Vec<MetaRecord> {
-    entries.into_iter().map(MetaRecord::from).collect()
+    // Base58 is slow, and authors are few.
+    let mut authors = BTreeMap::new();
+    let record = |entry: Entry| {
+        MetaRecord::by(authors.entry(entry.author).or_insert_with_key(ToString::to_string).clone(), entry)
+    };
+    entries.into_iter().map(record).collect()
 }
 
-/// Adds type and size as far as this node has the content and the record does not say them.
+/// Adds type, size and location as far as this node has the content and the record does not say them.
 async fn complete(node: &Node, cid: Cid, record: &mut Record) {
+    let pinned = || matches!(node.content().repo().pins().get(&cid), Ok(Some(pin)) if pin.kind == PinKind::Recursive);
+    if record.locations.is_empty() && pinned() {
+        record.locations.insert(node.peer_id().to_string());
+    }
     if record.media_type.is_some() && record.size.is_some() {
         return;
     }
@@ -282,7 +300,7 @@ pub async fn sync(State(node): State<Node>) -> Reply<MetaSynced> {
     Ok(axum::Json(MetaSynced { members, new }))
 }
 
-/// Where copies of a CID are: here, at members of the cluster, and at providers that the DHT names.
+/// Where copies of a CID are: here, at members of the cluster, at providers that the DHT names, and as records say.
 pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLocations> {
     let (cid, online) = (params.cid()?, node.online()?);
     let mut locations: Vec<MetaLocation> = Vec::new();
@@ -307,5 +325,9 @@ pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLo
     };
     // What was found until then is the answer.
     let _ = tokio::time::timeout(params.timeout()?.unwrap_or(SEARCH), searching).await;
+    let records = node.metadata().get(cid).await?.into_iter().filter_map(|entry| entry.record);
+    // This node knows better than a record whether it has a copy.
+    let me = node.peer_id().to_string();
+    records.flat_map(|record| record.locations).filter(|at| *at != me).for_each(|at| add(at, "record"));
     Ok(axum::Json(MetaLocations { cid: cid.to_string(), locations }))
 }

@@ -4,15 +4,15 @@
 //! restart, and their clocks jump by an hour.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     collections::{BTreeMap, HashSet},
     time::Duration,
 };
 
 use rand::{RngExt, SeedableRng, rngs::StdRng};
-use tokio_util::compat::TokioAsyncReadCompatExt;
+use tokio_util::{compat::TokioAsyncReadCompatExt, io::InspectWriter};
 
-use crate::base::PeerId;
+use crate::base::{Keypair, PeerId, cbor};
 use crate::metadata::{
     record::tests::cid,
     replica::{InVain, Replica},
@@ -41,7 +41,7 @@ fn peer(replica: &Replica) -> PeerId {
 /// Returns whether the caller and the called member got new entries.
 async fn compare(caller: &Replica, called: &Replica, in_vain: &mut InVain) -> (bool, bool) {
     let ((near, far), news) = (tokio::io::duplex(64 * 1024), Cell::new(false));
-    let calling = caller.compare(peer(called), near.compat(), in_vain);
+    let calling = caller.compare(peer(called), near.compat(), in_vain, false);
     let (new, ()) = tokio::try_join!(calling, called.answer(peer(caller), far.compat(), || news.set(true))).unwrap();
     (new > 0, news.get())
 }
@@ -113,6 +113,45 @@ async fn fifty_members_hold_the_same_records_ten_seconds_after_a_split() {
     }
 }
 
+/// `RECORDS=1000000` is the size of the goal.
+#[tokio::test]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_hundred_differences_cost_two_round_trips_and_16_kib_besides_the_records() {
+    let shared = std::env::var("RECORDS").map_or(3_000, |count| count.parse().unwrap());
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [caller, called] = folders.each_ref().map(|folder| replica(new(folder)));
+    let records = |count: usize| (0..count).map(|n| (cid(&n.to_string()), None));
+    for _ in 0..shared / 1_000 {
+        let stamped = records(1_000).map(|record| (record, Stamp::default()));
+        let entries = signature::sign(&Keypair::generate_ed25519(), stamped).unwrap();
+        for (member, entries) in [(&caller, entries.clone()), (&called, entries)] {
+            member.metadata.with(|store| store.insert(entries, &[], Durability::Lazy)).await.unwrap();
+        }
+    }
+    // A summary with a random salt fails about once in 400 comparisons, which then take more steps.
+    for _ in 0..3 {
+        let mut payload = 0;
+        for member in [&caller, &called] {
+            payload += cbor::to_vec(&member.metadata.put(records(50).collect()).await.unwrap()).len();
+        }
+        let ((near, far), traffic) = (tokio::io::duplex(64 * 1024), RefCell::new(Vec::new()));
+        let near = InspectWriter::new(near, |bytes| traffic.borrow_mut().push((true, bytes.len())));
+        let far = InspectWriter::new(far, |bytes| traffic.borrow_mut().push((false, bytes.len())));
+        let mut in_vain = InVain::new();
+        let calling = caller.compare(peer(&called), near.compat(), &mut in_vain, false);
+        tokio::try_join!(calling, called.answer(peer(&caller), far.compat(), || ())).unwrap();
+        assert_eq!(caller.metadata.totals().await.unwrap(), called.metadata.totals().await.unwrap());
+        let traffic = traffic.into_inner();
+        let bytes = traffic.iter().map(|(_, bytes)| bytes).sum::<usize>() - payload;
+        let round_trips = traffic.chunk_by(|one, next| one.0 == next.0).count().div_ceil(2);
+        println!("{shared} shared records: {round_trips} round trips, {bytes} bytes besides {payload} of records");
+        if round_trips <= 2 && bytes <= 16 * 1024 {
+            return;
+        }
+    }
+    panic!("every comparison cost more");
+}
+
 #[tokio::test]
 async fn a_wrong_clock_neither_ends_a_comparison_nor_moves_the_time_of_others() {
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
@@ -125,4 +164,16 @@ async fn a_wrong_clock_neither_ends_a_comparison_nor_moves_the_time_of_others() 
     assert_eq!(compare(&wrong, &right, &mut InVain::new()).await, (true, true));
     assert_eq!(right.metadata.totals().await.unwrap().records, 2);
     assert!(right.metadata.put(one("later")).await.unwrap()[0].stamp.ms <= time::unix_ms());
+}
+
+#[tokio::test]
+async fn a_member_that_is_far_behind_is_sent_only_what_it_asks_for() {
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [ahead, behind] = folders.each_ref().map(|folder| replica(new(folder)));
+    for (member, count) in [(&ahead, 1_100), (&behind, 1)] {
+        member.metadata.put((0..count).map(|n| (cid(&n.to_string()), None)).collect()).await.unwrap();
+    }
+    assert_eq!(compare(&ahead, &behind, &mut InVain::new()).await, (false, false));
+    assert_eq!(compare(&behind, &ahead, &mut InVain::new()).await, (true, true));
+    assert_eq!(behind.metadata.totals().await.unwrap(), ahead.metadata.totals().await.unwrap());
 }

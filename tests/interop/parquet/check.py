@@ -28,7 +28,7 @@ with tempfile.TemporaryDirectory() as repo:
     kit("init")
     assert exported().empty
     records = [{"cid": cid(number), "size": number, "type": "text/plain"} for number in range(COUNT)]
-    records[0] |= {"title": "Zürich", "creator": "Ada", "tags": ["a", "b"], "derived_from": [cid(1)]}
+    records[0] |= {"title": "Zürich", "creator": "Ada", "tags": ["a", "b"], "derived_from": [cid(1)], "locations": ["here"]}
     records[0]["properties"] = {"pages": 12, "draft": True, "mixed": 1, "size": "A4"}
     records[-1]["properties"] = {"mixed": "one"}
     kit("meta", "import", given="\n".join(map(json.dumps, records)).encode())
@@ -36,7 +36,7 @@ with tempfile.TemporaryDirectory() as repo:
 
 first, last = table.loc[cid(0)], table.loc[cid(COUNT - 1)]
 assert sorted(table["size"]) == list(range(COUNT))
-assert list(first[["title", "creator", "tags", "derived_from"]]) == ["Zürich", "Ada", ["a", "b"], [cid(1)]], first
+assert list(first[["title", "creator", "tags", "derived_from", "locations"]]) == ["Zürich", "Ada", ["a", "b"], [cid(1)], ["here"]], first
 assert list(first[["pages", "draft", "mixed", "property:size"]]) == [12, True, "1", "A4"], first
 assert last["tags"] == [] and last["mixed"] == "one" and pandas.isna(last["pages"]), last
 assert abs(pandas.Timestamp.now("UTC") - first["time"]) < pandas.Timedelta(hours=1)
