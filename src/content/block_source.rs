@@ -60,6 +60,11 @@ impl BlockSource {
         self.pace.is_some()
     }
 
+    /// The session, once a block was missing, unless blocks have to come at a pace.
+    pub(crate) fn unpaced_session(&self) -> Option<&Session> {
+        self.session.get().filter(|_| self.exchange.is_some() && !self.is_paced())
+    }
+
     /// The same source without the network.
     pub(crate) fn offline(mut self) -> Self {
         self.exchange = None;
@@ -96,11 +101,13 @@ impl BlockSource {
         if let Some(pace) = &self.pace {
             pace.ready().await;
         }
+        // The pace counts from the request, or every round trip would lower the rate.
+        let requested = time::now();
         match tokio::time::timeout(self.timeout, session.get(cid)).await {
             Ok(got) => {
                 let bytes = got?;
                 if let Some(pace) = &self.pace {
-                    pace.pass(bytes.len(), time::now());
+                    pace.pass(bytes.len(), requested);
                 }
                 Ok(bytes)
             }

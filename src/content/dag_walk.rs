@@ -35,6 +35,8 @@ use crate::{
 const AHEAD_BLOCKS: usize = 64;
 /// Maximum blocks fetched ahead in one directory.
 const AHEAD_IN_DIR: usize = 32;
+/// Entries up to this size are fetched further ahead, into the store.
+const SMALL_BYTES: u64 = 8 * 1024;
 
 impl Content {
     /// Streams a file, a symbolic link or a whole directory. Entries are fetched ahead, so that small files do not cost
@@ -96,6 +98,7 @@ impl Walk {
         check_pending_links(self.pending.fetch_add(entries.len(), Ordering::Relaxed) + entries.len())?;
         let mut rest = entries.into_iter();
         let mut ahead: VecDeque<(DirEntry, PendingBlock, Option<OwnedSemaphorePermit>)> = VecDeque::new();
+        let mut prefetch = None;
         loop {
             while ahead.len() < AHEAD_IN_DIR {
                 // The first entry needs no permit, so that deep trees make progress when all permits are taken.
@@ -110,6 +113,10 @@ impl Walk {
                 // Polled once to start the request while earlier entries are written.
                 let _ = futures::poll!(coming.as_mut());
                 ahead.push_back((entry, coming, permit));
+            }
+            if let Some(session) = self.source.unpaced_session().filter(|_| prefetch.is_none() && rest.len() > 0) {
+                let small = rest.as_slice().iter().filter(|entry| (1..=SMALL_BYTES).contains(&entry.tsize));
+                prefetch = Some(session.prefetch(small.map(|entry| entry.cid).collect(), SMALL_BYTES));
             }
             let Some((entry, mut coming, permit)) = ahead.pop_front() else { return Ok(()) };
             self.pending.fetch_sub(1, Ordering::Relaxed);

@@ -110,6 +110,13 @@ impl Content {
         Ok(progress.blocks())
     }
 
+    /// Fetches a block, and tells whether it links to others.
+    pub(crate) async fn has_links(&self, cid: &Cid) -> Result<bool, ContentError> {
+        let source = self.source(*cid);
+        source.claim(cid).await?;
+        Ok(!source.links(cid).await?.is_empty())
+    }
+
     /// Removes a pin of this kind, or of any kind.
     pub async fn unpin(&self, cid: &Cid, kind: Option<PinKind>) -> Result<(), ContentError> {
         self.unpin_all(vec![*cid], kind).await

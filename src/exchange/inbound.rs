@@ -42,6 +42,8 @@ const SMALL_BYTES: usize = 16 * 1024;
 const REPORT_EVERY: (usize, Duration) = (128 * 1024, Duration::from_millis(100));
 /// Blocks of at most this many bytes in total are hashed in the stream's task.
 const HASH_HERE_BYTES: usize = 32 * 1024;
+/// A sync begins after this many bytes: the disk works during a fetch, which would otherwise wait at every full segment.
+const SYNC_EVERY: u64 = 16 * 1024 * 1024;
 
 /// Accepts inbound streams.
 pub(super) async fn accept(inner: Arc<Inner>, mut incoming: mpsc::Receiver<Inbound>) {
@@ -50,6 +52,7 @@ pub(super) async fn accept(inner: Arc<Inner>, mut incoming: mpsc::Receiver<Inbou
             tracing::debug!(%peer, "too many inbound bitswap streams; the new one is closed");
             continue;
         };
+        super::replies::prepare(&inner, peer);
         let inner = inner.clone();
         inner.tasks.clone().spawn("bitswap stream", async move {
             if let Err(error) = read(&inner, &permit, Version::of(protocol), stream).await {
@@ -319,6 +322,9 @@ async fn take_blocks(inner: &Arc<Inner>, peer: PeerId, hashed: Vec<Hashed>, at: 
     let (count, bytes) = (data.len(), data.iter().map(|(_, d)| d.len() as u64).sum());
     let fresh = inner.deliver(peer, data, at);
     inner.counters.received.add(count as u64, bytes);
+    if inner.fetched_bytes.fetch_add(bytes, Relaxed) % SYNC_EVERY + bytes >= SYNC_EVERY {
+        inner.blocks.begin_sync();
+    }
     inner.counters.ledgers.change(peer, |ledger| ledger.received_bytes += bytes);
     if fresh < count {
         inner.counters.duplicates.add((count - fresh) as u64, 0);

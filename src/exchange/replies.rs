@@ -13,13 +13,13 @@ use futures::{AsyncWriteExt, StreamExt, stream};
 use tokio::sync::mpsc;
 
 use super::{
-    message::{Reply, Version},
+    message::{PROTOCOLS, Reply, Version},
     server::ReplyJob,
     service::Inner,
 };
 use crate::{
     base::{Cid, PeerId, time},
-    net::{NetError, Stream},
+    net::{Class, NetError, Stream},
 };
 
 /// Blocks of one reply read concurrently.
@@ -104,16 +104,29 @@ async fn read(inner: &Inner, job: ReplyJob) -> Reply {
 
 fn hand_over(inner: &Arc<Inner>, peer: PeerId, ready: ReadyReply) -> bool {
     let mut repliers = inner.repliers.lock().unwrap_or_else(PoisonError::into_inner);
-    let sender = repliers.entry(peer).or_insert_with(|| {
-        let (sender, queue) = mpsc::channel(READY);
-        inner.tasks.spawn("bitswap reply stream", write(inner.clone(), peer, queue));
-        sender
-    });
-    sender.try_send(ready).is_ok()
+    repliers.entry(peer).or_insert_with(|| start_writer(inner, peer, false)).try_send(ready).is_ok()
 }
 
-async fn write(inner: Arc<Inner>, peer: PeerId, mut queue: mpsc::Receiver<ReadyReply>) {
+/// Opens the stream for replies while the first wantlist of a peer is on its way, which saves a round trip.
+pub(super) fn prepare(inner: &Arc<Inner>, peer: PeerId) {
+    // A peer that got this node's wants has most likely opened its stream to reply.
+    if !inner.want_writers.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&peer) {
+        let mut repliers = inner.repliers.lock().unwrap_or_else(PoisonError::into_inner);
+        repliers.entry(peer).or_insert_with(|| start_writer(inner, peer, true));
+    }
+}
+
+fn start_writer(inner: &Arc<Inner>, peer: PeerId, early: bool) -> mpsc::Sender<ReadyReply> {
+    let (sender, queue) = mpsc::channel(READY);
+    inner.tasks.spawn("bitswap reply stream", write(inner.clone(), peer, early, queue));
+    sender
+}
+
+async fn write(inner: Arc<Inner>, peer: PeerId, early: bool, mut queue: mpsc::Receiver<ReadyReply>) {
     let mut stream: Option<(Version, Stream)> = None;
+    if early && let Some((protocol, io)) = inner.net.streams().try_open(peer, PROTOCOLS, Class::Bulk).await {
+        stream = Some((Version::of(protocol), io));
+    }
     loop {
         let ready = match tokio::time::timeout(IDLE, queue.recv()).await {
             Ok(Some(ready)) => ready,

@@ -35,6 +35,9 @@ const INBOUND: usize = 256;
 const REPLY_WORKERS: usize = 4;
 /// Concurrent dials of one provider search.
 const DIALS: usize = 8;
+/// With more sessions than this, connected peers get this head start on a provider search, which costs more than a small
+/// block.
+const HEAD_START: (usize, Duration) = (8, Duration::from_millis(50));
 /// Most provider candidates stored per session, for [`Session::found`].
 const FOUND: usize = 64;
 /// Longest interval between checks of timeouts while blocks are wanted.
@@ -68,6 +71,8 @@ pub(super) struct Inner {
     pub(super) counters: Counters,
     /// Incremented with every stored block: a wantlist whose lookup overlapped with one is looked up again.
     pub(super) stored_blocks: AtomicU64,
+    /// Bytes of all fetched blocks, by which syncs are begun.
+    pub(super) fetched_bytes: AtomicU64,
 }
 
 /// The Bitswap client and the waiters for blocks.
@@ -103,6 +108,7 @@ impl Exchange {
             repliers: Mutex::default(),
             inbound_limits: Arc::default(),
             counters: Counters::default(),
+            fetched_bytes: AtomicU64::new(0),
             stored_blocks: AtomicU64::new(0),
         });
         tasks.spawn("bitswap inbound", inbound::accept(inner.clone(), incoming));
@@ -468,6 +474,12 @@ async fn run_clock(inner: Arc<Inner>) {
 
 /// Searches providers for a session and connects to them; ends early when the session wants no more blocks.
 async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
+    if inner.fetching().client.open_sessions() > HEAD_START.0 {
+        tokio::time::sleep(HEAD_START.1).await;
+        if !inner.is_waiting(session) {
+            return;
+        }
+    }
     let mut candidates = inner.routing.find(&cid);
     let mut dials = FuturesUnordered::new();
     let mut open = true;

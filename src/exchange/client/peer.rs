@@ -161,6 +161,11 @@ impl PeerState {
         self.requests.is_empty() || (self.inflight + bytes <= self.window.min(ahead) && self.requests.len() < requests)
     }
 
+    /// Whether it has never sent any part of a block.
+    pub(super) fn is_unproven(&self) -> bool {
+        self.last_progress.is_none() && self.arrivals.is_empty()
+    }
+
     /// Bytes per second, if known.
     fn pace(&self) -> Option<f64> {
         self.rate.or_else(|| self.arrivals.pace())

@@ -51,7 +51,7 @@ impl BitswapClient {
             if !session.wants.contains(&cid) || !want.requests.is_empty() {
                 continue;
             }
-            match self.pick(want, session, bytes, u8::MAX) {
+            match self.pick(want, session, bytes, |_, _| true) {
                 Pick::Peer(peer, class) => {
                     self.request_block(peer, cid, bytes, now);
                     if class >= SILENT {
@@ -87,8 +87,8 @@ impl BitswapClient {
         self.search_peers(id, &stuck, now);
     }
 
-    /// The best peer for a want, of class `worst` or better.
-    fn pick(&self, want: &Want, session: &SessionState, bytes: usize, worst: u8) -> Pick {
+    /// The best peer for a want, among those that suit with their class.
+    fn pick(&self, want: &Want, session: &SessionState, bytes: usize, suits: fn(&PeerState, u8) -> bool) -> Pick {
         let shared = want.sessions.iter().filter_map(|s| self.sessions.get(s)).flat_map(|s| &s.partners);
         let partners = if want.sessions.len() > 1 { None } else { Some(&session.partners) };
         let candidates = want
@@ -107,7 +107,7 @@ impl BitswapClient {
                 continue;
             }
             let class = if want.skipped.contains(&id) { SILENT } else { class(peer) };
-            if class > worst {
+            if !suits(peer, class) {
                 continue;
             }
             if !peer.has_room(bytes, &self.limits) {
@@ -157,6 +157,26 @@ impl BitswapClient {
         }
     }
 
+    /// Requests the blocks that an unproven peer owes from peers that have delivered. Among many bad providers an ordinary
+    /// hedge most often goes to another bad one.
+    pub(super) fn hedge_unproven(&mut self, silent: &PeerId, now: Instant) {
+        let Some(peer) = self.peers.get(silent) else { return };
+        // Its oldest request stays until it is late, which tells a distant peer from a stalling one.
+        let kept = usize::from(peer.lateness == Lateness::InTime);
+        for cid in peer.oldest_requests(usize::MAX).into_iter().skip(kept) {
+            let unproven = |id: &PeerId| self.peers.get(id).is_some_and(PeerState::is_unproven);
+            let Some(want) = self.wants.get(&cid).filter(|want| want.requests.iter().all(unproven)) else { continue };
+            let session = want.sessions.first().and_then(|id| self.sessions.get(id));
+            let Some(session) = session.filter(|session| session.may_hedge()) else { continue };
+            let bytes = session.block_bytes();
+            let suits = |peer: &PeerState, class| class < SILENT && !peer.is_unproven();
+            if let Pick::Peer(proven, _) = self.pick(want, session, bytes, suits) {
+                self.hedges += 1;
+                self.request_block(proven, cid, bytes, now);
+            }
+        }
+    }
+
     /// Requests the blocks behind a peer's long queue from faster peers, and searches more if none is known.
     pub(super) fn hedge_long_queue(&mut self, slow: &PeerId, now: Instant) {
         let Some(peer) = self.peers.get_mut(slow) else { return };
@@ -185,7 +205,7 @@ impl BitswapClient {
             return;
         }
         let bytes = session.block_bytes();
-        if let Pick::Peer(second, _) = self.pick(want, session, bytes, 1)
+        if let Pick::Peer(second, _) = self.pick(want, session, bytes, |_, class| class < SILENT)
             && self.peers.get(&second).is_some_and(|peer| peer.eta(bytes) < seconds)
         {
             self.hedges += 1;

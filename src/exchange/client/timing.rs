@@ -54,6 +54,7 @@ impl BitswapClient {
         let limits = self.limits;
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let Some(pending) = peer.pending_since() else { return };
+        let unproven = peer.is_unproven() && pending + limits.probe_wait <= now;
         let before = peer.lateness;
         let step = [Lateness::TimedOut, Lateness::Stalled, Lateness::Late]
             .into_iter()
@@ -69,6 +70,9 @@ impl BitswapClient {
                 Lateness::Stalled => self.hedge(&id, usize::MAX, now),
                 _ => self.hedge(&id, FIRST_HEDGE, now),
             }
+        }
+        if unproven {
+            self.hedge_unproven(&id, now);
         }
         self.give_up_old(id, now);
         if self.peers.get_mut(&id).and_then(|peer| peer.hedge_queue_at()).is_some_and(|at| at <= now) {

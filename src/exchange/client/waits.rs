@@ -31,6 +31,11 @@ impl BitswapClient {
         }
     }
 
+    /// The number of open sessions.
+    pub(crate) fn open_sessions(&self) -> usize {
+        self.sessions.len()
+    }
+
     /// The sessions that wait for blocks, the longest waiting first, at most `limit`: those of one request, or all.
     pub fn waits(&self, request: Option<&str>, limit: usize, now: Instant) -> Vec<SessionWait> {
         let wanted = self.sessions.values().filter(|s| request.is_none() || s.request.as_deref() == request);

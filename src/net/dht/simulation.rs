@@ -191,6 +191,7 @@ async fn every_provided_key_is_found_among_ten_thousand_nodes() {
     every_key_is_found(10_000).await;
 }
 
+/// `KEYS=100000` is the size of the goal.
 #[tokio::test]
 async fn many_keys_share_their_lookups() {
     let rng = &mut StdRng::seed_from_u64(1);
@@ -199,7 +200,7 @@ async fn many_keys_share_their_lookups() {
     let requests = || network.requests.swap(0, Ordering::Relaxed);
     provider.provide(&keys(1, rng)[0]).await;
     let one = requests();
-    let count = 2_000;
+    let count = std::env::var("KEYS").map_or(2_000, |count| count.parse().unwrap());
     assert!(provider.provide_all(&keys(count, rng)).await.iter().all(|servers| *servers == K));
     let together = requests();
     assert!(together * 100 < one * count * 3, "{together} requests, {one} for one key");

@@ -142,6 +142,19 @@ impl Streams {
         Err(last)
     }
 
+    /// As [`Streams::open`], but it never dials and tries once.
+    pub(crate) async fn try_open(
+        &self,
+        peer: PeerId,
+        protocols: &[&'static str],
+        class: Class,
+    ) -> Option<(&'static str, Stream)> {
+        match self.pick(&peer, Some(class)) {
+            Pick::Use(conn) if !conn.relayed => self.open_at(peer, &conn, protocols, Some(class)).await.ok(),
+            _ => None,
+        }
+    }
+
     async fn open_at(
         &self,
         peer: PeerId,

@@ -217,3 +217,26 @@ fn copies_after_a_broken_stream_are_not_charged() {
     sim.run(ms(5000));
     assert_eq!((sim.got.len(), sim.unasked), (60, 0));
 }
+
+#[test]
+fn fifteen_bad_providers_of_twenty_at_most_double_the_time() {
+    let milliseconds = |behaviors: &[Behavior]| {
+        let mut sim = Sim::new(behaviors, 400);
+        let session = sim.client.open(cid(0));
+        for node in &mut sim.nodes {
+            node.rate = 50e6;
+            sim.client.provider(session, node.id, sim.now);
+        }
+        sim.want_all(session, 0..400);
+        let done = |_: &u64| {
+            // As the service, which also ticks between deadlines.
+            sim.client.tick(sim.now);
+            sim.run(ms(20));
+            sim.got.len() == 400
+        };
+        (20..20_000).step_by(20).find(done).unwrap()
+    };
+    let all = [Behavior::Stalls, Behavior::Promises, Behavior::Junk, Behavior::Honest].map(|kind| [kind; 5]);
+    let (alone, among) = (milliseconds(&all[3]), milliseconds(all.as_flattened()));
+    assert!(among <= 2 * alone, "{alone} ms from good ones alone, {among} ms among bad ones");
+}
