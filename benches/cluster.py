@@ -16,7 +16,6 @@ import tempfile
 import threading
 import time
 
-TRANSFERS = int(sys.argv[1]) if len(sys.argv) > 1 else 20
 HERE = pathlib.Path(__file__).resolve().parent.parent
 BIN = os.environ.get("IPFS_KIT_BIN", HERE / "target/release/ipfs-kit")
 JOB = int(os.environ.get("JOB", 10_000))
@@ -45,6 +44,11 @@ class Node:
     def connection(self):
         return http.client.HTTPConnection(self.host, timeout=30)
 
+    def get(self, path):
+        connection = self.connection()
+        connection.request("GET", path)
+        return json.loads(connection.getresponse().read())
+
 
 def post(connection, path, body):
     connection.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
@@ -55,7 +59,7 @@ def post(connection, path, body):
     return json.loads(answer)
 
 
-def transfers(nodes):
+def transfers(nodes, count):
     """The longest time between two acknowledged writes around each planned change of the leader, in ms."""
     by_peer = {node.kit("id")["id"]: node for node in nodes}
     acknowledged, stop = [], threading.Event()
@@ -69,7 +73,7 @@ def transfers(nodes):
     writer = threading.Thread(target=write)
     writer.start()
     gaps = []
-    for number in range(TRANSFERS):
+    for number in range(count):
         time.sleep(0.5)
         leader = nodes[0].kit("cluster", "status")["leader"]
         following = next(peer for peer in list(by_peer)[number % 3 :] + list(by_peer) if peer != leader)
@@ -90,9 +94,10 @@ def cid(number):
 
 def pins(node, batch, count):
     """Pins accepted in a second."""
+    cids = [cid(batch * 10**9 + n) for n in range(count)]
     connection, began = node.connection(), time.monotonic()
     for start in range(0, count, batch):
-        post(connection, "/api/v1/cluster/pins", {"cids": [cid(batch * 10**9 + n) for n in range(start, start + batch)]})
+        post(connection, "/api/v1/cluster/pins", {"cids": cids[start : start + batch]})
     return count / (time.monotonic() - began)
 
 
@@ -142,9 +147,9 @@ def main():
                 nodes.append(Node(scratch / name, "--join", nodes[0].address, "--token", token))
             while sum(member["voter"] for member in nodes[0].kit("cluster", "status")["members"]) < 3:
                 time.sleep(0.1)
-            gaps = transfers(nodes[:3])
+            gaps = transfers(nodes[:3], int(sys.argv[1]) if len(sys.argv) > 1 else 20)
             print("| a cluster of three masters and a worker | |\n|---|---|")
-            print(f"| planned hand-over, longest pause between writes, ms: median and most of {TRANSFERS} | {gaps[len(gaps) // 2]:.0f}, {gaps[-1]:.0f} |")
+            print(f"| planned hand-over, longest pause between writes, ms: median and most of {len(gaps)} | {gaps[len(gaps) // 2]:.0f}, {gaps[-1]:.0f} |")
             entries, seconds = job(nodes[0], scratch)
             print(f"| log entries of a job with {JOB} tasks | {entries} |")
             print(f"| seconds of that job | {seconds:.1f} |")

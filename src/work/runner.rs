@@ -31,6 +31,9 @@ use crate::{
     content::Content,
 };
 
+/// Pins of more than one block that are copied at once; each wants many blocks.
+const COPIED_DAGS: usize = 8;
+
 /// Runs task attempts on this node's content. Cheap to clone.
 #[derive(Clone)]
 pub struct TaskRunner {
@@ -42,6 +45,8 @@ pub struct TaskRunner {
     labels: Arc<[Feature]>,
     /// The pace of copies of the cluster's pins.
     copies: Arc<Pace>,
+    /// A permit for each of the [`COPIED_DAGS`].
+    copied_dags: Arc<Semaphore>,
     /// Slots of tasks that run without a cluster.
     here: Arc<Semaphore>,
 }
@@ -68,7 +73,16 @@ impl TaskRunner {
     pub fn new(content: Content, registry: Registry, capacity: u32) -> Self {
         let (registry, copies, capacity) = (Arc::new(registry), Arc::new(Pace::new(0)), capacity.max(1));
         let here = Arc::new(Semaphore::new(capacity as usize));
-        TaskRunner { content, registry, capacity, suspensions: Arc::default(), labels: Arc::default(), copies, here }
+        TaskRunner {
+            content,
+            registry,
+            capacity,
+            suspensions: Arc::default(),
+            labels: Arc::default(),
+            copies,
+            copied_dags: Arc::new(Semaphore::new(COPIED_DAGS)),
+            here,
+        }
     }
 
     /// Offers this machine to tasks that need one of these features.
@@ -265,10 +279,12 @@ impl DataPlane for TaskRunner {
     }
 
     fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), String>> {
-        let content = self.content.with_pace(self.copies.clone());
+        let (content, dags) = (self.content.with_pace(self.copies.clone()), self.copied_dags.clone());
         Box::pin(async move {
             // Until the hold is written.
             let _adding = content.repo().blocks().adding();
+            let has_links = content.has_links(&cid).await.map_err(|error| error.to_string())?;
+            let _permit = if has_links { dags.acquire().await.ok() } else { None };
             content.fetch(&cid).await.map_err(|error| error.to_string())?;
             content.repo().pins().hold(&owner, &cid).await.map_err(|error| error.to_string())?;
             content.announce(&cid).await;

@@ -1,7 +1,7 @@
 //! The member's side: copies the pins of its groups and reports what is missing.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
@@ -20,13 +20,12 @@ use crate::{
     },
 };
 
-use super::{
-    progress::group,
-    wire::{GroupVersion, HeldGroups, MAX_LISTED, MAX_REASON_BYTES, ReplicaReport},
-};
+use super::wire::{GroupVersion, HeldGroups, MAX_LISTED, MAX_REASON_BYTES, ReplicaReport};
 
-/// DAGs that are fetched at once.
-const PARALLEL: usize = 8;
+/// Pins that are copied at once, so that small ones share their syncs.
+const PARALLEL: usize = 64;
+/// With fewer missing pins each copy is reported at once.
+const FEW: usize = 8;
 /// How long a call waits at the leader for a change of the groups.
 const WAIT: Duration = Duration::from_secs(10);
 /// Time limit of a call beyond its wait.
@@ -70,7 +69,9 @@ struct Missing {
 #[derive(Default)]
 struct Replicas {
     groups: BTreeMap<u8, u64>,
-    missing: HashMap<PinId, Missing>,
+    missing: BTreeMap<PinId, Missing>,
+    /// The missing pins that are not being copied, by [`Missing::next_ms`].
+    queue: BTreeSet<(u64, PinId)>,
     retries: u64,
     /// Whether the copies of earlier memberships have been dropped.
     orphans_dropped: bool,
@@ -79,19 +80,32 @@ struct Replicas {
 impl Replicas {
     fn add(&mut self, pin: PinId, cid: Cid) {
         let new = Missing { cid, failures: 0, reason: None, next_ms: 0, running: false, unpinned: false };
+        if !self.missing.contains_key(&pin) {
+            self.queue.insert((new.next_ms, pin));
+        }
         self.missing.entry(pin).or_insert(new).unpinned = false;
     }
 
     fn remove(&mut self, pin: &PinId) {
         match self.missing.get_mut(pin) {
             Some(missing) if missing.running => missing.unpinned = true,
-            _ => drop(self.missing.remove(pin)),
+            Some(missing) => {
+                self.queue.remove(&(missing.next_ms, *pin));
+                self.missing.remove(pin);
+            }
+            None => {}
         }
+    }
+
+    fn retry_now(&mut self) {
+        self.missing.values_mut().for_each(|missing| missing.next_ms = 0);
+        self.queue = self.queue.iter().map(|(_, pin)| (0, *pin)).collect();
     }
 
     /// The pins that are missing in a group.
     fn missing_in(&self, of: u8) -> BTreeSet<PinId> {
-        let missing = self.missing.iter().filter(|(pin, missing)| group(pin) == of && !missing.unpinned);
+        let bound = |rest| PinId(std::array::from_fn(|at| if at == 0 { of } else { rest }));
+        let missing = self.missing.range(bound(0)..=bound(u8::MAX)).filter(|(_, missing)| !missing.unpinned);
         missing.map(|(pin, _)| *pin).collect()
     }
 
@@ -118,19 +132,19 @@ impl Replicas {
 
     /// The next copies to make, while `running` are being made.
     fn due(&mut self, running: usize, now_ms: u64) -> Vec<(PinId, Cid)> {
-        let due = self.missing.iter_mut().filter(|(_, missing)| !missing.running && missing.next_ms <= now_ms);
+        let due = self.queue.extract_if(..=(now_ms, PinId([u8::MAX; 32])), |_| true);
         let mut out = Vec::new();
-        for (pin, missing) in due.take(PARALLEL.saturating_sub(running)) {
+        for (_, pin) in due.take(PARALLEL.saturating_sub(running)) {
+            let Some(missing) = self.missing.get_mut(&pin) else { continue };
             missing.running = true;
-            out.push((*pin, missing.cid));
+            out.push((pin, missing.cid));
         }
         out
     }
 
     /// The time until a copy can be tried again.
     fn next_try(&self, now_ms: u64) -> Duration {
-        let waiting = self.missing.values().filter(|missing| !missing.running).map(|missing| missing.next_ms).min();
-        waiting.map_or(WAIT, |next| Duration::from_millis(next.saturating_sub(now_ms)))
+        self.queue.first().map_or(WAIT, |(next, _)| Duration::from_millis(next.saturating_sub(now_ms)))
     }
 
     /// Takes the result of a copy; returns whether the copy is to be dropped.
@@ -147,6 +161,7 @@ impl Replicas {
                 missing.reason = Some(reason);
                 let pause = RETRY.0 * 2u32.saturating_pow(missing.failures.min(10) - 1);
                 missing.next_ms = now_ms + pause.min(RETRY.1).mul_f64(1.0 + jitter / 4.0).as_millis() as u64;
+                self.queue.insert((missing.next_ms, *pin));
             }
         }
         unpinned
@@ -188,7 +203,7 @@ pub async fn run(ctx: Arc<Ctx>) {
                     ctx.data.drop_copy(owner(&pin)).await;
                 }
                 // The leader and `cluster pin add --wait` learn of complete copies at once, and of others in batches.
-                if replicas.missing.len() < PARALLEL {
+                if replicas.missing.len() < FEW {
                     asking = ask(&ctx, replicas.report());
                 }
             }
@@ -216,7 +231,7 @@ async fn follow(ctx: &Arc<Ctx>, replicas: &mut Replicas, held: HeldGroups, age_m
     ctx.data.set_copy_rate(held.copy_rate);
     if replicas.retries != held.retries {
         replicas.retries = held.retries;
-        replicas.missing.values_mut().for_each(|missing| missing.next_ms = 0);
+        replicas.retry_now();
     }
     let wanted: BTreeSet<u8> = held.groups.iter().map(|held| held.group).collect();
     let orphans = !replicas.orphans_dropped && age_ms >= ORPHANS_KEPT.as_millis() as u64;
@@ -289,7 +304,7 @@ async fn read_pins(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::progress::group, *};
 
     #[test]
     fn failed_copies_are_tried_again_ever_later() {
