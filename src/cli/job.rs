@@ -84,6 +84,10 @@ impl JobOutput {
 
 pub async fn run(args: JobArgs, context: &Context) -> Result<(), Failure> {
     let JobCommand::Run { kind, over, with, chunk, parallel, then, params, needs, priority } = args.command;
+    let mut names = std::collections::BTreeSet::new();
+    if let Some((name, _)) = with.iter().find(|(name, _)| !names.insert(name)) {
+        return Err(Failure::new(format!("--with names '{name}' twice; give each entry a name of its own")));
+    }
     let node = reach::node(context, Need::Daemon).await?;
     let (with, params) = (with.into_iter().collect(), with_needs(params, &needs));
     let job = Job { kind, over, with, chunk, parallel, then, params, priority };

@@ -86,6 +86,9 @@ fn a_program_turns_files_into_files_within_its_limits() {
     let all = daemon.json(&["add", input.join("a.txt").to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
     let with = format!("a.txt={all}");
     assert!(daemon.fails(&["job", "run", "upper", "--over", &over, "--with", &with]).contains("another name"));
+    assert!(
+        daemon.fails(&["job", "run", "upper", "--over", &over, "--with", &with, "--with", &with]).contains("twice")
+    );
     let job = daemon.json(&["job", "run", "words", "--over", &over, "--chunk", "2", "--with", &format!("all={all}")]);
     assert!(job["tasks"] == 2 && job["entries"] == 3 && job["failed"] == serde_json::json!([]), "{job}");
     let folder_of_results = job["cid"].as_str().unwrap();

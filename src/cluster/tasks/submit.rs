@@ -19,7 +19,7 @@ use crate::{
 use super::topics::{Payload, tasks_topic};
 
 /// The backoff between publications of the same spec.
-const REPEAT: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(60) };
+const REPEAT: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(15) };
 /// The retry interval while no peer subscribes to the topic or no leader is known.
 const RETRY: Duration = Duration::from_millis(100);
 /// Timeout of the question why a task is pending; masters of version 1.0 never answer it.
