@@ -16,13 +16,15 @@ timed() {
 # noted ROW SIDE SECONDS: records a time measured elsewhere.
 noted() { TIMES[$1/$2]+=" $(awk -v s="$3" 'BEGIN {printf "%d", s * 1000}')"; }
 
-# kubo_start NAME [sync]: a Kubo daemon on a fresh repo, which listens on LISTEN if that is set. Sets KUBO_PID and KUBO_API (HOST:PORT).
+# kubo_start NAME [sync]: a Kubo daemon on a fresh repo, which listens on LISTEN if that is set; the jq filter KUBO_CONFIG changes its
+# configuration. Sets KUBO_PID and KUBO_API (HOST:PORT).
 kubo_start() {
   export IPFS_PATH=$SCRATCH/$1 IPFS_TELEMETRY=off
   "$IPFS_BIN" init --profile=test --empty-repo >/dev/null || return 1
   "$IPFS_BIN" config --json Bootstrap '[]' >/dev/null
   [ -n "${LISTEN:-}" ] && "$IPFS_BIN" config --json Addresses.Swarm "[\"$LISTEN\"]"
   [ "${2:-}" = sync ] && { jq '(.Datastore.Spec.mounts[] | select(.child.type == "flatfs") | .child.sync) = true' "$IPFS_PATH/config" >"$SCRATCH/config" && cp "$SCRATCH/config" "$IPFS_PATH/config"; }
+  jq "${KUBO_CONFIG:-.}" "$IPFS_PATH/config" >"$SCRATCH/config" && cp "$SCRATCH/config" "$IPFS_PATH/config"
   rm -f "$SCRATCH/$1.log"
   "$IPFS_BIN" daemon >"$SCRATCH/$1.log" 2>&1 </dev/null &
   KUBO_PID=$!; PIDS+=("$KUBO_PID")
@@ -52,4 +54,35 @@ reached() {
   local goal=${GOAL[$1/$2]:-}
   [ -z "$goal" ] && { echo "$3"; return; }
   awk -v r="$3" -v g="$goal" 'BEGIN {printf "%s (goal %s%s)", r, g, (r == "-" || r + 0 >= g + 0) ? "" : ", missed"}'
+}
+
+# slow_link: 10.9.0.2 leads to the ports of 10.9.0.1, with RTT milliseconds of round trip. For a network namespace of its own.
+slow_link() {
+  cc -O2 -o "$SCRATCH/reflector" "$ROOT/benches/reflector.c" && ip link set lo up && ip tuntap add far mode tun &&
+    ip addr add 10.9.0.1/30 dev far && ip link set far txqueuelen 30000 up || exit 1
+  # Peers learn the address without the delay from each other.
+  nft 'add table t; add chain t c { type filter hook input priority 0; }; add rule t c iif lo ip daddr 10.9.0.1 meta l4proto { tcp, udp } reject' || exit 1
+  "$SCRATCH/reflector" far $((RTT * 500)) & PIDS+=("$!")
+}
+
+# start SIDE NAME: a daemon of `kit` or `kubo` on a fresh repo. Sets PID_OF[NAME] and SWARM_OF[NAME].
+start() {
+  if [ "$1" = kit ]; then start_daemon "$2" --swarm "$LISTEN" || exit 1; return; fi
+  kubo_start "$2" || exit 1
+  PID_OF[$2]=$KUBO_PID
+  SWARM_OF[$2]=$(kubo id -f '<addrs>' | head -n 1)
+}
+stop() { kill "${PID_OF[$1]}" && wait_gone "${PID_OF[$1]}" 300; rm -rf "${SCRATCH:?}/$1"; }
+
+# on SIDE NAME ACTION CID-OR-ADDRESS: the same action in the words of either program.
+on() {
+  local -x IPFS_PATH=$SCRATCH/$2
+  case $1/$3 in
+    kit/connect) kit "$2" connect "$4" ;;
+    kit/get) kit "$2" get "$4" -o "$SCRATCH/fetched" --timeout 600 ;;
+    kit/pin) kit "$2" pin "$4" --timeout 600 ;;
+    kubo/connect) kubo swarm connect "$4" ;;
+    kubo/get) kubo get --progress=false -o "$SCRATCH/fetched" "$4" ;;
+    kubo/pin) kubo pin add --progress=false "$4" ;;
+  esac
 }

@@ -9,13 +9,9 @@ LISTEN=/ip4/127.0.0.1/tcp/0
 ROWS=('get 1 file' 'pin 1 file' 'get many files')
 GOAL=([get 1 file/kit-kit]=6 [pin 1 file/kit-kit]=3 [get many files/kit-kit]=100)
 if [ -n "${RTT:-}" ]; then
-  LISTEN=/ip4/10.9.0.1/tcp/0 BYTES=${BYTES:-104857600} ROWS=('pin 1 file' 'pin many files')
-  GOAL=([pin 1 file/kit-kit]=2.5 [pin many files/kit-kit]=9)
-  cc -O2 -o "$SCRATCH/reflector" "$ROOT/benches/reflector.c" && ip link set lo up && ip tuntap add far mode tun &&
-    ip addr add 10.9.0.1/30 dev far && ip link set far txqueuelen 30000 up || exit 1
-  # Peers learn the address without the delay from each other.
-  nft 'add table t; add chain t c { type filter hook input priority 0; }; add rule t c iif lo ip daddr 10.9.0.1 tcp flags syn drop' || exit 1
-  "$SCRATCH/reflector" far $((RTT * 500)) & PIDS+=("$!")
+  LISTEN=/ip4/10.9.0.1/tcp/0 BYTES=${BYTES:-104857600} ROWS=('pin 1 file' 'pin many files' 'get 1 file' 'get many files')
+  GOAL=([pin 1 file/kit-kit]=2.5 [pin many files/kit-kit]=9 [get 1 file/kit-kit]=2.5 [get many files/kit-kit]=9)
+  slow_link
 fi
 ROUNDS=${1:-3}
 BYTES=${BYTES:-1073741824}
@@ -24,33 +20,13 @@ FILES=${FILES:-1000}
 PAIRS=("kit kit")
 have_kubo && PAIRS+=("kubo kubo" "kubo kit" "kit kubo")
 
-# start SIDE NAME: a daemon of `kit` or `kubo` on a fresh repo. Sets PID_OF[NAME] and SWARM_OF[NAME].
-start() {
-  if [ "$1" = kit ]; then start_daemon "$2" --swarm "$LISTEN" || exit 1; return; fi
-  kubo_start "$2" || exit 1
-  PID_OF[$2]=$KUBO_PID
-  SWARM_OF[$2]=$(kubo id -f '<addrs>' | grep -m 1 /tcp/)
-}
-stop() { kill "${PID_OF[$1]}" && wait_gone "${PID_OF[$1]}" 300; rm -rf "${SCRATCH:?}/$1"; }
-
-# on SIDE NAME ACTION CID-OR-ADDRESS: the same action in the words of either program.
-on() {
-  local -x IPFS_PATH=$SCRATCH/$2
-  case $1/$3 in
-    kit/connect) kit "$2" connect "$4" ;;
-    kit/get) kit "$2" get "$4" -o "$SCRATCH/fetched" --timeout 600 ;;
-    kit/pin) kit "$2" pin "$4" --timeout 600 ;;
-    kubo/connect) kubo swarm connect "$4" ;;
-    kubo/get) kubo get --progress=false -o "$SCRATCH/fetched" "$4" ;;
-    kubo/pin) kubo pin add --progress=false "$4" ;;
-  esac
-}
-
 # fetch ROW ACTION CID SOURCE: by each pair; what was written is compared with the source.
 fetch() {
   local pair giver taker
   for pair in "${PAIRS[@]}"; do
     read -r giver taker <<<"$pair"
+    # Over a slow link our `get` is compared with Kubo's `pin add`, which is faster than its `get`.
+    [ -n "${RTT:-}" ] && [ "$2 $taker" = "get kubo" ] && TIMES[$1/$giver-kubo]=${TIMES[${1/get/pin}/$giver-kubo]} && continue
     start "$taker" taker
     on "$taker" taker connect "${SWARM_OF[$giver]/10.9.0.1/10.9.0.2}" >/dev/null || exit 1
     timed "$1" "$giver-$taker" on "$taker" taker "$2" "$3" || exit 1

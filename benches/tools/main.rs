@@ -6,6 +6,7 @@
 mod add_latency;
 #[path = "../../tests/rigs/crash_writer.rs"]
 mod crash_writer;
+mod idle_peers;
 mod limit;
 mod load;
 mod pin_many;
@@ -20,11 +21,15 @@ fn main() -> Result<(), Fail> {
     match arguments.as_slice() {
         ["add_latency", rest @ ..] => add_latency::run(rest),
         ["crash_writer", rest @ ..] => crash_writer::run(rest),
+        ["idle_peers", rest @ ..] => idle_peers::run(rest),
         ["limit", rest @ ..] => limit::run(rest),
         ["load", rest @ ..] => load::run(rest),
         ["pin_many", rest @ ..] => pin_many::run(rest),
         ["raw_stream", rest @ ..] => raw_stream::run(rest),
         ["task_latency", rest @ ..] => task_latency::run(rest),
-        _ => Err("usage: tools add_latency|crash_writer|limit|load|pin_many|raw_stream|task_latency ARGUMENT…".into()),
+        _ => Err(
+            "usage: tools add_latency|crash_writer|idle_peers|limit|load|pin_many|raw_stream|task_latency ARGUMENT…"
+                .into(),
+        ),
     }
 }
