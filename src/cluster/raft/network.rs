@@ -386,6 +386,12 @@ where
         if let Poll::Ready(answer) = this.poll_read(cx) {
             let sent = this.waiting.pop_front().flatten();
             let result = match answer {
+                // openraft would take this response for the next request's too, which has no further entries, and date
+                // its leadership from when that was sent. Only the last response for a log id proves that.
+                Ok(RaftResponse::Append(Ok(_))) if this.waiting.front().is_some_and(|next| *next <= sent) => {
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
                 Ok(RaftResponse::Append(Ok(_))) => Ok(Ok(sent)),
                 Ok(RaftResponse::Append(Err(e))) => Ok(Err(e)),
                 Ok(RaftResponse::Refused(why)) => Err(unreachable(why)),

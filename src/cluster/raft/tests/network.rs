@@ -6,7 +6,7 @@ use futures::{AsyncReadExt, StreamExt, future::BoxFuture};
 use openraft::{
     errors::RPCError,
     network::{RPCOption, RaftNetworkFactory, RaftNetworkV2},
-    raft::{AppendEntriesRequest, StreamAppendResult},
+    raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult},
 };
 use tokio::{io, sync::mpsc, time::timeout};
 use tokio_util::compat::TokioAsyncReadCompatExt;
@@ -105,6 +105,27 @@ async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
     }
     assert!(beat(&mut client, soon).await.is_none());
     assert_eq!(link.opened.load(Ordering::SeqCst), 2);
+}
+
+/// A leader that wakes from a pause would take a response from before it as proof that it still leads, and read stale state.
+#[tokio::test]
+async fn a_response_does_not_confirm_a_later_append_with_the_same_log_id() {
+    for deposed in [true, false] {
+        let (far, mut streams) = mpsc::channel(1);
+        let link = Arc::new(TestLink { opened: AtomicUsize::new(0), far });
+        let mut factory =
+            NetworkFactory { node: node(1), link, authorise: Arc::new(masters(9, 1)), response_limit: PATIENCE };
+        let mut client = factory.new_client(node(2).0, &MasterNode::from(info(2))).await;
+        let requests = futures::stream::iter([heartbeat(), heartbeat()]);
+        let responses = client.stream_append(requests, RPCOption::new(PATIENCE)).await.unwrap();
+        let mut follower = streams.recv().await.unwrap();
+        let second = if deposed { Err(StreamAppendError::HigherVote(VoteOf::new_committed(2, 2))) } else { Ok(None) };
+        for response in [Ok(None), second] {
+            frame::write(&mut follower, &RaftResponse::Append(response)).await.unwrap();
+        }
+        let confirmed: Vec<bool> = responses.map(|response| response.unwrap().is_ok()).collect().await;
+        assert_eq!(confirmed, [!deposed]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
