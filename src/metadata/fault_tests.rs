@@ -48,7 +48,8 @@ async fn five_nodes_hold_the_same_records_after_a_split() {
         nodes[*b].net.peers().unblock(nodes[*a].net.local_peer());
         nodes[*a].connect(&nodes[*b]).await;
     }
-    for node in &nodes[1..] {
+    // After one round the first node has the records of all; those compared early may still lack the last ones.
+    for node in nodes[1..].iter().chain(&nodes[1..]) {
         node.agrees(&nodes[0]).await;
     }
     tracing::info!(after = ?healed.elapsed(), "all nodes hold the same records");

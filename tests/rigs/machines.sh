@@ -32,6 +32,7 @@ run_daemon() { # MACHINE COMMAND
     kill "${DAEMON[$name]}"; wait_gone "${DAEMON[$name]}" 50 || { echo "the daemon did not stop within five seconds"; return 1; }
   fi
   log=$SCRATCH/$name-daemon-$STEP.log
+  rm -f "$log"
   ip netns exec "$NET-$name" env -i HOME="$SCRATCH/$name" PATH="$SCRATCH/$name:/usr/bin:/bin" RUST_LOG="${RUST_LOG:-}" \
     bash -c "cd \"\$HOME\" && exec $2" >"$log" 2>&1 </dev/null &
   DAEMON[$name]=$!

@@ -83,6 +83,8 @@ start() { # MACHINE PROFILE SWARM…
     done
     echo "Kubo does not offer hole punching"; return 1
   fi
+  # The log of an earlier start already has the ready line.
+  rm -f "$SCRATCH/$name.log"
   ip netns exec "$NET-$name" env -i HOME="$SCRATCH/$name" PATH="/usr/bin:/bin" RUST_LOG="${RUST_LOG:-}" \
     bash -c "cd \"\$HOME\" && exec $BIN daemon --profile $profile ${*/#/--swarm }" >"$SCRATCH/$name.log" 2>&1 </dev/null &
   DAEMON[$name]=$!
@@ -128,6 +130,8 @@ try() { # TYPE TYPE TRANSPORT WANTED: one fetch; wanted is direct or relayed
   # The reservation, or AutoNAT's verdict, takes some seconds.
   wait_for 400 reachable a || { echo "A is not reachable: $(identity a)"; return 1; }
   [ "$KUBO" != a ] || wait_for 100 kubo a routing provide "$cid" || return 1
+  # Kubo's Bitswap repeats a search only after a minute.
+  [ "$KUBO" != b ] || wait_for 200 kubo_finds "$cid" || { echo "Kubo finds no provider with a relay's address"; return 1; }
   if [ "$KUBO" = b ]; then kubo b cat "$cid" >"$SCRATCH/b/file"; else on b "ipfs-kit get $cid -o file --timeout 40s"; fi || return 1
   cmp "$SCRATCH/a/file" "$SCRATCH/b/file" || return 1
   if [ "$4" = direct ]; then direct; else ! direct && grep -q p2p-circuit "$SCRATCH/route"; fi
@@ -136,6 +140,7 @@ try() { # TYPE TYPE TRANSPORT WANTED: one fetch; wanted is direct or relayed
   [ -s "$SCRATCH/route" ] || tail -n 10 "$SCRATCH/b.log"
   stop a && stop b && return $right
 }
+kubo_finds() { kubo b routing findprovs -n 1 -v "$1" | grep p2p-circuit; }
 reachable() { identity "$1" | jq -e '[.addresses[] | select(test("11.18."))] | length > 0' >/dev/null; }
 
 fresh server
