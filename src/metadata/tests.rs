@@ -286,19 +286,19 @@ async fn one_author_cannot_take_the_room_of_others() {
     let folder = tempfile::tempdir().unwrap();
     let (metadata, flood, other) = (new(&folder), Keypair::generate_ed25519(), Keypair::generate_ed25519());
     let sign = |key: &Keypair, n: usize| {
-        Entry::sign(key, cid(&n.to_string()), Stamp { ms: 5, count: 0 }, Some(record("x", &[], 1))).unwrap()
+        Entry::sign(key, cid(&n.to_string()), Stamp { ms: n as u64, count: 0 }, Some(record("x", &[], 1))).unwrap()
     };
     let mut entries: Vec<Entry> = (0..3_100).map(|n| sign(&flood, n)).collect();
     entries.push(sign(&other, 1));
     let authors = [&flood, &other].map(|key| (key.public().to_peer_id(), ByteBuf::from("writer")));
     let stored = metadata.with(move |store| store.insert(entries, &authors, Durability::Lazy)).await.unwrap();
     assert_eq!(stored, 3_001);
-    // Its known records can still change.
+    // The newest were stored, and can still change.
     let (newer, author) =
-        (Entry::sign(&flood, cid("7"), Stamp { ms: 6, count: 0 }, None).unwrap(), flood.public().to_peer_id());
+        (Entry::sign(&flood, cid("700"), Stamp { ms: 4_000, count: 0 }, None).unwrap(), flood.public().to_peer_id());
     let authors = [(author, ByteBuf::from("writer"))];
     let changed = metadata.with(move |store| store.insert(vec![newer], &authors, Durability::Lazy)).await;
-    assert_eq!(changed.unwrap() + metadata.get(cid("7")).await.unwrap().len(), 1);
+    assert_eq!((changed.unwrap(), metadata.get(cid("700")).await.unwrap().len()), (1, 0));
     assert!(matches!(metadata.sync().await, Err(MetadataError::Alone)));
 }
 
