@@ -27,7 +27,8 @@ const MAX_DEPTH: usize = 64;
 /// # Panics
 /// When the value's `Serialize` fails, which none of this crate's types do.
 pub fn to_vec<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
-    let mut out = Vec::new();
+    // Few values are shorter, and growing from nothing takes four reallocations to get here.
+    let mut out = Vec::with_capacity(128);
     ciborium::into_writer(value, &mut out).expect("writing to memory and plain data cannot fail");
     out
 }

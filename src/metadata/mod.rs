@@ -44,6 +44,8 @@ use store::Store;
 const FILE: &str = "metadata";
 /// Enough for the inner pages of a million records. Leaves are seldom read twice, and the kernel caches them.
 const CACHE_BYTES: usize = 4 * 1024 * 1024;
+/// Gathers records that arrive one by one; large batches go to the file at once.
+const BUFFER_BYTES: usize = 256 * 1024;
 /// New records that wait for their publication; reconciliation finds those that are dropped.
 const QUEUE: usize = 1_024;
 
@@ -73,7 +75,7 @@ impl Inner {
         if let Some(store) = self.store.get() {
             return Ok(store);
         }
-        let store = Store::open(self.repo.open_kv_with_cache(FILE, CACHE_BYTES)?)?;
+        let store = Store::open(self.repo.open_kv_sized(FILE, CACHE_BYTES, BUFFER_BYTES)?)?;
         Ok(self.store.get_or_init(|| store))
     }
 }

@@ -14,7 +14,7 @@ use data_encoding::HEXLOWER;
 use super::{
     Batch, Blocks, Durability, Kv, Pins, Recovered, StoreError, Wal,
     files::{Lock, check_name, make_dir, read_small, write_atomic},
-    kv::{RedbKv, SledKv},
+    kv::{RedbKv, SledKv, WriteBehind},
     migrate,
     verify::names,
     wal::WeakWal,
@@ -23,6 +23,8 @@ use crate::base::{Cid, Keypair, PeerId, cid, random};
 
 /// Default size of the block cache, in bytes.
 pub const BLOCK_CACHE_BYTES: u64 = 16 << 20;
+/// The largest write-behind buffer: a sync or a stop waits until two are written.
+const MAX_BUFFER_BYTES: usize = 16 << 20;
 
 /// Options for opening a repo.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -299,11 +301,17 @@ impl Repo {
 
     /// Opens or creates the redb file `NAME.redb`; returns the same engine while it is open.
     pub fn open_kv(&self, name: &str) -> Result<Arc<dyn Kv>, StoreError> {
-        self.open_kv_with_cache(name, self.inner.options.kv_cache_bytes)
+        let bytes = self.inner.options.kv_cache_bytes;
+        self.open_kv_sized(name, bytes, bytes.min(MAX_BUFFER_BYTES))
     }
 
-    /// As [`Repo::open_kv`], with a page cache of another size.
-    pub(crate) fn open_kv_with_cache(&self, name: &str, cache_bytes: usize) -> Result<Arc<dyn Kv>, StoreError> {
+    /// As [`Repo::open_kv`], with other sizes of the page cache and of each write-behind buffer.
+    pub(crate) fn open_kv_sized(
+        &self,
+        name: &str,
+        cache_bytes: usize,
+        buffer_bytes: usize,
+    ) -> Result<Arc<dyn Kv>, StoreError> {
         check_name(name)?;
         if name == "repo" {
             return Ok(Arc::clone(&self.inner.state));
@@ -314,7 +322,7 @@ impl Repo {
         }
         let path = self.inner.dir.join(format!("{name}.redb"));
         let lock = Some(Arc::clone(&self.inner.lock));
-        let kv: Arc<dyn Kv> = Arc::new(RedbKv::open(&path, cache_bytes, lock)?);
+        let kv: Arc<dyn Kv> = Arc::new(WriteBehind::new(RedbKv::open(&path, cache_bytes, lock)?, buffer_bytes));
         kvs.insert(name.into(), Arc::downgrade(&kv));
         Ok(kv)
     }

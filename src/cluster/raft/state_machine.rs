@@ -34,6 +34,8 @@ pub(crate) const RAFT_TABLE: &str = "raft";
 pub(crate) const APPLIED: &[u8] = b"applied";
 /// Entries applied in one commit.
 const APPLY_BATCH: usize = 256;
+/// Larger commits leave the runtime's threads: they can fill the store's buffers faster than those are written, and then wait.
+const INLINE_ROWS: usize = 256;
 /// Bytes of an entry in the log beside its requests.
 const ENTRY_BYTES: usize = 64;
 
@@ -189,21 +191,26 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let mut answers = Vec::with_capacity(chunk.len());
             let mut events = Vec::new();
             let mut bytes = chunk.len() * ENTRY_BYTES;
-            let base = KvTables(self.kv.clone());
-            let mut view = Overlay::new(&base);
-            for item in chunk {
-                let (entry, responder) = item?;
-                let index = entry.log_id.index;
-                if let EntryPayload::Normal(logged) = &entry.payload {
-                    bytes += logged.0.len();
+            let batch = {
+                let base = KvTables(self.kv.clone());
+                let mut view = Overlay::new(&base);
+                for item in chunk {
+                    let (entry, responder) = item?;
+                    let index = entry.log_id.index;
+                    if let EntryPayload::Normal(logged) = &entry.payload {
+                        bytes += logged.0.len();
+                    }
+                    let done = applied.take(&mut view, entry)?;
+                    events.extend(done.events.into_iter().map(|event| (index, event)));
+                    if let Some(responder) = responder {
+                        answers.push((responder, Replies(done.replies)));
+                    }
                 }
-                let done = applied.take(&mut view, entry)?;
-                events.extend(done.events.into_iter().map(|event| (index, event)));
-                if let Some(responder) = responder {
-                    answers.push((responder, Replies(done.replies)));
-                }
-            }
-            self.kv.commit(applied.batch(view), Durability::Lazy).map_err(io::Error::other)?;
+                applied.batch(view)
+            };
+            let (kv, large) = (self.kv.clone(), batch.len() > INLINE_ROWS);
+            let commit = move || kv.commit(batch, Durability::Lazy).map_err(io::Error::other);
+            if large { blocking(commit).await } else { commit() }?;
             if let Some(last) = applied.last {
                 self.sizes().add(last.index, bytes as u64);
             }
@@ -243,6 +250,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             kv.commit(batch, Durability::Immediate).map_err(io::Error::other)
         })
         .await?;
+        tracing::debug!(snapshot_step = "the state is replaced");
         self.set_applied(Applied { last: meta.last_log_id, membership: meta.last_membership.clone() });
         let _ = self.events.send((meta.last_log_id.map_or(0, |id| id.index), Event::Reloaded));
         Ok(())

@@ -10,10 +10,12 @@ mod redb;
 mod sled;
 #[cfg(test)]
 mod tests;
+mod write_behind;
 
 pub(crate) use self::redb::RedbKv;
 pub(crate) use self::sled::SledKv;
 pub use memory::MemoryKv;
+pub(crate) use write_behind::WriteBehind;
 
 /// Longest table name, in bytes.
 pub const MAX_TABLE_BYTES: usize = 64;

@@ -10,11 +10,12 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, TableError};
+use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, TableError, WriteTransaction};
 
 use super::{
     Batch, Durability, Kv, KvPair, Op, is_empty_range,
     journal::{self, Journal, JournalMark},
+    write_behind::Buffer,
 };
 use crate::store::{
     StoreError,
@@ -23,29 +24,6 @@ use crate::store::{
 
 type Table<'a> = TableDefinition<'a, &'static [u8], &'static [u8]>;
 type OpenTable = redb::ReadOnlyTable<&'static [u8], &'static [u8]>;
-
-/// Lazy commits reach redb together when they have this many bytes: a commit costs as much as dozens of changes.
-const BUFFER_BYTES: usize = if cfg!(test) { 2 * 1024 } else { 256 * 1024 };
-
-/// Changes that are visible, but not yet in redb.
-#[derive(Default)]
-struct Buffer {
-    /// The newest values by table and key; `None` if removed.
-    rows: BTreeMap<String, BTreeMap<Vec<u8>, Option<Vec<u8>>>>,
-    /// The size of the changes, overwritten ones included.
-    bytes: usize,
-}
-
-/// What changes count in a [`Buffer`]. A cleared table cannot be shown there.
-fn buffered_bytes(ops: &[Op]) -> usize {
-    const ROW_BYTES: usize = 64;
-    let bytes = |op: &Op| match op {
-        Op::Put { key, value, .. } => ROW_BYTES + key.len() + value.len(),
-        Op::Delete { key, .. } => ROW_BYTES + key.len(),
-        Op::Clear { .. } => BUFFER_BYTES,
-    };
-    ops.iter().map(bytes).sum()
-}
 
 /// A read transaction with the tables that were opened in it.
 struct View {
@@ -60,7 +38,7 @@ pub(crate) struct RedbKv {
     db: Database,
     path: PathBuf,
     journal: Option<Mutex<Journal>>,
-    /// Commits of the journal, or lazy ones of a file without it. Lock the journal first if both are needed.
+    /// Commits of the journal. Lock the journal first if both are needed.
     newest: Mutex<Buffer>,
     // Keeps the repo locked while the file is open.
     _lock: Option<Arc<Lock>>,
@@ -181,48 +159,49 @@ impl RedbKv {
         }
         // Visible only when durable: readers may treat a change as acknowledged.
         let Err(error) = journal.append() else {
-            self.publish(ops);
+            self.newest().add(ops);
             return Ok(());
         };
         tracing::warn!(%error, file = %self.path.display(), "the journal cannot be written; redb commits directly");
         self.checkpoint(journal, ops)
     }
 
-    /// Makes changes visible without a redb commit, which would take as long as a sync.
-    fn publish(&self, ops: Vec<Op>) {
-        let mut newest = self.newest();
-        newest.bytes += buffered_bytes(&ops);
-        for op in ops {
-            let (table, key, value) = match op {
-                Op::Put { table, key, value } => (table, key, Some(value)),
-                Op::Delete { table, key } => (table, key, None),
-                Op::Clear { .. } => continue,
-            };
-            newest.rows.entry(table).or_default().insert(key, value);
-        }
-    }
-
     /// Applies buffered changes to redb without a sync: scans read only redb.
     fn apply_buffered(&self) -> Result<(), StoreError> {
         let mut newest = self.newest();
-        if newest.rows.is_empty() {
-            return Ok(());
-        }
-        let rows = newest.rows.iter().flat_map(|(table, rows)| rows.iter().map(move |row| (table.clone(), row)));
-        let ops = rows.map(|(table, (key, value))| match (key.clone(), value.clone()) {
-            (key, Some(value)) => Op::Put { table, key, value },
-            (key, None) => Op::Delete { table, key },
-        });
-        self.apply(ops.collect(), redb::Durability::None)?;
+        self.write(&newest)?;
         *newest = Buffer::default();
         Ok(())
     }
 
-    fn apply(&self, ops: Vec<Op>, durability: redb::Durability) -> Result<(), StoreError> {
+    /// Commits the rows of a buffer without a sync.
+    pub(super) fn write(&self, buffer: &Buffer) -> Result<(), StoreError> {
+        if buffer.rows.is_empty() {
+            return Ok(());
+        }
+        let txn = self.begin(redb::Durability::None)?;
+        for (name, changes) in &buffer.rows {
+            let mut rows = txn.open_table(Table::new(name)).map_err(failed)?;
+            for (key, value) in changes {
+                match value {
+                    Some(value) => drop(rows.insert(&key[..], &value[..]).map_err(failed)?),
+                    None => drop(rows.remove(&key[..]).map_err(failed)?),
+                }
+            }
+        }
+        self.finish(txn)
+    }
+
+    fn begin(&self, durability: redb::Durability) -> Result<WriteTransaction, StoreError> {
         let mut txn = self.db.begin_write().map_err(failed)?;
         txn.set_durability(durability).map_err(failed)?;
         // Saves the free pages: otherwise the next start after a crash reads the whole file three times.
         txn.set_quick_repair(matches!(durability, redb::Durability::Immediate));
+        Ok(txn)
+    }
+
+    fn apply(&self, ops: Vec<Op>, durability: redb::Durability) -> Result<(), StoreError> {
+        let txn = self.begin(durability)?;
         let mut ops = ops.into_iter().peekable();
         while let Some(op) = ops.next() {
             if let Op::Clear { table } = &op {
@@ -242,6 +221,10 @@ impl RedbKv {
                 next = ops.next_if(|op| op.table() == name && !matches!(op, Op::Clear { .. }));
             }
         }
+        self.finish(txn)
+    }
+
+    fn finish(&self, txn: WriteTransaction) -> Result<(), StoreError> {
         // Before, so that the view keeps no freed pages from being used again; after, because a read may have begun one.
         *self.view() = None;
         let committed = txn.commit().map_err(failed);
@@ -267,6 +250,17 @@ impl RedbKv {
         Ok(tables.entry(name.into()).or_insert(table).clone())
     }
 
+    /// The rows of a range as of the last commit to redb.
+    pub(super) fn rows(
+        &self,
+        table: &str,
+        range: (Bound<&[u8]>, Bound<&[u8]>),
+    ) -> Result<impl Iterator<Item = Result<KvPair, StoreError>>, StoreError> {
+        let rows = self.current(table)?.map(|rows| rows.range::<&[u8]>(range)).transpose().map_err(failed)?;
+        let rows = rows.into_iter().flatten();
+        Ok(rows.map(|row| row.map(|(key, value)| (key.value().to_vec(), value.value().to_vec())).map_err(failed)))
+    }
+
     fn table(&self, view: &ReadTransaction, name: &str) -> Result<Option<OpenTable>, StoreError> {
         match view.open_table(Table::new(name)) {
             Ok(table) => Ok(Some(table)),
@@ -276,19 +270,9 @@ impl RedbKv {
     }
 }
 
-impl Drop for RedbKv {
-    fn drop(&mut self) {
-        if self.journal.is_none()
-            && let Err(error) = self.apply_buffered()
-        {
-            tracing::warn!(%error, file = %self.path.display(), "lazy commits are undone, as by a crash");
-        }
-    }
-}
-
 impl Kv for RedbKv {
     fn get(&self, table: &str, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        if let Some(value) = self.newest().rows.get(table).and_then(|rows| rows.get(key)) {
+        if let Some(value) = self.newest().get(table, key) {
             return Ok(value.clone());
         }
         let Some(rows) = self.current(table)? else { return Ok(None) };
@@ -302,13 +286,7 @@ impl Kv for RedbKv {
         if self.newest().rows.contains_key(table) {
             self.apply_buffered()?;
         }
-        let Some(rows) = self.current(table)? else { return Ok(Vec::new()) };
-        let mut out = Vec::new();
-        for row in rows.range::<&[u8]>((from, to)).map_err(failed)?.take(limit) {
-            let (key, value) = row.map_err(failed)?;
-            out.push((key.value().to_vec(), value.value().to_vec()));
-        }
-        Ok(out)
+        self.rows(table, (from, to))?.take(limit).collect()
     }
 
     fn last(&self, table: &str) -> Result<Option<KvPair>, StoreError> {
@@ -326,14 +304,8 @@ impl Kv for RedbKv {
                 self.apply_buffered()?;
                 self.apply(ops, redb::Durability::None)
             }
-            (None, Durability::Lazy) if self.newest().bytes + buffered_bytes(&ops) < BUFFER_BYTES => {
-                self.publish(ops);
-                Ok(())
-            }
-            (None, Durability::Lazy) => self.apply_buffered().and_then(|()| self.apply(ops, redb::Durability::None)),
-            (None, Durability::Immediate) => {
-                self.apply_buffered().and_then(|()| self.apply(ops, redb::Durability::Immediate))
-            }
+            (None, Durability::Lazy) => self.apply(ops, redb::Durability::None),
+            (None, Durability::Immediate) => self.apply(ops, redb::Durability::Immediate),
         }
     }
 

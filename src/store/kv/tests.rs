@@ -122,6 +122,12 @@ proptest! {
     }
 
     #[test]
+    fn redb_behind_buffers_matches_the_model(steps in proptest::collection::vec(step(), 1..24)) {
+        let dir = tempfile::tempdir().unwrap();
+        conforms(&steps, &|| Box::new(buffered(&dir.path().join("x.redb"))));
+    }
+
+    #[test]
     fn redb_with_a_journal_matches_the_model(steps in proptest::collection::vec(step(), 1..24)) {
         let dir = tempfile::tempdir().unwrap();
         conforms(&steps, &|| Box::new(RedbKv::journaled(&dir.path().join("x.redb"), 1 << 20, None).unwrap()));
@@ -164,6 +170,45 @@ proptest! {
     }
 }
 
+fn buffered(path: &std::path::Path) -> WriteBehind {
+    WriteBehind::new(RedbKv::open(path, 1 << 20, None).unwrap(), 1_024)
+}
+
+/// Each commit moves a window of rows on by one, so that the window spans redb and both buffers.
+#[test]
+fn readers_see_whole_lazy_commits_while_buffers_are_written() {
+    const WINDOW: u32 = 12;
+    const END: u32 = 2_000;
+    let dir = tempfile::tempdir().unwrap();
+    let kv = buffered(&dir.path().join("x.redb"));
+    let end_of = |keys: Vec<Vec<u8>>| {
+        let numbers: Vec<_> = keys.into_iter().map(|key| u32::from_be_bytes(key.try_into().unwrap())).collect();
+        let end = numbers.last().map_or(0, |last| last + 1);
+        assert_eq!(numbers, Vec::from_iter(end.saturating_sub(WINDOW)..end));
+        end
+    };
+    let scanned = |kv: &dyn Kv| {
+        end_of(kv.scan("a", Bound::Unbounded, Bound::Unbounded, 99).unwrap().into_iter().map(|row| row.0).collect())
+    };
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            for number in 0..END {
+                let mut batch = one(&number.to_be_bytes(), b"");
+                batch.delete("a", number.wrapping_sub(WINDOW).to_be_bytes());
+                kv.commit(batch, Durability::Lazy).unwrap();
+                assert_eq!(scanned(&kv), number + 1);
+            }
+        });
+        while !writer.is_finished() {
+            let mut ends: Vec<_> = (0..50).map(|_| scanned(&kv)).collect();
+            ends.push(end_of(all(&kv).into_iter().map(|row| row.1).collect()));
+            assert!(ends.is_sorted(), "{ends:?}");
+        }
+    });
+    drop(kv);
+    assert_eq!(scanned(&buffered(&dir.path().join("x.redb"))), END);
+}
+
 fn one(key: &[u8], value: &[u8]) -> Batch {
     let mut batch = Batch::new();
     batch.put("a", key, value);
@@ -184,7 +229,7 @@ fn bad_names_and_sizes_are_refused_whole() {
 fn redb_keeps_synced_commits_and_no_part_of_others() {
     let dir = tempfile::tempdir().unwrap();
     let (live, copy) = (dir.path().join("live.redb"), dir.path().join("copy.redb"));
-    let kv = RedbKv::open(&live, 1 << 20, None).unwrap();
+    let kv = buffered(&live);
     kv.commit(one(b"now", b"1"), Durability::Immediate).unwrap();
     kv.commit(one(b"lazy", b"1"), Durability::Lazy).unwrap();
     kv.sync().unwrap();

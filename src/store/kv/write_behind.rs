@@ -1,0 +1,233 @@
+//! A write-behind buffer in front of redb: lazy commits gather in memory, and a thread writes them in key order.
+//!
+//! redb copies every page that a commit touches, so rows with random keys cost less the more of them share a commit.
+//! Buffers reach redb whole and in order: a crash undoes the last lazy commits, and no part of one.
+
+use std::{
+    collections::BTreeMap,
+    ops::Bound,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
+    thread::{self, JoinHandle},
+};
+
+use super::{Batch, Durability, Kv, KvPair, Op, RedbKv, is_empty_range};
+use crate::store::StoreError;
+
+/// Changes that are visible, but not yet in redb.
+#[derive(Default)]
+pub(super) struct Buffer {
+    /// The newest values by table and key; `None` if removed.
+    pub(super) rows: BTreeMap<String, BTreeMap<Vec<u8>, Option<Vec<u8>>>>,
+    /// The size of the changes, overwritten ones included.
+    bytes: usize,
+}
+
+/// The memory that changes take in a [`Buffer`]; `None` with a cleared table, which it cannot show.
+fn buffered_bytes(ops: &[Op]) -> Option<usize> {
+    const ROW_BYTES: usize = 96;
+    let bytes = |op: &Op| match op {
+        Op::Put { key, value, .. } => Some(ROW_BYTES + key.len() + value.len()),
+        Op::Delete { key, .. } => Some(ROW_BYTES + key.len()),
+        Op::Clear { .. } => None,
+    };
+    ops.iter().map(bytes).sum()
+}
+
+impl Buffer {
+    /// Adds changes, none of which clears a table.
+    pub(super) fn add(&mut self, ops: Vec<Op>) {
+        self.bytes += buffered_bytes(&ops).unwrap_or_default();
+        for op in ops {
+            let (table, key, value) = match op {
+                Op::Put { table, key, value } => (table, key, Some(value)),
+                Op::Delete { table, key } => (table, key, None),
+                Op::Clear { .. } => continue,
+            };
+            self.rows.entry(table).or_default().insert(key, value);
+        }
+    }
+
+    pub(super) fn get(&self, table: &str, key: &[u8]) -> Option<&Option<Vec<u8>>> {
+        self.rows.get(table)?.get(key)
+    }
+
+    /// The `older` rows of a range with these changes.
+    fn over(
+        &self,
+        table: &str,
+        range: (Bound<&[u8]>, Bound<&[u8]>),
+        older: impl Iterator<Item = Result<KvPair, StoreError>>,
+    ) -> impl Iterator<Item = Result<KvPair, StoreError>> {
+        let changes = self.rows.get(table).map(|rows| rows.range::<[u8], _>(range));
+        let (mut changes, mut older) = (changes.unwrap_or_default().peekable(), older.peekable());
+        std::iter::from_fn(move || {
+            while let Some(&(key, value)) = changes.peek() {
+                match older.peek() {
+                    Some(Ok((old, _))) if old == key => drop(older.next()),
+                    Some(Ok((old, _))) if old < key => break,
+                    Some(Err(_)) => break,
+                    _ => {}
+                }
+                changes.next();
+                if let Some(value) = value {
+                    return Some(Ok((key.clone(), value.clone())));
+                }
+            }
+            older.next()
+        })
+    }
+}
+
+#[derive(Default)]
+struct Buffers {
+    /// Takes the new commits.
+    open: Buffer,
+    /// Older than `open`, and visible until redb has it.
+    sealed: Arc<Buffer>,
+}
+
+struct Shared {
+    redb: RedbKv,
+    buffers: RwLock<Buffers>,
+    /// Held to seal a buffer and to write to redb, which keeps commits in order.
+    turn: Mutex<()>,
+}
+
+impl Shared {
+    fn buffers(&self) -> RwLockReadGuard<'_, Buffers> {
+        self.buffers.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn buffers_mut(&self) -> RwLockWriteGuard<'_, Buffers> {
+        self.buffers.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn turn(&self) -> MutexGuard<'_, ()> {
+        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// After an error the buffer stays, so the next write tries again and reports it.
+    fn write_sealed(&self, _turn: &MutexGuard<'_, ()>) -> Result<(), StoreError> {
+        let sealed = self.buffers().sealed.clone();
+        self.redb.write(&sealed)?;
+        self.buffers_mut().sealed = Arc::default();
+        Ok(())
+    }
+
+    fn seal(&self, turn: &MutexGuard<'_, ()>) -> Result<(), StoreError> {
+        self.write_sealed(turn)?;
+        let mut buffers = self.buffers_mut();
+        buffers.sealed = Arc::new(std::mem::take(&mut buffers.open));
+        Ok(())
+    }
+
+    /// Writes both buffers. No later commit reaches redb before the guard is dropped.
+    fn drain(&self) -> Result<MutexGuard<'_, ()>, StoreError> {
+        let turn = self.turn();
+        self.seal(&turn)?;
+        self.write_sealed(&turn)?;
+        Ok(turn)
+    }
+}
+
+/// A redb file with two buffers.
+pub(crate) struct WriteBehind {
+    shared: Arc<Shared>,
+    buffer_bytes: usize,
+    writer: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl WriteBehind {
+    pub(crate) fn new(redb: RedbKv, buffer_bytes: usize) -> Self {
+        let shared = Arc::new(Shared { redb, buffers: RwLock::default(), turn: Mutex::default() });
+        WriteBehind { shared, buffer_bytes, writer: Mutex::default() }
+    }
+
+    fn join_writer(&self) -> MutexGuard<'_, Option<JoinHandle<()>>> {
+        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        // A thread that has panicked has left its buffer for the next write.
+        let _ = writer.take().map(JoinHandle::join);
+        writer
+    }
+
+    /// Hands the open buffer to a thread, once the one before is written.
+    fn rotate(&self) -> Result<(), StoreError> {
+        let mut writer = self.join_writer();
+        self.shared.seal(&self.shared.turn())?;
+        let shared = self.shared.clone();
+        let write = move || {
+            if let Err(error) = shared.write_sealed(&shared.turn()) {
+                tracing::error!(%error, "lazy commits cannot be written: check the disk and the space there");
+            }
+        };
+        // Without a thread the next rotation writes it.
+        *writer = thread::Builder::new().name("write-behind".into()).spawn(write).ok();
+        Ok(())
+    }
+}
+
+impl Drop for WriteBehind {
+    fn drop(&mut self) {
+        drop(self.join_writer());
+        if let Err(error) = self.shared.drain() {
+            tracing::warn!(%error, "lazy commits are undone, as by a crash");
+        }
+    }
+}
+
+impl Kv for WriteBehind {
+    fn get(&self, table: &str, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let buffers = self.shared.buffers();
+        if let Some(value) = buffers.open.get(table, key).or_else(|| buffers.sealed.get(table, key)) {
+            return Ok(value.clone());
+        }
+        drop(buffers);
+        self.shared.redb.get(table, key)
+    }
+
+    fn scan(&self, table: &str, from: Bound<&[u8]>, to: Bound<&[u8]>, limit: usize) -> Result<Vec<KvPair>, StoreError> {
+        if is_empty_range(from, to) {
+            return Ok(Vec::new());
+        }
+        let (buffers, range) = (self.shared.buffers(), (from, to));
+        let stored = self.shared.redb.rows(table, range)?;
+        buffers.open.over(table, range, buffers.sealed.over(table, range, stored)).take(limit).collect()
+    }
+
+    fn last(&self, table: &str) -> Result<Option<KvPair>, StoreError> {
+        drop(self.shared.drain()?);
+        self.shared.redb.last(table)
+    }
+
+    fn commit(&self, batch: Batch, durability: Durability) -> Result<(), StoreError> {
+        let ops = batch.checked()?;
+        let fits = |bytes: &usize| durability == Durability::Lazy && *bytes <= self.buffer_bytes;
+        let Some(bytes) = buffered_bytes(&ops).filter(fits) else {
+            let _turn = self.shared.drain()?;
+            return self.shared.redb.commit(Batch { ops }, durability);
+        };
+        if self.shared.buffers().open.bytes + bytes > self.buffer_bytes {
+            self.rotate()?;
+        }
+        self.shared.buffers_mut().open.add(ops);
+        Ok(())
+    }
+
+    fn dump(
+        &self,
+        tables: &[&str],
+        row: &mut dyn FnMut(&str, &[u8], &[u8]) -> std::io::Result<()>,
+    ) -> Result<(), StoreError> {
+        drop(self.shared.drain()?);
+        self.shared.redb.dump(tables, row)
+    }
+
+    fn check(&self) -> Result<(), StoreError> {
+        drop(self.shared.drain()?);
+        self.shared.redb.check()
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        self.commit(Batch::new(), Durability::Immediate)
+    }
+}
