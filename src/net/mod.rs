@@ -16,6 +16,7 @@ mod muxer;
 mod observed;
 mod options;
 mod peers;
+mod pings;
 mod port_mapping;
 mod reachability;
 mod rendezvous;

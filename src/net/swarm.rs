@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use libp2p::{
     Swarm, allow_block_list, autonat, connection_limits,
     connection_limits::ConnectionLimits,
-    dcutr, gossipsub, identify, ping, relay, swarm,
+    dcutr, gossipsub, identify, relay, swarm,
     swarm::{NetworkBehaviour, behaviour::toggle::Toggle},
     upnp,
 };
@@ -17,7 +17,7 @@ use super::{
     mdns, observed,
     options::{Connectivity, NetOptions, Profile},
     peers::AddressBook,
-    streams, transport,
+    pings, streams, transport,
 };
 use crate::base::{PeerId, Tasks};
 
@@ -42,7 +42,7 @@ pub(super) struct Behaviour {
     pub(super) block_list: allow_block_list::Behaviour<allow_block_list::BlockedPeers>,
     pub(super) limits: connection_limits::Behaviour,
     pub(super) identify: identify::Behaviour,
-    pub(super) ping: ping::Behaviour,
+    pub(super) ping: pings::Behaviour,
     pub(super) gossip: Gossipsub,
     pub(super) mdns: mdns::Behaviour,
     pub(super) observed: observed::Behaviour,
@@ -88,9 +88,7 @@ pub(super) fn build(
         block_list: allow_block_list::Behaviour::default(),
         limits: connection_limits::Behaviour::new(connection_limits),
         identify: identify::Behaviour::new(identify),
-        ping: ping::Behaviour::new(
-            ping::Config::new().with_interval(Duration::from_secs(10)).with_timeout(Duration::from_secs(15)),
-        ),
+        ping: pings::Behaviour::new(streams.protected.clone()),
         gossip: gossipsub(options, registry)?,
         mdns: mdns::Behaviour::new(local, !options.listen.iter().all(address::is_loopback)),
         observed: observed::Behaviour::default(),

@@ -26,7 +26,7 @@ use crate::base::{Multiaddr, PeerId, time};
 pub(crate) struct Behaviour {
     shared: Arc<SharedState>,
     fresh: HashMap<ConnectionId, Arc<Connection>>,
-    protected: super::ProtectedPeers,
+    pub(in crate::net) protected: super::ProtectedPeers,
 }
 
 impl Behaviour {

@@ -8,6 +8,7 @@
 mod behaviour;
 mod handler;
 mod rate;
+mod reuse;
 mod shared;
 mod stream;
 mod table;
@@ -49,7 +50,7 @@ pub(super) struct ProtectedPeers {
 }
 
 impl ProtectedPeers {
-    fn has(&self, peer: &PeerId) -> bool {
+    pub(super) fn has(&self, peer: &PeerId) -> bool {
         self.tags.lock().unwrap_or_else(PoisonError::into_inner).contains_key(peer)
     }
 
@@ -171,7 +172,7 @@ impl Streams {
         let limit = self.shared.timeout * 2;
         match tokio::time::timeout(limit, asked).await {
             Ok(Some(Ok((name, io)))) => {
-                Ok((name, Stream { io, _guard: StreamGuard::outbound(conn), rate: self.shared.rate(peer, class) }))
+                Ok((name, Stream { io, guard: StreamGuard::outbound(conn), rate: self.shared.rate(peer, class) }))
             }
             Ok(Some(Err(OpenError::Unsupported))) => {
                 Err(NetError::Unsupported { peer, protocols: protocols.join(", ") })

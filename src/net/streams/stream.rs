@@ -27,7 +27,7 @@ pub enum Class {
 #[derive(Debug)]
 pub struct Stream {
     pub(super) io: libp2p::Stream,
-    pub(super) _guard: StreamGuard,
+    pub(super) guard: StreamGuard,
     pub(super) rate: Option<Box<StreamRate>>,
 }
 

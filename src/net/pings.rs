@@ -1,0 +1,86 @@
+//! libp2p's ping, with a longer interval on the connections of a node that has many: pings are most of an idle node's work.
+
+use std::{
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use libp2p::{
+    core::{Endpoint, transport::PortUse},
+    ping,
+    swarm::{
+        ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent,
+        ToSwarm,
+    },
+};
+
+use super::streams::ProtectedPeers;
+use crate::base::{Multiaddr, PeerId};
+
+/// The interval for protected peers, and for connections made while fewer than [`FEW`] are open.
+const OFTEN: Duration = Duration::from_secs(10);
+/// The interval for the others. A dead one that nothing uses ends by the idle timeout.
+const SELDOM: Duration = Duration::from_secs(120);
+const FEW: usize = 32;
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Chooses the interval when a connection is made.
+pub(super) struct Behaviour {
+    /// Reports the results of all connections.
+    results: ping::Behaviour,
+    protected: ProtectedPeers,
+    connections: usize,
+}
+
+impl Behaviour {
+    pub(super) fn new(protected: ProtectedPeers) -> Self {
+        Behaviour { results: ping::Behaviour::default(), protected, connections: 0 }
+    }
+
+    fn configured_for(&self, peer: &PeerId) -> ping::Behaviour {
+        let interval = if self.connections < FEW || self.protected.has(peer) { OFTEN } else { SELDOM };
+        ping::Behaviour::new(ping::Config::new().with_interval(interval).with_timeout(TIMEOUT))
+    }
+}
+
+impl NetworkBehaviour for Behaviour {
+    type ConnectionHandler = THandler<ping::Behaviour>;
+    type ToSwarm = ping::Event;
+
+    fn handle_established_inbound_connection(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        local: &Multiaddr,
+        remote: &Multiaddr,
+    ) -> Result<THandler<Self>, ConnectionDenied> {
+        self.configured_for(&peer).handle_established_inbound_connection(id, peer, local, remote)
+    }
+
+    fn handle_established_outbound_connection(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        remote: &Multiaddr,
+        role: Endpoint,
+        port: PortUse,
+    ) -> Result<THandler<Self>, ConnectionDenied> {
+        self.configured_for(&peer).handle_established_outbound_connection(id, peer, remote, role, port)
+    }
+
+    fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
+        match event {
+            FromSwarm::ConnectionEstablished(_) => self.connections += 1,
+            FromSwarm::ConnectionClosed(_) => self.connections -= 1,
+            _ => {}
+        }
+    }
+
+    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, result: THandlerOutEvent<Self>) {
+        self.results.on_connection_handler_event(peer, id, result);
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<ping::Event, THandlerInEvent<Self>>> {
+        self.results.poll(cx)
+    }
+}
