@@ -159,6 +159,7 @@ impl RaftServer {
             // A failed write may have appended a part of the chunk.
             part.keep &= written.is_ok();
             file = self.log_refusal(written)?;
+            tracing::trace!(snapshot_step = "a chunk is written", have);
         }
         let from = path.clone();
         let load = blocking(move || {

@@ -241,6 +241,7 @@ impl SnapshotStore {
         self.check_free_space(current)?;
         // The state the snapshot covers becomes durable first: the log behind it may be purged.
         self.kv.sync().map_err(io::Error::other)?;
+        tracing::debug!(snapshot_step = "the state is synced");
         let level = StateReader::new(KvTables(self.kv.clone())).level().map_err(io::Error::other)?;
         let meta = format::write(&*self.kv, level, path, &|| self.check_free_space(0))?;
         let content = open(path)?;
@@ -269,12 +270,14 @@ impl SnapshotStore {
 
     /// Replaces the current snapshot durably by a complete file, unless that is not newer.
     pub fn replace_current(&self, from: &Path, meta: &SnapshotMetaOf) -> io::Result<()> {
+        tracing::debug!(snapshot_step = "the file is complete");
         let _file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         if self.status().current.as_ref().is_some_and(|current| current.last_log_id >= meta.last_log_id) {
             return fs::remove_file(from);
         }
         fs::rename(from, self.folder.join(CURRENT))?;
         File::open(&self.folder)?.sync_all()?;
+        tracing::debug!(snapshot_step = "the file is the current one");
         let mut status = self.status();
         status.current = Some(meta.clone());
         status.damage = None;

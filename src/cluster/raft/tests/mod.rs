@@ -9,6 +9,7 @@ mod network;
 mod released;
 mod scenarios;
 mod simulation;
+mod snapshot_kills;
 mod snapshot_transfer;
 mod snapshots;
 mod succession;
@@ -25,7 +26,10 @@ use crate::{
         error::ClusterError,
         model::{ClusterKey, MasterInfo, Subject},
     },
-    store::{Wal, kv::RedbKv},
+    store::{
+        Wal,
+        kv::{RedbKv, WriteBehind},
+    },
 };
 
 use super::{
@@ -63,7 +67,7 @@ fn disk_at(dir: &Path, storage_id: [u8; 16]) -> RaftFiles {
     std::fs::create_dir_all(folder.join("log")).unwrap();
     RaftFiles {
         wal: Wal::open(&folder.join("log"), 1 << 20, None).unwrap(),
-        kv: Arc::new(RedbKv::open(&dir.join("cluster.redb"), 4 << 20, None).unwrap()),
+        kv: Arc::new(WriteBehind::new(RedbKv::open(&dir.join("cluster.redb"), 4 << 20, None).unwrap(), 2_048)),
         storage_id,
         marker: dir.join("begun"),
         folder,

@@ -27,6 +27,30 @@ async fn a_leader_without_a_majority_lets_its_last_follower_elect_another() {
     masters.end().await;
 }
 
+/// openraft#2091: the master with the newest log is no voter by that log, and the other needs its vote.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_leader_that_restarts_during_its_own_removal_completes_it() {
+    // The lease has to outlast the steps up to the removal.
+    let mut masters = Masters::timed(2, SnapshotPolicy::default(), Timing::WAN).await;
+    masters.raft(1).change_halfway([node(2)]).await;
+    masters.agree().await;
+    masters.network.partition(&[peer(1)], &[peer(2)]);
+    let raft = &masters.raft(1).inner.raft;
+    let alone = Membership::new(vec![[node(2).0].into()], BTreeMap::from([(node(2).0, info(2).into())])).unwrap();
+    tokio::select! {
+        ended = raft.append_membership(alone, EntryPayload::Blank, []) => panic!("without the other master: {ended:?}"),
+        _ = masters.until(1, |status| status.voters.len() == 1) => {}
+    }
+    masters.stop(1).await;
+    masters.start(1).await;
+    masters.network.heal();
+    masters.until(2, |status| status.is_leader && status.voters.len() == 1).await;
+    masters.write("afterwards", "1").await;
+    assert!(masters.raft(2).state().setting("founded").unwrap().is_some());
+    masters.end().await;
+}
+
 /// nats-server#7545: a partition, the end of a majority and a removal, in quick succession.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]

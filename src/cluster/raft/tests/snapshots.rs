@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// No automatic snapshots, and almost no log behind one.
-const BY_HAND: SnapshotPolicy = SnapshotPolicy { every: 1_000_000, keep: 3 };
+pub(super) const BY_HAND: SnapshotPolicy = SnapshotPolicy { every: 1_000_000, keep: 3 };
 
 /// Puts `count` entries of ten tasks of 7 KiB each into the log and the state.
 pub(super) async fn fill(raft: &Raft, count: u64) {
@@ -48,7 +48,7 @@ pub(super) async fn fill(raft: &Raft, count: u64) {
 }
 
 /// Starts a single master with a snapshot and a purged log.
-async fn leader(dir: &Path, network: &TestNetwork, tasks: &Tasks) -> Raft {
+pub(super) async fn leader(dir: &Path, network: &TestNetwork, tasks: &Tasks) -> Raft {
     let raft = start(dir, 1, network, BY_HAND, Timing::LAN, tasks).await.unwrap();
     raft.initialize(info(1)).await.unwrap();
     raft.watch().wait_for(|s| s.is_leader).await.unwrap();
