@@ -1,6 +1,6 @@
 #!/bin/bash
 # Kills the leader and measures from SIGKILL to the next acknowledged write: three masters, a worker and a leecher as processes.
-#   kills.sh [KILLS]     default 50
+#   kills.sh [KILLS [etcd]]     default 50; `etcd` does the same with three servers of etcd afterwards, and needs Go
 . "$(dirname "$0")/lib.sh"
 KILLS=${1:-50}
 start_cluster
@@ -38,3 +38,21 @@ read -r med max <<<"$(stats "${times[@]}")"
 echo "| leader killed (SIGKILL) to the next acknowledged write, $KILLS kills, 3 masters, ms | median | max |"
 echo "|---|---|---|"
 echo "| heartbeat 100 ms, election 400-800 ms | $med | $max |"
+[ "${2:-}" = etcd ] || exit 0
+
+(cd "$ROOT/benches/etcd" && go build -o "$SCRATCH/etcd" .) || exit 1
+PORT=$((20000 + $$ % 9000)) times=()
+etcd() { "$SCRATCH/etcd" "$@" 2>"$SCRATCH/etcd.err" || { tail -n 3 "$SCRATCH/etcd.err" >&2; exit 1; }; }
+serve() { "$SCRATCH/etcd" server "$1" $PORT "$SCRATCH/etcd-$1" >"$SCRATCH/etcd-$1.log" 2>&1 & PIDS+=("$!") PID_OF[$1]=$!; disown; }
+for n in 0 1 2; do serve $n; done
+for ((kill = 1; kill <= KILLS; kill++)); do
+  for n in 0 1 2; do etcd put $((PORT + n)); done
+  leader=$(etcd leader $PORT) || exit 1
+  kill -9 "${PID_OF[$leader]}"
+  begin=$(now_ns)
+  etcd put $((PORT + (leader + 1) % 3))
+  times+=($((($(now_ns) - begin) / 1000000)))
+  serve "$leader"
+done
+read -r med max <<<"$(stats "${times[@]}")"
+echo "| etcd with its default timers | $med | $max |"

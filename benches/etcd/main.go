@@ -2,8 +2,10 @@
 //
 //	etcd server N FIRST_PORT DIR          one of three servers, N from 0 to 2
 //	etcd load FIRST_PORT CLIENTS SECONDS  puts new keys at the leader; prints their rate and the p99 in milliseconds
+//	etcd leader FIRST_PORT                prints the leader's N
+//	etcd put PORT                         puts a key at one server, again and again until it is acknowledged
 //
-// Driven by benches/etcd.sh.
+// Driven by benches/etcd.sh and benches/kills.sh.
 package main
 
 import (
@@ -28,9 +30,13 @@ func main() {
 	case len(os.Args) == 5 && os.Args[1] == "server":
 		serve(number(2), number(3), os.Args[4])
 	case len(os.Args) == 5 && os.Args[1] == "load":
-		load(leader(number(2)), number(3), time.Duration(number(4))*time.Second)
+		load(connect(number(2)+leader(number(2))), number(3), time.Duration(number(4))*time.Second)
+	case len(os.Args) == 3 && os.Args[1] == "leader":
+		fmt.Println(leader(number(2)))
+	case len(os.Args) == 3 && os.Args[1] == "put":
+		put(connect(number(2)))
 	default:
-		log.Fatal("usage: etcd server N FIRST_PORT DIR | load FIRST_PORT CLIENTS SECONDS")
+		log.Fatal("usage: etcd server N FIRST_PORT DIR | load FIRST_PORT CLIENTS SECONDS | leader FIRST_PORT | put PORT")
 	}
 }
 
@@ -53,13 +59,30 @@ func serve(n, port int, dir string) {
 	log.Fatal(<-must(embed.StartEtcd(config)).Err())
 }
 
-func leader(port int) *clientv3.Client {
+func connect(port int) *clientv3.Client {
+	return must(clientv3.New(clientv3.Config{Endpoints: []string{address(port)}}))
+}
+
+// A put that was forwarded to a dead leader gets no answer, so each try is short.
+func put(client *clientv3.Client) {
+	for range 400 {
+		limit, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
+		_, err := client.Put(limit, "key", "value")
+		cancel()
+		if err == nil {
+			return
+		}
+	}
+	log.Fatal("no put was acknowledged")
+}
+
+func leader(port int) int {
 	limit, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for n := 0; ; n = (n + 1) % 3 {
-		client := must(clientv3.New(clientv3.Config{Endpoints: []string{address(port + n)}}))
+		client := connect(port + n)
 		if status := must(client.Status(limit, address(port+n))); status.Leader == status.Header.MemberId {
-			return client
+			return n
 		}
 		client.Close()
 	}
