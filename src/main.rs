@@ -3,6 +3,10 @@
 
 use std::process::ExitCode;
 
+/// glibc's allocator is slower, and keeps the peak memory of every thread (ADR 22).
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     ipfs_kit::cli::main()
 }

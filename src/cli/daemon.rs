@@ -27,6 +27,8 @@ use crate::{
 
 /// Time limit for open requests and the node to stop; then the process exits anyway.
 const STOP_LIMIT: Duration = Duration::from_millis(4_700);
+/// How often free memory goes back to the system. The allocator does that by itself only while the daemon is busy.
+const PURGE_INTERVAL: Duration = Duration::from_secs(2);
 /// The same for a node that did not become ready: with the time for a join, ten seconds in all.
 const GIVE_UP_LIMIT: Duration = Duration::from_secs(2);
 
@@ -159,7 +161,9 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
     };
     let outcome = match started {
         Ok(node) => {
-            stop.wait().await;
+            while tokio::time::timeout(PURGE_INTERVAL, stop.wait()).await.is_err() {
+                mimalloc::collect(true);
+            }
             tracing::info!("stopping");
             end(node, &folder, STOP_LIMIT).await
         }

@@ -327,7 +327,7 @@ pub const KEYS: &[Key] = &[
         name: "cache.state_size",
         variable: "IPFS_KIT_CACHE_STATE_SIZE",
         shape: Shape::Bytes(1 << 20, 64 << 30),
-        about: "memory for reading pins and the cluster's state, each",
+        about: "memory for reading pins and the cluster's state, each; a master's changes take up to 32 MiB more",
         unset: "",
         set: |config, value| {
             config.store.kv_cache_bytes = small(value)?;

@@ -28,6 +28,7 @@ mod swarm;
 mod swarm_key;
 #[cfg(test)]
 mod tests;
+mod tls_client;
 mod transport;
 
 use std::sync::{Arc, Mutex, PoisonError};

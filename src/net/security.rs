@@ -1,6 +1,12 @@
-//! Encrypts connections: Noise, which this node proposes first, or TLS.
+//! Encrypts connections: TLS, which this node proposes first for its faster cipher, or Noise.
 
-use futures::{AsyncRead, AsyncWrite, FutureExt, future::BoxFuture, future::Either};
+use std::io;
+
+use futures::{
+    AsyncRead, AsyncWrite,
+    future::BoxFuture,
+    io::{BufReader, BufWriter},
+};
 use libp2p::{
     core::{
         UpgradeInfo,
@@ -9,35 +15,46 @@ use libp2p::{
     noise, tls,
 };
 
-use super::error::NetError;
+use super::{error::NetError, tls_client::TlsClient};
 use crate::base::{Keypair, PeerId};
+
+/// Below TLS, which reads 4 KiB at a time.
+const READ_BYTES: usize = 32 * 1024;
+/// Above TLS, which sends each write by itself: room for a Yamux frame with its header.
+const WRITE_BYTES: usize = 17 * 1024;
+
+pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
+
+/// A connection of any transport, so that the protocols above it are compiled once.
+pub(super) type Socket = Box<dyn Duplex>;
+type Upgraded = BoxFuture<'static, io::Result<(PeerId, Socket)>>;
 
 /// Both protocols, as one upgrade of a connection.
 #[derive(Clone)]
 pub(super) struct Security {
     noise: noise::Config,
-    tls: tls::Config,
+    tls_server: tls::Config,
+    tls_client: TlsClient,
 }
-
-/// An encrypted connection.
-type Encrypted<C> = Either<noise::Output<C>, tls::TlsStream<C>>;
-type Upgraded<C> = BoxFuture<'static, std::io::Result<(PeerId, Encrypted<C>)>>;
 
 impl Security {
     pub(super) fn new(keypair: &Keypair) -> Result<Self, NetError> {
         let setup = |reason: String| NetError::Setup { reason };
-        let noise = noise::Config::new(keypair).map_err(|e| setup(e.to_string()))?;
-        let tls = tls::Config::new(keypair).map_err(|e| setup(e.to_string()))?;
-        Ok(Security { noise, tls })
+        Ok(Security {
+            noise: noise::Config::new(keypair).map_err(|e| setup(e.to_string()))?,
+            tls_server: tls::Config::new(keypair).map_err(|e| setup(e.to_string()))?,
+            tls_client: TlsClient::new(keypair).map_err(|e| setup(e.to_string()))?,
+        })
     }
 }
 
 impl UpgradeInfo for Security {
     type Info = &'static str;
-    type InfoIter = std::iter::Chain<<noise::Config as UpgradeInfo>::InfoIter, <tls::Config as UpgradeInfo>::InfoIter>;
+    type InfoIter = std::iter::Chain<<tls::Config as UpgradeInfo>::InfoIter, <noise::Config as UpgradeInfo>::InfoIter>;
 
     fn protocol_info(&self) -> Self::InfoIter {
-        self.noise.protocol_info().chain(self.tls.protocol_info())
+        self.tls_server.protocol_info().chain(self.noise.protocol_info())
     }
 }
 
@@ -45,34 +62,43 @@ fn is_tls(name: &str) -> bool {
     name.starts_with("/tls/")
 }
 
-impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> InboundConnectionUpgrade<C> for Security {
-    type Output = (PeerId, Encrypted<C>);
-    type Error = std::io::Error;
-    type Future = Upgraded<C>;
+fn boxed((peer, io): (PeerId, impl Duplex + 'static)) -> (PeerId, Socket) {
+    (peer, Box::new(io))
+}
 
-    fn upgrade_inbound(self, socket: C, name: &'static str) -> Self::Future {
-        if is_tls(name) {
-            let done = self.tls.upgrade_inbound(socket, name);
-            done.map(|done| done.map(|(peer, io)| (peer, Either::Right(io))).map_err(std::io::Error::other)).boxed()
-        } else {
-            let done = self.noise.upgrade_inbound(socket, name);
-            done.map(|done| done.map(|(peer, io)| (peer, Either::Left(io))).map_err(std::io::Error::other)).boxed()
-        }
+fn buffered((peer, io): (PeerId, impl Duplex + 'static)) -> (PeerId, Socket) {
+    boxed((peer, BufWriter::with_capacity(WRITE_BYTES, io)))
+}
+
+impl<C: Duplex + 'static> InboundConnectionUpgrade<C> for Security {
+    type Output = (PeerId, Socket);
+    type Error = io::Error;
+    type Future = Upgraded;
+
+    fn upgrade_inbound(self, socket: C, name: &'static str) -> Upgraded {
+        Box::pin(async move {
+            if is_tls(name) {
+                let socket = BufReader::with_capacity(READ_BYTES, socket);
+                self.tls_server.upgrade_inbound(socket, name).await.map(buffered).map_err(io::Error::other)
+            } else {
+                self.noise.upgrade_inbound(socket, name).await.map(boxed).map_err(io::Error::other)
+            }
+        })
     }
 }
 
-impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> OutboundConnectionUpgrade<C> for Security {
-    type Output = (PeerId, Encrypted<C>);
-    type Error = std::io::Error;
-    type Future = Upgraded<C>;
+impl<C: Duplex + 'static> OutboundConnectionUpgrade<C> for Security {
+    type Output = (PeerId, Socket);
+    type Error = io::Error;
+    type Future = Upgraded;
 
-    fn upgrade_outbound(self, socket: C, name: &'static str) -> Self::Future {
-        if is_tls(name) {
-            let done = self.tls.upgrade_outbound(socket, name);
-            done.map(|done| done.map(|(peer, io)| (peer, Either::Right(io))).map_err(std::io::Error::other)).boxed()
-        } else {
-            let done = self.noise.upgrade_outbound(socket, name);
-            done.map(|done| done.map(|(peer, io)| (peer, Either::Left(io))).map_err(std::io::Error::other)).boxed()
-        }
+    fn upgrade_outbound(self, socket: C, name: &'static str) -> Upgraded {
+        Box::pin(async move {
+            if is_tls(name) {
+                self.tls_client.connect(BufReader::with_capacity(READ_BYTES, socket)).await.map(buffered)
+            } else {
+                self.noise.upgrade_outbound(socket, name).await.map(boxed).map_err(io::Error::other)
+            }
+        })
     }
 }

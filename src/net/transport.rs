@@ -25,7 +25,7 @@ use super::{
     muxer::Yamux,
     options::{Connectivity, NetOptions},
     peers::AddressBook,
-    security::Security,
+    security::{Security, Socket},
 };
 use crate::base::{Multiaddr, PeerId};
 
@@ -85,6 +85,7 @@ where
     T::Dial: Send,
     T::ListenerUpgrade: Send,
 {
+    let sockets = sockets.map(|socket, _| Box::new(socket) as Socket);
     let upgraded = sockets.upgrade(Version::V1Lazy).authenticate(security.clone()).multiplex(Yamux);
     upgraded.map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer))).boxed()
 }
