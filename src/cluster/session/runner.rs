@@ -42,6 +42,8 @@ pub struct Runner {
     running: HashMap<TaskId, Running>,
     /// Prefetched attempts wait for one of these.
     slots: Arc<Semaphore>,
+    /// The number of slots; further attempts wait.
+    capacity: usize,
     outbox: Outbox,
     ended: mpsc::Sender<PendingOutcome>,
     guard: LeaseGuard,
@@ -59,13 +61,14 @@ impl Runner {
     ) -> (Self, mpsc::Receiver<PendingOutcome>) {
         let (ended, ends) = mpsc::channel(MAX_RUNNING);
         let guard = LeaseGuard::new(boot_ms());
-        let slots = Arc::new(Semaphore::new(MAX_RUNNING));
-        (Runner { data, tasks, counts, running: HashMap::new(), slots, outbox, ended, guard, failing: false }, ends)
+        let (slots, capacity, running) = (Arc::new(Semaphore::new(MAX_RUNNING)), MAX_RUNNING, HashMap::new());
+        (Runner { data, tasks, counts, running, slots, capacity, outbox, ended, guard, failing: false }, ends)
     }
 
     /// Sets how many attempts run at once; call it before the first.
     pub(super) fn set_capacity(&mut self, capacity: u32) {
-        self.slots = Arc::new(Semaphore::new(capacity as usize));
+        self.capacity = capacity as usize;
+        self.slots = Arc::new(Semaphore::new(self.capacity));
     }
 
     /// The worker's view of its leases.
@@ -100,7 +103,7 @@ impl Runner {
         let (cancel, not_after_ms) = (CancellationToken::new(), spec.not_after_ms);
         let assignment = Assignment { task, fence, spec, cancel: cancel.clone() };
         self.running.insert(task, Running { fence, cancel });
-        self.counts.running(self.running.len());
+        self.counts.running(self.running.len().min(self.capacity));
         let (data, slots, ended) = (self.data.clone(), self.slots.clone(), self.ended.clone());
         self.tasks.spawn("attempt", async move {
             let slot = tokio::time::timeout(RETURN_AFTER, assignment.cancel.run_until_cancelled(slots.acquire())).await;
@@ -161,7 +164,7 @@ impl Runner {
     pub fn ended(&mut self, mut ended: PendingOutcome) -> Result<ToLeader, ClusterError> {
         if self.running.get(&ended.task).is_some_and(|r| r.fence == ended.fence) {
             self.running.remove(&ended.task);
-            self.counts.running(self.running.len());
+            self.counts.running(self.running.len().min(self.capacity));
         }
         ended.outcome = shorten(ended.outcome);
         let seq = match self.outbox.put(ended.clone()) {

@@ -22,6 +22,7 @@ async fn prefetched_tasks_wait_for_a_slot_and_are_returned_by_a_stalled_worker()
     stalled.data.stall_after.store(300, Ordering::SeqCst);
     let stalled = stalled.join(&master, Role::Worker).await;
     poll("it has stalled", async || (count(TaskState::Completed) == 300).then_some(())).await;
+    assert!(stalled.cluster.ctx().unwrap().metrics.attempts() <= 8, "those that wait for a slot do not run");
     let other = Node::joined(&master, Role::Worker).await;
     poll("all others have run", async || (count(TaskState::Completed) == MANY - 8).then_some(())).await;
     let runs = [&stalled, &other].map(|node| node.data.runs.load(Ordering::SeqCst));
