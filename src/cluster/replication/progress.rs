@@ -40,7 +40,7 @@ const PAGE: usize = 1_000;
 /// The placement groups, as the log has them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Groups {
-    /// The log index of the last change of each group's pins.
+    /// The log index of the last change of each group's pins or holders.
     versions: Vec<u64>,
     holders: Vec<Vec<NodeId>>,
     /// Whether the cluster has, or had, pins to copy.
@@ -59,6 +59,15 @@ impl Groups {
     /// Rises when failed copies are to be tried again at once.
     pub fn retries(&self) -> u64 {
         self.retries
+    }
+
+    /// The log entry at `index` has changed a group's pins, or its holders.
+    fn changed(&mut self, group: u8, index: u64, holders: Option<Vec<NodeId>>) {
+        // New holders outdate the reports too: one of them may have dropped the group since its last.
+        self.versions[usize::from(group)] = index;
+        if let Some(holders) = holders {
+            self.holders[usize::from(group)] = holders;
+        }
     }
 
     /// The groups of a member.
@@ -214,10 +223,7 @@ impl Progress {
         self.groups.send_modify(|groups| {
             groups.used = used;
             for (group, index, holders) in changes {
-                match holders {
-                    Some(holders) => groups.holders[usize::from(group)] = holders,
-                    None => groups.versions[usize::from(group)] = index,
-                }
+                groups.changed(group, index, holders);
             }
         });
         Ok(false)
@@ -292,17 +298,4 @@ pub async fn follow_log(ctx: Arc<Ctx>) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn missed_events_are_noticed_within_a_batch() {
-        let (sender, mut events) = tokio::sync::broadcast::channel(4);
-        let send = |count: u64| (0..count).for_each(|index| drop(sender.send((index, Event::Reloaded))));
-        send(4);
-        let first = events.try_recv().unwrap();
-        assert_eq!(batch(first.clone(), &mut events).unwrap().len(), 4);
-        send(5);
-        assert!(batch(first, &mut events).is_none());
-    }
-}
+mod tests;

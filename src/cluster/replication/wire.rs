@@ -14,7 +14,7 @@ pub const PAGE: usize = 2_000;
 /// Longest reason in [`ReplicaReport::failed`], in bytes.
 pub const MAX_REASON_BYTES: usize = 200;
 
-/// A group and the version of its pins: the log index of their last change.
+/// A group and its version: the log index of the last change of its pins or holders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupVersion {
     /// The group.

@@ -1,0 +1,99 @@
+//! Tests of the leader's view of the copies, and a seeded simulation of one invariant: no pin below its minimum by our doing.
+
+use std::collections::BTreeMap;
+
+use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+use super::*;
+use crate::cluster::plan::placement::{Copies, Fitness, next_holders};
+
+#[test]
+fn missed_events_are_noticed_within_a_batch() {
+    let (sender, mut events) = tokio::sync::broadcast::channel(4);
+    let send = |count: u64| (0..count).for_each(|index| drop(sender.send((index, Event::Reloaded))));
+    send(4);
+    let first = events.try_recv().unwrap();
+    assert_eq!(batch(first.clone(), &mut events).unwrap().len(), 4);
+    send(5);
+    assert!(batch(first, &mut events).is_none());
+}
+
+/// The one pin; it is in group 0.
+const PIN: PinId = PinId([0; 32]);
+
+/// The stages of a worker's call to the leader; each takes any time.
+#[derive(Default)]
+enum Call {
+    #[default]
+    None,
+    Reporting(ReplicaReport),
+    Waiting,
+    Answered(HeldGroups),
+}
+
+#[derive(Default)]
+struct Worker {
+    groups: Vec<GroupVersion>,
+    has_copy: bool,
+    call: Call,
+}
+
+impl Worker {
+    fn step(&mut self, node: NodeId, leader: &Progress) {
+        self.call = match std::mem::take(&mut self.call) {
+            Call::None => {
+                let missing = Vec::from_iter(self.groups.first().filter(|_| !self.has_copy).map(|_| PIN));
+                let (groups, open) = (self.groups.clone(), missing.len() as u64);
+                Call::Reporting(ReplicaReport { groups, missing, open, ..ReplicaReport::default() })
+            }
+            Call::Reporting(report) => {
+                leader.report(node, report, 0);
+                Call::Waiting
+            }
+            Call::Waiting => Call::Answered(leader.groups.borrow().of(node)),
+            Call::Answered(held) => {
+                self.has_copy &= !held.groups.is_empty();
+                self.groups = held.groups;
+                Call::None
+            }
+        };
+    }
+}
+
+/// Workers fall silent, are drained and come back. None loses its disk.
+#[test]
+fn no_pin_falls_below_its_minimum_while_its_holders_change() {
+    let mut given_up = 0;
+    for seed in 0..200 {
+        let (rng, leader) = (&mut StdRng::seed_from_u64(seed), Progress::default());
+        let min = rng.random_range(1..3);
+        let target = min + rng.random_range(0..2);
+        let copies = Copies { min, target, max: target + 1 };
+        let mut workers: [Worker; 4] = Default::default();
+        let mut members: BTreeMap<_, _> = (0..4).map(|node| (NodeId(node), Fitness::Fit)).collect();
+        let count = |workers: &[Worker]| workers.iter().filter(|worker| worker.has_copy).count();
+        for index in 1..1_500 {
+            let (node, before) = (NodeId(rng.random_range(0..4)), count(&workers));
+            let worker = &mut workers[node.0 as usize];
+            match rng.random_range(0..12) {
+                0 => {
+                    let states = [Fitness::Fit, Fitness::Fit, Fitness::Away, Fitness::Leaving];
+                    members.insert(node, states[rng.random_range(0..4)]);
+                }
+                1 => worker.has_copy |= !worker.groups.is_empty(),
+                2 | 3 => {
+                    let (holders, complete) = (leader.groups.borrow().holders(0).to_vec(), leader.complete(0));
+                    let next = next_holders(0, &holders, &members, |node| complete[0].contains(&node), copies);
+                    if next != holders {
+                        leader.groups.send_modify(|groups| groups.changed(0, index, Some(next)));
+                    }
+                }
+                _ => worker.step(node, &leader),
+            }
+            let after = count(&workers);
+            assert!(after >= before.min(min), "seed {seed}, step {index}: {after} copies are left, {copies:?}");
+            given_up += before.saturating_sub(after);
+        }
+    }
+    assert!(given_up > 500, "only {given_up} copies were given up");
+}
