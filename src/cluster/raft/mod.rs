@@ -152,6 +152,11 @@ impl Raft {
         self.inner.status.clone()
     }
 
+    /// The last index that is applied here. The one in [`Raft::status`] may be behind the events.
+    pub(in crate::cluster) fn applied(&self) -> u64 {
+        self.inner.machine.applied().map_or(0, |id| id.index)
+    }
+
     /// Raft's current status on this node.
     pub fn status(&self) -> RaftStatus {
         let metrics = self.inner.raft.metrics();

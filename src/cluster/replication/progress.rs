@@ -170,7 +170,7 @@ impl Progress {
     }
 
     fn reload(&self, raft: &Raft) -> Result<(), StateError> {
-        let (state, applied) = (raft.state(), raft.status().applied);
+        let (state, applied) = (raft.state(), raft.applied());
         let results = settings::copy_results(state)?;
         let used = has_pins(state, results)?;
         let settings = state.settings()?;

@@ -66,7 +66,7 @@ pub fn pins(side: &MasterSide, of: Option<u8>, since: u64, after: Option<PinId>)
         before[0] = of?.checked_sub(1)?;
         Some(PinId(before))
     });
-    let applied = side.raft.status().applied;
+    let applied = side.raft.applied();
     let rows = side.raft.state().pins(start.as_ref(), PAGE).map_err(storage)?;
     let more = rows.len() == PAGE;
     let mut page = PinsPage { next: rows.last().map(|(id, _)| *id).filter(|_| more), applied, ..PinsPage::default() };
