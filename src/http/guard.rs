@@ -1,25 +1,56 @@
 //! Rejects requests of foreign web pages (CSRF) and DNS rebinding. A browser sends the origin of the page (`Origin`,
 //! `Referer`, `Sec-Fetch-Site`) and the resolved name (`Host`); only loopback names are allowed.
 
+use std::{
+    future::{Ready, ready},
+    task::{Context, Poll},
+};
+
 use axum::{
     extract::Request,
     http::{HeaderMap, Uri, header},
     middleware::Next,
     response::{IntoResponse, Response},
 };
+use futures::future::Either;
+use tower::Service;
 
 use super::HttpError;
 use crate::base::Kind;
 
 /// Middleware that answers 403 to forbidden requests.
 pub async fn check(request: Request, next: Next) -> Response {
-    match verdict(request.headers(), request.uri()) {
-        Ok(()) => next.run(request).await,
-        Err(why) => {
-            tracing::warn!(why, path = request.uri().path(), "request refused");
-            HttpError::new(Kind::Denied, format!("403 - Forbidden: {why}")).into_response()
+    match refusal(&request) {
+        None => next.run(request).await,
+        Some(refusal) => refusal,
+    }
+}
+
+/// [`check`] as a service, which neither clones nor boxes the route behind it.
+#[derive(Clone)]
+pub(super) struct Guarded<S>(pub S);
+
+impl<S: Service<Request, Response = Response>> Service<Request> for Guarded<S> {
+    type Response = Response;
+    type Error = S::Error;
+    type Future = Either<S::Future, Ready<Result<Response, S::Error>>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.0.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        match refusal(&request) {
+            None => Either::Left(self.0.call(request)),
+            Some(refusal) => Either::Right(ready(Ok(refusal))),
         }
     }
+}
+
+fn refusal(request: &Request) -> Option<Response> {
+    let why = verdict(request.headers(), request.uri()).err()?;
+    tracing::warn!(why, path = request.uri().path(), "request refused");
+    Some(HttpError::new(Kind::Denied, format!("403 - Forbidden: {why}")).into_response())
 }
 
 fn verdict(headers: &HeaderMap, uri: &Uri) -> Result<(), &'static str> {

@@ -17,15 +17,16 @@ pub mod rest;
 mod route;
 pub mod rpc;
 
-use std::time::Duration;
+use std::{convert::Infallible, future::ready, time::Duration};
 
 use axum::{
     Router,
-    extract::{Request, State},
-    middleware::{self, Next},
+    extract::{DefaultBodyLimit, Request},
     response::{IntoResponse, Response},
+    serve::IncomingStream,
 };
 use tokio::net::TcpListener;
+use tower::{ServiceExt, layer::layer_fn, service_fn};
 
 pub use client::{Client, ClientError};
 pub use error::HttpError;
@@ -49,8 +50,7 @@ pub fn router(node: Node) -> Router {
         .merge(rest::operations())
         .fallback(error::no_such_route)
         .method_not_allowed_fallback(error::wrong_method)
-        .layer(axum::extract::DefaultBodyLimit::max(BODY_LIMIT_BYTES))
-        .layer(middleware::from_fn(guard::check))
+        .layer((layer_fn(guard::Guarded), DefaultBodyLimit::max(BODY_LIMIT_BYTES)))
         .with_state(node)
 }
 
@@ -61,13 +61,17 @@ pub fn serve(listener: TcpListener, router: Router, tasks: &Tasks) {
         tracing::debug!(%error, "the API keeps its default backlog");
     }
     let group = tasks.clone();
-    let router = router
-        .layer(middleware::from_fn_with_state(tasks.clone(), until_stopped))
-        .layer(middleware::from_fn(reset::reset_unless_whole))
-        .into_make_service_with_connect_info::<reset::Socket>();
+    let (router, of_requests): (Router, _) = (router.with_state(()), tasks.clone());
+    // Around the router and not as its layers, each of which clones all layers below it for every request.
+    let connections = service_fn(move |stream: IncomingStream<'_, TcpListener>| {
+        let (socket, router, group) = (reset::Socket::of(stream.io()), router.clone(), of_requests.child());
+        ready(Ok::<_, Infallible>(service_fn(move |request| {
+            respond(router.clone(), socket.clone(), group.clone(), request)
+        })))
+    });
     tasks.spawn_graceful("http", async move {
         let stop = group.clone();
-        let serving = axum::serve(listener, router).with_graceful_shutdown(async move { stop.stopped().await });
+        let serving = axum::serve(listener, connections).with_graceful_shutdown(async move { stop.stopped().await });
         tokio::select! {
             ended = serving => if let Err(error) = ended { tracing::error!(%error, "the API server ended") },
             () = stopped_for(&group, 2 * SHUTDOWN_GRACE) => tracing::debug!("connections still open were left"),
@@ -75,12 +79,17 @@ pub fn serve(listener: TcpListener, router: Router, tasks: &Tasks) {
     });
 }
 
-async fn until_stopped(State(group): State<Tasks>, request: Request, next: Next) -> Response {
+async fn respond(
+    router: Router,
+    socket: reset::Socket,
+    group: Tasks,
+    request: Request,
+) -> Result<Response, Infallible> {
+    let version = request.version();
     tokio::select! {
-        answer = next.run(request) => answer,
-        () = stopped_for(&group, SHUTDOWN_GRACE) => {
-            HttpError::stopping().into_response()
-        }
+        biased;
+        response = router.oneshot(request) => Ok(socket.reset_unless_whole(version, response?)),
+        () = stopped_for(&group, SHUTDOWN_GRACE) => Ok(HttpError::stopping().into_response()),
     }
 }
 
