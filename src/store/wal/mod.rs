@@ -161,9 +161,10 @@ impl Wal {
         check_len(committed.len())?;
         let mut state = self.inner.shared.lock();
         state.healthy()?;
-        let first = state.committed.replace(committed).is_none();
+        state.committed = Some(committed);
+        let idle = state.idle;
         drop(state);
-        if first {
+        if idle {
             self.inner.shared.wake.notify_one();
         }
         Ok(())

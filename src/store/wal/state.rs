@@ -64,6 +64,7 @@ impl Shared {
             queued_bytes: 0,
             in_flight_valid: u64::MAX,
             committed: None,
+            idle: false,
             poison: None,
             closed: false,
         };
@@ -89,6 +90,8 @@ pub(super) struct LogState {
     in_flight_valid: u64,
     /// A committed position to be written.
     pub committed: Option<Vec<u8>>,
+    /// Whether the writer waits without a timeout, and so has to be woken for a committed position.
+    pub idle: bool,
     /// Why writing has stopped.
     pub poison: Option<String>,
     pub closed: bool,

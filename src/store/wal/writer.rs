@@ -194,14 +194,15 @@ impl Writer {
                 if state.closed {
                     return;
                 }
-                state = if state.committed.is_some() {
+                state.idle = waited;
+                (state, waited) = if waited {
+                    (shared.wake.wait(state).unwrap_or_else(PoisonError::into_inner), false)
+                } else {
                     let (state, late) =
                         shared.wake.wait_timeout(state, COMMITTED_WAIT).unwrap_or_else(PoisonError::into_inner);
-                    waited = late.timed_out();
-                    state
-                } else {
-                    shared.wake.wait(state).unwrap_or_else(PoisonError::into_inner)
+                    (state, late.timed_out())
                 };
+                state.idle = false;
             };
             // It may refer to an entry that is still queued, and must not be durable before that.
             let committed = if state.is_empty() { state.committed.take() } else { None };
