@@ -20,6 +20,12 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
+/// The monotonic clock of tokio's timers, which tests can pause.
+pub(crate) fn timer_now() -> tokio::time::Instant {
+    #[allow(clippy::disallowed_methods)]
+    tokio::time::Instant::now()
+}
+
 /// The wall clock, in milliseconds since the Unix epoch.
 pub fn unix_ms() -> u64 {
     #[allow(clippy::disallowed_methods)]

@@ -35,7 +35,7 @@ use crate::base::{NodeId, PeerId, Role, time};
 use super::{
     ctx::{Ctx, MasterSide},
     model::{Fence, MasterInfo, SignedSpec, TaskId, TaskSpec},
-    raft::{ProposeError, RaftStatus},
+    raft::ProposeError,
     session::wire::ToWorker,
     state::Reply,
     tasks::{receipt_cache::UnacceptedSpecs, reports::TaskExplanation},
@@ -146,13 +146,13 @@ fn boot_ms() -> u64 {
 /// Runs the leader task until the node stops.
 pub async fn run(ctx: Arc<Ctx>, mut inbox: mpsc::Receiver<LeaderMsg>) {
     let Some(side) = &ctx.master else { return };
-    let mut status = side.raft.watch();
+    let mut leads = side.raft.watch_leads();
     let mut unaccepted = UnacceptedSpecs::default();
     let bodies = receipts::start(&ctx);
     loop {
-        while !status.borrow_and_update().is_leader {
+        while !*leads.borrow_and_update() {
             tokio::select! {
-                changed = status.changed() => if changed.is_err() { return },
+                changed = leads.changed() => if changed.is_err() { return },
                 msg = inbox.recv() => match msg {
                     // A follower sends no receipt; it keeps the spec in case it becomes the leader.
                     Some(LeaderMsg::Spec { task, signed }) => unaccepted.remember(task, *signed, boot_ms()),
@@ -162,9 +162,9 @@ pub async fn run(ctx: Arc<Ctx>, mut inbox: mpsc::Receiver<LeaderMsg>) {
                 },
             }
         }
-        tracing::info!(term = status.borrow().term, "this master is now the leader");
+        tracing::info!(term = side.raft.status().term, "this master is now the leader");
         let mut leader = leader_core::Leader::new(ctx.clone(), bodies.clone());
-        let stopped = run_as_leader(side, &mut leader, &mut inbox, &mut status, &mut unaccepted).await;
+        let stopped = run_as_leader(side, &mut leader, &mut inbox, &mut leads, &mut unaccepted).await;
         side.health.send_replace(BTreeMap::new());
         side.alerts.send_replace(Vec::new());
         ctx.metrics.alerts(&[]);
@@ -180,7 +180,7 @@ async fn run_as_leader(
     side: &MasterSide,
     leader: &mut leader_core::Leader,
     inbox: &mut mpsc::Receiver<LeaderMsg>,
-    status: &mut watch::Receiver<RaftStatus>,
+    leads: &mut watch::Receiver<bool>,
     unaccepted: &mut UnacceptedSpecs,
 ) -> bool {
     let mut events = side.raft.events();
@@ -195,11 +195,11 @@ async fn run_as_leader(
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            changed = status.changed() => {
+            changed = leads.changed() => {
                 if changed.is_err() {
                     return true;
                 }
-                if !status.borrow_and_update().is_leader {
+                if !*leads.borrow_and_update() {
                     return false;
                 }
             }

@@ -31,6 +31,7 @@ pub(crate) struct LogStore {
     wal: Arc<Wal>,
     meta: Arc<Mutex<Metadata>>,
     synced: watch::Sender<Synced>,
+    appended: watch::Sender<u64>,
 }
 
 /// How far the log is durable.
@@ -60,7 +61,12 @@ impl LogStore {
         let committed = read(&recovered.committed)?;
         let purged = recovered.purged.as_ref().map(|(_, meta)| decode_small::<LogIdOf>(meta)).transpose()?;
         let synced = Synced { next: recovered.last.map_or(0, |last| last + 1), failed: None };
-        let store = LogStore { wal: Arc::new(wal), meta: Arc::default(), synced: watch::Sender::new(synced) };
+        let store = LogStore {
+            wal: Arc::new(wal),
+            meta: Arc::default(),
+            synced: watch::Sender::new(synced),
+            appended: watch::Sender::default(),
+        };
         let last = match recovered.last {
             Some(last) => store.read(last, last + 1, 1).await?.pop().map(|entry| entry.log_id),
             None => None,
@@ -79,6 +85,11 @@ impl LogStore {
     /// The id of the last entry, or of the last purged one.
     pub fn last(&self) -> Option<LogIdOf> {
         self.meta().last
+    }
+
+    /// Watches the index of the entry that was appended last.
+    pub fn appended(&self) -> watch::Receiver<u64> {
+        self.appended.subscribe()
     }
 
     /// Whether the log has never had a vote or an entry.
@@ -233,6 +244,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         meta.last = last;
         meta.first.get_or_insert(first);
         drop(meta);
+        self.appended.send_replace(next - 1);
         Ok(())
     }
 

@@ -13,6 +13,7 @@ mod log;
 mod log_marker;
 mod network;
 pub mod options;
+mod pacing;
 mod proposer;
 mod recovery;
 mod server;
@@ -94,6 +95,7 @@ struct Inner {
     time: LogClock,
     proposer: Proposer,
     status: watch::Receiver<RaftStatus>,
+    leads: watch::Receiver<bool>,
     events: broadcast::Sender<(u64, Event)>,
     snapshots: SnapshotPolicy,
     timing: Timing,
@@ -150,6 +152,11 @@ impl Raft {
     /// Watches Raft's status on this node.
     pub fn watch(&self) -> watch::Receiver<RaftStatus> {
         self.inner.status.clone()
+    }
+
+    /// Watches [`RaftStatus::is_leader`] alone: the whole status changes several times with each entry.
+    pub(in crate::cluster) fn watch_leads(&self) -> watch::Receiver<bool> {
+        self.inner.leads.clone()
     }
 
     /// The last index that is applied here. The one in [`Raft::status`] may be behind the events.

@@ -25,7 +25,7 @@ use openraft::{
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
-use tokio::time::timeout;
+use tokio::{sync::watch, time::timeout};
 
 use crate::{
     base::{
@@ -38,6 +38,7 @@ use crate::{
 use super::{
     link::{BoxDuplex, Link, StreamKind},
     options::Authorise,
+    pacing::paced,
     snapshot::SnapshotFile,
     state_machine::SnapshotOf,
     types::{LogIdOf, MasterNode, TypeConfig, VoteOf, encode_entry},
@@ -52,6 +53,8 @@ pub(crate) struct NetworkFactory {
     pub node: NodeId,
     pub link: Arc<dyn Link>,
     pub authorise: Arc<dyn Authorise>,
+    /// The last index of the log.
+    pub appended: watch::Receiver<u64>,
     /// Time limit for the response to an append, after which the stream is closed.
     pub response_limit: Duration,
 }
@@ -213,7 +216,7 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
             };
             let stream = AppendStream {
                 back: idle(&mut self.conn),
-                input: Some(input),
+                input: Some(paced(input, self.factory.appended.clone()).boxed()),
                 writer: Some(conn.writer),
                 reader: Some(conn.reader),
                 late: conn.late,

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use openraft::{Config, RaftState, SnapshotPolicy as RaftSnapshotPolicy, async_runtime::WatchReceiver};
+use openraft::{Config, RaftState, SnapshotPolicy as RaftSnapshotPolicy};
 use tokio::sync::{broadcast, watch};
 
 use crate::{
@@ -163,6 +163,7 @@ async fn start_by(clock: Clock, disk: RaftFiles, settings: StartOptions, tasks: 
     let factory = NetworkFactory {
         node,
         link: link.clone(),
+        appended: log.appended(),
         authorise: authorise.clone(),
         response_limit: Duration::from_millis(2 * timing.election_max_ms),
     };
@@ -189,10 +190,10 @@ async fn start_by(clock: Clock, disk: RaftFiles, settings: StartOptions, tasks: 
         tasks: tasks.clone(),
     };
     server.start(&*link);
-    let status = watch_status(node, &raft, tasks);
+    let (status, leads) = status::watch(node, &raft, tasks);
     tasks.spawn("raft log marker", write_log_marker(marker, cluster, node, status.clone()));
     let raft = Raft {
-        inner: Arc::new(Inner { node, raft, machine, state, time, proposer, status, events, snapshots, timing }),
+        inner: Arc::new(Inner { node, raft, machine, state, time, proposer, status, leads, events, snapshots, timing }),
     };
     let (ending, stopped) = (raft.clone(), tasks.clone());
     tasks.spawn_graceful("raft end", async move {
@@ -251,24 +252,4 @@ async fn write_log_marker(
     if let Ok(Err(e)) = crate::base::spawn_blocking(move || log_marker::write(&path, &cluster, node)).await {
         tracing::warn!("the marker file of the Raft log cannot be written: {e}");
     }
-}
-
-fn watch_status(node: NodeId, raft: &OpenRaft, tasks: &Tasks) -> watch::Receiver<super::RaftStatus> {
-    let mut metrics = raft.metrics();
-    let first = status::of(node, &metrics.borrow_watched());
-    let (to, out) = watch::channel(first);
-    tasks.spawn("raft status", async move {
-        loop {
-            let now = status::of(node, &metrics.borrow_watched());
-            to.send_if_modified(|old| {
-                let changed = *old != now;
-                *old = now;
-                changed
-            });
-            if metrics.changed().await.is_err() {
-                return;
-            }
-        }
-    });
-    out
 }

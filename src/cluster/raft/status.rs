@@ -1,12 +1,17 @@
 //! Converts openraft's metrics to [`RaftStatus`] and [`RaftGroup`].
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use openraft::{Instant, RaftMetrics, errors::Fatal};
+use openraft::{Instant, RaftMetrics, async_runtime::WatchReceiver, errors::Fatal};
+use tokio::sync::watch;
 
-use crate::{base::NodeId, cluster::model::MasterInfo};
+use crate::{
+    base::{NodeId, Tasks},
+    cluster::model::MasterInfo,
+};
 
 use super::{
+    OpenRaft,
     options::RaftStatus,
     types::{LogIdOf, TypeConfig},
 };
@@ -19,6 +24,16 @@ pub(crate) fn reason(fatal: &Fatal<TypeConfig>) -> String {
 
 /// The status from openraft's metrics.
 pub(crate) fn of(node: NodeId, metrics: &RaftMetrics<TypeConfig>) -> RaftStatus {
+    let mut status = RaftStatus { node, ..RaftStatus::default() };
+    update(&mut status, metrics, true);
+    status
+}
+
+/// Brings a status up to date; returns whether it has changed. The masters' addresses are copied only if needed.
+fn update(status: &mut RaftStatus, metrics: &RaftMetrics<TypeConfig>, new_membership: bool) -> bool {
+    fn set<T: PartialEq>(field: &mut T, value: T) -> bool {
+        std::mem::replace(field, value) != *field
+    }
     let membership = metrics.membership_config.membership();
     let info = |id: &u64| membership.get_node(id).and_then(|n| n.info());
     let listed = |ids: &mut dyn Iterator<Item = u64>| -> Vec<(NodeId, MasterInfo)> {
@@ -28,31 +43,57 @@ pub(crate) fn of(node: NodeId, metrics: &RaftMetrics<TypeConfig>) -> RaftStatus 
     let stopped = metrics.running_state.as_ref().err().map(reason);
     // The metrics keep the last leader after Raft has stopped.
     let leader = metrics.current_leader.filter(|_| stopped.is_none());
-    RaftStatus {
-        node,
-        leader: leader.map(NodeId),
-        leader_info: leader.and_then(|id| info(&id)),
-        term: metrics.current_term,
-        committed: index(&metrics.cluster_committed.max(metrics.local_committed)),
-        applied: index(&metrics.last_applied),
-        last_log: metrics.last_log_index.unwrap_or(0),
-        snapshot: index(&metrics.snapshot),
-        purged: index(&metrics.purged),
-        // openraft refuses proposals until the leader's own committed vote is durable.
-        is_leader: leader == Some(node.0)
-            && metrics.state.is_leader()
-            && metrics.vote.committed
-            && metrics.vote.leader_id.term == metrics.current_term,
-        voters: listed(&mut membership.voter_ids()),
-        learners: listed(&mut membership.learner_ids()),
-        matched: metrics
-            .replication
-            .iter()
-            .flatten()
-            .map(|(id, matched)| (NodeId(*id), matched.map_or(0, |id| id.index)))
-            .collect(),
-        stopped,
+    let mut changed = set(&mut status.leader, leader.map(NodeId));
+    if changed || new_membership {
+        changed |= set(&mut status.leader_info, leader.and_then(|id| info(&id)))
+            | set(&mut status.voters, listed(&mut membership.voter_ids()))
+            | set(&mut status.learners, listed(&mut membership.learner_ids()));
     }
+    // openraft refuses proposals until the leader's own committed vote is durable.
+    let is_leader = leader == Some(status.node.0)
+        && metrics.state.is_leader()
+        && metrics.vote.committed
+        && metrics.vote.leader_id.term == metrics.current_term;
+    let matched = metrics.replication.iter().flatten().map(|(id, matched)| (NodeId(*id), index(matched)));
+    changed
+        | set(&mut status.term, metrics.current_term)
+        | set(&mut status.committed, index(&metrics.cluster_committed.max(metrics.local_committed)))
+        | set(&mut status.applied, index(&metrics.last_applied))
+        | set(&mut status.last_log, metrics.last_log_index.unwrap_or(0))
+        | set(&mut status.snapshot, index(&metrics.snapshot))
+        | set(&mut status.purged, index(&metrics.purged))
+        | set(&mut status.is_leader, is_leader)
+        | set(&mut status.matched, matched.collect())
+        | set(&mut status.stopped, stopped)
+}
+
+/// Starts the task that publishes the status, and whether this node leads.
+pub(super) fn watch(
+    node: NodeId,
+    raft: &OpenRaft,
+    tasks: &Tasks,
+) -> (watch::Receiver<RaftStatus>, watch::Receiver<bool>) {
+    let mut metrics = raft.metrics();
+    let first = of(node, &metrics.borrow_watched());
+    let (leads, status) = (watch::Sender::new(first.is_leader), watch::Sender::new(first));
+    let receivers = (status.subscribe(), leads.subscribe());
+    tasks.spawn("raft status", async move {
+        let mut membership = Arc::default();
+        loop {
+            status.send_if_modified(|status| {
+                let metrics = metrics.borrow_watched();
+                let before = std::mem::replace(&mut membership, metrics.membership_config.clone());
+                let changed = update(status, &metrics, !Arc::ptr_eq(&before, &membership));
+                // Under the status's lock, so that a reader of the new status finds the same here.
+                leads.send_if_modified(|leads| std::mem::replace(leads, status.is_leader) != status.is_leader);
+                changed
+            });
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    });
+    receivers
 }
 
 /// The Raft membership with each master's replication state, from which the leader chooses the voters.

@@ -43,6 +43,8 @@ pub struct Groups {
     /// The log index of the last change of each group's pins or holders.
     versions: Vec<u64>,
     holders: Vec<Vec<NodeId>>,
+    /// The log index since which a holder has its group; its reports from before tell of copies that it may have dropped.
+    since: HashMap<(u8, NodeId), u64>,
     /// Whether the cluster has, or had, pins to copy.
     pub used: bool,
     /// Whether the results of tasks are copied, too.
@@ -66,8 +68,24 @@ impl Groups {
         // New holders outdate the reports too: one of them may have dropped the group since its last.
         self.versions[usize::from(group)] = index;
         if let Some(holders) = holders {
-            self.holders[usize::from(group)] = holders;
+            self.set_holders(group, index, holders);
         }
+    }
+
+    fn set_holders(&mut self, group: u8, index: u64, holders: Vec<NodeId>) {
+        for gone in self.holders[usize::from(group)].iter().filter(|node| !holders.contains(node)) {
+            self.since.remove(&(group, *gone));
+        }
+        for node in &holders {
+            self.since.entry((group, *node)).or_insert(index);
+        }
+        self.holders[usize::from(group)] = holders;
+    }
+
+    /// The members that hold a group, each with the oldest version of it that its report may name.
+    pub fn holders_since(&self, group: u8) -> Vec<(NodeId, u64)> {
+        let since = |node| self.since.get(&(group, node)).copied().unwrap_or_default();
+        self.holders(group).iter().map(|node| (*node, since(*node))).collect()
     }
 
     /// The groups of a member.
@@ -104,7 +122,7 @@ pub struct Progress {
 impl Default for Progress {
     fn default() -> Self {
         let (versions, holders) = (vec![0; GROUPS], vec![Vec::new(); GROUPS]);
-        let groups = Groups { versions, holders, used: false, results: false, retries: 0 };
+        let groups = Groups { versions, holders, since: HashMap::new(), used: false, results: false, retries: 0 };
         Progress { groups: watch::Sender::new(groups), reports: Mutex::default(), disks: Mutex::default() }
     }
 }
@@ -181,7 +199,7 @@ impl Progress {
             groups.versions.fill(applied);
             for (name, record) in &settings {
                 if let Some(group) = group_of_key(name) {
-                    groups.holders[usize::from(group)] = from_text(&record.value);
+                    groups.set_holders(group, record.revision.min(applied), from_text(&record.value));
                 }
             }
         });

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 
 use crate::{
     base::{Cid, random, time},
@@ -26,6 +26,10 @@ use super::wire::{GroupVersion, HeldGroups, MAX_LISTED, MAX_REASON_BYTES, Replic
 const PARALLEL: usize = 64;
 /// With fewer missing pins each copy is reported at once.
 const FEW: usize = 8;
+/// With more, a member copies for this many times as long as reading its groups took, up to [`MAX_REST`], before it reads
+/// again. Otherwise a stream of new pins keeps it reading, and the leader scanning.
+const REST_FACTOR: u32 = 20;
+const MAX_REST: Duration = Duration::from_secs(2);
 /// How long a call waits at the leader for a change of the groups.
 const WAIT: Duration = Duration::from_secs(10);
 /// Time limit of a call beyond its wait.
@@ -185,6 +189,7 @@ pub async fn run(ctx: Arc<Ctx>) {
         }
         tokio::select! {
             answer = &mut asking => {
+                let began = time::now();
                 let followed = match answer {
                     Ok(held) => follow(&ctx, &mut replicas, held, now_ms().saturating_sub(began_ms)).await,
                     Err(e) => Err(e),
@@ -194,6 +199,10 @@ pub async fn run(ctx: Arc<Ctx>) {
                     tokio::time::sleep(PAUSE).await;
                 }
                 asking = ask(&ctx, replicas.report());
+                if replicas.missing.len() >= FEW {
+                    let rest = tokio::time::sleep(MAX_REST.min(began.elapsed() * REST_FACTOR));
+                    asking = rest.then(|()| asking).boxed();
+                }
             }
             Some((pin, result)) = copying.next() => {
                 if let Err(reason) = &result {

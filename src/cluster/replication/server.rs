@@ -108,10 +108,10 @@ pub async fn replicas(
         held.groups != known || held.retries != retries
     });
     let limit = Duration::from_millis(u64::from(wait_ms.min(MAX_WAIT_MS)));
-    let mut leads = side.raft.watch();
+    let mut leads = side.raft.watch_leads();
     tokio::select! {
         changed = changed => drop(changed.map_err(|_| ClusterError::Stopped)?),
-        lost = leads.wait_for(|status| !status.is_leader) => drop(lost.map_err(|_| ClusterError::Stopped)?),
+        lost = leads.wait_for(|leads| !leads) => drop(lost.map_err(|_| ClusterError::Stopped)?),
         () = tokio::time::sleep(limit) => {}
     }
     let copy_rate = settings::copy_rate(side.raft.state()).map_err(storage)?;
@@ -124,10 +124,10 @@ pub fn pin_status(side: &MasterSide, cid: Cid) -> Result<RpcResponse, ClusterErr
     let (id, state) = (pin_id(&cid), side.raft.state());
     let Some(pin) = state.pin(&id).map_err(storage)? else { return Ok(RpcResponse::PinStatus(None)) };
     let (copies, _) = settings::placement(state).map_err(storage)?;
-    let holders = side.progress.groups().borrow().holders(group(&id)).to_vec();
+    let holders = side.progress.groups().borrow().holders_since(group(&id));
     let health = side.health.borrow().clone();
     let mut replicas = Vec::with_capacity(holders.len());
-    for node in holders {
+    for (node, since) in holders {
         let Some(member) = state.member(node).map_err(storage)? else { continue };
         let away = member.state == MemberState::Lost
             || matches!(health.get(&node), Some(MemberHealth::Suspect | MemberHealth::Lost));
@@ -135,7 +135,7 @@ pub fn pin_status(side: &MasterSide, cid: Cid) -> Result<RpcResponse, ClusterErr
         let (state, reason) = match report {
             _ if away => ("away", None),
             None => ("away", Some("it has not reported its copies yet".into())),
-            Some(report) => state_of(&report, &id, pin.index),
+            Some(report) => state_of(&report, &id, pin.index.max(since)),
         };
         replicas.push(ReplicaStatus { peer: member.peer, node, state: state.into(), reason });
     }
@@ -144,7 +144,7 @@ pub fn pin_status(side: &MasterSide, cid: Cid) -> Result<RpcResponse, ClusterErr
 }
 
 /// The state of a pin by its holder's report.
-fn state_of(report: &ReplicaReport, id: &PinId, index: u64) -> (&'static str, Option<String>) {
+pub(super) fn state_of(report: &ReplicaReport, id: &PinId, index: u64) -> (&'static str, Option<String>) {
     if let Some((_, reason)) = report.failed.iter().find(|(pin, _)| pin == id) {
         return ("failed", Some(reason.clone()));
     }

@@ -190,7 +190,7 @@ async fn forward(
     link: mpsc::Sender<ToWorker>,
     mut downs: mpsc::Receiver<ToWorker>,
 ) -> Result<(), ClusterError> {
-    let mut status = side.raft.watch();
+    let mut leads = side.raft.watch_leads();
     let mut masters = ctx.watch_masters();
     let mut commits: FuturesUnordered<Commit> = FuturesUnordered::new();
     let silence = tokio::time::sleep(HEARTBEAT_TIMEOUT);
@@ -235,15 +235,7 @@ async fn forward(
                 Ok(()) => ToWorker::Masters { masters: ctx.masters() },
                 Err(_) => break Ok(()),
             },
-            changed = status.changed() => {
-                if changed.is_err() {
-                    break Ok(());
-                }
-                if status.borrow_and_update().is_leader {
-                    continue;
-                }
-                break Ok(());
-            }
+            () = leads.wait_for(|leads| !leads).map(drop) => break Ok(()),
             () = &mut silence => break Ok(()),
         };
         if link.send_timeout(down, WRITE_LIMIT).await.is_err() {

@@ -108,11 +108,11 @@ async fn changed(events: &mut Receiver<(u64, Event)>) -> bool {
 pub async fn answer(side: &MasterSide, known: Option<u64>, wait_ms: u32) -> Result<RpcResponse, ClusterError> {
     let mut values = side.member_values.subscribe();
     let new = values.wait_for(|values| values.as_ref().is_some_and(|values| Some(values.revision) != known));
-    let mut leads = side.raft.watch();
+    let mut leads = side.raft.watch_leads();
     let new = tokio::select! {
         biased;
         new = new => new.map_err(|_| ClusterError::Stopped)?.clone(),
-        lost = leads.wait_for(|status| !status.is_leader) => lost.map(|_| None).map_err(|_| ClusterError::Stopped)?,
+        lost = leads.wait_for(|leads| !leads) => lost.map(|_| None).map_err(|_| ClusterError::Stopped)?,
         () = tokio::time::sleep(Duration::from_millis(u64::from(wait_ms.min(WAIT_MS)))) => None,
     };
     Ok(new.map_or(RpcResponse::Done, |values| RpcResponse::MemberValues(Box::new(values))))

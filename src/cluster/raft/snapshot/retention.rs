@@ -26,6 +26,8 @@ const SNAPSHOT_BYTES: u64 = 64 << 20;
 const PURGE_ENTRIES: u64 = 256;
 /// The longest interval between checks, and the shortest between two triggers of a snapshot.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest interval between checks: the metrics change several times with each entry.
+const CHECK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The approximate sizes of the entries applied since the start.
 #[derive(Debug, Default)]
@@ -135,6 +137,7 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
         if !running {
             return;
         }
+        tokio::time::sleep(CHECK_PAUSE).await;
         // The sender of the metrics is dropped when Raft ends.
         if let Ok(Err(_)) = tokio::time::timeout(CHECK_INTERVAL, metrics.changed()).await {
             return;

@@ -69,6 +69,7 @@ async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
     let mut factory = NetworkFactory {
         node: node(1),
         link: link.clone(),
+        appended: tokio::sync::watch::channel(0).1,
         authorise: Arc::new(masters(9, 1)),
         response_limit: PATIENCE,
     };
@@ -113,8 +114,13 @@ async fn a_response_does_not_confirm_a_later_append_with_the_same_log_id() {
     for deposed in [true, false] {
         let (far, mut streams) = mpsc::channel(1);
         let link = Arc::new(TestLink { opened: AtomicUsize::new(0), far });
-        let mut factory =
-            NetworkFactory { node: node(1), link, authorise: Arc::new(masters(9, 1)), response_limit: PATIENCE };
+        let mut factory = NetworkFactory {
+            node: node(1),
+            link,
+            appended: tokio::sync::watch::channel(0).1,
+            authorise: Arc::new(masters(9, 1)),
+            response_limit: PATIENCE,
+        };
         let mut client = factory.new_client(node(2).0, &MasterNode::from(info(2))).await;
         let requests = futures::stream::iter([heartbeat(), heartbeat()]);
         let responses = client.stream_append(requests, RPCOption::new(PATIENCE)).await.unwrap();

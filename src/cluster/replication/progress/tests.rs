@@ -21,6 +21,20 @@ fn missed_events_are_noticed_within_a_batch() {
 /// The one pin; it is in group 0.
 const PIN: PinId = PinId([0; 32]);
 
+#[test]
+fn a_holder_that_was_taken_back_is_not_shown_as_pinned_by_its_old_report() {
+    let (mut groups, stays, returns) = (Progress::default().groups.borrow().clone(), NodeId(1), NodeId(2));
+    groups.changed(0, 5, Some(vec![stays, returns]));
+    groups.changed(0, 6, Some(vec![stays]));
+    groups.changed(0, 7, Some(vec![stays, returns]));
+    let states = |version| {
+        let report = ReplicaReport { groups: vec![GroupVersion { group: 0, version }], ..ReplicaReport::default() };
+        let state = |(_, since)| crate::cluster::replication::server::state_of(&report, &PIN, since).0;
+        groups.holders_since(0).into_iter().map(state).collect::<Vec<_>>()
+    };
+    assert_eq!([states(5), states(7)], [["pinned", "copying"], ["pinned", "pinned"]]);
+}
+
 /// The stages of a worker's call to the leader; each takes any time.
 #[derive(Default)]
 enum Call {
