@@ -61,6 +61,8 @@ pub struct MasterSide {
     pub member_values: watch::Sender<Option<MemberValues>>,
     /// Signals when the log has changed a task.
     pub task_changes: TaskSignals,
+    /// Signals when the log has ended a task.
+    pub task_ends: TaskSignals,
 }
 
 impl MasterSide {
@@ -336,6 +338,12 @@ impl Ctx {
         }
         let answer = rpc::call(&self.net, peer, &Call { certificate: Some(self.certificate()), ask }, limit).await;
         answer.inspect_err(|e| self.note_removal(e))
+    }
+
+    /// Calls the first candidate once, if it has pipelined calls; `None` after any failure.
+    pub async fn try_pipelined(&self, ask: RpcRequest, limit: Duration) -> Option<RpcResponse> {
+        let patience = limit.min(ASK_LIMIT) + Duration::from_millis(u64::from(ask.wait_ms().unwrap_or(0)));
+        self.pipelines.call(self, *self.candidates(None).first()?, ask, patience).await.ok()?
     }
 
     /// Calls masters in turn until one answers; on a master, answers locally.

@@ -14,7 +14,7 @@ use crate::{
 use super::{
     error::{ClusterError, WireError},
     log_value::LogValue,
-    model::{Certificate, Fence, MasterInfo, Receipt, SignedSpec, TaskId, TaskRecord, TaskState, Token},
+    model::{Certificate, Fence, MasterInfo, Receipt, SignedSpec, TaskId, TaskRecord, TaskSpec, TaskState, Token},
     plan::{alerts::Alert, resources::MemberResources},
     raft::Timing,
     replication::wire::{HeldGroups, PinStatus, PinsPage, ReplicaReport},
@@ -174,6 +174,14 @@ pub enum RpcRequest {
         /// How long to wait for more, in milliseconds, at most 20,000.
         wait_ms: u32,
     },
+    /// Submits a task of the caller; the response is its record, at its end or after `wait_ms`. Neither is signed, since
+    /// the stream authenticates both sides.
+    Run {
+        /// The task.
+        spec: Box<TaskSpec>,
+        /// In milliseconds, at most 20,000.
+        wait_ms: u32,
+    },
 }
 
 impl RpcRequest {
@@ -200,6 +208,7 @@ impl RpcRequest {
             | RpcRequest::Cancel(_)
             | RpcRequest::Explain(_)
             | RpcRequest::TaskChange { .. }
+            | RpcRequest::Run { .. }
             | RpcRequest::Output { .. } => &[PROTOCOL_1_1],
             _ => &[PROTOCOL],
         }
@@ -234,6 +243,7 @@ impl RpcRequest {
             RpcRequest::Explain(_) => "explain",
             RpcRequest::TaskChange { .. } => "task_change",
             RpcRequest::Output { .. } => "output",
+            RpcRequest::Run { .. } => "run",
         }
     }
 
@@ -244,6 +254,7 @@ impl RpcRequest {
             | RpcRequest::Replicas { wait_ms, .. }
             | RpcRequest::MemberValues { wait_ms, .. }
             | RpcRequest::TaskChange { wait_ms, .. }
+            | RpcRequest::Run { wait_ms, .. }
             | RpcRequest::Output { wait_ms, .. } => Some(*wait_ms),
             _ => None,
         }

@@ -59,7 +59,7 @@ pub struct Opening {
 /// Whether a request may be pipelined: these are frequent, and small in both directions.
 pub fn carries(request: &RpcRequest) -> bool {
     match request {
-        RpcRequest::Submit(_) | RpcRequest::Outcome { .. } => true,
+        RpcRequest::Submit(_) | RpcRequest::Outcome { .. } | RpcRequest::Run { .. } => true,
         RpcRequest::Propose(requests) => matches!(requests[..], [Request { command: Command::Submit { .. }, .. }]),
         _ => false,
     }

@@ -233,17 +233,17 @@ pub async fn answer(
         ask => ask,
     };
     let Some(side) = &ctx.master else { return Ok(redirect(ctx)) };
-    if let Some(node) = from.node {
-        let member = side.raft.state().member(node).map_err(storage)?;
-        if member.is_some_and(|m| m.state == MemberState::Removed) {
-            let message = format!("{} was removed from the cluster", from.peer);
-            return Err(ClusterError::Refused { kind: Kind::Denied, message });
-        }
+    if let Some(node) = from.node
+        && side.raft.state().was_removed(&from.peer, node).map_err(storage)?
+    {
+        let message = format!("{} was removed from the cluster", from.peer);
+        return Err(ClusterError::Refused { kind: Kind::Denied, message });
     }
     match ask {
         RpcRequest::Join(_) => Err(ClusterError::Protocol { peer: from.peer, why: "it is a member already".into() }),
         RpcRequest::Hello { addrs, storage_id } => hello(ctx, side, from, level, addrs, storage_id).await,
         RpcRequest::Submit(spec) => tasks::submit(ctx, from, *spec).await,
+        RpcRequest::Run { spec, wait_ms } => tasks::run(ctx, side, from, *spec, wait_ms.min(MAX_WAIT_MS)).await,
         RpcRequest::Propose(requests) => {
             from.require(Role::Master)?;
             propose(ctx, side, requests).await

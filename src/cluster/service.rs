@@ -147,6 +147,7 @@ async fn master(
     Ok((
         MasterSide {
             task_changes: Default::default(),
+            task_ends: Default::default(),
             key,
             raft,
             leader_task: desk,

@@ -12,7 +12,7 @@ use std::{
     process::Command,
 };
 
-use crate::common::{Daemon, Start, binary, eventually, loudly, with_role};
+use crate::common::{Daemon, Start, binary, eventually, http, loudly, with_role};
 use ipfs_kit::{
     cluster::state::{FEATURE_LEVEL, KvTables, StateReader},
     store::{Repo, StoreOptions},
@@ -97,6 +97,13 @@ fn work(daemon: &Daemon) {
     assert_eq!(done["state"], "completed", "{done}");
 }
 
+/// Runs a task in one request, which only current builds take.
+fn work_in_one_request(daemon: &Daemon) {
+    let order = json!({"kind": "noop", "wait_ms": 20_000}).to_string();
+    let (.., body) = http(daemon, "POST /api/v1/tasks", &[("Content-Type", "application/json")], order);
+    assert_eq!(serde_json::from_str::<Value>(&body).unwrap()["state"], "completed", "{body}");
+}
+
 fn raised(status: &Value) -> bool {
     status["feature_level"] == FEATURE_LEVEL
 }
@@ -136,6 +143,7 @@ fn released_cluster_repos_open_completely() {
     let counted = expected["counted"]["id"].as_str().unwrap();
     assert_eq!(first.ok(&["task", "result", counted]), expected["result"].as_str().unwrap().as_bytes());
     work(worker);
+    work_in_one_request(worker);
     // All masters run the current build.
     worker.status_when("the feature level rises", raised);
     for daemon in daemons {
@@ -225,6 +233,7 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
         for asked in masters.iter().map(|(.., daemon)| daemon).chain([&old_worker, &new_worker]) {
             work(asked);
         }
+        [&masters[1].2, &new_worker].into_iter().for_each(work_in_one_request);
     }
     assert_eq!(masters[1].2.json(&["cluster", "status"])["feature_level"], 0);
     // Masters of both builds store an identical state.

@@ -151,7 +151,7 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
         TaskCommand::Submit { kind, input, wait, direct, params, needs, priority } => {
             let timeout_ms = context.timeout().map(|t| t.as_millis() as u64);
             let params = with_needs(params, &needs);
-            let order = TaskOrder { kind, input, params, direct, timeout_ms, priority };
+            let order = TaskOrder { kind, input, params, direct, timeout_ms, priority, wait_ms: None };
             let mut task = with_waiting_line(context, "a master to accept the task", submit(client, &order)).await?;
             if wait {
                 let outcome = ended(client, context, &task.id).await?;

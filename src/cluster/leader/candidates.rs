@@ -22,13 +22,18 @@ use super::leader_core::{Completion, Leader, MAX_WORK, MemberSession};
 pub(super) struct Candidates<'a> {
     workers: Vec<WorkerView<'a>>,
     masters: Vec<WorkerView<'a>>,
-    /// Every task kind that one of them runs.
-    kinds: BTreeSet<&'a str>,
-    /// The kinds that one of them has suspended.
-    suspended: BTreeSet<&'a str>,
-    /// The kinds that workers run, draining ones excluded.
-    covered: BTreeSet<&'a str>,
+    sessions: &'a BTreeMap<NodeId, MemberSession>,
+    draining: &'a BTreeSet<NodeId>,
+    /// The kinds that were asked about.
+    kinds: BTreeMap<String, KindPolicy>,
     missing: AbsentWorkers,
+}
+
+/// See [`Candidates::must_wait`] and [`Candidates::of`].
+#[derive(Clone, Copy)]
+struct KindPolicy {
+    must_wait: bool,
+    on_masters: bool,
 }
 
 /// Whether admitted workers lack a session.
@@ -47,7 +52,7 @@ impl<'a> Candidates<'a> {
         sessions: &'a BTreeMap<NodeId, MemberSession>,
         loads: &BTreeMap<NodeId, u32>,
         open: &BTreeSet<NodeId>,
-        draining: &BTreeSet<NodeId>,
+        draining: &'a BTreeSet<NodeId>,
         missing: AbsentWorkers,
     ) -> Self {
         let of = |role: Role| sessions.iter().filter(move |(_, session)| session.role == role);
@@ -58,28 +63,35 @@ impl<'a> Candidates<'a> {
             load: loads.get(node).copied().unwrap_or_default(),
             open: open.contains(node),
         };
-        let staying = of(Role::Worker).filter(|(node, _)| !draining.contains(node));
-        let kinds = || sessions.values().flat_map(|session| session.kinds.iter().map(String::as_str));
-        Candidates {
-            suspended: kinds().filter_map(|kind| kind.strip_prefix(SUSPENDED)).collect(),
-            kinds: kinds().collect(),
-            covered: staying.flat_map(|(_, session)| session.kinds.iter().map(String::as_str)).collect(),
-            workers: of(Role::Worker).map(view).collect(),
-            masters: of(Role::Master).map(view).collect(),
-            missing,
+        let (workers, masters) = (of(Role::Worker).map(view).collect(), of(Role::Master).map(view).collect());
+        Candidates { workers, masters, sessions, draining, kinds: BTreeMap::new(), missing }
+    }
+
+    fn policy(&mut self, kind: &str) -> KindPolicy {
+        if let Some(policy) = self.kinds.get(kind) {
+            return *policy;
         }
+        let able = || self.sessions.iter().filter(|(_, session)| session.runs(kind));
+        let covered = able().any(|(node, session)| session.role == Role::Worker && !self.draining.contains(node));
+        let suspended = || self.sessions.values().any(|session| session.suspends(kind));
+        let policy = KindPolicy {
+            must_wait: able().next().is_none() && (self.missing != AbsentWorkers::None || suspended()),
+            on_masters: !covered
+                && self.missing != AbsentWorkers::Returning
+                && able().any(|(_, session)| session.role == Role::Master),
+        };
+        self.kinds.insert(kind.into(), policy);
+        policy
     }
 
     /// Whether no member here runs tasks of this kind, but an offline one may, or one that has suspended it.
-    pub fn must_wait(&self, kind: &str) -> bool {
-        !self.kinds.contains(kind) && (self.missing != AbsentWorkers::None || self.suspended.contains(kind))
+    pub fn must_wait(&mut self, kind: &str) -> bool {
+        self.policy(kind).must_wait
     }
 
     /// The candidates for tasks of this kind: masters only while no worker runs it and none is returning.
     pub fn of(&mut self, kind: &str) -> &mut Vec<WorkerView<'a>> {
-        let runs = |w: &WorkerView<'_>| w.kinds.iter().any(|k| k == kind);
-        let no_worker = self.missing != AbsentWorkers::Returning && !self.covered.contains(kind);
-        if no_worker && self.masters.iter().any(runs) { &mut self.masters } else { &mut self.workers }
+        if self.policy(kind).on_masters { &mut self.masters } else { &mut self.workers }
     }
 }
 

@@ -24,7 +24,15 @@ impl Leader {
                 self.pending_reason(task).unwrap_or_else(|| "it is about to be assigned".into())
             }
             (TaskState::Assigned | TaskState::Running, Some(worker)) => {
-                format!("{worker} runs attempt {}: {}", record.attempts, self.choice(&record))
+                let (attempt, choice) = (record.attempts, self.choice(&record));
+                let slots =
+                    record.node.and_then(|node| Some((self.leases.load(node), self.sessions.get(&node)?.capacity)));
+                match slots.filter(|(load, slots)| load > slots) {
+                    Some((load, slots)) => format!(
+                        "{worker} has attempt {attempt}, which may wait for a slot ({load} tasks, {slots} at a time): {choice}"
+                    ),
+                    None => format!("{worker} runs attempt {attempt}: {choice}"),
+                }
             }
             (state, worker) => {
                 let ran = worker.map_or("no member ran it".into(), |worker| format!("{worker} ran its last attempt"));

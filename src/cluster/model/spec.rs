@@ -87,6 +87,22 @@ impl TaskSpec {
         Ok(())
     }
 
+    /// Checks limits, cluster and deadline.
+    pub(in crate::cluster) fn check(&self, cluster: &ClusterId, now_ms: u64) -> Result<(), SpecError> {
+        self.check_shape()?;
+        if self.cluster != *cluster {
+            return Err(SpecError::Foreign { expected: *cluster, found: self.cluster });
+        }
+        let not_after_ms = self.not_after_ms;
+        if not_after_ms <= now_ms {
+            return Err(SpecError::Expired { not_after_ms, now_ms });
+        }
+        if not_after_ms > now_ms.saturating_add(MAX_LIFE_MS + CLOCK_SKEW_MS) {
+            return Err(SpecError::TooLong { not_after_ms });
+        }
+        Ok(())
+    }
+
     /// Signs it with the author's key.
     pub fn sign(self, certificate: Certificate, author: &Keypair) -> Result<SignedSpec, SpecError> {
         self.check_shape()?;
@@ -113,17 +129,7 @@ impl SignedSpec {
     /// id.
     pub fn verify(&self, cluster: &ClusterId, now_ms: u64) -> Result<TaskId, SpecError> {
         let spec = &self.spec;
-        spec.check_shape()?;
-        if spec.cluster != *cluster {
-            return Err(SpecError::Foreign { expected: *cluster, found: spec.cluster });
-        }
-        let not_after_ms = spec.not_after_ms;
-        if not_after_ms <= now_ms {
-            return Err(SpecError::Expired { not_after_ms, now_ms });
-        }
-        if not_after_ms > now_ms.saturating_add(MAX_LIFE_MS + CLOCK_SKEW_MS) {
-            return Err(SpecError::TooLong { not_after_ms });
-        }
+        spec.check(cluster, now_ms)?;
         self.certificate.verify_shown_by(spec.author, cluster, now_ms)?;
         if !signed_by(&self.certificate.peer_key, &message(TAG, spec), &self.signature) {
             return Err(SpecError::Forged { signer: spec.author });

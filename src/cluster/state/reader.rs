@@ -85,6 +85,11 @@ impl<R: StateRead> StateReader<R> {
         Ok(self.member(node)?.is_some_and(|m| m.state == MemberState::Removed))
     }
 
+    /// As [`StateReader::is_removed`]; for a current member it reads only the index.
+    pub(in crate::cluster) fn was_removed(&self, peer: &PeerId, node: NodeId) -> Result<bool, StateError> {
+        Ok(node_of_peer(&self.tables, peer)? != Some(node) && self.is_removed(node)?)
+    }
+
     /// A task.
     pub fn task(&self, id: &TaskId) -> Result<Option<TaskRecord>, StateError> {
         Ok(task_row(&self.tables, id)?.map(|row| row.record))

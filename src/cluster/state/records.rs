@@ -49,9 +49,7 @@ const MAX_RECORD_BYTES: usize = 512 * 1024;
 
 /// Encodes a record with its version.
 pub fn encode<T: Serialize>(record: &T) -> Vec<u8> {
-    let mut out = vec![RECORD_VERSION];
-    out.extend_from_slice(&cbor::to_vec(record));
-    out
+    [&[RECORD_VERSION], &cbor::to_vec(record)[..]].concat()
 }
 
 /// Decodes a record of `table`.

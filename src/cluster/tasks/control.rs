@@ -1,18 +1,21 @@
-//! Lists tasks, cancels and repeats them, follows their changes and output, and explains where they run.
+//! Runs and lists tasks, cancels and repeats them, follows their changes and output, and explains where they run.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
-    base::Kind,
+    base::{Cid, Kind},
     cluster::{
-        Cluster, ClusterError, Submitted, Via,
+        Cluster, ClusterError, MIN_TASK_LIFETIME, Submitted, Via,
         model::{Fence, TaskId, TaskRecord, TaskState},
         rpc::{RpcRequest, RpcResponse, unexpected},
         rpc_server::MAX_WAIT_MS,
     },
 };
 
-use super::reports::{TaskExplanation, TaskOutput};
+use super::{
+    reports::{TaskExplanation, TaskOutput},
+    submit,
+};
 
 /// Time limit of a request, beyond the time that it may wait for an event.
 const LIMIT: Duration = Duration::from_secs(10);
@@ -22,6 +25,26 @@ fn wait_ms(wait: Duration) -> u32 {
 }
 
 impl Cluster {
+    /// Submits a task to a master and returns its record as soon as it has ended, or as it is after `wait` (20 s at most).
+    /// The fastest way to run a short task: one call, and no receipts to sign. `timeout` is that of [`Cluster::submit`].
+    ///
+    /// # Errors
+    /// As [`Cluster::submit`].
+    pub async fn submit_and_wait(
+        &self,
+        priority: u8,
+        kind: &str,
+        input: Option<Cid>,
+        params: BTreeMap<String, String>,
+        timeout: Duration,
+        wait: Duration,
+    ) -> Result<TaskRecord, ClusterError> {
+        let ctx = self.ctx()?;
+        ctx.clock.settled().await;
+        let spec = submit::spec(&ctx, priority, kind, input, params, timeout.max(MIN_TASK_LIFETIME));
+        submit::run(&ctx, spec, timeout, wait_ms(wait)).await
+    }
+
     /// A page of the tasks in one state, in the order of their acceptance; `after` is the last one of the page before. The
     /// last page is empty.
     ///

@@ -10,7 +10,7 @@ use crate::{
         ctx::{Ctx, MasterSide},
         error::{ClusterError, storage},
         leader::LeaderMsg,
-        model::{Certificate, Fence, ReceiptBody, SignedSpec, TaskId, TaskRecord, TaskState},
+        model::{Certificate, Fence, ReceiptBody, SignedSpec, TaskId, TaskRecord, TaskSpec, TaskState},
         rpc::{RpcRequest, RpcResponse, unexpected},
         rpc_server::{LOG_LIMIT, STATUS_LIMIT},
         state::{Command, Event, Reply},
@@ -38,6 +38,40 @@ pub async fn submit(ctx: &Arc<Ctx>, from: &Certificate, signed: SignedSpec) -> R
         }
         other => Err(ClusterError::Raft { reason: format!("a submission was answered with {other:?}") }),
     }
+}
+
+/// Accepts a task of the caller; answers with its record at its end, or as it is after `wait_ms`.
+pub async fn run(
+    ctx: &Arc<Ctx>,
+    side: &MasterSide,
+    from: &Certificate,
+    spec: TaskSpec,
+    wait_ms: u32,
+) -> Result<RpcResponse, ClusterError> {
+    if spec.author != from.peer {
+        let message = format!("a task of {} needs its signature", spec.author);
+        return Err(ClusterError::Refused { kind: Kind::Denied, message });
+    }
+    spec.check(&ctx.cluster, ctx.log_ms())?;
+    let task = spec.id();
+    let mut end = side.task_ends.subscribe(task);
+    let reply = ctx.propose_one(Command::Submit { task, spec }, LOG_LIMIT).await?;
+    let waiting = async {
+        if matches!(reply, Reply::Task { duplicate: false, .. }) {
+            end.woken().await;
+        }
+        loop {
+            match side.raft.state().task(&task).map_err(storage)? {
+                Some(record) if record.state.is_final() => return Ok(Some(record)),
+                _ => end.woken().await,
+            }
+        }
+    };
+    let known = match tokio::time::timeout(Duration::from_millis(u64::from(wait_ms)), waiting).await {
+        Ok(ended) => ended,
+        Err(_) => Box::pin(record(ctx, side, task)).await,
+    };
+    Ok(RpcResponse::Task(known?.map(Box::new)))
 }
 
 /// A task's record. A follower's state may be stale, so only the leader, after a read barrier, reports that a task does
@@ -128,17 +162,16 @@ pub async fn outcome(
 pub async fn follow_log(ctx: Arc<Ctx>) {
     let Some(side) = &ctx.master else { return };
     let mut events = side.raft.events();
+    let signals = [&side.task_changes, &side.task_ends];
     // Calls may have begun before the subscription.
-    side.task_changes.wake_all();
+    signals.iter().for_each(|signals| signals.wake_all());
     loop {
         match events.recv().await.map(|(_, event)| event) {
-            Ok(
-                Event::TaskSubmitted { id }
-                | Event::TaskAssigned { id, .. }
-                | Event::TaskRequeued { id, .. }
-                | Event::TaskEnded { id, .. },
-            ) => side.task_changes.wake(&id),
-            Ok(Event::Reloaded) | Err(RecvError::Lagged(_)) => side.task_changes.wake_all(),
+            Ok(Event::TaskSubmitted { id } | Event::TaskAssigned { id, .. } | Event::TaskRequeued { id, .. }) => {
+                side.task_changes.wake(&id);
+            }
+            Ok(Event::TaskEnded { id, .. }) => signals.iter().for_each(|signals| signals.wake(&id)),
+            Ok(Event::Reloaded) | Err(RecvError::Lagged(_)) => signals.iter().for_each(|signals| signals.wake_all()),
             Ok(_) => {}
             Err(RecvError::Closed) => return,
         }

@@ -47,8 +47,20 @@ pub fn sign_with_priority(
     params: BTreeMap<String, String>,
     life: Duration,
 ) -> Result<SignedSpec, ClusterError> {
+    Ok(spec(ctx, priority, kind, input, params, life).sign(ctx.certificate(), ctx.repo.keypair())?)
+}
+
+/// Creates a spec with this node as its author.
+pub(super) fn spec(
+    ctx: &Ctx,
+    priority: u8,
+    kind: &str,
+    input: Option<Cid>,
+    params: BTreeMap<String, String>,
+    life: Duration,
+) -> TaskSpec {
     let life_ms = u64::try_from(life.as_millis()).unwrap_or(u64::MAX).min(MAX_LIFE_MS);
-    let spec = TaskSpec {
+    TaskSpec {
         cluster: ctx.cluster,
         author: ctx.peer,
         nonce: random::bytes(),
@@ -57,8 +69,7 @@ pub fn sign_with_priority(
         params,
         not_after_ms: ctx.log_ms().saturating_add(life_ms),
         priority,
-    };
-    Ok(spec.sign(ctx.certificate(), ctx.repo.keypair())?)
+    }
 }
 
 /// Publishes a spec. A master also hands it to its own leader task, because gossipsub does not deliver to the sender.
@@ -126,6 +137,33 @@ pub(in crate::cluster) async fn send(
     }
     ctx.receipts.note((*receipt).clone());
     Ok(Submitted { id, accepted: *receipt })
+}
+
+/// Submits a spec of this node by RPC; returns the task's record at its end, or as it is after `wait_ms`.
+pub(super) async fn run(
+    ctx: &Arc<Ctx>,
+    spec: TaskSpec,
+    limit: Duration,
+    wait_ms: u32,
+) -> Result<TaskRecord, ClusterError> {
+    spec.check_shape()?;
+    let wait = Duration::from_millis(u64::from(wait_ms));
+    let request = RpcRequest::Run { spec: Box::new(spec.clone()), wait_ms };
+    let response = match ctx.master {
+        Some(_) => Some(Box::pin(ask(ctx, request, limit.saturating_add(wait))).await?),
+        None => ctx.try_pipelined(request, limit).await,
+    };
+    if let Some(RpcResponse::Task(Some(record))) = response {
+        return Ok(*record);
+    }
+    // Every master knows these calls, and the same spec is the same task.
+    Box::pin(async {
+        let task = send(ctx, spec.sign(ctx.certificate(), ctx.repo.keypair())?, limit).await?.id;
+        // The record tells whether it has ended.
+        let _ = outcome(ctx, task, None, wait).await;
+        record(ctx, task, limit).await
+    })
+    .await
 }
 
 /// Verifies the receipt of a call. A master answers its own calls, so it has signed the receipt itself.

@@ -75,3 +75,33 @@ async fn calls_reach_a_restarted_master_while_its_former_connection_is_open() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_call_runs_a_task_of_the_caller_and_of_no_other_author() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let leecher = Node::joined(&master, Role::Leecher).await;
+    for node in [&leecher, &master] {
+        let run = async |kind, wait| node.cluster.submit_and_wait(0, kind, None, BTreeMap::new(), TIMEOUT, wait).await;
+        let ended = run("noop", TIMEOUT).await.unwrap();
+        assert_eq!((ended.state, ended.spec.author), (TaskState::Completed, node.net.local_peer()));
+        assert_eq!(node.cluster.ctx().unwrap().receipts.get(&ended.id).accepted, None, "it needed no receipt");
+        assert_eq!(run("for-a-later-worker", Duration::from_millis(20)).await.unwrap().state, TaskState::Pending);
+        assert_eq!(run("nooop", TIMEOUT).await.unwrap_err().kind(), Kind::Invalid);
+    }
+
+    let (ctx, peer) = (leecher.cluster.ctx().unwrap(), master.net.local_peer());
+    let call = async |spec| ctx.call(peer, RpcRequest::Run { spec: Box::new(spec), wait_ms: 20_000 }, TIMEOUT).await;
+    let spec = tasks::submit::sign(&ctx, "noop", None, BTreeMap::new(), TIMEOUT).unwrap().spec;
+    assert_eq!(call(TaskSpec { author: peer, ..spec.clone() }).await.unwrap_err().kind(), Kind::Denied);
+    assert!(call(TaskSpec { not_after_ms: 1, ..spec.clone() }).await.is_err());
+    for _ in 0..2 {
+        let response = call(spec.clone()).await.unwrap();
+        assert!(matches!(response, RpcResponse::Task(Some(record)) if record.state == TaskState::Completed));
+    }
+    assert_eq!(master.data.runs.load(Ordering::SeqCst), 3, "a repeated spec is one task");
+    drop(ctx);
+    for node in [leecher, master] {
+        node.stop().await;
+    }
+}

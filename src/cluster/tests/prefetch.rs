@@ -23,6 +23,11 @@ async fn prefetched_tasks_wait_for_a_slot_and_are_returned_by_a_stalled_worker()
     let stalled = stalled.join(&master, Role::Worker).await;
     poll("it has stalled", async || (count(TaskState::Completed) == 300).then_some(())).await;
     assert!(stalled.cluster.ctx().unwrap().metrics.attempts() <= 8, "those that wait for a slot do not run");
+    poll("a prefetched task is not said to run", async || {
+        let task = state.tasks(Some(TaskState::Assigned), None, MANY).unwrap().pop()?.id;
+        master.cluster.explain_task(task).await.unwrap().reason.contains("may wait for a slot").then_some(())
+    })
+    .await;
     let other = Node::joined(&master, Role::Worker).await;
     poll("all others have run", async || (count(TaskState::Completed) == MANY - 8).then_some(())).await;
     let runs = [&stalled, &other].map(|node| node.data.runs.load(Ordering::SeqCst));

@@ -62,6 +62,9 @@ pub struct TaskOrder {
     /// Each step brings the task ten turns forward in the queue. Older nodes know only 0, which is left out.
     #[serde(skip_serializing_if = "is_zero")]
     pub priority: u8,
+    /// How long the reply waits for the task's end, in milliseconds, at most 20,000. Implies `direct`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait_ms: Option<u64>,
 }
 
 fn is_zero(priority: &u8) -> bool {
@@ -196,7 +199,7 @@ pub struct FitReply {
 
 type Reply = Result<axum::Json<TaskReply>, HttpError>;
 
-/// Submits a task; replies when the accepted receipt arrives.
+/// Submits a task; replies when the accepted receipt arrives, or with `wait_ms` when the task has ended.
 pub async fn submit(State(node): State<Node>, Json(request): Json<TaskOrder>) -> Reply {
     if request.kind.is_empty() {
         return Err(HttpError::invalid("the request names no kind of task"));
@@ -205,8 +208,12 @@ pub async fn submit(State(node): State<Node>, Json(request): Json<TaskOrder>) ->
     let via = if request.direct { Via::Direct } else { Via::Gossip };
     let limit = request.timeout_ms.map_or(RECEIPT_LIMIT, Duration::from_millis);
     let cluster = &node.online()?.cluster;
+    if let Some(wait) = request.wait_ms.map(Duration::from_millis) {
+        let record = cluster.submit_and_wait(request.priority, &request.kind, input, request.params, limit, wait);
+        return Ok(axum::Json(record_reply(record.await?)));
+    }
     let submitted = cluster.submit_with_priority(request.priority, &request.kind, input, request.params, via, limit);
-    let submitted = submitted.await?;
+    let submitted = Box::pin(submitted).await?;
     let mut task = receipt_reply(&submitted.accepted);
     task.kind = Some(request.kind);
     task.input = input.map(|c| c.to_string());
