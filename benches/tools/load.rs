@@ -1,8 +1,9 @@
 //! Measures how many operations a daemon completes in a second for concurrent clients.
 //!
-//! `load API_URL tasks|pins|churn CLIENTS SECONDS` prints the rate and the p99 in milliseconds. An operation is a no-op task from
-//! its submission to its outcome, a new pin of the cluster, or in turns a new pin and its removal. Driven by
-//! `benches/throughput.sh`, `etcd.sh` and `steady.sh`.
+//! `load API_URL WORK CLIENTS SECONDS` prints the rate and the p99 in milliseconds. The kinds of work:
+//! - `tasks`, `receipts`: no-op tasks from submission to outcome, in one request, or in two with signed receipts;
+//! - `pins`, `churn`: new pins of the cluster, or in turns a new pin and its removal;
+//! - `ipfs-cluster`: new pins at the REST API of IPFS Cluster.
 
 use std::time::{Duration, Instant};
 
@@ -10,26 +11,33 @@ use ipfs_kit::{
     base::{Block, Codec, Hash, random},
     http::{client::Client, model::TaskReply},
 };
-use serde_json::{Value, json};
+use serde::de::IgnoredAny;
+use serde_json::json;
 
 use crate::Fail;
 
-async fn task(client: &Client) -> Result<(), Fail> {
-    let task: TaskReply = client.post_json("/api/v1/tasks", &json!({"kind": "noop", "direct": true})).await?;
-    let ended = client.task_wait(&task.id).await?;
-    if ended.state == "completed" { Ok(()) } else { Err(format!("{ended:?}").into()) }
+async fn task(client: &Client, wait_ms: Option<u64>) -> Result<(), Fail> {
+    let order = json!({"kind": "noop", "direct": true, "wait_ms": wait_ms});
+    let mut task: TaskReply = client.post_json("/api/v1/tasks", &order).await?;
+    if task.outcome_index.is_none() {
+        task = client.task_wait(&task.id).await?;
+    }
+    if task.state == "completed" { Ok(()) } else { Err(format!("{task:?}").into()) }
+}
+
+fn cid(number: u64) -> Result<String, Fail> {
+    Ok(Block::new(Codec::Raw, Hash::Sha2_256, number.to_be_bytes().to_vec())?.cid().to_string())
 }
 
 async fn change_pin(client: &Client, route: &'static str, number: u64) -> Result<(), Fail> {
-    let block = Block::new(Codec::Raw, Hash::Sha2_256, number.to_be_bytes().to_vec())?;
-    client.post_json::<Value>(route, &json!({"cids": [block.cid().to_string()]})).await?;
+    client.post_json::<IgnoredAny>(route, &json!({"cids": [cid(number)?]})).await?;
     Ok(())
 }
 
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
-    let [url, what @ ("tasks" | "pins" | "churn"), clients, seconds] = *arguments else {
-        return Err("usage: load API_URL tasks|pins|churn CLIENTS SECONDS".into());
+    let [url, what @ ("tasks" | "receipts" | "pins" | "churn" | "ipfs-cluster"), clients, seconds] = *arguments else {
+        return Err("usage: load API_URL tasks|receipts|pins|churn|ipfs-cluster CLIENTS SECONDS".into());
     };
     let (length, began) = (Duration::from_secs(seconds.parse()?), Instant::now());
     let one_client = async |_| {
@@ -38,7 +46,12 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
         while began.elapsed() < length {
             let start = Instant::now();
             match what {
-                "tasks" => task(&client).await?,
+                "tasks" => task(&client, Some(5_000)).await?,
+                "receipts" => task(&client, None).await?,
+                "ipfs-cluster" => {
+                    // The client takes static routes, and this process ends in seconds.
+                    client.post_json::<IgnoredAny>(format!("/pins/{}", cid(random::u64())?).leak(), &()).await?;
+                }
                 "churn" if times.len() % 2 == 1 => change_pin(&client, "/api/v1/cluster/pins/rm", number).await?,
                 _ => {
                     number = random::u64();

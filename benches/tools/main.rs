@@ -13,6 +13,10 @@ mod pin_many;
 mod raw_stream;
 mod task_latency;
 
+/// As in the binary; the load shares the cores with the daemons.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 type Fail = Box<dyn std::error::Error + Send + Sync>;
 
 fn main() -> Result<(), Fail> {
