@@ -336,7 +336,7 @@ async fn hand_over(ctx: &Arc<Ctx>, side: &MasterSide, node: NodeId) -> Result<()
     Ok(())
 }
 
-/// Has the leader pass the leadership to `to`, or to the live voter with the newest log.
+/// Has the leader pass the leadership to `to`, or to its [`successor`].
 pub(super) async fn transfer_leader(ctx: &Arc<Ctx>, to: Option<NodeId>) -> Result<(), ClusterError> {
     let side = ctx.master("transfer the leadership")?;
     let status = side.raft.status();
@@ -352,12 +352,21 @@ pub(super) async fn transfer_leader(ctx: &Arc<Ctx>, to: Option<NodeId>) -> Resul
             _ => Err(ClusterError::NoLeader { reason: format!("{} is no longer the leader", leader.peer) }),
         };
     }
-    let others =
-        side.raft.group().peers.into_iter().filter(|peer| peer.votes && peer.live && Some(peer.node) != ctx.node);
-    let Some(to) = to.or_else(|| others.max_by_key(|peer| peer.stored).map(|peer| peer.node)) else {
+    let Some(to) = to.or_else(|| successor(side, status.node)) else {
         return Err(refused(Kind::Conflict, "no other master that votes can be reached".into()));
     };
     side.raft.transfer_leader(to).await.map_err(|e| refused(e.kind(), e.to_string()))
+}
+
+/// The live voter with the newest log; a drained one only if there is no other. A removed master may still vote, but
+/// the others refuse its messages.
+fn successor(side: &MasterSide, leader: NodeId) -> Option<NodeId> {
+    let others = side.raft.group().peers.into_iter().filter(|peer| peer.votes && peer.live && peer.node != leader);
+    let ranked = others.filter_map(|peer| match side.raft.state().member(peer.node).ok()??.state {
+        MemberState::Removed => None,
+        state => Some((state != MemberState::Draining, peer.stored, peer.node)),
+    });
+    ranked.max().map(|(.., node)| node)
 }
 
 /// The token for a switch of roles, as the member checks it before it gives up its old role.

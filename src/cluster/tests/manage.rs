@@ -73,6 +73,24 @@ async fn the_leader_passes_the_leadership_on_and_leaves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leadership_does_not_pass_to_a_master_that_is_drained_or_removed() {
+    let [first, second, third] = three().await;
+    for (drained, other) in [(&second, &third), (&third, &second)] {
+        first.cluster.drain(&peer(drained), true).await.unwrap();
+        assert_eq!(first.cluster.transfer_leader(None).await.unwrap(), other.net.local_peer());
+        other.cluster.drain(&peer(drained), false).await.unwrap();
+        other.cluster.transfer_leader(Some(&peer(&first))).await.unwrap();
+        until(&first, "it leads again", |s| s.leader == Some(first.net.local_peer())).await;
+    }
+    // It votes until the leader's next look at the voters.
+    first.cluster.remove(&peer(&third)).await.unwrap();
+    assert_eq!(first.cluster.transfer_leader(None).await.unwrap(), second.net.local_peer());
+    for node in [third, second, first] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_stops_hands_over_first() {
     let first = Node::start().await;
     first.cluster.init().await.unwrap();
