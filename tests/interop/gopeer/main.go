@@ -7,6 +7,7 @@
 //	gopeer absent -peer ADDR                     want a CID nobody has; the peer must say DONT_HAVE
 //	gopeer find -peer ADDR -cid CID              ask the LAN DHT through that peer who provides the CID
 //	gopeer dht -peer ADDR                        put, get, provide and find in the LAN DHT through that peer
+//	gopeer daemon LISTEN…                        run a node that is driven through Kubo's RPC API
 package main
 
 import (
@@ -331,7 +332,10 @@ func find(ctx context.Context, addr string, c cid.Cid) {
 
 func main() {
 	if len(os.Args) < 2 {
-		fail(fmt.Errorf("usage: gopeer serve|get|absent|find|dht"))
+		fail(fmt.Errorf("usage: gopeer serve|get|absent|find|dht|daemon"))
+	}
+	if os.Args[1] == "daemon" {
+		daemon(context.Background(), os.Args[2:])
 	}
 	flags := flag.NewFlagSet(os.Args[1], flag.ExitOnError)
 	addr := flags.String("peer", "", "multiaddress with /p2p/ of the peer to talk to")
