@@ -30,6 +30,7 @@ use super::{ContentError, TreeEvent, Written, tar::TarReader, tree::MAX_DEPTH};
 use crate::{
     base::random,
     dag::{DagError, dir::check_name, unixfs::Attributes},
+    store::DropBehind,
 };
 
 /// Queue length to the writing thread.
@@ -112,7 +113,9 @@ struct OpenFile {
     temp: Option<String>,
     path: Vec<Vec<u8>>,
     attributes: Attributes,
+    size: u64,
     left: u64,
+    download: DropBehind,
 }
 
 /// A new output folder under its temporary name.
@@ -362,7 +365,16 @@ impl TreeWriter {
                     }
                     Err(error) => return Err(self.fail(&path)(error)),
                 };
-                self.open = Some(OpenFile { file, dir, temp, path, attributes, left: size });
+                self.open = Some(OpenFile {
+                    file,
+                    dir,
+                    temp,
+                    path,
+                    attributes,
+                    size,
+                    left: size,
+                    download: DropBehind::default(),
+                });
                 Ok(())
             }
             TreeEvent::Attributes(_) | TreeEvent::Dir { .. } | TreeEvent::Data(_) => Ok(()),
@@ -377,6 +389,7 @@ impl TreeWriter {
             let path = open.path.clone();
             return Err(ContentError::io(self.shown(&path), error));
         }
+        open.download.wrote(&open.file, open.size - open.left, bytes.len() as u64);
         self.done.bytes += bytes.len() as u64;
         Ok(())
     }

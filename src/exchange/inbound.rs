@@ -313,7 +313,7 @@ async fn take_blocks(inner: &Arc<Inner>, peer: PeerId, hashed: Vec<Hashed>, at: 
         data.push((cid, new.block.data().clone()));
         blocks.push(new);
     }
-    match inner.blocks.put(blocks).await {
+    match inner.blocks.put_fetched(blocks).await {
         Ok(()) => {}
         // Sessions still get the blocks; a pin fails later because they are missing.
         Err(error @ StoreError::Limit { .. }) => tracing::debug!(%error, "fetched blocks are not stored"),

@@ -7,6 +7,7 @@
 
 pub mod blocks;
 mod cache;
+mod drop_behind;
 mod encoding;
 pub mod error;
 mod files;
@@ -23,6 +24,7 @@ pub mod wal;
 
 pub use blocks::{BlockStat, Blocks, Compacted, Cursor, Damage, NewBlock, RemovalGeneration, VerifyReport};
 pub use cache::CacheStat;
+pub(crate) use drop_behind::DropBehind;
 pub use error::StoreError;
 pub(crate) use files::sync_dir;
 pub use keys::Keys;

@@ -180,8 +180,7 @@ impl Blocks {
         &self,
         blocks: Vec<NewBlock>,
     ) -> Result<impl Future<Output = Result<(), StoreError>> + Send + use<>, StoreError> {
-        let blocks = self.inner.core.filter_missing(blocks);
-        self.inner.core.admit(blocks.iter().map(|keyed| disk_size(&keyed.new)).sum())?;
+        let blocks = self.admitted(blocks)?;
         let stored = match blocks.is_empty() {
             true => {
                 self.inner.core.healthy()?;
@@ -197,17 +196,34 @@ impl Blocks {
         })
     }
 
+    /// As [`Blocks::put`], for blocks from other peers: a long download leaves the page cache.
+    pub(crate) async fn put_fetched(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
+        let blocks = self.admitted(blocks)?;
+        self.put_new(blocks, Job::Fetched).await
+    }
+
+    /// The blocks that are not stored yet, if the storage limit has room for them.
+    fn admitted(&self, blocks: Vec<NewBlock>) -> Result<Vec<KeyedBlock>, StoreError> {
+        let blocks = self.inner.core.filter_missing(blocks);
+        self.inner.core.admit(blocks.iter().map(|keyed| disk_size(&keyed.new)).sum())?;
+        Ok(blocks)
+    }
+
     /// As [`Blocks::put`], ignoring the storage limit: for the few blocks that removing others requires.
     pub async fn put_needed(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
         let blocks = self.inner.core.filter_missing(blocks);
-        self.put_new(blocks).await
+        self.put_new(blocks, Job::Put).await
     }
 
-    async fn put_new(&self, blocks: Vec<KeyedBlock>) -> Result<(), StoreError> {
+    async fn put_new(
+        &self,
+        blocks: Vec<KeyedBlock>,
+        job: fn(Vec<KeyedBlock>, writer::Reply) -> Job,
+    ) -> Result<(), StoreError> {
         if blocks.is_empty() {
             return self.inner.core.healthy();
         }
-        self.job(|reply| Job::Put(blocks, reply)).await
+        self.job(|reply| job(blocks, reply)).await
     }
 
     /// Makes every earlier put and removal durable. Concurrent callers share one sync.
@@ -355,6 +371,13 @@ impl Blocks {
         let core = Arc::clone(&self.inner.core);
         let task = crate::base::spawn_blocking(move || visit::list(&core, from.unwrap_or_default(), limit));
         task.await.map_err(|_| StoreError::Closed)?.map_err(StoreError::io("listing blocks"))
+    }
+
+    /// The position from which a listing has the blocks that are put from now on.
+    pub(crate) fn end(&self) -> Cursor {
+        let index = self.inner.core.index();
+        let last = index.segments.last_key_value();
+        last.map_or_else(Cursor::default, |(segment, info)| Cursor { segment: *segment, offset: info.len as u32 })
     }
 
     /// CIDs of newly stored blocks, in batches. A receiver that lags loses the oldest batches and gets an error.

@@ -7,6 +7,7 @@ use std::{
     mem,
     path::Path,
     sync::{Arc, PoisonError, atomic::Ordering},
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -26,9 +27,9 @@ use super::{
     scan::FoundRecord,
 };
 use crate::{
-    base::Cid,
+    base::{Cid, time},
     store::{
-        StoreError,
+        DropBehind, StoreError,
         files::{SpaceUse, check_free_space},
     },
 };
@@ -51,12 +52,16 @@ const EVENT_CIDS: usize = 1024;
 const CALL_BYTES: usize = 256 << 10;
 /// Buffers per `pwritev`.
 const MAX_SLICES: usize = 1000;
+/// After this time without a fetched block, the next one begins another download.
+const DOWNLOAD_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) type Reply = oneshot::Sender<Result<(), StoreError>>;
 
 /// Jobs for the writing thread.
 pub(super) enum Job {
     Put(Vec<KeyedBlock>, Reply),
+    /// As `Put`, for blocks from other peers.
+    Fetched(Vec<KeyedBlock>, Reply),
     Remove(Vec<Cid>, Reply),
     /// Removes unreachable blocks, except those protected meanwhile.
     Collect(Vec<UnreachableBlock>, YoungGenerations, RemovedCids, Reply),
@@ -175,6 +180,8 @@ pub(super) struct Writer {
     bytes: usize,
     /// Whether a block exists once the gathered changes are applied.
     overlay: HashMap<BlockKey, bool>,
+    /// The fetch that is running, and when it last wrote.
+    download: Option<(DropBehind, Instant)>,
 }
 
 impl Writer {
@@ -190,6 +197,7 @@ impl Writer {
             changes: Vec::new(),
             bytes: 0,
             overlay: HashMap::new(),
+            download: None,
         }
     }
 
@@ -199,6 +207,7 @@ impl Writer {
         while let Some(first) = left.take().or_else(|| jobs.blocking_recv()) {
             let mut replies = Vec::new();
             let kind = mem::discriminant(&first);
+            let fetched_from = matches!(first, Job::Fetched(..)).then(|| self.core.written.load(Ordering::Acquire));
             let mut next = Some(first);
             let mut result = Ok(());
             while let Some(job) = next {
@@ -208,7 +217,7 @@ impl Writer {
                     break;
                 }
                 let (outcome, reply, last) = match job {
-                    Job::Put(blocks, reply) => (self.put(blocks), reply, false),
+                    Job::Put(blocks, reply) | Job::Fetched(blocks, reply) => (self.put(blocks), reply, false),
                     Job::Remove(cids, reply) => {
                         self.core.removing.fetch_add(1, Ordering::AcqRel);
                         (self.remove(&cids), reply, false)
@@ -248,10 +257,24 @@ impl Writer {
             for reply in replies {
                 let _ = reply.send(duplicate(&result));
             }
+            if let Some(before) = fetched_from {
+                self.downloaded(self.core.written.load(Ordering::Acquire) - before);
+            }
         }
         if let Err(e) = self.flush() {
             tracing::warn!(error = %e, "the block store could not be flushed at its end");
         }
+    }
+
+    fn downloaded(&mut self, bytes: u64) {
+        let running = self.download.take().filter(|(_, last)| last.elapsed() < DOWNLOAD_PAUSE);
+        let mut download = running.map(|(download, _)| download).unwrap_or_default();
+        let (file, end) = {
+            let active = self.core.active();
+            (Arc::clone(&active.file), active.end)
+        };
+        download.wrote(&file, end, bytes);
+        self.download = Some((download, time::now()));
     }
 
     fn present(&self, key: &BlockKey) -> bool {

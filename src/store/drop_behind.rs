@@ -1,0 +1,60 @@
+//! Keeps a long download from filling the page cache.
+//!
+//! Taking fresh pages was a third of the time of a large fetch, and it evicts the blocks that other peers ask for. Pages
+//! that are dropped soon after they were written are used again at once.
+
+use std::{fs::File, num::NonZeroU64};
+
+use rustix::fs::{Advice, fadvise};
+
+/// So many bytes of a download stay cached, so that smaller ones are read back from memory.
+const KEPT_BYTES: u64 = 64 << 20;
+/// Pages are dropped after this many bytes.
+const STEP_BYTES: u64 = 8 << 20;
+/// The latest bytes stay too: a reader may follow closely.
+const LAG_BYTES: u64 = 16 << 20;
+/// The kernel drops only pages that have reached the disk, so each range is named this many times.
+const REPEATS: u64 = 4;
+
+/// The progress of a download.
+#[derive(Default)]
+pub(crate) struct DropBehind {
+    written: u64,
+}
+
+impl DropBehind {
+    /// Notes `bytes` that end at offset `end` of the file. It starts writes to the disk, but does not wait for them.
+    pub(crate) fn wrote(&mut self, file: &File, end: u64, bytes: u64) {
+        if let Some((from, length)) = self.to_drop(end, bytes) {
+            let _ = fadvise(file, from, Some(length), Advice::DontNeed);
+        }
+    }
+
+    fn to_drop(&mut self, end: u64, bytes: u64) -> Option<(u64, NonZeroU64)> {
+        let before = self.written;
+        self.written += bytes;
+        if self.written / STEP_BYTES == before / STEP_BYTES {
+            return None;
+        }
+        let to = end.saturating_sub(LAG_BYTES);
+        let length = self.written.saturating_sub(KEPT_BYTES + LAG_BYTES).min(REPEATS * STEP_BYTES).min(to);
+        Some((to - length, NonZeroU64::new(length)?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_start_and_the_end_of_a_download_stay_cached() {
+        const MIB: u64 = 1 << 20;
+        let mut download = DropBehind::default();
+        // It begins 10 MiB into the file.
+        let ranges = (11..=210).filter_map(|end| download.to_drop(end * MIB, MIB));
+        let dropped: BTreeSet<_> = ranges.flat_map(|(from, length)| from / MIB..(from + length.get()) / MIB).collect();
+        assert_eq!(dropped, (10 + 64..210 - 16).collect());
+    }
+}
