@@ -57,6 +57,7 @@ pub mod fuzz {
         ("json", dag::fuzz::json),
         ("metadata", metadata::fuzz),
         ("moving", content::repo_transfer::fuzz::moving),
+        ("net", net::fuzz::decoders),
         ("path", dag::fuzz::path),
         ("rows", rows),
         ("rules", content::fuzz::rules),

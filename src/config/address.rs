@@ -42,12 +42,23 @@ pub fn swarm(text: &str) -> Result<Multiaddr, ConfigError> {
     let parts: Vec<Protocol<'_>> = address.iter().collect();
     match parts[..] {
         [Protocol::Ip4(_) | Protocol::Ip6(_), Protocol::Tcp(_)]
-        | [Protocol::Ip4(_) | Protocol::Ip6(_), Protocol::Tcp(_), Protocol::Ws(_)]
+        | [Protocol::Ip4(_) | Protocol::Ip6(_), Protocol::Tcp(_), Protocol::Ws(_) | Protocol::Wss(_)]
+        | [Protocol::Ip4(_) | Protocol::Ip6(_), Protocol::Tcp(_), Protocol::Tls, Protocol::Ws(_)]
         | [Protocol::Ip4(_) | Protocol::Ip6(_), Protocol::Udp(_), Protocol::QuicV1] => Ok(address),
-        _ => {
-            Err(wrong(text, "only /ip4|ip6/ADDRESS/tcp/PORT, …/tcp/PORT/ws and …/udp/PORT/quic-v1 can be listened on"))
-        }
+        _ => Err(wrong(
+            text,
+            "only /ip4|ip6/ADDRESS/tcp/PORT, …/tcp/PORT/ws, …/tcp/PORT/tls/ws and …/udp/PORT/quic-v1 can be listened on",
+        )),
     }
+}
+
+/// An address to announce: as [`swarm`], or with a DNS name, which a certificate needs.
+pub(super) fn announced(text: &str) -> Result<Multiaddr, ConfigError> {
+    let address = peer(text)?;
+    let numbered = address.replace(0, |host| {
+        matches!(host, Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)).then(|| Protocol::Ip4([0; 4].into()))
+    });
+    if numbered.is_some_and(|numbered| swarm(&numbered.to_string()).is_ok()) { Ok(address) } else { swarm(text) }
 }
 
 /// Host and port of an API: HOST:PORT, `http://HOST:PORT`, or a multiaddress with `/tcp/`.

@@ -111,7 +111,7 @@ pub const KEYS: &[Key] = &[
     Key {
         name: "swarm.listen",
         variable: "IPFS_KIT_SWARM_LISTEN",
-        shape: Shape::List("multiaddresses with /tcp/PORT or /udp/PORT/quic-v1"),
+        shape: Shape::List("multiaddresses with /tcp/PORT, /tcp/PORT/ws, /tcp/PORT/tls/ws or /udp/PORT/quic-v1"),
         about: "where the swarm listens",
         unset: "port 4001 of IPv4 and IPv6 over TCP and QUIC, or free ports when it is taken",
         set: |config, value| {
@@ -128,12 +128,14 @@ pub const KEYS: &[Key] = &[
         about: "addresses to announce besides the listen addresses, such as a forwarded port's",
         unset: "none",
         set: |config, value| {
-            let addresses = list(value)?.iter().map(|text| address::swarm(text));
+            let addresses = list(value)?.iter().map(|text| address::announced(text));
             config.announce = addresses.collect::<Result<_, _>>().map_err(unusable)?;
             Ok(())
         },
         show: |config| shown(&config.announce),
     },
+    outside::CERTIFICATE,
+    outside::CERTIFICATE_KEY,
     Key {
         name: "swarm.connections",
         variable: "IPFS_KIT_SWARM_CONNECTIONS",
@@ -146,6 +148,8 @@ pub const KEYS: &[Key] = &[
         },
         show: |config| Value::Number(config.limits.connections.into()),
     },
+    outside::LOW_WATER,
+    outside::PER_ADDRESS,
     Key {
         name: "swarm.connections_per_peer",
         variable: "IPFS_KIT_SWARM_CONNECTIONS_PER_PEER",
@@ -195,6 +199,7 @@ pub const KEYS: &[Key] = &[
         show: |config| Value::Number(config.limits.known_peers as u64),
     },
     outside::PROFILE,
+    outside::PROVIDE,
     outside::FILTERS,
     outside::UPLOAD,
     outside::DOWNLOAD,

@@ -6,6 +6,7 @@
 
 pub mod address;
 mod cluster_keys;
+mod connectivity;
 pub mod duration;
 mod edit;
 pub mod error;

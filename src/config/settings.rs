@@ -7,17 +7,13 @@ use std::{
 };
 
 use super::{
-    Config, ConfigError, address,
+    Config, ConfigError,
     keys::{self, KEYS, Key},
     repo::DEFAULT_FOLDER,
     tree::{self, Content, Node, Position},
     value::Value,
 };
-use crate::{
-    base::PeerId,
-    cluster::settings::members::MemberValues,
-    net::{Connectivity, RateLimits},
-};
+use crate::{base::PeerId, cluster::settings::members::MemberValues};
 
 pub use super::origin::Origin;
 
@@ -250,36 +246,6 @@ impl Settings {
             Some((_, value, _)) if keys::OUTSIDE_CONFIG.contains(&key.name) => value.clone(),
             _ => key.value(config),
         }
-    }
-
-    /// How the node finds peers and is reached by them.
-    pub fn connectivity(&self, config: &Config) -> Result<Connectivity, ConfigError> {
-        let value = |name| keys::find(name).map_or(Value::Unset, |key| self.value(key, config));
-        let mut connectivity = Connectivity::default();
-        if let Value::Text(profile) = value("network.profile") {
-            connectivity.profile = profile.parse().map_err(|reason| ConfigError::Setting { reason })?;
-        }
-        if let Value::List(peers) = value("discovery.peering") {
-            connectivity.peering = peers.iter().map(|text| address::peer(text)).collect::<Result<_, _>>()?;
-        }
-        if let Value::Text(name) = value("discovery.rendezvous") {
-            connectivity.rendezvous = Some(name);
-        }
-        if let Value::List(filters) = value("network.filters") {
-            let filters = filters.iter().map(|text| text.parse().map_err(|reason| ConfigError::Setting { reason }));
-            connectivity.filters = filters.collect::<Result<_, _>>()?;
-        }
-        let rate = |name| match value(name) {
-            Value::Bytes(bytes) => bytes,
-            _ => 0,
-        };
-        connectivity.rates = RateLimits {
-            upload: rate("network.upload"),
-            download: rate("network.download"),
-            peer_upload: rate("network.peer_upload"),
-            peer_download: rate("network.peer_download"),
-        };
-        Ok(connectivity)
     }
 
     /// The name of the space in which records about CIDs are shared, if any, and the authors whose records are taken.

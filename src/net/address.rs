@@ -121,6 +121,16 @@ pub(super) fn ip(address: &Multiaddr) -> Option<IpAddr> {
     }
 }
 
+/// What limits per address count: the IPv4 address, or the /56 network of an IPv6 one, which one site commonly has. `None`
+/// for `localhost`, from which a reverse proxy passes on all its clients.
+pub(super) fn origin(ip: IpAddr) -> Option<IpAddr> {
+    match ip {
+        IpAddr::V4(Ipv4Addr::LOCALHOST) | IpAddr::V6(Ipv6Addr::LOCALHOST) => None,
+        IpAddr::V4(_) => Some(ip),
+        IpAddr::V6(ip) => Some(Ipv6Addr::from_bits(ip.to_bits() & (u128::MAX << 72)).into()),
+    }
+}
+
 /// Whether the address is a private or link-local IP address.
 pub(super) fn is_private(address: &Multiaddr) -> bool {
     ip(address).is_some_and(|ip| !ip.is_loopback()) && is_local_or_named(address)

@@ -6,10 +6,14 @@
 //! then `streams/`.
 
 mod address;
+mod certificate;
 mod dht;
 mod discovery;
 mod error;
 mod filters;
+#[cfg(any(fuzzing, test))]
+pub(crate) mod fuzz;
+mod gate;
 mod gossip;
 mod mdns;
 mod muxer;
@@ -28,6 +32,7 @@ mod swarm;
 mod swarm_key;
 #[cfg(test)]
 mod tests;
+mod tls_buffers;
 mod tls_client;
 mod transport;
 
@@ -57,6 +62,7 @@ const MAX_PORTS: usize = 16;
 const LAN_DHT: &str = "/ipfs/lan/kad/1.0.0";
 const PUBLIC_DHT: &str = "/ipfs/kad/1.0.0";
 
+pub use certificate::WebSocketCertificate;
 #[cfg(any(fuzzing, test))]
 pub(crate) use dht::fuzz::message as fuzz_dht;
 pub use dht::{Dht, DhtStore, MemoryDhtStore, ProviderRecord, StoreChange, StoreRecord};
@@ -138,14 +144,15 @@ impl Net {
         let state = Arc::new(SwarmState::new());
         let (commands, command_queue) = mpsc::channel(MAX_COMMANDS);
         let (validations, validation_queue) = mpsc::channel(MAX_VALIDATIONS);
-        let dialer =
-            Dialer { commands: commands.clone(), book: book.clone(), state: state.clone(), limit: limits.dial_timeout };
-        let (streams, behaviour) = Streams::new(
-            limits.inbound_streams_per_connection,
-            limits.open_timeout,
-            connectivity.rates,
-            dialer.clone(),
-        );
+        let dialer = Dialer {
+            commands: commands.clone(),
+            book: book.clone(),
+            state: state.clone(),
+            limit: limits.dial_timeout,
+            has_swarm_key: connectivity.swarm_key.is_some(),
+        };
+        let (streams, behaviour) =
+            Streams::new(limits.inbound_streams_per_connection, limits.open_timeout, &connectivity, dialer.clone());
         options.announce.iter().for_each(|announced| state.add_external_addr(address::split(announced).0));
         let origins = (book.clone(), state.clone());
         let (kept, pending_writes, saved_peers) =
@@ -187,6 +194,7 @@ impl Net {
             dht: dhts.clone(),
             gossip: gossip::Driver::new(validations, dropped.clone(), limits.gossip_message_bytes),
             connections: limits.connections,
+            low_water: connectivity.low_water,
             idle_timeout: limits.idle_timeout,
         };
         service.listen(&options.listen, &options.announce).await?;

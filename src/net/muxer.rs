@@ -1,26 +1,34 @@
-//! Yamux with receive windows for distant peers.
+//! Yamux with large frames, and receive windows for distant peers; libp2p's wrapper of the crate can set neither.
 //!
 //! js-libp2p sends a frame as large as the window it is given, and the yamux crate ends a connection over a frame of more
 //! than 1 MiB. [`SplitFrames`] cuts such frames up before the crate reads them.
 
 use std::{
-    io,
+    collections::VecDeque,
+    io, iter,
     pin::Pin,
     task::{Context, Poll, ready},
 };
 
-use futures::{AsyncRead, AsyncWrite, future::Ready};
-use libp2p::{
-    core::{
-        UpgradeInfo,
-        upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade},
-    },
-    yamux,
+use futures::{
+    AsyncRead, AsyncWrite,
+    future::{Ready, ok},
 };
+use libp2p::core::{
+    UpgradeInfo,
+    muxing::{StreamMuxer, StreamMuxerEvent},
+    upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade},
+};
+use yamux::{Config, Connection, ConnectionError, DEFAULT_CREDIT, Mode, Stream};
 
-/// The stream limit of a connection. The crate reserves 256 KiB of a fixed 1 GiB for each; windows grow into the rest,
-/// which is 16 MiB.
-const MAX_STREAMS: usize = 4096 - 64;
+/// The stream limit of a connection.
+const MAX_STREAMS: usize = 4032;
+/// By how many bytes the receive windows of a connection may grow in all.
+const WINDOW_GROWTH: usize = 16 << 20;
+/// Inbound streams that wait for the swarm; more are reset. A peer opens no more before it gets an answer.
+const MAX_WAITING: usize = 256;
+/// The body of a frame that is sent: with its header it fills four TLS records, and takes one system call.
+const SENT_BODY: usize = (64 << 10) - HEADER_BYTES;
 /// The largest body of a frame that the crate reads, in bytes.
 const MAX_BODY: u32 = 1024 * 1024;
 
@@ -34,38 +42,76 @@ const OPENING_FLAGS: u8 = 0b11;
 #[derive(Clone)]
 pub(super) struct Yamux;
 
-fn config() -> yamux::Config {
-    let mut config = yamux::Config::default();
-    config.set_max_num_streams(MAX_STREAMS);
-    config
-}
-
 impl UpgradeInfo for Yamux {
     type Info = &'static str;
-    type InfoIter = <yamux::Config as UpgradeInfo>::InfoIter;
+    type InfoIter = iter::Once<&'static str>;
 
     fn protocol_info(&self) -> Self::InfoIter {
-        config().protocol_info()
+        iter::once("/yamux/1.0.0")
     }
 }
 
-impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> InboundConnectionUpgrade<C> for Yamux {
-    type Output = yamux::Muxer<SplitFrames<C>>;
+impl<C: AsyncRead + AsyncWrite + Unpin> InboundConnectionUpgrade<C> for Yamux {
+    type Output = Muxer<C>;
     type Error = io::Error;
-    type Future = Ready<io::Result<Self::Output>>;
+    type Future = Ready<io::Result<Muxer<C>>>;
 
-    fn upgrade_inbound(self, socket: C, name: &'static str) -> Self::Future {
-        config().upgrade_inbound(SplitFrames::new(socket), name)
+    fn upgrade_inbound(self, socket: C, _: &'static str) -> Self::Future {
+        ok(Muxer::new(socket, Mode::Server))
     }
 }
 
-impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> OutboundConnectionUpgrade<C> for Yamux {
-    type Output = yamux::Muxer<SplitFrames<C>>;
+impl<C: AsyncRead + AsyncWrite + Unpin> OutboundConnectionUpgrade<C> for Yamux {
+    type Output = Muxer<C>;
     type Error = io::Error;
-    type Future = Ready<io::Result<Self::Output>>;
+    type Future = Ready<io::Result<Muxer<C>>>;
 
-    fn upgrade_outbound(self, socket: C, name: &'static str) -> Self::Future {
-        config().upgrade_outbound(SplitFrames::new(socket), name)
+    fn upgrade_outbound(self, socket: C, _: &'static str) -> Self::Future {
+        ok(Muxer::new(socket, Mode::Client))
+    }
+}
+
+/// A Yamux connection. Only [`StreamMuxer::poll`] reads and writes; the swarm calls it before each `poll_inbound`.
+pub(super) struct Muxer<C> {
+    connection: Connection<SplitFrames<C>>,
+    inbound: VecDeque<Stream>,
+}
+
+impl<C: AsyncRead + AsyncWrite + Unpin> Muxer<C> {
+    fn new(socket: C, mode: Mode) -> Self {
+        let mut config = Config::default();
+        config
+            .set_max_num_streams(MAX_STREAMS)
+            .set_max_connection_receive_window(Some(MAX_STREAMS * DEFAULT_CREDIT as usize + WINDOW_GROWTH))
+            .set_split_send_size(SENT_BODY);
+        Muxer { connection: Connection::new(SplitFrames::new(socket), config, mode), inbound: VecDeque::new() }
+    }
+}
+
+impl<C: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Muxer<C> {
+    type Substream = Stream;
+    type Error = ConnectionError;
+
+    fn poll_inbound(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<Stream, ConnectionError>> {
+        self.inbound.pop_front().map_or(Poll::Pending, |stream| Poll::Ready(Ok(stream)))
+    }
+
+    fn poll_outbound(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<Stream, ConnectionError>> {
+        self.connection.poll_new_outbound(cx)
+    }
+
+    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
+        self.connection.poll_close(cx)
+    }
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<StreamMuxerEvent, ConnectionError>> {
+        let stream = ready!(self.connection.poll_next_inbound(cx)).ok_or(ConnectionError::Closed)??;
+        if self.inbound.len() < MAX_WAITING {
+            self.inbound.push_back(stream);
+        }
+        // The socket may have more.
+        cx.waker().wake_by_ref();
+        Poll::Pending
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{filters::AddressFilter, streams::RateLimits, swarm_key::SwarmKey};
+use super::{certificate::WebSocketCertificate, filters::AddressFilter, streams::RateLimits, swarm_key::SwarmKey};
 use crate::base::{Keypair, Multiaddr};
 
 /// Settings of the network.
@@ -93,6 +93,26 @@ pub struct Connectivity {
     pub rendezvous: Option<String>,
     /// Limits of the bytes exchanged in a second.
     pub rates: RateLimits,
+    /// Whether every stored block is announced, and not only the roots; `None` follows the profile.
+    pub provide_all: Option<bool>,
+    /// The certificate for listen addresses that end in `/tls/ws` or `/wss`.
+    pub certificate: Option<WebSocketCertificate>,
+    /// The most inbound connections from one IP address, protected peers and `localhost` aside; `None` is
+    /// [`Connectivity::PER_ADDRESS`].
+    pub connections_per_address: Option<u32>,
+    /// How many connections stay when [`NetLimits::connections`] is near and idle ones are closed; `None` closes only as
+    /// many as new ones need.
+    pub low_water: Option<u32>,
+}
+
+impl Connectivity {
+    /// The default of [`Connectivity::connections_per_address`].
+    pub const PER_ADDRESS: u32 = 128;
+
+    /// Whether every stored block is announced. Peers of a local network ask each other directly, so roots suffice there.
+    pub fn provides_all(&self) -> bool {
+        self.provide_all.unwrap_or(matches!(self.profile, Profile::Public | Profile::Server))
+    }
 }
 
 /// Limits on connections, streams and memory.

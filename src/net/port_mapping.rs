@@ -153,6 +153,17 @@ pub(super) async fn run(listen: Vec<Multiaddr>, opened: mpsc::Sender<Multiaddr>)
     }
 }
 
+/// Reads any bytes as each kind of answer.
+#[cfg(any(fuzzing, test))]
+pub(super) fn fuzz(answer: &[u8]) {
+    let found = [
+        pcp_answer(answer, &[0; 12]).is_some(),
+        pmp_port(answer, Transport::Tcp).is_some(),
+        pmp_address(answer).is_some(),
+    ];
+    assert!(found.iter().filter(|found| **found).count() <= 1, "one answer is of two kinds");
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

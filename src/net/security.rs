@@ -2,11 +2,7 @@
 
 use std::io;
 
-use futures::{
-    AsyncRead, AsyncWrite,
-    future::BoxFuture,
-    io::{BufReader, BufWriter},
-};
+use futures::{AsyncRead, AsyncWrite, future::BoxFuture};
 use libp2p::{
     core::{
         UpgradeInfo,
@@ -15,13 +11,12 @@ use libp2p::{
     noise, tls,
 };
 
-use super::{error::NetError, tls_client::TlsClient};
+use super::{
+    error::NetError,
+    tls_buffers::{HoldHeader, ReadAhead},
+    tls_client::TlsClient,
+};
 use crate::base::{Keypair, PeerId};
-
-/// Below TLS, which reads 4 KiB at a time.
-const READ_BYTES: usize = 32 * 1024;
-/// Above TLS, which sends each write by itself: room for a Yamux frame with its header.
-const WRITE_BYTES: usize = 17 * 1024;
 
 pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
@@ -67,7 +62,7 @@ fn boxed((peer, io): (PeerId, impl Duplex + 'static)) -> (PeerId, Socket) {
 }
 
 fn buffered((peer, io): (PeerId, impl Duplex + 'static)) -> (PeerId, Socket) {
-    boxed((peer, BufWriter::with_capacity(WRITE_BYTES, io)))
+    boxed((peer, HoldHeader::new(io)))
 }
 
 impl<C: Duplex + 'static> InboundConnectionUpgrade<C> for Security {
@@ -78,7 +73,7 @@ impl<C: Duplex + 'static> InboundConnectionUpgrade<C> for Security {
     fn upgrade_inbound(self, socket: C, name: &'static str) -> Upgraded {
         Box::pin(async move {
             if is_tls(name) {
-                let socket = BufReader::with_capacity(READ_BYTES, socket);
+                let socket = ReadAhead::new(socket);
                 self.tls_server.upgrade_inbound(socket, name).await.map(buffered).map_err(io::Error::other)
             } else {
                 self.noise.upgrade_inbound(socket, name).await.map(boxed).map_err(io::Error::other)
@@ -95,7 +90,7 @@ impl<C: Duplex + 'static> OutboundConnectionUpgrade<C> for Security {
     fn upgrade_outbound(self, socket: C, name: &'static str) -> Upgraded {
         Box::pin(async move {
             if is_tls(name) {
-                self.tls_client.connect(BufReader::with_capacity(READ_BYTES, socket)).await.map(buffered)
+                self.tls_client.connect(ReadAhead::new(socket)).await.map(buffered)
             } else {
                 self.noise.upgrade_outbound(socket, name).await.map(boxed).map_err(io::Error::other)
             }

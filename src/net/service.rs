@@ -56,6 +56,8 @@ pub(super) struct Service {
     pub(super) metrics: Metrics,
     /// The connection limit.
     pub(super) connections: u32,
+    /// How many connections a trim leaves.
+    pub(super) low_water: Option<u32>,
     /// How long an idle connection stays open.
     pub(super) idle_timeout: Duration,
 }
@@ -149,7 +151,7 @@ impl Service {
 
     /// Trims the least valuable connections when the limit is near.
     fn make_room(&mut self, fresh: ConnectionId) {
-        for connection in self.swarm.behaviour().streams.surplus(fresh, self.connections) {
+        for connection in self.swarm.behaviour().streams.surplus(fresh, self.connections, self.low_water) {
             tracing::debug!(%connection, "closing a connection to make room");
             self.swarm.close_connection(connection);
         }
@@ -169,8 +171,8 @@ impl Service {
                 TransportError::Other(error) => failed(error),
                 TransportError::MultiaddrNotSupported(_) => NetError::BadAddress {
                     address: address.to_string(),
-                    reason: "only /ip4|ip6/ADDRESS/tcp/PORT, …/tcp/PORT/ws and …/udp/PORT/quic-v1 can be listened on, and with \
-                             a swarm key only the first"
+                    reason: "only /ip4|ip6/ADDRESS/tcp/PORT, …/tcp/PORT/ws, …/udp/PORT/quic-v1 and, with swarm.certificate, \
+                             …/tcp/PORT/tls/ws can be listened on, and with a swarm key only the first"
                         .into(),
                 },
             })?;

@@ -213,6 +213,9 @@ async fn assemble(
     let exchange = Exchange::start(net.clone(), routing.clone(), repo.blocks().clone(), tasks);
     let content = with_block_timeout(Content::new(repo.clone(), Some(exchange.clone()), Some(routing.clone())), config);
     routing.set_roots(reprovide::pages(repo.clone()));
+    if connectivity.provides_all() {
+        routing.provide_blocks(repo.blocks().clone(), repo.soft().clone());
+    }
     let mut registry = Registry::builtin();
     registry.extend(handlers);
     let cores = || std::thread::available_parallelism().map_or(1, |n| n.get() as u32);

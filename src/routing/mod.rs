@@ -4,6 +4,8 @@
 //! 0.5; scores survive a restart; a search returns known candidates before any network traffic. Start reading at
 //! [`service`], then [`reputation`].
 
+mod all_blocks;
+mod announcer;
 pub mod find;
 pub mod provide;
 pub mod rank;

@@ -10,12 +10,17 @@ use super::{
 use crate::{
     base::PeerId,
     cluster::model::needs::Feature,
-    net::{AddressFilter, Profile},
+    net::{AddressFilter, Connectivity, Profile},
 };
 
 /// Their names.
 pub(in super::super) const OUTSIDE_CONFIG: &[&str] = &[
+    "swarm.certificate",
+    "swarm.certificate_key",
+    "swarm.low_water",
+    "swarm.connections_per_address",
     "network.profile",
+    "network.provide",
     "network.filters",
     "network.upload",
     "network.download",
@@ -39,6 +44,54 @@ const fn rate(name: &'static str, variable: &'static str, about: &'static str) -
     let (shape, unset) = (Shape::Bytes(0, 1 << 40), "");
     Key { name, variable, shape, about, unset, set: |_, value| number(value).map(drop), show: |_| Value::Bytes(0) }
 }
+
+pub(super) const CERTIFICATE: Key = Key {
+    name: "swarm.certificate",
+    variable: "IPFS_KIT_SWARM_CERTIFICATE",
+    shape: Shape::Text("a path"),
+    about: "the certificate chain for /tls/ws in PEM, read at the start; its last certificate is trusted in peers too",
+    unset: "none",
+    set: |_, value| text(value).map(drop),
+    show: |_| Value::Unset,
+};
+
+pub(super) const CERTIFICATE_KEY: Key = Key {
+    name: "swarm.certificate_key",
+    variable: "IPFS_KIT_SWARM_CERTIFICATE_KEY",
+    about: "its private key in PEM",
+    unset: "the certificate's file",
+    ..CERTIFICATE
+};
+
+pub(super) const LOW_WATER: Key = Key {
+    name: "swarm.low_water",
+    variable: "IPFS_KIT_SWARM_LOW_WATER",
+    shape: Shape::Number(0, 100_000),
+    about: "near swarm.connections, idle connections are closed until this many are left; 0 closes only as many as new ones need",
+    unset: "",
+    set: |_, value| number(value).map(drop),
+    show: |_| Value::Number(0),
+};
+
+pub(super) const PER_ADDRESS: Key = Key {
+    name: "swarm.connections_per_address",
+    variable: "IPFS_KIT_SWARM_CONNECTIONS_PER_ADDRESS",
+    shape: Shape::Number(1, 100_000),
+    about: "most inbound connections from one IPv4 address or IPv6 /56 network, localhost and protected peers aside",
+    unset: "",
+    set: |_, value| number(value).map(drop),
+    show: |_| Value::Number(Connectivity::PER_ADDRESS as u64),
+};
+
+pub(super) const PROVIDE: Key = Key {
+    name: "network.provide",
+    variable: "IPFS_KIT_NETWORK_PROVIDE",
+    shape: Shape::Choice(&["roots", "all"]),
+    about: "what is announced in the DHT: what was added or pinned, or every block of the repo too",
+    unset: "all with the profiles public and server, else roots",
+    set: |_, value| text(value).map(drop),
+    show: |_| Value::Unset,
+};
 
 pub(super) const PROFILE: Key = Key {
     name: "network.profile",

@@ -190,6 +190,11 @@ impl Dht {
             let now = time::unix_ms();
             keys.iter().for_each(|key| records.add_own(key, now));
         }
+        self.announce_all(keys).await
+    }
+
+    /// As [`Dht::provide_all`], without a record here, which would take memory.
+    pub(crate) async fn announce_all(&self, keys: &[Vec<u8>]) -> Result<Vec<usize>, NetError> {
         // Without any peer a lookup per key would be wasted time, as for many pins on an offline machine.
         if self.is_alone() {
             return Ok(vec![0; keys.len()]);

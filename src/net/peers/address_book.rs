@@ -147,7 +147,7 @@ impl AddressBook {
     }
 
     /// Whether the operator or the cluster gave the address.
-    pub(super) fn is_trusted(&self, address: &Multiaddr) -> bool {
+    pub(in super::super) fn is_trusted(&self, address: &Multiaddr) -> bool {
         self.inner().trusted.contains(&address::split(address).0)
     }
 

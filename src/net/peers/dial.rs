@@ -1,4 +1,5 @@
-//! Dials peers by commands to the swarm task: TCP first, then QUIC, then relays, each when those before fail or are slow.
+//! Dials peers by commands to the swarm task: one transport after another and then relays, each when those before fail or
+//! are slow.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +14,7 @@ use super::{
 };
 use crate::base::{Multiaddr, PeerId};
 
-/// The head start of each: between near machines the throughput of TCP is twice that of QUIC.
+/// The head start of each.
 const HEAD_START: Duration = Duration::from_millis(500);
 /// How long to wait for the identify message of a new connection.
 const IDENTIFY_WAIT: Duration = Duration::from_secs(1);
@@ -40,6 +41,17 @@ pub(in super::super) struct Dialer {
     pub(in super::super) book: Arc<AddressBook>,
     pub(in super::super) state: Arc<SwarmState>,
     pub(in super::super) limit: Duration,
+    pub(in super::super) has_swarm_key: bool,
+}
+
+/// The addresses that are dialled together, in order. Between near machines TCP has twice the throughput of QUIC; to a
+/// distant one QUIC saves two round trips.
+fn stages(addrs: Vec<Multiaddr>, another: bool) -> Vec<Vec<Multiaddr>> {
+    let relayed = addrs.iter().filter(|address| address::is_relayed(address) && !another).cloned().collect();
+    let direct = addrs.into_iter().filter(|address| !address::is_relayed(address)).take(MAX_ADDRESSES);
+    let is_near = address::is_local_or_named;
+    let (first, second): (Vec<_>, Vec<_>) = direct.partition(|address| address::is_tcp(address) == is_near(address));
+    [first, second, relayed].into_iter().filter(|addrs| !addrs.is_empty()).collect()
 }
 
 impl Dialer {
@@ -73,10 +85,7 @@ impl Dialer {
         addrs: Vec<Multiaddr>,
         another: bool,
     ) -> Result<PeerId, NetError> {
-        let relayed = addrs.iter().filter(|address| address::is_relayed(address) && !another).cloned().collect();
-        let direct = addrs.into_iter().filter(|address| !address::is_relayed(address)).take(MAX_ADDRESSES);
-        let (tcp, other): (Vec<_>, Vec<_>) = direct.partition(address::is_tcp);
-        let mut stages: Vec<Vec<_>> = [tcp, other, relayed].into_iter().filter(|addrs| !addrs.is_empty()).collect();
+        let mut stages = stages(addrs, another);
         if stages.is_empty() {
             stages.push(Vec::new());
         }
@@ -93,9 +102,17 @@ impl Dialer {
                 }
             }
         };
+        // A peer with another key cannot say so.
+        let what =
+            if self.has_swarm_key { "dialling a peer, which needs this node's swarm key," } else { "dialling a peer" };
         match tokio::time::timeout(self.limit, attempt).await {
+            Ok(Err(NetError::Unreachable { target, reason })) if self.has_swarm_key => {
+                let reason =
+                    format!("{reason}; this node reaches only peers with its swarm key, and only by …/tcp/PORT");
+                Err(NetError::Unreachable { target, reason })
+            }
             Ok(done) => done,
-            Err(_) => Err(NetError::Timeout { what: "dialling a peer", limit: self.limit }),
+            Err(_) => Err(NetError::Timeout { what, limit: self.limit }),
         }
     }
 
@@ -122,5 +139,19 @@ impl Dialer {
                 done => return done,
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn near_peers_are_dialled_by_tcp_first_and_distant_ones_by_quic() {
+        let at =
+            |host| ["tcp/1", "udp/1/quic-v1"].map(|port| format!("/ip4/{host}/{port}").parse::<Multiaddr>().unwrap());
+        let ([near_tcp, near_quic], [far_tcp, far_quic]) = (at("10.0.0.1"), at("198.51.100.1"));
+        let all = vec![far_tcp.clone(), far_quic.clone(), near_tcp.clone(), near_quic.clone()];
+        assert_eq!(stages(all, false), [[far_quic, near_tcp], [far_tcp, near_quic]]);
     }
 }

@@ -96,7 +96,7 @@ impl Peers {
         }
         if !address::is_supported(&bare) {
             let reason =
-                "only …/tcp/PORT, …/tcp/PORT/ws and …/udp/PORT/quic-v1 of a host that is named or numbered are".into();
+                "only …/tcp/PORT, …/ws, …/tls/ws and …/udp/PORT/quic-v1 of a host that is named or numbered are".into();
             return Err(NetError::BadAddress { address: address.to_string(), reason });
         }
         if self.dialer.book.is_own(&bare) {

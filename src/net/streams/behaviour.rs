@@ -27,15 +27,17 @@ pub(crate) struct Behaviour {
     shared: Arc<SharedState>,
     fresh: HashMap<ConnectionId, Arc<Connection>>,
     pub(in crate::net) protected: super::ProtectedPeers,
+    /// The most inbound connections of one [`address::origin`].
+    per_address: usize,
 }
 
 impl Behaviour {
-    pub(super) fn new(shared: Arc<SharedState>, protected: super::ProtectedPeers) -> Self {
-        Behaviour { shared, fresh: HashMap::new(), protected }
+    pub(super) fn new(shared: Arc<SharedState>, protected: super::ProtectedPeers, per_address: usize) -> Self {
+        Behaviour { shared, fresh: HashMap::new(), protected, per_address }
     }
 
     /// The connections to close after `fresh` was opened, when the limit of `connections` is near.
-    pub(crate) fn surplus(&self, fresh: ConnectionId, connections: u32) -> Vec<ConnectionId> {
+    pub(crate) fn surplus(&self, fresh: ConnectionId, connections: u32, low_water: Option<u32>) -> Vec<ConnectionId> {
         let table = self.shared.table();
         let staying = table.entries().filter(|(.., conn)| !conn.closing.load(Ordering::Relaxed));
         let slots: Vec<_> = staying
@@ -53,13 +55,21 @@ impl Behaviour {
                 }
             })
             .collect();
-        let surplus = trim::surplus(&slots, fresh, TrimTarget::below(connections), time::since_boot());
+        let surplus = trim::surplus(&slots, fresh, TrimTarget::below(connections, low_water), time::since_boot());
         for (_, id, _, conn) in table.entries() {
             if surplus.contains(&id) {
                 conn.closing.store(true, Ordering::Relaxed);
             }
         }
         surplus
+    }
+
+    /// Whether an IP address has all the inbound connections that it may have.
+    fn is_crowded(&self, remote: &Multiaddr) -> bool {
+        let Some(origin) = address::ip(remote).and_then(address::origin) else { return false };
+        let table = self.shared.table();
+        let inbound = table.entries().filter(|(_, _, dialled, _)| !dialled);
+        inbound.filter(|(.., conn)| conn.from.and_then(address::origin) == Some(origin)).count() >= self.per_address
     }
 
     fn handler(&mut self, id: ConnectionId, peer: PeerId, remote: &Multiaddr, relayed: bool) -> Handler {
@@ -81,6 +91,9 @@ impl NetworkBehaviour for Behaviour {
         local: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
+        if !self.protected.has(&peer) && self.is_crowded(remote) {
+            return Err(ConnectionDenied::new("its IP address is at the limit of swarm.connections_per_address"));
+        }
         Ok(self.handler(id, peer, remote, address::is_relayed(local)))
     }
 

@@ -31,7 +31,7 @@ use self::{
     shared::{AcceptedProtocol, Connection, HandlerCommand, OpenError, SharedState, StreamGuard},
     table::Pick,
 };
-use super::{error::NetError, peers::Dialer};
+use super::{error::NetError, options::Connectivity, peers::Dialer};
 use crate::base::{PeerId, time};
 
 /// The time limit of dialling a second connection; after it the stream uses the first.
@@ -95,10 +95,16 @@ pub struct Streams {
 
 impl Streams {
     /// The handle and its `NetworkBehaviour`.
-    pub(super) fn new(max_inbound: usize, timeout: Duration, rates: RateLimits, dialer: Dialer) -> (Self, Behaviour) {
-        let shared = Arc::new(SharedState::new(max_inbound, timeout, rates));
+    pub(super) fn new(
+        max_inbound: usize,
+        timeout: Duration,
+        connectivity: &Connectivity,
+        dialer: Dialer,
+    ) -> (Self, Behaviour) {
+        let shared = Arc::new(SharedState::new(max_inbound, timeout, connectivity.rates));
         let protected = ProtectedPeers::default();
-        let behaviour = Behaviour::new(shared.clone(), protected.clone());
+        let per_address = connectivity.connections_per_address.unwrap_or(Connectivity::PER_ADDRESS);
+        let behaviour = Behaviour::new(shared.clone(), protected.clone(), per_address as usize);
         (Streams { shared, protected, dial_locks: Arc::default(), backoffs: Arc::default(), dialer }, behaviour)
     }
 

@@ -29,14 +29,17 @@ pub(super) struct TrimCandidate<K> {
 pub(super) struct TrimTarget {
     all: usize,
     inbound: usize,
+    /// The low water mark: a trim goes on to this number, as far as there are idle connections.
+    low: usize,
 }
 
 impl TrimTarget {
     /// The target for a limit of `connections`, an eighth of them reserved for outbound ones.
-    pub(super) fn below(connections: u32) -> Self {
+    pub(super) fn below(connections: u32, low_water: Option<u32>) -> Self {
         let connections = connections as usize;
         let spare = (connections / 32).max(2).min(connections / 2);
-        TrimTarget { all: connections - spare, inbound: (connections - connections / 8).saturating_sub(spare) }
+        let inbound = (connections - connections / 8).saturating_sub(spare);
+        TrimTarget { all: connections - spare, inbound, low: low_water.map_or(usize::MAX, |low| low as usize) }
     }
 }
 
@@ -56,21 +59,27 @@ pub(super) fn surplus<K: Copy + Eq>(
     for from in connections.iter().filter_map(|connection| connection.from) {
         *per_ip.entry(from).or_default() += 1;
     }
+    let in_grace = |connection: &TrimCandidate<K>| now.saturating_sub(connection.opened) < GRACE;
     let value = |connection: &&TrimCandidate<K>| {
-        let in_grace = now.saturating_sub(connection.opened) < GRACE;
         let same_ip = connection.from.map_or(0, |from| per_ip[&from]);
-        (connection.ours, connection.theirs, in_grace, std::cmp::Reverse(same_ip), connection.dialled, connection.used)
+        (
+            connection.ours,
+            connection.theirs,
+            in_grace(connection),
+            std::cmp::Reverse(same_ip),
+            connection.dialled,
+            connection.used,
+        )
     };
     let mut candidates: Vec<_> =
         connections.iter().filter(|connection| !connection.protected && connection.id != fresh).collect();
     candidates.sort_by_key(value);
     let mut closed = Vec::new();
     for connection in candidates {
-        if all == 0 && (inbound == 0 || connection.dialled) {
-            continue;
-        }
         // When only inbound ones exceed their target, closing outbound ones does not help.
-        if connection.dialled && inbound >= all {
+        let needed = if connection.dialled { all > inbound } else { all + inbound > 0 };
+        let idle = !connection.ours && !connection.theirs && !in_grace(connection);
+        if !(needed || idle && connections.len() - closed.len() > target.low) {
             continue;
         }
         all = all.saturating_sub(1);
@@ -91,18 +100,21 @@ mod tests {
         TrimCandidate { id, protected, dialled, ours, theirs, from, opened: at, used: at }
     }
 
+    fn target(all: usize, inbound: usize) -> TrimTarget {
+        TrimTarget { all, inbound, low: usize::MAX }
+    }
+
     fn later() -> Duration {
         Duration::from_secs(1000)
     }
 
     #[test]
     fn nothing_is_trimmed_below_the_target() {
-        let target = TrimTarget::below(1024);
-        assert_eq!(target, TrimTarget { all: 992, inbound: 864 });
+        assert_eq!(TrimTarget::below(1024, None), target(992, 864));
         let connections: Vec<_> = (0..864).map(connection).collect();
-        assert!(surplus(&connections, 863, target, later()).is_empty());
+        assert!(surplus(&connections, 863, target(992, 864), later()).is_empty());
         for connections in 0..10 {
-            let target = TrimTarget::below(connections);
+            let target = TrimTarget::below(connections, None);
             assert!(target.inbound <= target.all && target.all <= connections as usize);
         }
     }
@@ -115,9 +127,7 @@ mod tests {
         connections[2].theirs = true;
         connections[3].from = None;
         connections[4].from = connections[5].from;
-        let order = |connections: &[TrimCandidate<u32>], left| {
-            surplus(connections, 7, TrimTarget { all: left, inbound: left }, later())
-        };
+        let order = |connections: &[TrimCandidate<u32>], left| surplus(connections, 7, target(left, left), later());
         // Addresses with more connections first, then the least recently used.
         assert_eq!(order(&connections, 7), [4]);
         assert_eq!(order(&connections, 0), [4, 5, 6, 3, 2, 1]);
@@ -126,13 +136,24 @@ mod tests {
     }
 
     #[test]
+    fn a_trim_goes_on_to_the_low_water_mark_with_idle_connections_only() {
+        let mut connections: Vec<_> = (0..8).map(connection).collect();
+        let trimmed =
+            |connections: &[_], all, low| surplus(connections, 7, TrimTarget { all, inbound: 8, low }, later());
+        assert_eq!(trimmed(&connections, 8, 4), [0; 0]);
+        assert_eq!(trimmed(&connections, 7, 4), [0, 1, 2, 3]);
+        (connections[0].ours, connections[1].theirs, connections[2].opened) = (true, true, later());
+        assert_eq!(trimmed(&connections, 7, 1), [3, 4, 5, 6]);
+    }
+
+    #[test]
     fn excess_inbound_connections_do_not_trim_outbound_ones() {
         let mut connections: Vec<_> = (0..8).map(connection).collect();
         for connection in &mut connections[..4] {
             connection.dialled = true;
         }
-        assert_eq!(surplus(&connections, 7, TrimTarget { all: 8, inbound: 2 }, later()), [4, 5]);
-        assert_eq!(surplus(&connections, 7, TrimTarget { all: 6, inbound: 3 }, later()), [4, 5]);
-        assert_eq!(surplus(&connections, 3, TrimTarget { all: 6, inbound: 4 }, later()).len(), 2);
+        assert_eq!(surplus(&connections, 7, target(8, 2), later()), [4, 5]);
+        assert_eq!(surplus(&connections, 7, target(6, 3), later()), [4, 5]);
+        assert_eq!(surplus(&connections, 3, target(6, 4), later()).len(), 2);
     }
 }

@@ -16,7 +16,9 @@ async fn a_swarm_key_admits_nodes_with_the_same_key_only() {
     let mut stream = soon("open", a.net.streams().open(b.id(), &[ECHO], Class::Bulk)).await.unwrap().1;
     assert_eq!(soon("ask", ask(&mut stream, b"private")).await.unwrap(), b"private");
     for other in [node(Some(key("0b"))).await, node(None).await] {
-        assert!(soon("connect", other.net.peers().connect(a.address())).await.is_err());
+        let (to, from) = (other.net.peers().connect(a.address()), a.net.peers().connect(other.address()));
+        let (to, from) = soon("connect", futures::future::join(to, from)).await;
+        assert!(to.is_err() && from.unwrap_err().to_string().contains("swarm key"));
     }
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.listen = vec!["/ip4/127.0.0.1/udp/0/quic-v1".parse().unwrap()];
@@ -37,6 +39,84 @@ async fn streams_work_over_websocket() {
     let mut stream = soon("open", a.net.streams().open(b.id(), &[ECHO], Class::Bulk)).await.unwrap().1;
     let question = vec![7; 100_000];
     assert_eq!(soon("ask", ask(&mut stream, &question)).await.unwrap(), question);
+}
+
+#[tokio::test]
+async fn secure_websocket_needs_a_certificate_that_the_dialler_trusts() {
+    let made = || rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
+    let read = |chain: &rcgen::CertifiedKey, key: &rcgen::CertifiedKey| {
+        WebSocketCertificate::from_pem(chain.cert.pem().as_bytes(), key.key_pair.serialize_pem().as_bytes())
+    };
+    let own = made();
+    assert!(read(&own, &made()).unwrap_err().contains("cannot be used"));
+    let connectivity = Connectivity { certificate: Some(read(&own, &own).unwrap()), ..Connectivity::default() };
+    let listen = vec!["/ip4/127.0.0.1/tcp/0/tls/ws".parse().unwrap()];
+    let options = || NetOptions { listen: listen.clone(), ..NetOptions::new(Keypair::generate_ed25519()) };
+    let (a, b) =
+        (Node::connected(options(), connectivity.clone()).await, Node::connected(options(), connectivity).await);
+    b.echo(&[ECHO], Class::Bulk, 4);
+    soon("connect", a.net.peers().connect(by_name(&b))).await.unwrap();
+    let mut stream = soon("open", a.net.streams().open(b.id(), &[ECHO], Class::Bulk)).await.unwrap().1;
+    assert_eq!(soon("ask", ask(&mut stream, &[7; 100_000])).await.unwrap(), [7; 100_000]);
+    assert!(soon("connect", Node::new().await.net.peers().connect(by_name(&b))).await.is_err());
+    let without = Net::start(options(), Arc::new(MemoryDhtStore::default()), &a.tasks).await;
+    assert!(without.map(drop).unwrap_err().to_string().contains("swarm.certificate"));
+}
+
+/// Passes the connections to a port on to `to`, from another loopback address.
+async fn proxy(from: [u8; 4], to: &Node) -> Multiaddr {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("/ip4/127.0.0.1/tcp/{}/p2p/{}", listener.local_addr().unwrap().port(), to.id());
+    let (target, tasks) = (to.address(), to.tasks.clone());
+    to.tasks.spawn("proxy", async move {
+        while let Ok((mut near, _)) = listener.accept().await {
+            let mut far = socket_from(from, &target).await;
+            tasks.spawn("copy", async move { drop(tokio::io::copy_bidirectional(&mut near, &mut far).await) });
+        }
+    });
+    address.parse().unwrap()
+}
+
+async fn socket_from(from: [u8; 4], to: &Multiaddr) -> tokio::net::TcpStream {
+    let Some(libp2p::multiaddr::Protocol::Tcp(port)) = to.iter().nth(1) else { panic!("{to} has no port") };
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind((from, 0).into()).unwrap();
+    socket.connect(([127, 0, 0, 1], port).into()).await.unwrap()
+}
+
+#[tokio::test]
+async fn one_address_takes_neither_all_handshakes_nor_all_connections() {
+    let mut options = NetOptions::new(Keypair::generate_ed25519());
+    (options.limits.pending_connections, options.limits.dial_timeout) = (32, Duration::from_secs(600));
+    let connectivity = Connectivity { connections_per_address: Some(2), ..Connectivity::default() };
+    let server = Node::connected(options, connectivity).await;
+    server.echo(&[ECHO], Class::Bulk, 4);
+    let mut stalled = Vec::new();
+    for _ in 0..40 {
+        stalled.push(socket_from([127, 0, 0, 2], &server.address()).await);
+    }
+    let (crowded, other) = (proxy([127, 0, 0, 3], &server).await, proxy([127, 0, 0, 4], &server).await);
+    let mut nodes = Vec::new();
+    for (address, protected, served) in [
+        (&crowded, false, true),
+        (&crowded, false, true),
+        (&crowded, false, false),
+        (&crowded, true, true),
+        (&other, false, true),
+    ] {
+        let node = Node::new().await;
+        if protected {
+            server.net.peers().protect(node.id(), "test");
+        }
+        let mut events = node.net.peers().subscribe();
+        let connected = soon("connect", node.net.peers().connect(address.clone())).await;
+        if served {
+            until(&mut events, PeerEvent::Identified(connected.unwrap())).await;
+        } else if connected.is_ok() {
+            until(&mut events, PeerEvent::Disconnected(server.id())).await;
+        }
+        nodes.push(node);
+    }
 }
 
 #[tokio::test]
@@ -65,6 +145,12 @@ async fn bulk_streams_keep_to_their_rate() {
     let started = crate::base::time::now();
     soon("ask", ask(&mut stream, &[7; 200_000])).await.unwrap();
     assert!(started.elapsed() > Duration::from_millis(400), "{:?}", started.elapsed());
+    b.net.streams().set_rates(RateLimits { download: 400_000, ..RateLimits::default() });
+    a.net.streams().set_rates(RateLimits::default());
+    let mut stream = soon("open", b.net.streams().open(a.id(), &[ECHO], Class::Bulk)).await.unwrap().1;
+    let started = crate::base::time::now();
+    soon("ask", ask(&mut stream, &[7; 200_000])).await.unwrap();
+    assert!(started.elapsed() > Duration::from_millis(300), "{:?}", started.elapsed());
 }
 
 #[tokio::test]
@@ -80,6 +166,30 @@ async fn filtered_addresses_are_neither_dialled_nor_accepted() {
     assert!(soon("connect", a.net.peers().connect(b.address())).await.is_err());
     assert!(b.net.peers().remove_filter(&filter));
     soon("connect", a.net.peers().connect(b.address())).await.unwrap();
+}
+
+/// The address of a node with `localhost` in the place of its IP address.
+fn by_name(node: &Node) -> Multiaddr {
+    node.address().to_string().replace("/ip4/127.0.0.1", "/dns4/localhost").parse().unwrap()
+}
+
+#[tokio::test]
+async fn filters_and_the_profile_apply_to_what_a_name_resolves_to() {
+    let options = || NetOptions::new(Keypair::generate_ed25519());
+    let filters = vec!["/ip4/127.0.0.0/ipcidr/8".parse().unwrap()];
+    let filtering = Node::connected(options(), Connectivity { filters, ..Connectivity::default() }).await;
+    let server = Node::connected(options(), Connectivity { profile: Profile::Server, ..Connectivity::default() }).await;
+    for listen in ["/ip4/127.0.0.1/tcp/0", "/ip4/127.0.0.1/tcp/0/ws", "/ip4/127.0.0.1/udp/0/quic-v1"] {
+        let options = NetOptions { listen: vec![listen.parse().unwrap()], ..options() };
+        let target = Node::connected(options, Connectivity::default()).await;
+        let error = soon("connect", filtering.net.peers().connect(by_name(&target))).await.unwrap_err();
+        assert!(error.to_string().contains("filter"), "{error}");
+        // As from a DHT response.
+        let unasked = server.net.peers().dialer.dial(Some(target.id()), vec![by_name(&target)], false);
+        let error = soon("dial", unasked).await.unwrap_err();
+        assert!(error.to_string().contains("profile"), "{error}");
+        soon("the operator may", server.net.peers().connect(by_name(&target))).await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,170 @@
+//! Decides which addresses are dialled and accepted, before any handshake.
+//!
+//! [`Gate`] wraps all transports. [`Resolved`] lies below the DNS resolver, and applies the same rules to the IP address
+//! of a name.
+
+use std::{
+    collections::HashMap,
+    io,
+    net::IpAddr,
+    pin::Pin,
+    sync::{Arc, Weak},
+    task::{Context, Poll, ready},
+};
+
+use libp2p::{
+    Transport,
+    core::{
+        Endpoint,
+        muxing::StreamMuxerBox,
+        transport::{Boxed, DialOpts, ListenerId, PortUse, TransportError, TransportEvent},
+    },
+};
+
+use super::{address, options::Profile, peers::AddressBook, transport::Connections};
+use crate::base::{Multiaddr, PeerId};
+
+/// One IP address may have this part of the pending inbound connections, but at least [`MIN_PENDING`].
+const PENDING_SHARE: u32 = 4;
+const MIN_PENDING: u32 = 8;
+
+/// Why an address is dialled.
+#[derive(Clone, Copy)]
+struct Purpose {
+    /// The operator or the cluster gave it.
+    trusted: bool,
+    /// The AutoNAT server tests what any peer names.
+    autonat: bool,
+}
+
+tokio::task_local! {
+    /// That of the dial which is being polled: the resolver passes nothing else down.
+    static PURPOSE: Purpose;
+}
+
+fn check(book: &AddressBook, address: &Multiaddr, purpose: Purpose) -> Result<(), TransportError<io::Error>> {
+    let reason = if book.filters.deny(address) {
+        "an address filter excludes it; 'ipfs-kit swarm filters ls' lists them"
+    } else if !purpose.trusted && !book.may_dial(address) {
+        "network.profile excludes such addresses when other peers name them; connect to it by its full address to allow it"
+    } else if purpose.autonat && !address::is_public(address) {
+        "AutoNAT tests public addresses only"
+    } else {
+        book.dialled(address);
+        return Ok(());
+    };
+    Err(TransportError::Other(io::Error::new(io::ErrorKind::PermissionDenied, reason)))
+}
+
+/// Refuses this node's own addresses, those that a filter or the profile excludes, and too many handshakes of one address.
+pub(super) struct Gate {
+    inner: Connections,
+    book: Arc<AddressBook>,
+    /// Whether to dial public addresses from the listen port: the peer then sees the port at which a router lets others
+    /// in.
+    reuse_port: bool,
+    /// Each pending inbound connection holds a reference to the entry of its origin.
+    pending: HashMap<IpAddr, Weak<()>>,
+    max_pending: usize,
+}
+
+impl Gate {
+    pub(super) fn new(inner: Connections, book: Arc<AddressBook>, profile: Profile, pending_connections: u32) -> Self {
+        let max_pending = (pending_connections / PENDING_SHARE).max(MIN_PENDING) as usize;
+        Gate { inner, book, reuse_port: profile.is_public(), pending: HashMap::new(), max_pending }
+    }
+
+    /// A permit for the handshake of an inbound connection.
+    fn admit(&mut self, from: &Multiaddr) -> Option<Arc<()>> {
+        if self.book.filters.deny(from) {
+            return None;
+        }
+        let Some(origin) = address::ip(from).and_then(address::origin) else { return Some(Arc::default()) };
+        if let Some(permit) = self.pending.get(&origin).and_then(Weak::upgrade) {
+            return (Arc::strong_count(&permit) <= self.max_pending).then_some(permit);
+        }
+        self.pending.retain(|_, permit| permit.strong_count() > 0);
+        let permit = Arc::default();
+        self.pending.insert(origin, Arc::downgrade(&permit));
+        Some(permit)
+    }
+}
+
+impl Transport for Gate {
+    type Output = (PeerId, StreamMuxerBox);
+    type Error = io::Error;
+    type ListenerUpgrade = <Connections as Transport>::ListenerUpgrade;
+    type Dial = <Connections as Transport>::Dial;
+
+    fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
+        self.inner.listen_on(id, address)
+    }
+
+    fn remove_listener(&mut self, id: ListenerId) -> bool {
+        self.inner.remove_listener(id)
+    }
+
+    fn dial(&mut self, address: Multiaddr, mut opts: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
+        if opts.role == Endpoint::Dialer && self.book.is_own(&address) {
+            return Err(TransportError::Other(io::Error::other("this node listens there itself")));
+        }
+        // Only the AutoNAT server asks for a new port.
+        let purpose = Purpose { trusted: self.book.is_trusted(&address), autonat: opts.port_use == PortUse::New };
+        check(&self.book, &address, purpose)?;
+        if opts.role == Endpoint::Dialer && !(self.reuse_port && address::is_public(&address)) {
+            // Reusing the listen port would fail for a second connection to the same address.
+            opts.port_use = PortUse::New;
+        }
+        let dial = PURPOSE.sync_scope(purpose, || self.inner.dial(address, opts))?;
+        Ok(Box::pin(PURPOSE.scope(purpose, dial)))
+    }
+
+    fn poll(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<TransportEvent<Self::ListenerUpgrade, Self::Error>> {
+        loop {
+            let event = ready!(Pin::new(&mut self.inner).poll(cx));
+            let TransportEvent::Incoming { send_back_addr, .. } = &event else { return Poll::Ready(event) };
+            // Dropping the event closes the connection.
+            if let Some(permit) = self.admit(send_back_addr) {
+                return Poll::Ready(event.map_upgrade(|handshake| -> Self::ListenerUpgrade {
+                    Box::pin(async move {
+                        let _permit = permit;
+                        handshake.await
+                    })
+                }));
+            }
+        }
+    }
+}
+
+/// See the module.
+pub(super) struct Resolved<O> {
+    pub(super) inner: Boxed<O>,
+    pub(super) book: Arc<AddressBook>,
+}
+
+impl<O> Transport for Resolved<O> {
+    type Output = O;
+    type Error = io::Error;
+    type ListenerUpgrade = <Boxed<O> as Transport>::ListenerUpgrade;
+    type Dial = <Boxed<O> as Transport>::Dial;
+
+    fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
+        self.inner.listen_on(id, address)
+    }
+
+    fn remove_listener(&mut self, id: ListenerId) -> bool {
+        self.inner.remove_listener(id)
+    }
+
+    fn dial(&mut self, address: Multiaddr, opts: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
+        check(&self.book, &address, PURPOSE.try_get().unwrap_or(Purpose { trusted: false, autonat: false }))?;
+        self.inner.dial(address, opts)
+    }
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
+        Pin::new(&mut self.inner).poll(cx)
+    }
+}

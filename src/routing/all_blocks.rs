@@ -1,0 +1,129 @@
+//! Announces every stored block in the DHT, beside the roots that `service.rs` announces at once.
+//!
+//! Blocks are listed in the order in which they were stored, so one saved position serves as the queue of new blocks and
+//! resumes a round after a restart. They get no record in this node's memory.
+
+use std::{sync::Arc, time::Duration};
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::provide::{MAX_QUEUED, REANNOUNCE};
+use crate::{
+    base::{cbor, spawn_blocking, time},
+    store::{Batch, Blocks, Cursor, Durability, Kv},
+};
+
+const TABLE: &str = "sweep";
+const KEY: &[u8] = b"blocks";
+/// The interval between looks for new blocks. Those of one interval share their lookups.
+const LOOK: Duration = Duration::from_secs(2);
+/// The pause after no server has stored any record.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// How far a round has come.
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+struct Round {
+    began_ms: u64,
+    segment: u32,
+    offset: u32,
+}
+
+/// Runs until the node stops. `announce` takes multihashes, and returns whether a server has stored any of them;
+/// `addresses` changes with this node's addresses.
+pub(super) async fn announce<F: Future<Output = bool>>(
+    blocks: Blocks,
+    soft: Arc<dyn Kv>,
+    mut addresses: watch::Receiver<u64>,
+    announce: impl Fn(Vec<Vec<u8>>) -> F,
+) {
+    let reading = soft.clone();
+    let saved = spawn_blocking(move || cbor::from_slice::<Round>(&reading.get(TABLE, KEY).ok()??, 128).ok());
+    let mut round = saved.await.ok().flatten().unwrap_or_default();
+    loop {
+        let (from, end) = (Cursor { segment: round.segment, offset: round.offset }, blocks.end());
+        if from >= end {
+            tokio::time::sleep(LOOK).await;
+            // Records name the addresses. Only a round that has ended is followed by another, so that each ends.
+            let moved = addresses.has_changed().unwrap_or_default();
+            if moved || time::unix_ms().abs_diff(round.began_ms) >= REANNOUNCE.as_millis() as u64 {
+                round = Round::default();
+            }
+            continue;
+        }
+        if round == Round::default() {
+            addresses.mark_unchanged();
+        }
+        let next = match blocks.list(Some(from), MAX_QUEUED).await {
+            Ok((cids, next)) => {
+                let keys: Vec<_> = cids.iter().map(|cid| cid.hash().to_bytes()).collect();
+                (keys.is_empty() || announce(keys).await).then(|| next.unwrap_or(end))
+            }
+            Err(error) => {
+                tracing::warn!(%error, "the blocks to announce cannot be listed");
+                None
+            }
+        };
+        let Some(Cursor { segment, offset }) = next else {
+            tokio::time::sleep(RETRY).await;
+            continue;
+        };
+        let began_ms = if round == Round::default() { time::unix_ms() } else { round.began_ms };
+        round = Round { began_ms, segment, offset };
+        let (soft, mut batch) = (soft.clone(), Batch::new());
+        batch.put(TABLE, KEY, cbor::to_vec(&round));
+        if let Ok(Err(error)) = spawn_blocking(move || soft.commit(batch, Durability::Lazy)).await {
+            tracing::debug!(%error, "the progress of announcing all blocks was not saved");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::{
+        base::{Block, Codec, Hash, Tasks},
+        store::{NewBlock, Repo, StoreOptions},
+    };
+
+    #[tokio::test(start_paused = true)]
+    async fn each_block_is_announced_once_across_a_restart_and_again_at_a_new_address() {
+        let folder = tempfile::tempdir().unwrap();
+        Repo::init(folder.path()).unwrap();
+        let repo = Repo::open(folder.path(), StoreOptions::default()).unwrap();
+        let put = async |number: u8| {
+            let block = Block::new(Codec::Raw, Hash::Sha2_256, vec![number]).unwrap();
+            let key = block.cid().hash().to_bytes();
+            repo.blocks().put(vec![NewBlock { block, links: Vec::new() }]).await.unwrap();
+            key
+        };
+        let (moves, (sender, mut announced)) = (watch::Sender::new(0), mpsc::channel(1));
+        let start = |fails_once: bool| {
+            let (tasks, sender, fails) = (Tasks::new(), sender.clone(), AtomicBool::new(fails_once));
+            let publish = move |keys| {
+                let (sender, failed) = (sender.clone(), fails.swap(false, Ordering::Relaxed));
+                async move { !failed && sender.send(keys).await.is_ok() }
+            };
+            tasks.spawn("announce", announce(repo.blocks().clone(), repo.soft().clone(), moves.subscribe(), publish));
+            tasks
+        };
+        let first = put(1).await;
+        let tasks = start(true);
+        assert_eq!(announced.recv().await.unwrap(), std::slice::from_ref(&first));
+        let second = put(2).await;
+        assert_eq!(announced.recv().await.unwrap(), std::slice::from_ref(&second));
+        assert!(tokio::time::timeout(3 * LOOK, announced.recv()).await.is_err());
+        tasks.shutdown(RETRY).await;
+
+        let third = put(3).await;
+        let tasks = start(false);
+        assert_eq!(announced.recv().await.unwrap(), std::slice::from_ref(&third));
+        moves.send_replace(1);
+        assert_eq!(announced.recv().await.unwrap(), [first, second, third]);
+        tasks.stop();
+    }
+}
