@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{
-    output::{Context, Failure},
+    output::{self, Context, Failure},
     reach::{self, Need},
     schema::json_help,
 };
@@ -26,7 +26,11 @@ pub enum BitswapCommand {
     /// Show the blocks sent and received since the start
     #[command(after_help = json_help::<StatOutput>("Examples:
   ipfs-kit bitswap stat"))]
-    Stat,
+    Stat {
+        /// Show sizes with units
+        #[arg(long)]
+        human: bool,
+    },
     /// List the blocks that the node, or a peer, wants now
     #[command(after_help = json_help::<WantlistOutput>("Examples:
   ipfs-kit bitswap wantlist"))]
@@ -85,7 +89,7 @@ pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
     match args.command {
-        BitswapCommand::Stat => {
+        BitswapCommand::Stat { human } => {
             let stat: StatReply = client.call_kubo("/api/v0/bitswap/stat", &[]).await?.json().await?;
             let output = StatOutput {
                 blocks_received: stat.blocks_received,
@@ -96,7 +100,7 @@ pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
                 wants: stat.wantlist.len(),
                 partners: stat.peers.len(),
             };
-            context.show(&output, || output.text())
+            context.show(&output, || output.text(human))
         }
         BitswapCommand::Wantlist { peer } => {
             let query: Vec<_> = peer.iter().map(|peer| ("peer", peer.as_str())).collect();
@@ -115,14 +119,15 @@ pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
 }
 
 impl StatOutput {
-    fn text(&self) -> String {
+    fn text(&self, human: bool) -> String {
+        let size = |bytes: u64| if human { output::bytes(bytes) } else { format!("{bytes} bytes") };
         format!(
-            "received: {} blocks, {} bytes, {} blocks twice\nsent:     {} blocks, {} bytes\nwants:    {} blocks\npartners: {}",
+            "received: {} blocks, {}, {} blocks twice\nsent:     {} blocks, {}\nwants:    {} blocks\npartners: {}",
             self.blocks_received,
-            self.bytes_received,
+            size(self.bytes_received),
             self.duplicate_blocks,
             self.blocks_sent,
-            self.bytes_sent,
+            size(self.bytes_sent),
             self.wants,
             self.partners
         )

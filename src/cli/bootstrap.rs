@@ -21,7 +21,7 @@ use crate::http::rpc::bootstrap::BootstrapReply;
   ipfs-kit bootstrap add /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...")]
 pub struct BootstrapArgs {
     #[command(subcommand)]
-    pub command: BootstrapCommand,
+    pub command: Option<BootstrapCommand>,
 }
 
 /// The subcommands of `bootstrap`.
@@ -67,10 +67,12 @@ pub async fn run(args: BootstrapArgs, context: &Context) -> Result<(), Failure> 
     let node = reach::node(context, Need::Repo).await?;
     let given = |peers: &[String]| peers.iter().map(|peer| ("arg", peer.clone())).collect::<Vec<_>>();
     let (path, query) = match &args.command {
-        BootstrapCommand::List => ("/api/v0/bootstrap/list", Vec::new()),
-        BootstrapCommand::Add { peers } => ("/api/v0/bootstrap/add", given(peers)),
-        BootstrapCommand::Rm { all: true, .. } => ("/api/v0/bootstrap/rm/all", Vec::new()),
-        BootstrapCommand::Rm { peers, .. } => ("/api/v0/bootstrap/rm", given(peers)),
+        None | Some(BootstrapCommand::List) => ("/api/v0/bootstrap/list", Vec::new()),
+        Some(BootstrapCommand::Add { peers }) => ("/api/v0/bootstrap/add", given(peers)),
+        Some(BootstrapCommand::Rm { all, peers }) if *all || *peers == ["all"] => {
+            ("/api/v0/bootstrap/rm/all", Vec::new())
+        }
+        Some(BootstrapCommand::Rm { peers, .. }) => ("/api/v0/bootstrap/rm", given(peers)),
     };
     let query: Vec<_> = query.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let reply = async { node.client().call_kubo(path, &query).await?.json::<BootstrapReply>().await }.await;

@@ -21,6 +21,12 @@ pub struct PeersArgs {
     /// Show the reputation of all peers that were observed, the best first
     #[arg(long)]
     pub scores: bool,
+    /// Add the round trip of the last ping to each line
+    #[arg(long)]
+    pub latency: bool,
+    /// Add whether the connection is inbound or outbound
+    #[arg(long)]
+    pub direction: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -56,7 +62,7 @@ pub async fn run(args: PeersArgs, context: &Context) -> Result<(), Failure> {
         peers = scores.into_iter().map(|score| scored(score, &mut peers)).collect();
     }
     let output = PeersOutput { peers };
-    context.show(&output, || if args.scores { output.scores() } else { output.text() })
+    context.show(&output, || if args.scores { output.scores() } else { output.text(&args) })
 }
 
 /// A peer with its score, and its connection if it has one.
@@ -96,7 +102,13 @@ impl PeersOutput {
         self.peers.iter().map(line).collect::<Vec<_>>().join("\n")
     }
 
-    fn text(&self) -> String {
-        self.peers.iter().map(|peer| format!("{}/p2p/{}", peer.address, peer.id)).collect::<Vec<_>>().join("\n")
+    fn text(&self, args: &PeersArgs) -> String {
+        let line = |peer: &Peer| {
+            let address = format!("{}/p2p/{}", peer.address, peer.id);
+            let latency = args.latency.then(|| peer.latency.as_deref().unwrap_or("n/a"));
+            let fields = [Some(address.as_str()), latency, args.direction.then_some(peer.direction)];
+            fields.into_iter().flatten().collect::<Vec<_>>().join(" ")
+        };
+        self.peers.iter().map(line).collect::<Vec<_>>().join("\n")
     }
 }

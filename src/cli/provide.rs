@@ -28,7 +28,11 @@ pub enum ProvideCommand {
 
 Examples:
   ipfs-kit provide stat"))]
-    Stat,
+    Stat {
+        /// Kubo's; everything is always shown
+        #[arg(short, long, hide = true)]
+        all: bool,
+    },
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -48,7 +52,7 @@ struct ProvideOutput {
 }
 
 pub async fn run(args: ProvideArgs, context: &Context) -> Result<(), Failure> {
-    let ProvideCommand::Stat = args.command;
+    let ProvideCommand::Stat { .. } = args.command;
     let node = reach::node(context, Need::Daemon).await?;
     let output: ProvideOutput = node.client().call_kubo("/api/v0/provide/stat", &[]).await?.json().await?;
     context.show(&output, || output.text())

@@ -1,5 +1,7 @@
 //! `routing`: queries to the DHT.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 use data_encoding::BASE64;
 use schemars::JsonSchema;
@@ -60,6 +62,22 @@ Examples:
         /// CIDs of blocks in the repo
         #[arg(value_name = "CID", required = true)]
         cids: Vec<String>,
+        /// Announce all blocks below them too
+        #[arg(short, long)]
+        recursive: bool,
+    },
+    /// Store a signed IPNS record or a public key under its key
+    #[command(after_help = "Prints nothing, whatever --format says.
+
+Examples:
+  ipfs-kit routing put /ipns/12D3Koo... record.bin")]
+    Put {
+        /// /ipns/NAME or /pk/PEER
+        #[arg(value_name = "KEY")]
+        key: String,
+        /// The file with the value; - is standard input
+        #[arg(value_name = "FILE", default_value = "-")]
+        file: PathBuf,
     },
     /// Write the value of a key, /ipns/NAME or /pk/PEER, to standard output
     #[command(after_help = "Prints bytes, whatever --format says.
@@ -117,7 +135,12 @@ pub async fn run(args: RoutingArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         RoutingCommand::Findprovs { cid, num_providers } => find_providers(cid, num_providers, context).await,
         RoutingCommand::Findpeer { peer } => find_peer(&peer, context).await,
-        RoutingCommand::Provide { cids } => provide(&cids, context).await,
+        RoutingCommand::Provide { cids, recursive } => provide(&cids, recursive, context).await,
+        RoutingCommand::Put { key, file } => {
+            context.note_stdin(std::slice::from_ref(&file));
+            reach::node(context, Need::Daemon).await?.client().put_value(&key, file).await?;
+            Ok(())
+        }
         RoutingCommand::Get { key } => get(&key, context).await,
     }
 }
@@ -131,9 +154,10 @@ async fn find_peer(peer: &str, context: &Context) -> Result<(), Failure> {
     context.show(&output, || output.addresses.join("\n"))
 }
 
-async fn provide(cids: &[String], context: &Context) -> Result<(), Failure> {
+async fn provide(cids: &[String], recursive: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let query: Vec<_> = cids.iter().map(|cid| ("arg", cid.as_str())).collect();
+    let query: Vec<_> =
+        cids.iter().map(|cid| ("arg", cid.as_str())).chain(recursive.then_some(("recursive", "true"))).collect();
     let mut lines = node.client().call_kubo("/api/v0/routing/provide", &query).await?.lines();
     let mut announced = Vec::new();
     for cid in context.cids(cids)? {
@@ -178,7 +202,8 @@ async fn find_providers(cid: String, num_providers: usize, context: &Context) ->
 
 impl ProvidersOutput {
     fn text(&self) -> String {
-        let line = |p: &Provider| format!("{} at {} (says {})", p.id, p.addresses.join(" "), p.from);
+        let line =
+            |p: &Provider| format!("{} at {} (says {}; score {:.2})", p.id, p.addresses.join(" "), p.from, p.score);
         self.providers.iter().map(line).collect::<Vec<_>>().join("\n")
     }
 }

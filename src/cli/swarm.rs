@@ -20,7 +20,7 @@ use crate::{
         rest::peers::{BanReply, BanRequest, ResourceReply, ResourcesReply},
         rpc::{
             peering::{PeeringLine, PeeringReply},
-            swarm::AddrsReply,
+            swarm::{AddrsReply, AutonatReply},
         },
     },
 };
@@ -61,8 +61,14 @@ Examples:
     #[command(subcommand)]
     Peering(PeeringCommand),
     /// Show and change the IP ranges whose peers are neither dialled nor accepted
-    #[command(subcommand)]
-    Filters(FiltersCommand),
+    #[command(after_help = "The changes last until the daemon stops; network.filters is the lasting list.
+
+Examples:
+  ipfs-kit swarm filters ls")]
+    Filters {
+        #[command(subcommand)]
+        command: Option<FiltersCommand>,
+    },
     /// Ban a peer: it may not connect, and gets no requests
     #[command(after_help = json_help::<BanOutput>("Examples:
   ipfs-kit swarm ban 12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8 --for 1h"))]
@@ -97,6 +103,9 @@ Examples:
         /// Which addresses
         #[arg(value_enum, default_value_t = Whose::Peers)]
         whose: Whose,
+        /// End each address with /p2p/PEER
+        #[arg(long)]
+        id: bool,
     },
 }
 
@@ -131,10 +140,6 @@ pub enum PeeringCommand {
 
 /// The subcommands of `swarm filters`.
 #[derive(Subcommand, Debug)]
-#[command(after_help = "The changes last until the daemon stops; network.filters is the lasting list.
-
-Examples:
-  ipfs-kit swarm filters ls")]
 pub enum FiltersCommand {
     /// Add filters
     #[command(after_help = json_help::<FiltersOutput>("Examples:
@@ -168,6 +173,8 @@ pub enum Whose {
     Listen,
     /// Addresses that this node announces.
     Local,
+    /// Addresses at which other peers have reached this node.
+    Autonat,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -203,7 +210,7 @@ struct AddrsOutput {
 
 #[derive(Serialize, JsonSchema)]
 struct PeerAddrs {
-    /// Peer ID; that of this node with `listen` and `local`
+    /// Peer ID; that of this node with `listen`, `local` and `autonat`
     id: String,
     /// Multiaddress without the peer ID
     addresses: Vec<String>,
@@ -214,10 +221,10 @@ pub async fn run(args: SwarmArgs, context: &Context) -> Result<(), Failure> {
         SwarmCommand::Peers(args) => peers::run(args, context).await,
         SwarmCommand::Connect(args) => connect::run(args, context).await,
         SwarmCommand::Disconnect { peers } => disconnect(&peers, context).await,
-        SwarmCommand::Addrs { whose } => addrs(whose, context).await,
+        SwarmCommand::Addrs { whose, id } => addrs(whose, id, context).await,
         SwarmCommand::Resources => resources(context).await,
         SwarmCommand::Peering(command) => peering(command, context).await,
-        SwarmCommand::Filters(command) => filters(command, context).await,
+        SwarmCommand::Filters { command } => filters(command.unwrap_or(FiltersCommand::Ls), context).await,
         SwarmCommand::Ban { peer, time } => ban("/api/v1/peers/ban", peer, Some(time), context).await,
         SwarmCommand::Unban { peer } => ban("/api/v1/peers/unban", peer, None, context).await,
     }
@@ -261,7 +268,7 @@ async fn peering(command: PeeringCommand, context: &Context) -> Result<(), Failu
             let reply: PeeringReply = node.client().call_kubo("/api/v0/swarm/peering/ls", &[]).await?.json().await?;
             let peers = reply.peers.into_iter().map(|peer| PeerAddrs { id: peer.id, addresses: peer.addrs }).collect();
             let output = AddrsOutput { peers };
-            return context.show(&output, || output.text(true));
+            return context.show(&output, || output.text(true, false));
         }
         PeeringCommand::Add { peers } => ("/api/v0/swarm/peering/add", peers),
         PeeringCommand::Rm { peers } => ("/api/v0/swarm/peering/rm", peers),
@@ -286,11 +293,15 @@ async fn disconnect(peers: &[String], context: &Context) -> Result<(), Failure> 
     context.show(&output, || reply.strings.join("\n"))
 }
 
-async fn addrs(whose: Whose, context: &Context) -> Result<(), Failure> {
+async fn addrs(whose: Whose, with_id: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
     let addrs = match whose {
         Whose::Peers => client.call_kubo("/api/v0/swarm/addrs", &[]).await?.json::<AddrsReply>().await?.addrs,
+        Whose::Autonat => {
+            let found: AutonatReply = client.call_kubo("/api/v0/swarm/addrs/autonat", &[]).await?.json().await?;
+            BTreeMap::from([(client.id().await?.id, found.reachable)])
+        }
         Whose::Listen | Whose::Local => {
             let listen = matches!(whose, Whose::Listen);
             let path = if listen { "/api/v0/swarm/addrs/listen" } else { "/api/v0/swarm/addrs/local" };
@@ -300,18 +311,20 @@ async fn addrs(whose: Whose, context: &Context) -> Result<(), Failure> {
     };
     let peers = addrs.into_iter().map(|(id, addresses)| PeerAddrs { id, addresses }).collect();
     let output = AddrsOutput { peers };
-    context.show(&output, || output.text(matches!(whose, Whose::Peers)))
+    context.show(&output, || output.text(matches!(whose, Whose::Peers), with_id))
 }
 
 impl AddrsOutput {
     /// One address a line, below the peer's ID where there may be several peers.
-    fn text(&self, several: bool) -> String {
+    fn text(&self, several: bool, with_id: bool) -> String {
         let mut lines = Vec::new();
         for PeerAddrs { id, addresses } in &self.peers {
             if several {
                 lines.push(format!("{id} ({})", addresses.len()));
             }
-            lines.extend(addresses.iter().map(|address| format!("{}{address}", if several { "  " } else { "" })));
+            let (indent, end) =
+                (if several { "  " } else { "" }, if with_id { format!("/p2p/{id}") } else { String::new() });
+            lines.extend(addresses.iter().map(|address| format!("{indent}{address}{end}")));
         }
         lines.join("\n")
     }

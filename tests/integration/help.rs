@@ -12,12 +12,13 @@ use crate::common::{Cluster, Daemon, Start, binary, eventually, loudly};
 use regex::{Captures, Regex};
 
 /// Run by other tests: the demo starts six daemons, and the examples here share a cluster that must stay as it is.
-const ELSEWHERE: [&str; 21] = [
+const ELSEWHERE: [&str; 22] = [
     "demo",
     "job run",
     "task cancel",
     "swarm disconnect",
     "routing get",
+    "routing put",
     "routing provide",
     "cluster drain",
     "cluster undrain",

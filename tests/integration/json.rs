@@ -405,6 +405,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     run(leecher, "swarm addrs", &[]);
     assert_ne!(run(leecher, "swarm resources", &[])["resources"][0]["used"], 0);
     assert_eq!(run(leecher, "swarm addrs", &["listen"])["peers"][0]["id"], leecher.peer.as_str());
+    run(leecher, "swarm addrs", &["autonat"]);
     run(leecher, "swarm disconnect", &[&worker.peer]);
     run(leecher, "swarm connect", &[&worker.address()]);
     run(leecher, "swarm peering add", &[&worker.address()]);
@@ -436,7 +437,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         leecher.run(&["routing", "findprovs", &cid, "--timeout", "5s"]).status.success().then_some(())
     });
     run(leecher, "routing findprovs", &[&cid]);
-    run(worker, "routing provide", &[&cid]);
+    run(worker, "routing provide", &["-r", &cid]);
     worker.json(&["add", at("words").to_str().unwrap(), "--tag", "counted"]);
     eventually("the leecher has the worker's record", || {
         let found = leecher.json(&["meta", "query", "tag=counted name=words"]);

@@ -180,6 +180,11 @@ impl Client {
         Ok(out)
     }
 
+    /// Stores the bytes of a file (`-` = standard input) as the value of a key in the DHT.
+    pub async fn put_value(&self, key: &str, file: std::path::PathBuf) -> Result<RoutingEvent, ClientError> {
+        self.send_files(Ask::post("/api/v0/routing/put").arg(key), &[file], |_| ()).await?.json().await
+    }
+
     /// Creates a cluster with the node as its first master.
     pub async fn cluster_init(&self, request: &InitRequest) -> Result<StatusReply, ClientError> {
         self.post_json("/api/v1/cluster/init", request).await

@@ -1,10 +1,41 @@
 //! `provide`: the announcements of this node in the DHT.
 
 use axum::{Json, extract::State};
+use serde::Serialize;
+use serde_json::{Value, json};
 
-use crate::{http::HttpError, node::Node, routing::ProvideStat};
+use crate::{
+    http::HttpError,
+    node::Node,
+    routing::{ProvideStat, provide::REANNOUNCE},
+};
 
-/// Numbers of the announcements. The keys are ours: Kubo's describe the schedule of its own provider.
-pub async fn stat(State(node): State<Node>) -> Result<Json<ProvideStat>, HttpError> {
-    Ok(Json(node.online()?.routing.provide_stat()))
+/// The reply of `provide/stat`.
+#[derive(Serialize)]
+pub struct StatReply {
+    #[serde(flatten)]
+    own: ProvideStat,
+    /// What of them has a key in Kubo's reply.
+    #[serde(rename = "Sweep")]
+    sweep: Value,
+}
+
+/// Numbers of the announcements.
+pub async fn stat(State(node): State<Node>) -> Result<Json<StatReply>, HttpError> {
+    let online = node.online()?;
+    let own = online.routing.provide_stat();
+    let sweep = json!({
+        "connectivity": {"status": if online.net.dht().is_alone() { "disconnected" } else { "online" }},
+        "queues": {"pending_key_provides": own.queued},
+        "schedule": {"keys": own.swept},
+        "timing": {"reprovides_interval": REANNOUNCE.as_nanos() as u64},
+        "operations": {"past": {"keys_provided": own.announced, "keys_failed": own.failed}},
+    });
+    Ok(Json(StatReply { own, sweep }))
+}
+
+/// Begins to announce all roots again.
+pub async fn reprovide(State(node): State<Node>) -> Result<(), HttpError> {
+    node.online()?.routing.reprovide();
+    Ok(())
 }

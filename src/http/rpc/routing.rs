@@ -8,6 +8,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::form::{self, Args, Form};
 use crate::{
     base::{Kind, cid},
+    content::RefsOptions,
     dag::cids,
     http::{
         HttpError,
@@ -17,6 +18,7 @@ use crate::{
     },
     net::ProviderRecord,
     node::Node,
+    routing::provide::MAX_QUEUED,
 };
 
 /// Kubo's numbers of the routing event types.
@@ -49,8 +51,8 @@ pub async fn find_peer(State(node): State<Node>, Args(params): Args) -> Result<R
     one(&params, RoutingEvent { responses: vec![found], kind: FINAL_PEER, ..nothing() }).await
 }
 
-/// Announces this node as a provider of blocks that it stores. `Extra` is the number of servers that have stored each
-/// record.
+/// Announces this node as a provider of blocks that it stores, with `recursive` of all below them too. `Extra` is the
+/// number of servers that have stored the record of each argument.
 pub async fn provide(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
     params.arg("key")?;
     let online = node.online()?;
@@ -65,6 +67,14 @@ pub async fn provide(State(node): State<Node>, Args(params): Args) -> Result<Res
     }
     if online.net.dht().is_alone() {
         return Err(HttpError::new(Kind::Offline, "no DHT server is known; connect to a peer first"));
+    }
+    if params.flag("recursive")?.unwrap_or(false) {
+        let options = RefsOptions { unique: true, max_depth: None, names: false };
+        let mut below = node.content().offline().refs(cids.clone(), options).chunks(MAX_QUEUED);
+        while let Some(found) = below.next().await {
+            let keys = found.into_iter().map(|found| found.map(|link| link.to.hash().to_bytes()));
+            online.net.dht().announce_all(&keys.collect::<Result<Vec<_>, _>>()?).await?;
+        }
     }
     let stored =
         online.net.dht().provide_all(&cids.iter().map(|cid| cid.hash().to_bytes()).collect::<Vec<_>>()).await?;

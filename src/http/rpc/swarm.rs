@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use axum::{Json, extract::State};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
 
 use super::form::Args;
 use tokio::sync::broadcast::error::RecvError;
@@ -17,12 +18,15 @@ use crate::{
         model::{PeerIdentify, Strings, SwarmPeer, SwarmPeers},
         params::Params,
     },
-    net::{AddressFilter, Direction},
+    net::{AddressFilter, Direction, Resource},
     node::Node,
 };
 
 /// Lists connected peers.
 pub async fn peers(State(node): State<Node>, params: Params) -> Result<Json<SwarmPeers>, HttpError> {
+    if params.flag("streams")?.unwrap_or(false) {
+        return Err(HttpError::invalid("the streams of a peer are not listed; 'swarm resources' counts all"));
+    }
     let verbose = params.flag("verbose")?.unwrap_or(false);
     let latency = verbose || params.flag("latency")?.unwrap_or(false);
     let direction = verbose || params.flag("direction")?.unwrap_or(false);
@@ -155,6 +159,22 @@ pub async fn autonat(State(node): State<Node>) -> Result<Json<AutonatReply>, Htt
         reachable: texts(&found.reachable),
         unreachable: texts(&found.unreachable),
     }))
+}
+
+/// Connections and streams under the keys of Kubo's system scope.
+pub async fn resources(State(node): State<Node>) -> Result<Json<Value>, HttpError> {
+    let mut system = Map::new();
+    for Resource { name, used, limit } in node.online()?.net.resources() {
+        let key = match name {
+            "connections" => "Conns",
+            "inbound-streams" => "StreamsInbound",
+            "outbound-streams" => "StreamsOutbound",
+            _ => continue,
+        };
+        system.insert(key.into(), limit.map_or("unlimited".into(), Value::from));
+        system.insert(format!("{key}Usage"), used.into());
+    }
+    Ok(Json(json!({"System": system, "Transient": {}})))
 }
 
 /// Lists the address filters.
