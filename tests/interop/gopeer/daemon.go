@@ -98,7 +98,7 @@ func (n node) serveRPC(table *dht.IpfsDHT) {
 		}
 		id := must(peer.Decode(arg))
 		agent, err := h.Peerstore().Get(id, "AgentVersion")
-		return object{"AgentVersion": agent, "Protocols": must(h.Peerstore().GetProtocols(id))}, err
+		return object{"AgentVersion": agent}, err
 	})
 	route("swarm/connect", func(ctx context.Context, arg string, _ io.Reader) (any, error) {
 		return nil, h.Connect(ctx, *must(peer.AddrInfoFromString(arg)))

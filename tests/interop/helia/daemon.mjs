@@ -49,8 +49,8 @@ if (MDNS) libp2p.addEventListener('peer:discovery', ({ detail }) => libp2p.dial(
 const base64 = (bytes) => Buffer.from(bytes).toString('base64')
 const key = (path) => Buffer.concat([Buffer.from('/pk/'), peerIdFromString(path.slice('/pk/'.length)).toMultihash().bytes])
 async function identified (id) {
-  const { metadata, protocols } = await libp2p.peerStore.get(peerIdFromString(id))
-  return { AgentVersion: String(Buffer.from(metadata.get('AgentVersion'))), Protocols: protocols }
+  const { metadata } = await libp2p.peerStore.get(peerIdFromString(id))
+  return { AgentVersion: String(Buffer.from(metadata.get('AgentVersion'))) }
 }
 // The digest of an Ed25519 peer ID is its public key.
 const self = () => ({ ID: libp2p.peerId, Addresses: libp2p.getMultiaddrs(), PublicKey: base64(libp2p.peerId.toMultihash().digest) })
