@@ -1,0 +1,65 @@
+#!/bin/bash
+# The public profile on a simulated public network whose DHT servers are Kubo (IPFS_BIN), the Go peer and Helia. Our daemons have a
+# public address, or a router that opens ports by UPnP, by PCP, or not at all. Run as root; wants nftables and miniupnpd.
+. "$(dirname "$0")/internet.sh"
+. "$ROOT/tests/interop/peers.sh"
+prepare kubo go helia
+TRANSPORTS=(tcp/4001 udp/4001/quic-v1)
+LISTEN=("${TRANSPORTS[@]/#//ip4/0.0.0.0/}")
+KAD='"/ipfs/kad/1.0.0"'
+
+server() { # KIND NUMBER
+  local address=/ip4/11.18.$2.1/tcp/4001
+  public "$1" "$2" && ANNOUNCE=$address start "$1" "$1" server "$address" || return 1
+  if [ "$1" = kubo ]; then BOOTSTRAP=$address/p2p/${ID_OF[kubo]}; else rpc "$1" swarm/connect "$BOOTSTRAP"; fi
+}
+check "Kubo starts" server kubo 1
+check "the Go peer joins" server go 2
+check "Helia joins" server helia 3
+[ "$FAILED" = 0 ] || verdict "public network"
+
+protocols() { rpc kubo id "${ID_OF[$1]}" | jq -ce '.Protocols | select(length > 0)'; } # as Kubo knows them
+serves() { protocols "$1" | grep "$KAD"; }
+autonat() { rpc "$1" swarm/addrs/autonat | jq -e ".reachability == \"$2\""; }
+public visitor 8
+reachable() { # MACHINE NUMBER: also for a peer that it has never dialled
+  local transport
+  within 60 autonat "$1" Public && within 30 says "$1" "$KAD" && within 30 serves "$1" || return 1
+  for transport in "${TRANSPORTS[@]}"; do
+    start visitor go local /ip4/11.18.8.1/tcp/0 && within 30 rpc visitor swarm/connect "/ip4/11.18.$2.1/$transport/p2p/${ID_OF[$1]}" || return 1
+  done
+}
+unconfirmed() {
+  public open 4 && BOOTSTRAP='' start open kit public "${LISTEN[@]}" && autonat open Unknown && ! says open "$KAD" &&
+    rpc open swarm/connect "$BOOTSTRAP"
+}
+# gateway MACHINE NUMBER UPNP PCP: a daemon behind a router that runs miniupnpd; yes or no.
+gateway() {
+  home "$1" "$2" port && on "nat-$1" nft -f - <<'RULES' || return 1
+table inet filter {
+  chain miniupnpd {}
+  chain prerouting_miniupnpd { type nat hook prerouting priority -101; }
+  chain postrouting_miniupnpd {}
+}
+RULES
+  printf '%s\n' ext_ifname=public listening_ip=home "enable_upnp=$3" "enable_natpmp=$4" >"$SCRATCH/nat-$1/config"
+  spawn "nat-$1" "miniupnpd -d -f config -P pid" && within 30 grep -i 'listening' "$LOG" &&
+    start "$1" kit public "${LISTEN[@]/0.0.0.0/10.$2.0.2}"
+}
+closed() { home closed 7 port && start closed kit public "${LISTEN[@]}"; }
+stays_client() { within 60 autonat closed Private && within 60 says closed p2p-circuit && within 30 protocols closed && ! serves closed; }
+check "a daemon with an untested public address is a DHT client" unconfirmed
+check "a daemon starts behind a router with UPnP" gateway upnp 5 yes no
+check "a daemon starts behind a router with PCP" gateway pcp 6 no yes
+check "a daemon starts behind a router without either" closed
+check "AutoNAT makes the first a DHT server" reachable open 4
+check "UPnP opens the ports of the second: a DHT server" reachable upnp 5
+check "PCP opens the ports of the third: a DHT server" reachable pcp 6
+check "the last stays a DHT client, and uses a relay" stays_client
+
+shares() { add "$1" 1000000 && within 60 provides "$1" "$2" && fetches "$2"; } # PROVIDER READER
+for peer in kubo go helia; do
+  check "$peer finds and fetches what the DHT client provides" shares closed $peer
+  check "the DHT client finds and fetches what $peer provides" shares $peer closed
+done
+verdict "public network"
