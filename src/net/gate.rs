@@ -108,7 +108,7 @@ impl Transport for Gate {
         if opts.role == Endpoint::Dialer && self.book.is_own(&address) {
             return Err(TransportError::Other(io::Error::other("this node listens there itself")));
         }
-        // Only the AutoNAT server asks for a new port.
+        // Only dials back ask for a new port: of the AutoNAT server, and to a relayed peer.
         let purpose = Purpose { trusted: self.book.is_trusted(&address), autonat: opts.port_use == PortUse::New };
         check(&self.book, &address, purpose)?;
         if opts.role == Endpoint::Dialer && !(self.reuse_port && address::is_public(&address)) {

@@ -215,7 +215,8 @@ impl Net {
             dhts.start(at, &streams, serving, tasks);
         }
         if profile.is_public() && profile != Profile::Server {
-            tasks.spawn("port mapping", port_mapping::run(peers.listen_addrs(), opened));
+            let peers = peers.clone();
+            tasks.spawn("port mapping", port_mapping::run(move || peers.listen_addrs(), opened));
         }
         let discovery = Discovery::start(peers.clone(), dht.clone(), tasks);
         discovery.set_bootstrap_peers(connectivity.bootstrap);

@@ -20,6 +20,8 @@ const WAITS: [Duration; 4] =
     [Duration::from_millis(250), Duration::from_millis(500), Duration::from_secs(1), Duration::from_secs(2)];
 /// After a router did not answer or refused, it is asked again this much later.
 const RETRY: Duration = Duration::from_secs(900);
+/// The interval between looks for new listen addresses.
+const LOOK: Duration = Duration::from_secs(5);
 /// The largest answer of either protocol.
 const MAX_ANSWER: usize = 1100;
 
@@ -128,8 +130,9 @@ fn external_address(listen: &Multiaddr, external: SocketAddr) -> Multiaddr {
 }
 
 /// Keeps the ports of the listen addresses open; sends their external addresses to `opened`, for AutoNAT to test.
-pub(super) async fn run(listen: Vec<Multiaddr>, opened: mpsc::Sender<Multiaddr>) {
+pub(super) async fn run(listen_addrs: impl Fn() -> Vec<Multiaddr>, opened: mpsc::Sender<Multiaddr>) {
     loop {
+        let listen = listen_addrs();
         let routes = tokio::fs::read_to_string("/proc/net/route").await.unwrap_or_default();
         let mut wait = RETRY;
         if let Some(router) = router(&routes).filter(|ip| ip.is_private() || ip.is_link_local()) {
@@ -149,7 +152,13 @@ pub(super) async fn run(listen: Vec<Multiaddr>, opened: mpsc::Sender<Multiaddr>)
                 }
             }
         }
-        tokio::time::sleep(wait).await;
+        // A listener on all interfaces reports them one by one, and they may change.
+        let changed = async {
+            while listen_addrs().iter().all(|address| port_of(address).is_none() || listen.contains(address)) {
+                tokio::time::sleep(LOOK).await;
+            }
+        };
+        let _ = tokio::time::timeout(wait, changed).await;
     }
 }
 

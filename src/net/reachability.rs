@@ -1,7 +1,7 @@
 //! How others reach this node: confirmed addresses, the router's port mapping, relays, and hole punching.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -9,10 +9,13 @@ use std::{
 use libp2p::{
     autonat::v2::client as autonat,
     core::{ConnectedPoint, transport::ListenerId},
-    dcutr,
+    dcutr, identify,
     multiaddr::Protocol,
     relay,
-    swarm::SwarmEvent,
+    swarm::{
+        ConnectionId, SwarmEvent,
+        dial_opts::{DialOpts, PeerCondition},
+    },
     upnp,
 };
 use tokio::sync::{mpsc, watch};
@@ -33,6 +36,8 @@ const MAX_RELAYS: usize = 2;
 const RELAY_BACKOFF: Duration = Duration::from_secs(120);
 /// The most tested addresses that are remembered.
 const MAX_TESTED: usize = 64;
+/// The most addresses of a relayed peer that are dialled.
+const MAX_DIALLED_BACK: usize = 4;
 
 /// What the router said about opening ports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,6 +60,8 @@ pub struct Reachability {
     pub is_public: bool,
     /// Addresses that others have reached.
     pub reachable: Vec<Multiaddr>,
+    /// Whether a peer that this node had never dialled has reached it. Some routers let in only the others.
+    pub met_stranger: bool,
     /// Addresses that another peer could not reach.
     pub unreachable: Vec<Multiaddr>,
     /// Relays that pass on connections to this node.
@@ -71,6 +78,7 @@ pub struct Reachability {
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     tested: BTreeMap<Multiaddr, bool>,
+    met_stranger: bool,
     relays: Vec<PeerId>,
     port_mapping: PortMapping,
     punched: u64,
@@ -87,6 +95,7 @@ impl Findings {
             is_public,
             unreachable: failed.map(|(address, _)| address.clone()).collect(),
             reachable,
+            met_stranger: self.met_stranger,
             relays: self.relays.clone(),
             port_mapping: self.port_mapping.clone(),
             punched: self.punched,
@@ -114,6 +123,8 @@ pub(super) struct Driver {
     /// A peer that this node had never dialled has connected directly. AutoNAT alone cannot tell: some routers let in
     /// the peers that a node has dialled, and its tests come from those.
     met_stranger: bool,
+    /// Inbound connections through relays whose peer was not dialled back yet.
+    relayed_in: HashSet<ConnectionId>,
 }
 
 impl Driver {
@@ -127,6 +138,7 @@ impl Driver {
         let (relays, backoffs) = Default::default();
         // A server's public address needs no proof.
         let met_stranger = profile == Profile::Server;
+        state.findings(|findings| findings.met_stranger = met_stranger);
         Driver {
             profile,
             state,
@@ -138,6 +150,7 @@ impl Driver {
             book,
             opened,
             met_stranger,
+            relayed_in: HashSet::new(),
         }
     }
 
@@ -178,9 +191,39 @@ impl Driver {
                 ..
             } if !self.met_stranger && !address::is_relayed(local_addr) && address::is_public(send_back_addr) => {
                 self.met_stranger = address::ip(send_back_addr).is_some_and(|ip| !self.book.has_dialled(&ip));
+                self.state.findings(|findings| findings.met_stranger = self.met_stranger);
             }
-            SwarmEvent::ExternalAddrConfirmed { .. } | SwarmEvent::ExternalAddrExpired { .. } => self.update(),
+            SwarmEvent::ConnectionEstablished {
+                connection_id,
+                endpoint: ConnectedPoint::Listener { local_addr, .. },
+                ..
+            } if address::is_relayed(local_addr) => drop(self.relayed_in.insert(*connection_id)),
+            SwarmEvent::ConnectionClosed { connection_id, .. } => drop(self.relayed_in.remove(connection_id)),
+            SwarmEvent::Behaviour(BehaviourEvent::Identify(identify::Event::Received {
+                connection_id,
+                peer_id,
+                info,
+            })) if self.relayed_in.contains(connection_id) => {
+                self.dial_back(swarm, *connection_id, *peer_id, &info.listen_addrs);
+            }
             _ => {}
+        }
+    }
+
+    /// Dials the public addresses of a peer that has come through a relay, once. Hole punching over TCP fails where that
+    /// peer's router lets this node in, but not the reverse: both ends then wait as listeners.
+    fn dial_back(&mut self, swarm: &mut NetSwarm, relayed: ConnectionId, peer: PeerId, listen: &[Multiaddr]) {
+        let direct = |address: &&Multiaddr| address::is_public(address) && !address::is_relayed(address);
+        let tcp = listen.iter().filter(direct).filter(|address| address::is_tcp(address));
+        let addresses: Vec<_> = tcp.take(MAX_DIALLED_BACK).cloned().collect();
+        if addresses.is_empty() {
+            return;
+        }
+        self.relayed_in.remove(&relayed);
+        // From another port than the hole punch.
+        let dial = DialOpts::peer_id(peer).addresses(addresses).condition(PeerCondition::Always).allocate_new_port();
+        if let Err(error) = swarm.dial(dial.build()) {
+            tracing::debug!(%peer, %error, "a relayed peer cannot be dialled directly");
         }
     }
 
@@ -254,6 +297,7 @@ impl Driver {
 
     /// Asks relays for reservations until it is certain that this node is reachable.
     pub(super) fn tick(&mut self, swarm: &mut NetSwarm) {
+        self.update();
         self.relay_for_others(swarm);
         while let Ok(address) = self.opened.try_recv() {
             self.state.findings(|findings| findings.port_mapping = PortMapping::Open(address.clone()));

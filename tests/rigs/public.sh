@@ -44,7 +44,11 @@ table inet filter {
 RULES
   printf '%s\n' ext_ifname=public listening_ip=home "enable_upnp=$3" "enable_natpmp=$4" >"$SCRATCH/nat-$1/config"
   spawn "nat-$1" "miniupnpd -d -f config -P pid" && within 30 grep -i 'listening' "$LOG" &&
-    start "$1" kit public "${LISTEN[@]/0.0.0.0/10.$2.0.2}"
+    start "$1" kit public "${LISTEN[@]}"
+}
+single() { # in a network of two, where its address is tested once
+  public lone 10 && BOOTSTRAP='' start lone kit server /ip4/11.18.10.1/tcp/4001 && public single 9 &&
+    BOOTSTRAP=/ip4/11.18.10.1/tcp/4001/p2p/${ID_OF[lone]} start single kit public /ip4/0.0.0.0/tcp/4001 && within 30 says single "$KAD"
 }
 closed() { home closed 7 port && start closed kit public "${LISTEN[@]}"; }
 stays_client() { within 60 autonat closed Private && within 60 says closed p2p-circuit && within 30 protocols closed && ! serves closed; }
@@ -56,6 +60,7 @@ check "AutoNAT makes the first a DHT server" reachable open 4
 check "UPnP opens the ports of the second: a DHT server" reachable upnp 5
 check "PCP opens the ports of the third: a DHT server" reachable pcp 6
 check "the last stays a DHT client, and uses a relay" stays_client
+check "one confirmed address is enough for a DHT server" single
 
 shares() { add "$1" 1000000 && within 60 provides "$1" "$2" && fetches "$2"; } # PROVIDER READER
 for peer in kubo go helia; do

@@ -101,7 +101,13 @@ fn reached(found: &Reachability, listen: &[Multiaddr]) -> Finding {
         return finding(about, text, None);
     }
     if let Some(address) = found.reachable.first() {
-        return finding(about, format!("Every peer can reach this node, at {address}."), None);
+        let text = match found.met_stranger {
+            true => format!("Every peer can reach this node, at {address}."),
+            false => format!(
+                "Peers that this node has dialled reach it at {address}. No other has connected yet, so it uses relays too."
+            ),
+        };
+        return finding(about, text, None);
     }
     let forward = to_forward(listen);
     let advice = match &found.port_mapping {
