@@ -12,7 +12,7 @@ use std::{
     io::Write,
     os::{
         fd::{AsFd, OwnedFd},
-        unix::{ffi::OsStrExt, fs::PermissionsExt},
+        unix::ffi::OsStrExt,
     },
     path::{Path, PathBuf},
     sync::Arc,
@@ -459,22 +459,7 @@ impl Drop for TreeWriter {
             let _ = rfs::unlinkat(dir, temp.as_str(), AtFlags::empty());
         }
         if let Some(NewRoot { temp, .. }) = &self.new_root {
-            let path = self.out.with_file_name(temp);
-            if std::fs::remove_dir_all(&path).is_err() {
-                // The recorded mode of a folder may forbid removing its entries.
-                make_writable(&path);
-                let _ = std::fs::remove_dir_all(&path);
-            }
-        }
-    }
-}
-
-/// Makes every folder of a temporary tree writable by its owner.
-fn make_writable(dir: &Path) {
-    let _ = std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o700));
-    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            make_writable(&entry.path());
+            let _ = crate::store::remove_tree(&self.out.with_file_name(temp));
         }
     }
 }

@@ -16,6 +16,7 @@ pub mod keys;
 pub mod kv;
 mod migrate;
 pub mod pins;
+mod remove_tree;
 pub mod repo;
 #[cfg(test)]
 mod repo_tests;
@@ -31,6 +32,7 @@ pub use keys::Keys;
 pub use kv::{Batch, Durability, Kv, KvPair, MemoryKv};
 pub use migrate::Migration;
 pub use pins::{Pin, PinKind, Pins, TemporaryPin};
+pub(crate) use remove_tree::remove_tree;
 pub use repo::{BLOCK_CACHE_BYTES, InitReport, Repo, StoreOptions};
 pub use verify::Fault;
 pub use wal::{AppendDone, Recovered, Wal};

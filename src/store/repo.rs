@@ -102,7 +102,7 @@ impl Repo {
         let lock = Arc::new(lock);
         // Leftovers of the previous process.
         let scratch = dir.join(SCRATCH);
-        match fs::remove_dir_all(&scratch) {
+        match super::remove_tree(&scratch) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(folder = %scratch.display(), error = %e, "old temporary files could not be removed");
             }

@@ -70,7 +70,7 @@ impl Folder {
 
     /// Whether the files take more than `limit` bytes on the disk.
     pub async fn takes_more_than(&self, limit: u64) -> Result<bool, WorkError> {
-        self.blocking(move |path| Ok(disk_space(path, "") > limit)).await
+        self.blocking(move |path| Ok(disk_space(path) > limit)).await
     }
 
     /// Returns when the files take more than `limit` bytes on the disk.
@@ -113,17 +113,17 @@ impl Drop for Folder {
 
 /// Removes the folder of an attempt.
 pub fn remove(path: &Path) {
-    if let Err(error) = fs::remove_dir_all(path)
+    if let Err(error) = crate::store::remove_tree(path)
         && error.kind() != std::io::ErrorKind::NotFound
     {
         tracing::warn!(path = %path.display(), %error, "the folder of a task's attempt cannot be removed");
     }
 }
 
-/// The disk space of the files in `folder`, in bytes, without the entry `except`.
-pub fn disk_space(folder: &Path, except: &str) -> u64 {
+/// The disk space of the files in `folder`, in bytes.
+pub fn disk_space(folder: &Path) -> u64 {
     let mut blocks = 0;
-    for part in fs::read_dir(folder).into_iter().flatten().flatten().filter(|part| part.file_name() != except) {
+    for part in fs::read_dir(folder).into_iter().flatten().flatten() {
         // Files may go while they are counted.
         let _ = files(&part.path(), &mut |_, found| {
             blocks += found.blocks();

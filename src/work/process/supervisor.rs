@@ -109,6 +109,9 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
     let mut lifeline = pipe::Receiver::from_owned_fd(std::io::stdin().as_fd().try_clone_to_owned()?)?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    // The input does not count.
+    let most = folder::disk_space(Path::new(".")).saturating_add(job.disk);
+    let is_full = || folder::disk_space(Path::new(".")) > most;
     let (printed, output) = std::io::pipe()?;
     let mut command = tokio::process::Command::new(&job.command[0]);
     command.args(&job.command[1..]).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
@@ -126,19 +129,20 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
             let status = status?;
             Some(status.code().map_or_else(|| End::Signal(status.signal().unwrap_or(0)), End::Exited))
         }
-        exceeded = exceeded(job) => Some(exceeded?),
+        exceeded = exceeded(job, is_full) => Some(exceeded?),
         () = sleep(Duration::from_millis(job.time_ms)) => Some(End::Time),
         _ = lifeline.read(&mut byte) => None,
         _ = terminate.recv() => None,
         _ = interrupt.recv() => None,
     };
     kill_all().await?;
+    let end = end.map(|end| if end == End::Exited(0) && is_full() { End::Disk } else { end });
     let tail = reader.join().unwrap_or_default();
     Ok(end.map(|end| Verdict { end, tail }))
 }
 
 /// Returns when a limit is exceeded.
-async fn exceeded(job: &Job) -> std::io::Result<End> {
+async fn exceeded(job: &Job, is_full: impl Fn() -> bool) -> std::io::Result<End> {
     let mut measuring = interval(MEASURE);
     measuring.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for round in 1u32.. {
@@ -150,7 +154,7 @@ async fn exceeded(job: &Job) -> std::io::Result<End> {
         if usage.memory > job.memory {
             return Ok(End::Memory);
         }
-        if round.is_multiple_of(DISK_EVERY) && folder::disk_space(Path::new("."), "input") > job.disk {
+        if round.is_multiple_of(DISK_EVERY) && is_full() {
             return Ok(End::Disk);
         }
     }
