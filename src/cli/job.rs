@@ -48,7 +48,7 @@ Examples:
         /// Something that every task needs, as a further entry of its input; may be repeated
         #[arg(long, value_name = "NAME=CID", value_parser = pair)]
         with: Vec<(String, String)>,
-        /// Entries for each task [default: as many as make 100 tasks]
+        /// Entries for each task [default: as many as make 100 tasks, fewer if they are large]
         #[arg(long, value_name = "N")]
         chunk: Option<NonZeroUsize>,
         /// Most tasks at a time; 0 runs them on this node alone, without a cluster [default: 256, more while tasks are short]

@@ -13,7 +13,7 @@ use crate::common::{Daemon, Start, binary, eventually};
 const PROGRAM: &str = r#"
 case $1 in
 upper)
-  [ "$(stat -c %a input/a.txt)" = 444 ] && [ "$IPFS_KIT_KIND" = upper ] && [ -z "$SECRET" ] || exit 9
+  [ "$(stat -c %a input/a.txt)" = 444 ] && [ "$IPFS_KIT_KIND" = upper ] && [ -z "$CARGO_MANIFEST_DIR" ] || exit 9
   for file in input/*; do tr a-z A-Z <"$file" >"output/${file##*/}"; done
   cp params.json output/ ;;
 words)
@@ -29,7 +29,8 @@ escape) setsid sh -c 'trap "" TERM HUP; echo $$ >"$0"; sleep 1000; :' "$2" & unt
 chain) # Each process starts the next and ends; the last one ends by itself.
   n=${3:-0}; echo "$n" >"$2"; [ "$n" -ge 3000 ] || sh "$0" chain "$2" $((n + 1)) & ;;
 memory) tail /dev/zero ;;
-disk) dd if=/dev/zero of=output/zeros bs=1M count=40; sleep 1000 ;;
+disk) mkdir input; dd if=/dev/zero of=input/zeros bs=1M count=40; sleep 1000 ;;
+burst) fallocate -l 40M output/zeros ;;
 fork) while :; do sleep 1000 & done ;;
 talk) echo begun; until [ -e "$2" ]; do sleep 0.05; done; echo "done, ünd so weiter" >&2 ;;
 hang) echo $$ >"$2"; trap "" TERM; while :; do sleep 1; done ;;
@@ -47,8 +48,9 @@ fn runs(file: &Path) -> bool {
 fn master(folder: &Path) -> Daemon {
     let program = folder.join("program.sh");
     fs::write(&program, PROGRAM).unwrap();
-    let kinds =
-        ["upper", "words", "same", "lines", "fail", "escape", "chain", "memory", "disk", "fork", "talk", "hang"];
+    let kinds = [
+        "upper", "words", "same", "lines", "fail", "escape", "chain", "memory", "disk", "burst", "fork", "talk", "hang",
+    ];
     let lines: String = kinds
         .iter()
         .map(|kind| format!("    - {kind}=/bin/sh {} {kind} {}\n", program.display(), folder.join(kind).display()))
@@ -116,6 +118,7 @@ fn a_program_turns_files_into_files_within_its_limits() {
     for (kind, why) in [
         ("fail", "ended with exit status 3: not on my watch"),
         ("disk", "wrote more than 20 MiB of files"),
+        ("burst", "wrote more than 20 MiB of files"),
         ("fork", "started more than 40 processes"),
     ] {
         let error = daemon.fails(&["task", "submit", kind, "--wait"]);
@@ -187,6 +190,32 @@ fn a_running_task_is_followed_explained_and_cancelled() {
     let again = daemon.json(&["task", "retry", &hang])["id"].as_str().unwrap().to_owned();
     assert_ne!(again, hang);
     eventually("it runs again", || fs::metadata(&pid).ok().filter(|found| found.len() > 1));
+    daemon.json(&["task", "cancel", &again]);
+
+    // The tasks of a job end with its command.
+    let list = daemon.json(&["add", pid.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    let mut job = binary().args(["--api-url", &daemon.api, "job", "run", "hang", "--over", &list]).spawn().unwrap();
+    let running = eventually("the job has a task", || daemon.json(&["task", "list"])["tasks"].get(0).cloned());
+    let id = running["id"].as_str().unwrap();
+    eventually("it runs", || daemon.json(&["task", "status", id])["worker"].is_string().then_some(()));
+    job.kill().unwrap();
+    job.wait().unwrap();
+    assert!(daemon.fails(&["task", "watch", id]).contains("the task ended as cancelled"));
+}
+
+#[test]
+fn a_program_ends_at_its_time_limit() {
+    let folder = tempfile::tempdir().unwrap();
+    let settings = folder.path().join("settings.yaml");
+    fs::write(&settings, "tasks:\n  time_limit: 1s\n  handlers: [slow=sleep 1000]\n").unwrap();
+    let extra = vec!["--config", settings.to_str().unwrap()];
+    let daemon = Daemon::start(&folder.path().join("repo"), &Start { extra, ..Start::default() });
+    daemon.json(&["cluster", "init"]);
+    let id = daemon.json(&["task", "submit", "slow", "--timeout", "8h"])["id"].as_str().unwrap().to_owned();
+    assert!(daemon.fails(&["task", "watch", &id]).contains("sleep ran for more than 1 s"));
+    let task = daemon.json(&["task", "status", &id]);
+    let lifetime_ms = task["expires_ms"].as_u64().unwrap() - task["accepted_ms"].as_u64().unwrap();
+    assert_eq!((lifetime_ms + 60_000) / 3_600_000, 8);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Explains to a user why a task runs where it does, or what keeps each member from running it.
 
 use crate::{
-    base::Role,
+    base::{Role, time},
     cluster::{
         model::{Member, Needs, TaskId, TaskRecord, TaskState},
         tasks::reports::{MemberFit, TaskExplanation},
@@ -40,7 +40,20 @@ impl Leader {
                 format!("it is {state} after {} attempts; {ran}{error}", record.attempts)
             }
         };
-        Some(TaskExplanation { state: record.state, reason, members })
+        Some(TaskExplanation { state: record.state, reason: reason + &self.history(&record), members })
+    }
+
+    /// What has happened to the task so far, as a further sentence.
+    fn history(&self, record: &TaskRecord) -> String {
+        let state = self.raft.state();
+        let tried = state.task_tried(&record.id).unwrap_or_default();
+        let peers = tried.into_iter().filter_map(|node| Some(state.member(node).ok()??.peer.to_string()));
+        let failed = match peers.collect::<Vec<_>>().join(", ") {
+            none if none.is_empty() => none,
+            peers => format!("; attempts failed on {peers}"),
+        };
+        let (accepted, changed) = (time::utc(record.accepted_ms), time::utc(record.changed_ms));
+        format!(". Accepted {accepted}{failed}; {} since {changed}", record.state)
     }
 
     /// Why the member that runs the task was chosen.

@@ -119,18 +119,25 @@ pub struct TaskReport {
     /// When it changed last, in milliseconds since 1970
     #[serde(default)]
     pub changed_ms: Option<u64>,
+    /// When it was accepted, in milliseconds since 1970
+    #[serde(default)]
+    pub accepted_ms: Option<u64>,
+    /// When it ends as timed out unless it is done, in milliseconds since 1970
+    #[serde(default)]
+    pub expires_ms: Option<u64>,
 }
 
 impl From<TaskReply> for TaskReport {
     fn from(task: TaskReply) -> Self {
-        TaskReport { task, waiting: None, changed_index: None, changed_ms: None }
+        TaskReport { task, ..TaskReport::default() }
     }
 }
 
 impl From<TaskRecord> for TaskReport {
     fn from(record: TaskRecord) -> Self {
         let (changed_index, changed_ms) = (Some(record.changed_index), Some(record.changed_ms));
-        TaskReport { task: record_reply(record), waiting: None, changed_index, changed_ms }
+        let (accepted_ms, expires_ms) = (Some(record.accepted_ms), Some(record.spec.not_after_ms));
+        TaskReport { task: record_reply(record), waiting: None, changed_index, changed_ms, accepted_ms, expires_ms }
     }
 }
 

@@ -16,6 +16,8 @@ const MAX_LIST_BYTES: u64 = 64 * 1024 * 1024;
 const MAX_LINES: usize = 1_000_000;
 /// How many tasks a job has by default, if it has as many entries.
 const TASKS: usize = 100;
+/// By default a task gets at most this many times its share of the bytes, or one entry.
+const MOST_SHARES: u64 = 2;
 
 /// The part of the input that one task gets.
 pub enum Chunk {
@@ -66,7 +68,10 @@ pub async fn divide(node: &Node, over: Cid, job: &Job) -> Result<Vec<Chunk>, Job
     if let (_, true) = node.link("", over).await? {
         let entries = node.content().directory_links(over).await?;
         entries.iter().try_for_each(|entry| unique(&String::from_utf8_lossy(&entry.name)))?;
-        return Ok(entries.chunks(size(entries.len())?).map(|part| Chunk::Entries(part.to_vec())).collect());
+        let all = entries.iter().fold(0u64, |all, entry| all.saturating_add(entry.tsize));
+        let bytes = if job.chunk.is_some() { u64::MAX } else { all.div_ceil(TASKS as u64) * MOST_SHARES };
+        let count = size(entries.len())?;
+        return Ok(split(entries, count, bytes).into_iter().map(Chunk::Entries).collect());
     }
     unique(LIST)?;
     let bytes = node.content().cat_all(over, MAX_LIST_BYTES).await?;
@@ -77,4 +82,32 @@ pub async fn divide(node: &Node, over: Cid, job: &Job) -> Result<Vec<Chunk>, Job
         return Err(invalid(&format!("has more than {MAX_LINES} lines; split the list")));
     }
     Ok(lines.chunks(size(lines.len())?).map(|part| Chunk::Lines(part.to_vec())).collect())
+}
+
+/// Consecutive parts of at most `count` entries and `bytes`; a larger entry is a part of its own.
+fn split(entries: Vec<DirEntry>, count: usize, bytes: u64) -> Vec<Vec<DirEntry>> {
+    let (mut parts, mut filled) = (Vec::<Vec<_>>::new(), 0u64);
+    for entry in entries {
+        filled = filled.saturating_add(entry.tsize);
+        match parts.last_mut() {
+            Some(part) if part.len() < count && filled <= bytes => part.push(entry),
+            _ => {
+                filled = entry.tsize;
+                parts.push(vec![entry]);
+            }
+        }
+    }
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_entries_make_small_chunks() {
+        let entry = |tsize| DirEntry { name: "a".into(), cid: Cid::default(), tsize };
+        let parts = split([1, 1, 1, 1, 50, 6, 6, 4].map(entry).into(), 3, 10);
+        assert_eq!(parts.iter().map(Vec::len).collect::<Vec<_>>(), [3, 1, 1, 1, 2]);
+    }
 }

@@ -33,7 +33,7 @@ pub struct Job {
     pub over: String,
     /// Further entries of every task's input: CIDs or paths by their names.
     pub with: BTreeMap<String, String>,
-    /// Entries for each task; by default as many as make 100 tasks.
+    /// Entries for each task; by default as many as make 100 tasks, and fewer where they are large.
     pub chunk: Option<NonZeroUsize>,
     /// Most tasks at a time; 0 runs them on this node alone. By default 256, and more while tasks are short.
     pub parallel: Option<usize>,
@@ -123,7 +123,7 @@ impl HasKind for JobError {
 
 impl Node {
     /// Runs a job and pins the folder with its results. Failed tasks are listed in the output, and no stage follows
-    /// theirs. Dropping the future submits no further task.
+    /// theirs. Dropping the future cancels its tasks.
     ///
     /// # Errors
     /// See [`JobError`].

@@ -1,8 +1,15 @@
 //! One stage of a job: submits a task for each chunk, a limited number at a time, and collects results as they come.
 
-use std::time::Duration;
+use std::{
+    collections::BTreeSet,
+    sync::{MutexGuard, PoisonError},
+    time::Duration,
+};
 
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::{
+    FutureExt, StreamExt,
+    stream::{self, FuturesUnordered},
+};
 use tokio::sync::{Mutex, Semaphore, watch};
 
 use super::{FailedTask, Job, JobError, JobProgress, Node, chunks::Chunk, results::Results};
@@ -15,7 +22,7 @@ use crate::{
     dag::read::DirEntry,
 };
 
-/// Tasks at a time by default, besides as many as end in [`AHEAD`]. More long ones might expire in the queue.
+/// Tasks at a time by default, besides as many as end in [`AHEAD`].
 const AT_ONCE: usize = 256;
 const AHEAD: Duration = Duration::from_secs(4);
 /// Most tasks at a time: fewer than the calls that a master serves for one member.
@@ -24,6 +31,8 @@ const MAX_AT_ONCE: usize = 1_536;
 const FETCHES: usize = 64;
 /// Time limit for the acceptance of a task, and of one wait for its outcome.
 const RECEIPT_LIMIT: Duration = Duration::from_secs(60);
+/// The lifetime of a task that has expired once. Not the first choice, because masters keep its record for so long.
+const LONG_LIFE: Duration = Duration::from_secs(24 * 3600);
 
 pub struct Stage<'a> {
     node: &'a Node,
@@ -33,6 +42,29 @@ pub struct Stage<'a> {
     shared: &'a [DirEntry],
     results: Mutex<Results>,
     fetches: Semaphore,
+    unfinished: Unfinished<'a>,
+}
+
+/// The tasks that have not ended; they are cancelled when the job stops.
+struct Unfinished<'a> {
+    node: &'a Node,
+    ids: std::sync::Mutex<BTreeSet<TaskId>>,
+}
+
+impl Unfinished<'_> {
+    fn ids(&self) -> MutexGuard<'_, BTreeSet<TaskId>> {
+        self.ids.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        let (ids, Ok(online)) = (std::mem::take(&mut *self.ids()), self.node.online()) else { return };
+        let cluster = online.cluster.clone();
+        self.node.tasks().spawn("the end of a job's tasks", async move {
+            stream::iter(ids).for_each_concurrent(FETCHES, |id| cluster.cancel_task(id).map(drop)).await;
+        });
+    }
 }
 
 /// The result of a completed task and the worker that has it, or why the task did not complete.
@@ -40,7 +72,8 @@ type Ended = Result<(Option<Cid>, Option<PeerId>), String>;
 
 impl<'a> Stage<'a> {
     pub fn new(node: &'a Node, job: &'a Job, kind: &'a str, shared: &'a [DirEntry]) -> Self {
-        Stage { node, job, kind, shared, results: Mutex::default(), fetches: Semaphore::new(FETCHES) }
+        let unfinished = Unfinished { node, ids: Default::default() };
+        Stage { node, job, kind, shared, results: Mutex::default(), fetches: Semaphore::new(FETCHES), unfinished }
     }
 
     /// Returns the CID of all results, and the tasks that failed.
@@ -98,26 +131,35 @@ impl<'a> Stage<'a> {
         }
         // For workers without a connection to this node.
         self.node.content().announce(&input).await;
-        let priority = self.job.priority;
-        let submitting =
-            cluster.submit_with_priority(priority, self.kind, Some(input), params, Via::Direct, RECEIPT_LIMIT);
-        let id = match Box::pin(submitting).await {
-            Ok(submitted) => submitted.id,
-            Err(error) if matches!(error.kind(), Kind::Invalid | Kind::Denied) => return Err(error.into()),
-            Err(error) => return Ok((None, Err(error.to_string()))),
-        };
-        let ended = loop {
-            match Box::pin(cluster.wait_outcome(id, RECEIPT_LIMIT)).await.map(|receipt| receipt.body) {
-                Ok(ReceiptBody::Outcome { state: TaskState::Completed, result, worker, .. }) => {
-                    break Ok((result, worker));
+        let mut limit = RECEIPT_LIMIT;
+        loop {
+            let (priority, params) = (self.job.priority, params.clone());
+            let submitting = cluster.submit_with_priority(priority, self.kind, Some(input), params, Via::Direct, limit);
+            let id = match Box::pin(submitting).await {
+                Ok(submitted) => submitted.id,
+                Err(error) if matches!(error.kind(), Kind::Invalid | Kind::Denied) => return Err(error.into()),
+                Err(error) => return Ok((None, Err(error.to_string()))),
+            };
+            self.unfinished.ids().insert(id);
+            let (state, ended) = loop {
+                match Box::pin(cluster.wait_outcome(id, RECEIPT_LIMIT)).await.map(|receipt| receipt.body) {
+                    Ok(ReceiptBody::Outcome { state: state @ TaskState::Completed, result, worker, .. }) => {
+                        break (state, Ok((result, worker)));
+                    }
+                    Ok(ReceiptBody::Outcome { state, error, .. }) => {
+                        break (state, Err(error.unwrap_or_else(|| state.to_string())));
+                    }
+                    Ok(ReceiptBody::Accepted { .. })
+                    | Err(ClusterError::Timeout { .. } | ClusterError::NoLeader { .. }) => {}
+                    Err(error) => return Ok((Some(id), Err(error.to_string()))),
                 }
-                Ok(ReceiptBody::Outcome { state, error, .. }) => break Err(error.unwrap_or_else(|| state.to_string())),
-                Ok(ReceiptBody::Accepted { .. })
-                | Err(ClusterError::Timeout { .. } | ClusterError::NoLeader { .. }) => {}
-                Err(error) => break Err(error.to_string()),
+            };
+            self.unfinished.ids().remove(&id);
+            if state != TaskState::TimedOut || limit == LONG_LIFE {
+                return Ok((Some(id), ended));
             }
-        };
-        Ok((Some(id), ended))
+            limit = LONG_LIFE;
+        }
     }
 
     /// Fetches a result, which its worker keeps for a limited time, and merges it: the entries of a folder, or a file.
