@@ -104,7 +104,7 @@ pub struct Common {
     /// Time limit for a reply, and for each further piece of it: 500ms, 10s, 2m; 0 = none [default: 60s]
     #[arg(long, global = true, value_name = "TIME", value_parser = timeout, display_order = 903)]
     pub timeout: Option<Duration>,
-    /// Role to request when joining a cluster: master, worker or leecher [default: the token's role]
+    /// Role to request when joining a cluster, or of the members to list: master, worker or leecher [default: the token's role]
     #[arg(long, global = true, value_name = "ROLE", display_order = 908)]
     pub role: Option<Role>,
     /// Print no progress and no notes; commands that list CIDs print nothing else

@@ -1,6 +1,6 @@
 //! `cluster`: creates a cluster, shows its state, makes tokens and changes its members.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum};
 use schemars::JsonSchema;
@@ -20,11 +20,15 @@ use super::{
 use crate::{
     base::{Role, time},
     config::duration,
+    http::Client,
     http::model::{
         AlertsReply, ClusterReply, ClusterResources, InitRequest, ListedToken, MemberReply, MemberResourcesReply,
         TokenReply, TokenRequest, TokensReply,
     },
 };
+
+/// The leader looks for problems once in this time.
+const ALERTS_PAUSE: Duration = Duration::from_secs(1);
 
 /// Creates a cluster, shows its state, makes join tokens and changes its members.
 #[derive(Args, Debug)]
@@ -56,18 +60,24 @@ pub enum ClusterCommand {
   ipfs-kit cluster status --format json | jq -r .leader"))]
     Status,
     /// Show problems that need an operator, and since when there are any
-    #[command(after_help = json_help::<AlertsReply>("The leader logs them too, and /metrics counts them as ipfs_kit_cluster_alerts.
+    #[command(after_help = json_help::<AlertsReply>("The leader logs them too, and /metrics counts them as cluster_alerts.
 
 Examples:
   ipfs-kit cluster alerts"))]
-    Alerts,
+    Alerts {
+        /// Show them again whenever one opens or closes, until Ctrl-C
+        #[arg(long)]
+        watch: bool,
+    },
     /// Show the load, memory and disk space of masters and workers
     #[command(after_help = json_help::<ClusterResources>("Examples:
-  ipfs-kit cluster resources"))]
+  ipfs-kit cluster resources
+  ipfs-kit cluster resources --role worker"))]
     Resources,
     /// List the masters and workers
     #[command(after_help = json_help::<PeersOutput>("Examples:
-  ipfs-kit cluster peers"))]
+  ipfs-kit cluster peers
+  ipfs-kit cluster peers --role master"))]
     Peers,
     #[command(flatten)]
     Members(MemberCommand),
@@ -162,6 +172,7 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
     }
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
+    let listed = |role: Role| context.common.role.is_none_or(|only| only == role);
     match args.command {
         ClusterCommand::Init { timing } => {
             let timing = match timing {
@@ -184,7 +195,8 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
             context.show(&cluster, || text(&cluster))
         }
         ClusterCommand::Peers => {
-            let status = with_waiting_line(context, "a master's answer", client.cluster_status()).await?;
+            let mut status = with_waiting_line(context, "a master's answer", client.cluster_status()).await?;
+            status.members.retain(|member| listed(member.role));
             let output = PeersOutput::from(status.members);
             context.show(&output, || output.text())
         }
@@ -194,13 +206,15 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
         ClusterCommand::Config { command } => cluster_config::run(command, client, context).await,
         ClusterCommand::Resources => {
             let reading = client.get_json("/api/v1/cluster/resources", &[]);
-            let output: ClusterResources = with_waiting_line(context, "the leader's answer", reading).await?;
+            let mut output: ClusterResources = with_waiting_line(context, "the leader's answer", reading).await?;
+            output.members.retain(|member| listed(member.role));
             context.show(&output, || output.members.iter().map(resources).collect::<Vec<_>>().join("\n"))
         }
-        ClusterCommand::Alerts => {
+        ClusterCommand::Alerts { watch } => {
             let reading = client.get_json("/api/v1/cluster/alerts", &[]);
             let output: AlertsReply = with_waiting_line(context, "the leader's answer", reading).await?;
-            context.show(&output, || alerts(&output))
+            context.show(&output, || alerts(&output))?;
+            if watch { watch_alerts(client, context, output).await } else { Ok(()) }
         }
         ClusterCommand::Token { command: TokenCommand::List } => {
             let reading = client.get_json("/api/v1/cluster/tokens", &[]);
@@ -217,6 +231,24 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
             let request = TokenRequest { role, ttl_seconds: Some(ttl.as_secs()) };
             let token = with_waiting_line(context, "a token", client.token_create(&request)).await?;
             context.show(&token, || token.token.clone())
+        }
+    }
+}
+
+/// Shows the alerts whenever they are others than those `shown`; it outlasts an election.
+async fn watch_alerts(client: &Client, context: &Context, mut shown: AlertsReply) -> Result<(), Failure> {
+    let open = |reply: &AlertsReply| -> BTreeSet<_> {
+        reply.alerts.iter().map(|alert| (alert.name.clone(), alert.peer.clone())).collect()
+    };
+    loop {
+        tokio::time::sleep(ALERTS_PAUSE).await;
+        match client.get_json("/api/v1/cluster/alerts", &[]).await {
+            Ok(now) if open(&now) == open(&shown) => {}
+            Ok(now) => {
+                shown = now;
+                context.show(&shown, || format!("\n{}", alerts(&shown)))?;
+            }
+            Err(error) => context.note(&error.to_string()),
         }
     }
 }
@@ -250,8 +282,12 @@ fn token(token: &ListedToken) -> String {
 
 fn text(cluster: &ClusterReply) -> String {
     let status = &cluster.status;
-    let warnings: String = cluster.warnings.iter().map(|warning| format!("\nwarning    {warning}")).collect();
-    let health = if cluster.healthy { "ok" } else { "needs attention, see the warnings below" };
+    let warnings: String = cluster.warnings.iter().skip(1).map(|warning| format!("\nwarning    {warning}")).collect();
+    let health = match &cluster.warnings[..] {
+        [] => "ok".into(),
+        [only] => format!("needs attention: {only}"),
+        [first, more @ ..] => format!("needs attention: {first} (and {} more below)", more.len()),
+    };
     format!(
         "health     {health}\ncluster    {}\nthis node  {} ({})\nleader     {}\nterm       {}\ncommitted  {}\napplied    {}\nfeatures   level {}\nmembers\n{}{warnings}",
         status.cluster,

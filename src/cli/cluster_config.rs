@@ -46,7 +46,7 @@ Examples:
     Propose {
         /// Name of the setting
         key: String,
-        /// New value
+        /// New value, or 'default'
         value: String,
     },
     /// Agree or disagree with a proposal, for this master
@@ -88,7 +88,10 @@ fn line(setting: &SettingReply) -> String {
 fn proposal(reply: &ProposalReply) -> String {
     let ProposalReply { proposal, key, value, agree, disagree, state, .. } = reply;
     let votes = format!("{} for it, {} against", agree.len(), disagree.len());
-    format!("proposal {proposal}: {key} {} ({state}, {votes})", shown(key, *value))
+    format!(
+        "proposal {proposal}: {key} {} ({state}, {votes})",
+        value.map_or("default".into(), |value| shown(key, value))
+    )
 }
 
 fn lines(settings: &[SettingReply]) -> String {

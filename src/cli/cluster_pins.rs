@@ -168,8 +168,8 @@ fn text(status: &ReplicasReply) -> String {
         let reason = copy.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         out.push_str(&format!("\n  {} {}{reason}", copy.peer, copy.state));
     }
-    if status.copies.is_empty() {
-        out.push_str("\n  no member can hold copies yet; see 'ipfs-kit cluster peers'");
+    if status.copies.len() < status.target as usize {
+        out.push_str("\n  no other member can hold a copy now; see 'ipfs-kit cluster peers'");
     }
     out
 }

@@ -46,6 +46,9 @@ Examples:
         /// Peer ID or node ID of the member
         #[arg(value_name = "MEMBER")]
         member: String,
+        /// Remove it although it has the only copy of a pin
+        #[arg(long)]
+        force: bool,
     },
     /// Give a running member another role
     #[command(after_help = json_help::<ChangedMember>("It keeps its content and gets a new node ID.
@@ -68,13 +71,13 @@ Examples:
         #[arg(value_name = "MEMBER")]
         member: Option<String>,
     },
-    /// End this node's own membership; its content stays
+    /// End this node's own membership; its copies become its own pins
     #[command(after_help = json_help::<LeaveReply>("Examples:
   ipfs-kit cluster leave"))]
     Leave {
-        /// Leave although this is the only master, which ends the cluster
+        /// Leave although this is the only master, which ends the cluster, or has the only copy of a pin
         #[arg(long)]
-        last: bool,
+        force: bool,
     },
 }
 
@@ -82,12 +85,14 @@ pub async fn run(command: MemberCommand, client: &Client, context: &Context) -> 
     let (route, body) = match &command {
         MemberCommand::Drain { member } => ("/api/v1/cluster/drain", json!({"member": member})),
         MemberCommand::Undrain { member } => ("/api/v1/cluster/undrain", json!({"member": member})),
-        MemberCommand::Remove { member } => ("/api/v1/cluster/remove", json!({"member": member})),
+        MemberCommand::Remove { member, force } => {
+            ("/api/v1/cluster/remove", json!({"member": member, "force": force}))
+        }
         MemberCommand::SetRole { member, role } => {
             ("/api/v1/cluster/set-role", json!({"member": member, "role": role}))
         }
         MemberCommand::TransferLeader { member } => ("/api/v1/cluster/transfer-leader", json!({"member": member})),
-        MemberCommand::Leave { last } => ("/api/v1/cluster/leave", json!({"last": last})),
+        MemberCommand::Leave { force } => ("/api/v1/cluster/leave", json!({"force": force})),
     };
     match command {
         MemberCommand::TransferLeader { .. } => {

@@ -12,7 +12,7 @@ use std::{
 
 use tokio::sync::oneshot;
 
-use crate::base::{HasKind, Kind, NodeId, PeerId, Role};
+use crate::base::{HasKind, Kind, NodeId, PeerId, Role, time};
 
 use super::{
     Cluster, ClusterError, Token,
@@ -41,6 +41,8 @@ const SWITCH_LIMIT: Duration = Duration::from_secs(60);
 const SWITCH_TOKEN: Duration = Duration::from_secs(3600);
 /// Pause between attempts to switch, while no master can be reached.
 const SWITCH_PAUSE: Duration = Duration::from_secs(1);
+/// Pause between calls during an election.
+const LEADER_PAUSE: Duration = Duration::from_millis(100);
 
 fn refused(kind: Kind, message: String) -> ClusterError {
     ClusterError::Refused { kind, message }
@@ -70,13 +72,18 @@ impl Cluster {
     /// used again. On masters only.
     ///
     /// # Errors
-    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for unknown members and for the only master.
-    pub async fn remove(&self, member: &str) -> Result<Member, ClusterError> {
+    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for unknown members, for the only master and, without
+    /// `force`, for a member that is not lost and has the only copy of a pin.
+    pub async fn remove(&self, member: &str, force: bool) -> Result<Member, ClusterError> {
         let ctx = self.ctx()?;
         let member = find(&ctx, ctx.master("remove members")?, member).await?;
         if Some(member.node) == ctx.node {
-            self.leave(false).await?;
+            check_other_master(ctx.master("remove members")?, member.node)?;
+            self.leave(force).await?;
         } else {
+            if !force {
+                check_copies_elsewhere(&ctx, member.node).await?;
+            }
             remove(&ctx, member.node).await?;
         }
         Ok(Member { state: MemberState::Removed, ..member })
@@ -144,26 +151,30 @@ impl Cluster {
         }
     }
 
-    /// Ends this node's own membership; its content stays. `last` allows it to the only master too, with which the
-    /// cluster ends.
+    /// Ends this node's own membership; its copies become its own pins.
     ///
     /// # Errors
-    /// [`ClusterError::Refused`] for the only master without `last`; [`ClusterError::NoLeader`].
-    pub async fn leave(&self, last: bool) -> Result<ClusterId, ClusterError> {
+    /// [`ClusterError::Refused`] without `force` for the only master, with which the cluster ends, and for a member with
+    /// the only copy of a pin; [`ClusterError::NoLeader`].
+    pub async fn leave(&self, force: bool) -> Result<ClusterId, ClusterError> {
         let (cluster, (done, left)) = (self.clone(), oneshot::channel());
         // It must end here too once it has ended in the log, even if the caller goes.
         self.inner.parts.tasks.spawn("leave", async move {
-            let _ = done.send(cluster.leave_now(last).await);
+            let _ = done.send(cluster.leave_now(force).await);
         });
         left.await.map_err(|_| ClusterError::Stopped)?
     }
 
-    async fn leave_now(&self, last: bool) -> Result<ClusterId, ClusterError> {
+    async fn leave_now(&self, force: bool) -> Result<ClusterId, ClusterError> {
         let ctx = self.ctx()?;
         let ends = match &ctx.master {
-            Some(side) => last && is_only_master(side, ctx.node)?,
+            Some(side) => force && is_only_master(side, ctx.node)?,
             None => false,
         };
+        if let (false, Some(node)) = (force, ctx.node) {
+            ctx.master.iter().try_for_each(|side| check_other_master(side, node))?;
+            check_copies_elsewhere(&ctx, node).await?;
+        }
         ctx.leaving.store(true, Ordering::Relaxed);
         if !ends && let Err(error) = leave(&ctx).await {
             ctx.leaving.store(false, Ordering::Relaxed);
@@ -177,13 +188,18 @@ impl Cluster {
     /// On masters only.
     ///
     /// # Errors
-    /// [`ClusterError::Refused`] for unknown members and for the only master; errors of the member's node.
+    /// [`ClusterError::Refused`] for unknown members, for the only master, and for a future leecher with the only copy
+    /// of a pin; errors of the member's node.
     pub async fn set_role(&self, member: &str, role: Role) -> Result<Member, ClusterError> {
         let ctx = self.ctx()?;
         let side = ctx.master("change roles")?;
         let member = find(&ctx, side, member).await?;
         if member.role == role {
             return Ok(member);
+        }
+        if role == Role::Leecher {
+            check_other_master(side, member.node)?;
+            check_copies_elsewhere(&ctx, member.node).await?;
         }
         let token = self.token_create(role, SWITCH_TOKEN).await?;
         let next = NextRole { role, token, removed: false };
@@ -296,10 +312,34 @@ pub(super) async fn remove(ctx: &Arc<Ctx>, node: NodeId) -> Result<(), ClusterEr
     ctx.propose_one(Command::Remove { node }, LOG_LIMIT).await.map(drop)
 }
 
-/// Whether the log has no other master; one that was just admitted need not be in the Raft membership yet.
+/// Refuses if the member has the only copy of a pin.
+async fn check_copies_elsewhere(ctx: &Arc<Ctx>, node: NodeId) -> Result<(), ClusterError> {
+    let began = time::now();
+    loop {
+        match ctx.call_leader(RpcRequest::CopiesElsewhere(node), HAND_OVER_LIMIT).await {
+            // Leaders of builds without copies cannot read the call.
+            Err(error) if error.kind() == Kind::Invalid || error.is_member_removed() => return Ok(()),
+            Err(ClusterError::NoLeader { .. }) if began.elapsed() < LOG_LIMIT => tokio::time::sleep(LEADER_PAUSE).await,
+            answer => return answer.map(drop),
+        }
+    }
+}
+
+fn check_other_master(side: &MasterSide, node: NodeId) -> Result<(), ClusterError> {
+    let message =
+        "it is the cluster's only master; let another one join first: ipfs-kit cluster token create --role master";
+    match is_only_master(side, Some(node))? {
+        true => Err(refused(Kind::Conflict, message.into())),
+        false => Ok(()),
+    }
+}
+
+/// Whether the log has no other master; one that was just admitted need not be in the Raft membership yet, nor know the
+/// others.
 fn is_only_master(side: &MasterSide, node: Option<NodeId>) -> Result<bool, ClusterError> {
     let members = side.raft.state().members().map_err(storage)?;
-    Ok(!members.iter().any(|member| member.role == Role::Master && Some(member.node) != node))
+    let votes = side.raft.status().voters.iter().any(|(voter, _)| Some(*voter) == node);
+    Ok(votes && !members.iter().any(|member| member.role == Role::Master && Some(member.node) != node))
 }
 
 /// Waits until a removed master, whose Raft still runs, votes no more: of two voters, the other could not commit anything
@@ -317,11 +357,7 @@ pub(super) async fn give_up_vote(side: &MasterSide, node: NodeId) {
 
 /// Takes the leadership, and the vote if there is no other, from a master that is to go.
 async fn hand_over(ctx: &Arc<Ctx>, side: &MasterSide, node: NodeId) -> Result<(), ClusterError> {
-    if is_only_master(side, Some(node))? {
-        let message =
-            "it is the cluster's only master; let another one join first: ipfs-kit cluster token create --role master";
-        return Err(refused(Kind::Conflict, message.into()));
-    }
+    check_other_master(side, node)?;
     let mut status = side.raft.watch();
     if status.borrow().voters.iter().all(|(voter, _)| *voter == node) {
         ctx.propose_one(Command::Drain { node }, LOG_LIMIT).await?;

@@ -186,6 +186,9 @@ impl Cluster {
                 }
                 let masters = ctx.masters();
                 self.close(&ctx).await;
+                if next.role == Role::Leecher {
+                    ctx.data.membership_ended().await;
+                }
                 drop(ctx);
                 return self.join_again(masters, next).await;
             }
@@ -212,6 +215,7 @@ impl Cluster {
     /// Ends the membership and deletes its files, so that this node can join or found a cluster again.
     async fn end(&self, ctx: &Ctx) {
         self.close(ctx).await;
+        ctx.data.membership_ended().await;
         if let Err(error) = ctx.forget() {
             tracing::error!(%error, "the files of the ended membership cannot be removed from this repo");
         }

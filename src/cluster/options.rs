@@ -96,6 +96,12 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async {})
     }
 
+    /// This node holds content for the cluster no more. Its copies and results may be the only ones: they stay, until its
+    /// operator removes them.
+    fn membership_ended(&self) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+
     /// The owners of [`DataPlane::keep`] that start with `prefix`.
     fn kept(&self, prefix: String) -> BoxFuture<'static, Vec<String>> {
         let _ = prefix;

@@ -130,6 +130,8 @@ pub enum RpcRequest {
     PinStatus(Cid),
     /// To the leader: all members try failed copies again.
     RetryPins,
+    /// To the leader: refused if this member has the only copy of a pin.
+    CopiesElsewhere(NodeId),
     /// To the leader: the texts of [`log_value`](super::log_value).
     Settings,
     /// To the leader: the values for settings of members, once their revision is another than the caller's.
@@ -200,6 +202,7 @@ impl RpcRequest {
             | RpcRequest::Replicas { .. }
             | RpcRequest::PinStatus(_)
             | RpcRequest::RetryPins
+            | RpcRequest::CopiesElsewhere(_)
             | RpcRequest::Settings
             | RpcRequest::MemberValues { .. }
             | RpcRequest::Alerts
@@ -234,6 +237,7 @@ impl RpcRequest {
             RpcRequest::Replicas { .. } => "replicas",
             RpcRequest::PinStatus(_) => "pin_status",
             RpcRequest::RetryPins => "retry_pins",
+            RpcRequest::CopiesElsewhere(_) => "copies_elsewhere",
             RpcRequest::Settings => "settings",
             RpcRequest::MemberValues { .. } => "member_values",
             RpcRequest::Alerts => "alerts",

@@ -218,6 +218,12 @@ pub async fn answer(
     level: u32,
     ask: RpcRequest,
 ) -> Result<RpcResponse, ClusterError> {
+    if let (Some(side), Some(node)) = (&ctx.master, from.node)
+        && side.raft.state().was_removed(&from.peer, node).map_err(storage)?
+    {
+        let message = format!("{} was removed from the cluster", from.peer);
+        return Err(ClusterError::Refused { kind: Kind::Denied, message });
+    }
     let ask = match ask {
         RpcRequest::SwitchRole { role, token } => {
             from.require(Role::Master)?;
@@ -233,12 +239,6 @@ pub async fn answer(
         ask => ask,
     };
     let Some(side) = &ctx.master else { return Ok(redirect(ctx)) };
-    if let Some(node) = from.node
-        && side.raft.state().was_removed(&from.peer, node).map_err(storage)?
-    {
-        let message = format!("{} was removed from the cluster", from.peer);
-        return Err(ClusterError::Refused { kind: Kind::Denied, message });
-    }
     match ask {
         RpcRequest::Join(_) => Err(ClusterError::Protocol { peer: from.peer, why: "it is a member already".into() }),
         RpcRequest::Hello { addrs, storage_id } => hello(ctx, side, from, level, addrs, storage_id).await,
@@ -283,10 +283,13 @@ pub async fn answer(
         }
         RpcRequest::SwitchRole { .. } => Err(unexpected(from.peer)),
         RpcRequest::ChangePins { cids, add } => replication::server::change_pins(ctx, from, cids, add).await,
-        RpcRequest::Pins { group, since, after } => replication::server::pins(side, group, since, after),
+        RpcRequest::Pins { group, since, after } => {
+            replication::server::pins(side, group, since, after).map(RpcResponse::Pins)
+        }
         RpcRequest::Replicas { .. }
         | RpcRequest::PinStatus(_)
         | RpcRequest::RetryPins
+        | RpcRequest::CopiesElsewhere(_)
         | RpcRequest::Explain(_)
         | RpcRequest::Settings
         | RpcRequest::MemberValues { .. }
@@ -310,6 +313,7 @@ pub async fn answer(
         RpcRequest::Explain(task) => tasks::explain(side, task).await,
         RpcRequest::Replicas { report, wait_ms } => replication::server::replicas(side, from, *report, wait_ms).await,
         RpcRequest::PinStatus(cid) => replication::server::pin_status(side, cid),
+        RpcRequest::CopiesElsewhere(node) => replication::server::check_copies_elsewhere(side, node),
         RpcRequest::RetryPins => {
             side.progress.retry();
             Ok(RpcResponse::Done)

@@ -32,7 +32,9 @@ pub fn cluster_keys() -> &'static [ClusterKey] {
         let of = |key: &Key| {
             key.shape.value(0).filter(|_| !key.name.starts_with("import."))?;
             let default = key.value(&config).number().unwrap_or_default();
-            Some(ClusterKey { name: key.name, default, allowed: Allowed::Read(read), guarded: false, about: key.about })
+            // A wrong value of these stops all members from storing, or from reaching each other.
+            let guarded = key.name == "storage.max" || key.name.starts_with("swarm.");
+            Some(ClusterKey { name: key.name, default, allowed: Allowed::Read(read), guarded, about: key.about })
         };
         KEYS.iter().filter_map(of).collect()
     });

@@ -301,6 +301,17 @@ impl DataPlane for TaskRunner {
         Box::pin(async move { runner.release(&owner).await })
     }
 
+    fn membership_ended(&self) -> BoxFuture<'static, ()> {
+        let pins = self.content.repo().pins().clone();
+        Box::pin(async move {
+            for prefix in ["pin:", "cluster:"] {
+                if let Err(error) = pins.pin_holds(prefix, "cluster").await {
+                    tracing::warn!(%error, "what this node has kept for the cluster cannot become its own pins");
+                }
+            }
+        })
+    }
+
     fn kept(&self, prefix: String) -> BoxFuture<'static, Vec<String>> {
         let pins = self.content.repo().pins().clone();
         Box::pin(async move {

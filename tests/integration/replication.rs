@@ -1,6 +1,11 @@
 //! Pins of the cluster between real daemons: copies are made, repaired after a kill, and served.
 
-use crate::common::{Cluster, Daemon, eventually};
+use std::{
+    io::{BufRead, BufReader},
+    process::Stdio,
+};
+
+use crate::common::{Cluster, Daemon, binary, eventually, http};
 use serde_json::Value;
 
 /// The peers with complete copies, once there are two.
@@ -40,4 +45,37 @@ fn a_lost_workers_copies_are_made_elsewhere_and_serve_content() {
     assert_eq!(cluster.leecher.ok(&["cat", &format!("{cid}/4")]), vec![4; 600_000]);
     let text = String::from_utf8(master.ok(&["cluster", "pin", "status", cid])).unwrap();
     assert!(text.starts_with(&format!("{cid}: 2 of 2 copies\n")), "{text}");
+}
+
+#[test]
+fn a_member_that_leaves_keeps_its_copies_as_pins_of_its_own() {
+    let cluster = Cluster::start(1, 1);
+    let (master, worker) = (&cluster.masters[0], &cluster.workers[0]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "one copy").unwrap();
+    let cid = master.json(&["add", file.path().to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    master.json(&["cluster", "pin", "add", &cid, "--wait"]);
+    assert_eq!(master.json(&["cluster", "peers", "--role", "worker"])["peers"].as_array().unwrap().len(), 1);
+
+    let mut watch = binary();
+    watch.args(["--api-url", &master.api, "cluster", "alerts", "--watch"]).stdout(Stdio::piped());
+    let mut watch = watch.spawn().unwrap();
+    let mut alerts = BufReader::new(watch.stdout.take().unwrap()).lines().map_while(Result::ok);
+    assert!(alerts.next().is_some());
+    master.json(&["cluster", "drain", &worker.peer]);
+    assert!(alerts.any(|line| line.contains("still holds")));
+    watch.kill().unwrap();
+    watch.wait().unwrap();
+    let status = String::from_utf8(master.ok(&["cluster", "status"])).unwrap();
+    assert!(status.starts_with("health     needs attention: the drained"), "{status}");
+    let metrics = http(master, "GET /metrics", &[], "").2;
+    assert!(metrics.contains("cluster_alerts{name=\"draining\"} 1"), "{metrics}");
+
+    assert!(worker.fails(&["cluster", "leave"]).contains("has the only copy"));
+    worker.json(&["cluster", "leave", "--force"]);
+    worker.json(&["repo", "gc"]);
+    assert_eq!(worker.ok(&["--offline", "cat", &cid]), b"one copy");
+    worker.json(&["unpin", &cid]);
+    worker.json(&["repo", "gc"]);
+    worker.fails(&["--offline", "cat", &cid]);
 }

@@ -34,7 +34,7 @@ fn members_adopt_settings_and_run_the_tasks_that_fit_their_machines() {
     };
 
     let set = master.ok(&["cluster", "config", "set", "storage.max", "64MiB"]);
-    assert!(String::from_utf8(set).unwrap().starts_with("storage.max 64MiB (revision 1): limit"));
+    assert!(String::from_utf8(set).unwrap().starts_with("storage.max 64MiB (revision 1, guarded): limit"));
     adopted(&plain, &|bytes| bytes == 64 << 20);
     adopted(&master, &|bytes| bytes == 64 << 20);
     assert_eq!(setting(&plain, "storage.max"), ("64MiB".into(), "\"cluster revision 1\"".into()));
@@ -51,6 +51,10 @@ fn members_adopt_settings_and_run_the_tasks_that_fit_their_machines() {
     master.json(&["cluster", "config", "set", "storage.max", "default"]);
     adopted(&plain, &|bytes| bytes > 70 << 20);
     assert_eq!(setting(&plain, "storage.max").1, "\"default\"");
+
+    assert_eq!(master.json(&["cluster", "config", "set", "swarm.connections", "500"])["guarded"], true);
+    let proposed = master.json(&["cluster", "config", "propose", "swarm.connections", "default"]);
+    assert!(proposed["state"] == "accepted" && proposed["value"].is_null(), "{proposed}");
 
     let done = master.json(&["task", "submit", "noop", "--needs", "gpu", "--needs", "memory=1MiB", "--wait"]);
     assert_eq!(done["worker"].as_str(), Some(own.peer.as_str()));

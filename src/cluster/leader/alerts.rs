@@ -3,8 +3,9 @@
 use crate::cluster::{
     model::{Member, MemberState},
     plan::{
-        alerts::{Alert, failed_copies, low_disk, problems},
+        alerts::{Alert, draining, failed_copies, few_holders, low_disk, problems},
         health::MemberHealth,
+        placement::Fitness,
     },
     state::StateError,
     view::MemberStatus,
@@ -62,6 +63,13 @@ impl Leader {
             {
                 out.push(failed_copies(member.peer, count, reason));
             }
+        }
+        let groups = side.progress.groups().borrow().clone();
+        if groups.used {
+            let drained = members.iter().filter(|member| member.state == MemberState::Draining);
+            out.extend(drained.filter_map(|member| draining(member.peer, groups.of(member.node).groups.len())));
+            let (copies, fitness) = self.fitness_of_members(now)?;
+            out.extend(few_holders(fitness.values().filter(|is| **is != Fitness::Leaving).count(), copies.min));
         }
         Ok(out)
     }

@@ -8,7 +8,7 @@ use crate::{
         model::{Member, MemberState},
         plan::{
             health::MemberHealth,
-            placement::{Fitness, next_holders},
+            placement::{Copies, Fitness, next_holders},
         },
         replication::progress::{key, to_text},
         settings,
@@ -63,29 +63,40 @@ impl Leader {
         });
     }
 
+    /// How many copies are wanted, and which members can hold them.
+    pub(super) fn fitness_of_members(&self, now: u64) -> Result<(Copies, BTreeMap<NodeId, Fitness>), StateError> {
+        let state = self.raft.state();
+        let ((copies, delay_ms), now_ms) = (settings::placement(state)?, self.raft.now_ms());
+        let members = state.members()?;
+        let workers = members.iter().any(|member| member.role == Role::Worker);
+        let of = |member: &Member| {
+            let own = self.ctx.node == Some(member.node);
+            let health = if own { MemberHealth::Alive } else { self.health.standing(member.node, now) };
+            (member.node, fitness(member, health, workers, delay_ms, now_ms))
+        };
+        Ok((copies, members.iter().map(of).collect()))
+    }
+
     fn placement_changes(&self, now: u64) -> Result<Vec<Command>, StateError> {
         let Some(side) = &self.ctx.master else { return Ok(Vec::new()) };
         let groups = side.progress.groups().borrow().clone();
         if !groups.used {
             return Ok(Vec::new());
         }
-        let state = self.raft.state();
-        let ((copies, delay_ms), now_ms) = (settings::placement(state)?, self.raft.now_ms());
-        let members = state.members()?;
-        let workers = members.iter().any(|member| member.role == Role::Worker);
-        let members: BTreeMap<NodeId, Fitness> = members
-            .iter()
-            .map(|member| {
-                let own = self.ctx.node == Some(member.node);
-                let health = if own { MemberHealth::Alive } else { self.health.standing(member.node, now) };
-                (member.node, fitness(member, health, workers, delay_ms, now_ms))
-            })
-            .collect();
-        let complete = side.progress.complete(now);
+        let (copies, mut members) = self.fitness_of_members(now)?;
+        let (complete, failing) = (side.progress.complete(now), side.progress.failing(now));
         let mut commands = Vec::new();
         for group in 0..=u8::MAX {
             let (holders, complete) = (groups.holders(group), &complete[usize::from(group)]);
+            // Content that no holder has is no fault of theirs. The limit keeps a group from spreading to all members.
+            let is_fit = |node: &NodeId| holders.contains(node) && members.get(node) == Some(&Fitness::Fit);
+            let substitutes = if complete.is_empty() { 0 } else { copies.target };
+            let mut failing: Vec<NodeId> = failing[usize::from(group)].iter().copied().filter(is_fit).collect();
+            failing.sort_unstable();
+            failing.truncate(substitutes);
+            members.extend(failing.iter().map(|node| (*node, Fitness::Failing)));
             let next = next_holders(group, holders, &members, |node| complete.contains(&node), copies);
+            members.extend(failing.iter().map(|node| (*node, Fitness::Fit)));
             if next != holders {
                 commands.push(Command::SetSetting { key: key(group), value: to_text(&next), expect: None });
             }

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::resources::{MemberResources, Resources};
+use super::{
+    placement::GROUPS,
+    resources::{MemberResources, Resources},
+};
 use crate::{
     base::{PeerId, Role},
     cluster::view::MemberStatus,
@@ -24,7 +27,18 @@ pub struct Alert {
 }
 
 /// The names of all alerts.
-pub const NAMES: [&str; 6] = ["no-leader", "member-lost", "member-silent", "two-masters", "copies-failed", "disk-low"];
+pub const NAMES: [&str; 8] = [
+    "no-leader",
+    "member-lost",
+    "member-silent",
+    "two-masters",
+    "copies-failed",
+    "disk-low",
+    "draining",
+    "few-holders",
+];
+/// Those that [`problems`] does not find.
+pub const OF_THE_LEADER: &[&str] = NAMES.split_at(4).1;
 /// A disk is nearly full with less than this share free, and less than these bytes.
 const LOW_PERCENT: u64 = 5;
 const LOW_BYTES: u64 = 10 << 30;
@@ -65,6 +79,23 @@ pub fn failed_copies(peer: PeerId, count: usize, reason: &str) -> Alert {
          'cluster pin recover' tries again at once"
     );
     alert("copies-failed", Some(peer), message)
+}
+
+/// The problem of a drained member while it holds groups of pins.
+pub fn draining(peer: PeerId, groups: usize) -> Option<Alert> {
+    let message = || {
+        format!(
+            "the drained {peer} still holds {groups} of {GROUPS} groups of pins: keep it running until others have them"
+        )
+    };
+    (groups > 0).then(|| alert("draining", Some(peer), message()))
+}
+
+/// The problem of a cluster with fewer members that can hold copies than a pin needs.
+pub fn few_holders(holders: usize, min: usize) -> Option<Alert> {
+    let message =
+        || format!("pins need {min} copies, but {holders} members can hold them: let a worker join, or undrain one");
+    (holders < min).then(|| alert("few-holders", None, message()))
 }
 
 /// The problem of a member whose disk is nearly full, if it is.

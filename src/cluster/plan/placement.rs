@@ -29,6 +29,8 @@ pub enum Fitness {
     Fit,
     /// It is silent, but may come back soon.
     Away,
+    /// It cannot copy what another holder of the group has: it goes on trying, but does not count.
+    Failing,
     /// It is drained, or lost for long: its copies are made elsewhere.
     Leaving,
 }
@@ -173,11 +175,11 @@ mod tests {
     proptest! {
         #[test]
         fn no_step_gives_up_a_needed_copy(
-            fitness in prop::collection::vec(0u8..3, 1..9), held in any::<u16>(), done in any::<u16>(),
+            fitness in prop::collection::vec(0u8..4, 1..9), held in any::<u16>(), done in any::<u16>(),
             group in any::<u8>(), min in 1usize..4, more in 0usize..3, spare in 0usize..3,
         ) {
             let copies = Copies { min, target: min + more, max: min + more + spare };
-            let kinds = [Fitness::Fit, Fitness::Away, Fitness::Leaving];
+            let kinds = [Fitness::Fit, Fitness::Away, Fitness::Failing, Fitness::Leaving];
             let members: BTreeMap<NodeId, Fitness> =
                 (1..).map(NodeId).zip(fitness.iter().map(|kind| kinds[usize::from(*kind)])).collect();
             let bit = |bits: u16, node: NodeId| bits >> node.0 & 1 == 1;

@@ -1,7 +1,7 @@
 //! What a master knows of the copies: the groups from the log, and on the leader the members' reports.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -28,7 +28,7 @@ use crate::{
     },
 };
 
-use super::wire::{GroupVersion, HeldGroups, ReplicaReport};
+use super::wire::{GroupVersion, HeldGroups, MAX_FAILED, ReplicaReport};
 
 /// The settings that hold the holders of the groups start with this. Users cannot set them.
 pub const PREFIX: &str = "placement.";
@@ -92,7 +92,7 @@ impl Groups {
     pub fn of(&self, node: NodeId) -> HeldGroups {
         let held = (0..=u8::MAX).filter(|group| self.holders(*group).contains(&node));
         let groups = held.map(|group| GroupVersion { group, version: self.versions[usize::from(group)] }).collect();
-        HeldGroups { groups, retries: self.retries, copy_rate: 0 }
+        HeldGroups { groups, retries: self.retries, copy_rate: 0, covered: BTreeSet::new() }
     }
 }
 
@@ -183,6 +183,33 @@ impl Progress {
                     out[usize::from(*group)].push(*node);
                 }
             }
+        }
+        out
+    }
+
+    /// Those of these groups that have at least `min` holders, all of them complete.
+    pub fn covered(&self, mut of: BTreeSet<u8>, min: usize, now_ms: u64) -> BTreeSet<u8> {
+        if !of.is_empty() {
+            let (complete, groups) = (self.complete(now_ms), self.groups.borrow());
+            of.retain(|group| {
+                let (holders, complete) = (groups.holders(*group), &complete[usize::from(*group)]);
+                holders.len() >= min && holders.iter().all(|node| complete.contains(node))
+            });
+        }
+        of
+    }
+
+    /// For each group the members that could not copy a pin of it.
+    pub fn failing(&self, now_ms: u64) -> Vec<Vec<NodeId>> {
+        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut out = vec![Vec::new(); GROUPS];
+        for (node, (_, report)) in reports.iter().filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS) {
+            let failed: BTreeSet<u8> = match report.failed.len() < MAX_FAILED {
+                true => report.failed.iter().map(|(pin, _)| group(pin)).collect(),
+                // The list is cut off.
+                false => report.groups.iter().map(|held| held.group).collect(),
+            };
+            failed.into_iter().for_each(|group| out[usize::from(group)].push(*node));
         }
         out
     }

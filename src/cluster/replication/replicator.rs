@@ -20,7 +20,10 @@ use crate::{
     },
 };
 
-use super::wire::{GroupVersion, HeldGroups, MAX_LISTED, MAX_REASON_BYTES, ReplicaReport};
+use super::{
+    progress::group,
+    wire::{GroupVersion, HeldGroups, MAX_FAILED, MAX_LISTED, MAX_REASON_BYTES, ReplicaReport},
+};
 
 /// Pins that are copied at once, so that small ones share their syncs.
 const PARALLEL: usize = 64;
@@ -38,21 +41,20 @@ const CALL_LIMIT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_secs(1);
 /// Shortest and longest pause before a failed copy is tried again.
 const RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
-/// Copies of groups that this member was never told to hold are given up only this long after the start: after a switch
-/// of roles the leader may still assign them.
-const ORPHANS_KEPT: Duration = Duration::from_secs(600);
+/// The start of the owners of all copies.
+const OWNERS: &str = "pin:";
 
 /// The owner of the garbage-collection root of a copy. A group's owners have a common prefix.
 fn owner(pin: &PinId) -> String {
-    format!("pin:{pin}")
+    format!("{OWNERS}{pin}")
 }
 
 fn group_prefix(group: u8) -> String {
-    format!("pin:{group:02x}")
+    format!("{OWNERS}{group:02x}")
 }
 
 fn pin_of(owner: &str) -> Option<PinId> {
-    let bytes = data_encoding::HEXLOWER.decode(owner.strip_prefix("pin:")?.as_bytes()).ok()?;
+    let bytes = data_encoding::HEXLOWER.decode(owner.strip_prefix(OWNERS)?.as_bytes()).ok()?;
     Some(PinId(bytes.try_into().ok()?))
 }
 
@@ -77,8 +79,8 @@ struct Replicas {
     /// The missing pins that are not being copied, by [`Missing::next_ms`].
     queue: BTreeSet<(u64, PinId)>,
     retries: u64,
-    /// Whether the copies of earlier memberships have been dropped.
-    orphans_dropped: bool,
+    /// See [`ReplicaReport::orphans`]. After a switch of roles they may be the only copies.
+    orphans: BTreeSet<u8>,
 }
 
 impl Replicas {
@@ -123,13 +125,14 @@ impl Replicas {
         let open = (failed.len() + missing.len()) as u64;
         let reason = |missing: &Missing| missing.reason.clone().unwrap_or_default();
         let failed: Vec<_> =
-            failed.into_iter().take(MAX_LISTED / 2).map(|(pin, missing)| (*pin, reason(missing))).collect();
+            failed.into_iter().take(MAX_FAILED).map(|(pin, missing)| (*pin, reason(missing))).collect();
         let rest = MAX_LISTED - failed.len();
         ReplicaReport {
             groups: groups.collect(),
             missing: missing.into_iter().take(rest).map(|(pin, _)| *pin).collect(),
             failed,
             open,
+            orphans: self.orphans.clone(),
             resources: Resources::default(),
         }
     }
@@ -178,9 +181,10 @@ fn now_ms() -> u64 {
 
 /// Copies pins until the membership ends.
 pub async fn run(ctx: Arc<Ctx>) {
-    let mut replicas = Replicas::default();
+    let orphans =
+        ctx.data.kept(OWNERS.into()).await.iter().filter_map(|owner| pin_of(owner)).map(|pin| group(&pin)).collect();
+    let mut replicas = Replicas { orphans, ..Replicas::default() };
     let mut copying: FuturesUnordered<BoxFuture<'static, (PinId, Result<(), String>)>> = FuturesUnordered::new();
-    let began_ms = now_ms();
     let mut asking = ask(&ctx, replicas.report());
     loop {
         for (pin, cid) in replicas.due(copying.len(), now_ms()) {
@@ -191,7 +195,7 @@ pub async fn run(ctx: Arc<Ctx>) {
             answer = &mut asking => {
                 let began = time::now();
                 let followed = match answer {
-                    Ok(held) => follow(&ctx, &mut replicas, held, now_ms().saturating_sub(began_ms)).await,
+                    Ok(held) => follow(&ctx, &mut replicas, held).await,
                     Err(e) => Err(e),
                 };
                 if let Err(e) = followed {
@@ -236,17 +240,16 @@ fn ask(ctx: &Arc<Ctx>, report: ReplicaReport) -> BoxFuture<'static, Result<HeldG
 }
 
 /// Takes in the groups that this member has to hold.
-async fn follow(ctx: &Arc<Ctx>, replicas: &mut Replicas, held: HeldGroups, age_ms: u64) -> Result<(), ClusterError> {
+async fn follow(ctx: &Arc<Ctx>, replicas: &mut Replicas, held: HeldGroups) -> Result<(), ClusterError> {
     ctx.data.set_copy_rate(held.copy_rate);
     if replicas.retries != held.retries {
         replicas.retries = held.retries;
         replicas.retry_now();
     }
     let wanted: BTreeSet<u8> = held.groups.iter().map(|held| held.group).collect();
-    let orphans = !replicas.orphans_dropped && age_ms >= ORPHANS_KEPT.as_millis() as u64;
-    replicas.orphans_dropped |= orphans;
     for group in 0..=u8::MAX {
-        if !wanted.contains(&group) && (replicas.groups.remove(&group).is_some() || orphans) {
+        if !wanted.contains(&group) && (replicas.groups.remove(&group).is_some() || held.covered.contains(&group)) {
+            replicas.orphans.remove(&group);
             replicas.missing_in(group).iter().for_each(|pin| replicas.remove(pin));
             for owner in ctx.data.kept(group_prefix(group)).await {
                 ctx.data.drop_copy(owner).await;
@@ -257,6 +260,7 @@ async fn follow(ctx: &Arc<Ctx>, replicas: &mut Replicas, held: HeldGroups, age_m
         if replicas.groups.get(&group) != Some(&version) {
             read_group(ctx, replicas, group, version).await?;
             replicas.groups.insert(group, version);
+            replicas.orphans.remove(&group);
         }
     }
     Ok(())
@@ -313,7 +317,7 @@ async fn read_pins(
 
 #[cfg(test)]
 mod tests {
-    use super::{super::progress::group, *};
+    use super::*;
 
     #[test]
     fn failed_copies_are_tried_again_ever_later() {

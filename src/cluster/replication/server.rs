@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::{
-    base::{Cid, Kind, Role, time},
+    base::{Cid, Kind, NodeId, Role, time},
     cluster::{
         ClusterError,
         ctx::{Ctx, MasterSide},
@@ -19,7 +19,7 @@ use crate::{
 use super::{
     pin_id,
     progress::group,
-    wire::{GroupVersion, HeldGroups, MAX_LISTED, PAGE, PinStatus, PinsPage, ReplicaReport, ReplicaStatus},
+    wire::{HeldGroups, MAX_LISTED, PAGE, PinStatus, PinsPage, ReplicaReport, ReplicaStatus},
 };
 
 /// Time limit for a proposal.
@@ -59,7 +59,7 @@ pub async fn change_pins(
 }
 
 /// A page of pins. The results of tasks are among those of a group if they are copied.
-pub fn pins(side: &MasterSide, of: Option<u8>, since: u64, after: Option<PinId>) -> Result<RpcResponse, ClusterError> {
+pub fn pins(side: &MasterSide, of: Option<u8>, since: u64, after: Option<PinId>) -> Result<PinsPage, ClusterError> {
     let start = after.or_else(|| {
         // The id before the group's first one.
         let mut before = [0xff; 32];
@@ -83,7 +83,7 @@ pub fn pins(side: &MasterSide, of: Option<u8>, since: u64, after: Option<PinId>)
             }
         }
     }
-    Ok(RpcResponse::Pins(page))
+    Ok(page)
 }
 
 /// Takes a member's report and answers with its groups, as soon as they differ from those it has read.
@@ -99,7 +99,7 @@ pub async fn replicas(
     if report.missing.len() + report.failed.len() > MAX_LISTED {
         return Err(ClusterError::Protocol { peer: from.peer, why: "its report is too long".into() });
     }
-    let known: Vec<GroupVersion> = report.groups.clone();
+    let (known, orphans) = (report.groups.clone(), report.orphans.clone());
     side.progress.report(node, report, now_ms());
     let mut groups = side.progress.groups();
     let retries = groups.borrow().retries();
@@ -116,7 +116,50 @@ pub async fn replicas(
     }
     let copy_rate = settings::copy_rate(side.raft.state()).map_err(storage)?;
     let held = side.progress.groups().borrow().of(node);
-    Ok(RpcResponse::Replicas(HeldGroups { copy_rate, ..held }))
+    let (copies, _) = settings::placement(side.raft.state()).map_err(storage)?;
+    let covered = side.progress.covered(orphans, copies.min, now_ms());
+    Ok(RpcResponse::Replicas(HeldGroups { copy_rate, covered, ..held }))
+}
+
+/// Refuses if the member may have the only copy of a pin, on the leader. A lost member cannot pass its copies on.
+pub fn check_copies_elsewhere(side: &MasterSide, node: NodeId) -> Result<RpcResponse, ClusterError> {
+    let member = side.raft.state().member(node).map_err(storage)?;
+    let Some(member) = member.filter(|member| matches!(member.state, MemberState::Alive | MemberState::Draining))
+    else {
+        return Ok(RpcResponse::Done);
+    };
+    let (groups, complete) = (side.progress.groups().borrow().clone(), side.progress.complete(now_ms()));
+    let own = side.progress.reported(node, now_ms()).unwrap_or_default();
+    for of in (0..=u8::MAX).filter(|of| groups.holders(*of).contains(&node) || own.orphans.contains(of)) {
+        let others = || groups.holders_since(of).into_iter().filter(|(holder, _)| *holder != node);
+        if others().any(|(holder, _)| complete[usize::from(of)].contains(&holder)) {
+            continue;
+        }
+        let reports: Vec<_> =
+            others().filter_map(|(holder, since)| Some((side.progress.reported(holder, now_ms())?, since))).collect();
+        let is_safe = |id: &PinId| {
+            let index = side.raft.state().pin(id).ok().flatten().map_or(u64::MAX, |pin| pin.index);
+            state_of(&own, id, index).0 == "failed"
+                || reports.iter().any(|(report, since)| state_of(report, id, index.max(*since)).0 == "pinned")
+        };
+        let mut after = None;
+        loop {
+            let page = pins(side, Some(of), 0, after)?;
+            if let Some((_, cid)) = page.pins.iter().find(|(id, _)| !is_safe(id)) {
+                let message = format!(
+                    "{peer} has the only copy of {cid}; let another worker take its copies ('ipfs-kit cluster drain \
+                     {peer}', until 'cluster status' is ok), or give them up by 'cluster remove --force' or 'leave --force'",
+                    peer = member.peer
+                );
+                return Err(ClusterError::Refused { kind: Kind::Conflict, message });
+            }
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+        }
+    }
+    Ok(RpcResponse::Done)
 }
 
 /// Where the copies of a pin are, on the leader.

@@ -1,5 +1,7 @@
 //! Sans-IO: messages and status types of the replication of pins.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -9,6 +11,8 @@ use crate::{
 
 /// The most pins in [`ReplicaReport::missing`] and [`ReplicaReport::failed`] together.
 pub const MAX_LISTED: usize = 1_000;
+/// The most of them in [`ReplicaReport::failed`].
+pub const MAX_FAILED: usize = MAX_LISTED / 2;
 /// The most records that one [`PinsPage`] is made from.
 pub const PAGE: usize = 2_000;
 /// Longest reason in [`ReplicaReport::failed`], in bytes.
@@ -35,6 +39,8 @@ pub struct ReplicaReport {
     pub failed: Vec<(PinId, String)>,
     /// How many pins are missing or failed, beyond those listed too.
     pub open: u64,
+    /// Groups of which it has copies from before its start, and that it was not told to hold.
+    pub orphans: BTreeSet<u8>,
     /// What the member's machine has left.
     pub resources: Resources,
 }
@@ -48,6 +54,8 @@ pub struct HeldGroups {
     pub retries: u64,
     /// How many bytes a second the member may fetch for its copies; 0 is no limit.
     pub copy_rate: u64,
+    /// Those of its [`ReplicaReport::orphans`] that are complete elsewhere.
+    pub covered: BTreeSet<u8>,
 }
 
 /// A part of the cluster's pins.

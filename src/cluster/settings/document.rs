@@ -55,8 +55,8 @@ pub struct Proposal {
     pub time_ms: u64,
     /// The setting.
     pub key: String,
-    /// The proposed value.
-    pub value: u64,
+    /// The proposed value; `None` = the default.
+    pub value: Option<u64>,
     /// The masters that have voted, and whether they agree.
     pub votes: BTreeMap<NodeId, bool>,
 }
@@ -146,7 +146,7 @@ impl Document {
     }
 
     /// Proposes a value, with its author's vote; returns the number. `None` when there are too many proposals.
-    pub fn propose(&mut self, key: &str, value: u64, author: Author) -> Option<u64> {
+    pub fn propose(&mut self, key: &str, value: Option<u64>, author: Author) -> Option<u64> {
         self.proposals.retain(|proposal| author.time_ms.saturating_sub(proposal.time_ms) < PROPOSAL_MS);
         let same = |proposal: &&mut Proposal| proposal.key == key && proposal.value == value;
         if let Some(known) = self.proposals.iter_mut().find(same) {
@@ -171,7 +171,7 @@ impl Document {
             VoteResult::Accepted | VoteResult::Rejected => self.proposals.remove(at),
         };
         if verdict == VoteResult::Accepted {
-            self.set([(proposal.key.clone(), Some(proposal.value))].into(), author);
+            self.set([(proposal.key.clone(), proposal.value)].into(), author);
         }
         Some((proposal, verdict))
     }
@@ -220,23 +220,23 @@ mod tests {
     fn a_majority_of_the_masters_decides() {
         let masters = |n: u64| (1..=n).map(NodeId).collect::<BTreeSet<_>>();
         let mut document = Document::default();
-        let id = document.propose("k", 7, by(1)).unwrap();
+        let id = document.propose("k", Some(7), by(1)).unwrap();
         assert_eq!(document.settle(id, &masters(3), by(1)).unwrap().1, VoteResult::Open);
         // A second proposal of the same is a vote, and one of a node that is no master does not count.
-        assert_eq!(document.propose("k", 7, by(9)), Some(id));
+        assert_eq!(document.propose("k", Some(7), by(9)), Some(id));
         assert_eq!(document.settle(id, &masters(3), by(9)).unwrap().1, VoteResult::Open);
         assert_eq!((document.value("k"), document.revision), (None, 0));
-        assert_eq!(document.propose("k", 7, by(2)), Some(id));
+        assert_eq!(document.propose("k", Some(7), by(2)), Some(id));
         assert_eq!(document.settle(id, &masters(3), by(2)).unwrap().1, VoteResult::Accepted);
         assert_eq!((document.value("k"), document.proposals.len()), (Some(7), 0));
 
-        let id = document.propose("k", 8, by(1)).unwrap();
+        let id = document.propose("k", Some(8), by(1)).unwrap();
         for (node, verdict) in [(2, VoteResult::Open), (3, VoteResult::Rejected)] {
             document.proposals[0].votes.insert(NodeId(node), false);
             assert_eq!(document.settle(id, &masters(3), by(node)).unwrap().1, verdict);
         }
         assert_eq!((document.value("k"), document.proposals.len()), (Some(7), 0));
-        let many = (0..20).filter_map(|n| document.propose("k", 10 + n, by(1))).count();
+        let many = (0..20).filter_map(|n| document.propose("k", Some(10 + n), by(1))).count();
         assert_eq!(many, MAX_PROPOSALS);
         document.text();
     }

@@ -274,10 +274,11 @@ impl Cluster {
     /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for an unknown setting, a value that is not allowed, and a
     /// guarded setting while there are several masters.
     pub async fn set_setting(&self, name: &str, value: &str) -> Result<ClusterSetting, ClusterError> {
-        let key = key(&*self.ctx()?, name)?;
+        let ctx = self.ctx()?;
+        let key = key(&ctx, name)?;
         let number = number(key, value)?;
         self.edit_settings(|document, masters, author| {
-            set(document, [(name.to_owned(), number)].into(), masters, author)?;
+            set(&ctx, document, [(name.to_owned(), number)].into(), masters, author)?;
             Ok(ClusterSetting::of(key, document))
         })
         .await
@@ -288,6 +289,7 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::set_setting`], and [`ClusterError::Refused`] when that revision is not known any more.
     pub async fn roll_back_settings(&self, revision: u64) -> Result<u64, ClusterError> {
+        let ctx = self.ctx()?;
         self.edit_settings(|document, masters, author| {
             let unknown = || {
                 format!(
@@ -295,7 +297,7 @@ impl Cluster {
                 )
             };
             let values = document.values_at(revision).ok_or_else(|| refused(Kind::NotFound, unknown()))?;
-            set(document, values, masters, author)?;
+            set(&ctx, document, values, masters, author)?;
             Ok(document.revision)
         })
         .await
@@ -308,7 +310,7 @@ impl Cluster {
     /// As [`Cluster::set_setting`], and [`ClusterError::Refused`] when there are too many proposals.
     pub async fn propose_setting(&self, name: &str, value: &str) -> Result<(Proposal, VoteResult), ClusterError> {
         let key = key(&*self.ctx()?, name)?;
-        let number = number(key, value)?.unwrap_or(key.default);
+        let number = number(key, value)?;
         self.edit_settings(|document, masters, author| {
             let many = || refused(Kind::Busy, "too many proposals are open; vote on them first");
             let id = document.propose(name, number, author).ok_or_else(many)?;
@@ -333,15 +335,16 @@ impl Cluster {
 
 /// Changes settings by the will of one master.
 fn set(
+    ctx: &Ctx,
     document: &mut Document,
     values: Values,
     masters: &BTreeSet<NodeId>,
     author: Author,
 ) -> Result<(), ClusterError> {
-    let guarded = |name: &String| KEYS.iter().any(|key| key.name == name && key.guarded);
+    let guarded = |name: &String| key(ctx, name).is_ok_and(|key| key.guarded);
     let changes = values.iter().find(|(name, value)| guarded(name) && document.value(name) != **value);
     if let (Some((name, value)), true) = (changes, masters.len() > 1) {
-        let value = value.map_or_else(|| "VALUE".to_owned(), |value| value.to_string());
+        let value = value.map_or_else(|| "default".to_owned(), |value| value.to_string());
         let why = format!(
             "a majority of the masters has to agree to a change of {name}: ipfs-kit cluster config propose {name} {value}"
         );

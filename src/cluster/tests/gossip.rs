@@ -178,3 +178,25 @@ async fn forged_and_expired_specs_are_not_forwarded() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn specs_of_a_removed_member_are_not_accepted() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let (removed, leecher) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Leecher).await);
+    let signed = tasks::submit::sign(&removed.cluster.ctx().unwrap(), "noop", None, BTreeMap::new(), TIMEOUT).unwrap();
+    let id = signed.spec.id();
+    master.cluster.remove(&removed.net.local_peer().to_string(), false).await.unwrap();
+    let own = async || leecher.cluster.submit("noop", None, BTreeMap::new(), Via::Gossip, TIMEOUT).await.unwrap();
+    own().await;
+    // The leader sees the spec before the later ones.
+    tokio::select! {
+        biased;
+        sent = leecher.cluster.submit_signed(signed, Via::Gossip, TIMEOUT) => panic!("{sent:?}"),
+        _ = async { (own().await, own().await) } => {}
+    }
+    assert!(matches!(master.cluster.task(id).await, Err(ClusterError::NoTask { .. })));
+    for node in [leecher, removed, master] {
+        node.stop().await;
+    }
+}

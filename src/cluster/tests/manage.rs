@@ -83,7 +83,7 @@ async fn the_leadership_does_not_pass_to_a_master_that_is_drained_or_removed() {
         until(&first, "it leads again", |s| s.leader == Some(first.net.local_peer())).await;
     }
     // It votes until the leader's next look at the voters.
-    first.cluster.remove(&peer(&third)).await.unwrap();
+    first.cluster.remove(&peer(&third), false).await.unwrap();
     assert_eq!(first.cluster.transfer_leader(None).await.unwrap(), second.net.local_peer());
     for node in [third, second, first] {
         node.stop().await;
@@ -139,9 +139,9 @@ async fn the_only_voter_leaves_after_another_master_has_taken_its_vote() {
 async fn members_are_drained_and_removed_by_a_master_and_told_so() {
     let [first, second, third] = three().await;
     let worker = Node::joined(&second, Role::Worker).await;
-    let error = worker.cluster.remove(&peer(&third)).await.unwrap_err();
+    let error = worker.cluster.remove(&peer(&third), false).await.unwrap_err();
     assert!(matches!(error, ClusterError::NeedsMaster { .. }), "{error}");
-    let error = first.cluster.remove("nobody").await.unwrap_err();
+    let error = first.cluster.remove("nobody", false).await.unwrap_err();
     assert!(error.kind() == Kind::NotFound && error.to_string().contains("cluster peers"), "{error}");
 
     assert_eq!(second.cluster.drain(&peer(&worker), true).await.unwrap().state.to_string(), "draining");
@@ -152,7 +152,7 @@ async fn members_are_drained_and_removed_by_a_master_and_told_so() {
     until(&first, "it is back", |s| member(s, &worker).is_some_and(|m| m.state == "alive")).await;
 
     for (by, gone) in [(&first, &worker), (&second, &third)] {
-        by.cluster.remove(&peer(gone)).await.unwrap();
+        by.cluster.remove(&peer(gone), false).await.unwrap();
         poll("it knows that it is no member", async || gone.cluster.membership().is_none().then_some(())).await;
     }
     until(&first, "two masters", |s| s.members.len() == 2 && voters(s) == 2).await;
@@ -194,6 +194,31 @@ async fn a_running_member_switches_its_role() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drained_worker_finishes_its_task_and_gets_no_other() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let worker = Node::joined(&master, Role::Worker).await;
+    poll("it runs tasks", async || {
+        noop(&master).await;
+        (worker.data.runs.load(Ordering::SeqCst) > 0).then_some(())
+    })
+    .await;
+    worker.data.gate.send_replace(false);
+    let task = master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap().id;
+    poll("it runs", async || (worker.data.runs.load(Ordering::SeqCst) == 2).then_some(())).await;
+    master.cluster.drain(&peer(&worker), true).await.unwrap();
+    noop(&master).await;
+    worker.data.gate.send_replace(true);
+    master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
+    let done = master.cluster.task(task).await.unwrap();
+    assert_eq!((done.state, done.attempts, done.worker), (TaskState::Completed, 1, Some(worker.net.local_peer())));
+    assert_eq!(worker.data.runs.load(Ordering::SeqCst), 2);
+    for node in [worker, master] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switch_of_roles_goes_on_after_a_restart() {
     let first = Node::start().await;
     first.cluster.init().await.unwrap();
@@ -206,7 +231,7 @@ async fn a_switch_of_roles_goes_on_after_a_restart() {
         file.next = Some(member_file::NextRole { role: Role::Master, token, removed });
         member_file::save(dir.path(), &file).unwrap();
         if removed {
-            first.cluster.remove(&name).await.unwrap();
+            first.cluster.remove(&name, false).await.unwrap();
         }
         let worker = Node::start_in(dir).await;
         poll("it is a master", async || (worker.cluster.membership()?.role == Role::Master).then_some(())).await;

@@ -54,11 +54,12 @@ struct CountingDataPlane {
     copies: Mutex<BTreeMap<String, Cid>>,
     /// Whether copies fail.
     broken: AtomicBool,
+    left: AtomicUsize,
 }
 
 impl Default for CountingDataPlane {
     fn default() -> Self {
-        let [runs, confirmed, refused] = std::array::from_fn(|_| AtomicUsize::new(0));
+        let [runs, confirmed, refused, left] = std::array::from_fn(|_| AtomicUsize::new(0));
         CountingDataPlane {
             kinds: vec!["noop".into()],
             runs,
@@ -68,6 +69,7 @@ impl Default for CountingDataPlane {
             stall_after: AtomicUsize::new(usize::MAX),
             copies: Mutex::default(),
             broken: AtomicBool::new(false),
+            left,
         }
     }
 }
@@ -126,6 +128,11 @@ impl DataPlane for CountingDataPlane {
 
     fn drop_copy(&self, owner: String) -> BoxFuture<'static, ()> {
         self.copies.lock().unwrap().remove(&owner);
+        Box::pin(async {})
+    }
+
+    fn membership_ended(&self) -> BoxFuture<'static, ()> {
+        self.left.fetch_add(1, Ordering::SeqCst);
         Box::pin(async {})
     }
 

@@ -61,6 +61,10 @@ async fn a_new_master_is_made_from_a_backup() {
     lost.cluster.init().await.unwrap();
     let worker = Node::joined(&lost, Role::Worker).await;
     let before = noop(&worker).await;
+    let pin = Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(b"pinned").unwrap());
+    lost.cluster.pin_add(vec![pin]).await.unwrap();
+    lost.cluster.set_setting("pins.repair_delay", "7").await.unwrap();
+    let settings = lost.cluster.settings().await.unwrap();
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup");
     assert!(worker.cluster.backup(&backup).await.unwrap_err().to_string().contains("only a master"));
@@ -86,6 +90,11 @@ async fn a_new_master_is_made_from_a_backup() {
     assert_eq!(worker.cluster.task(before.id).await.unwrap(), before);
     assert!(noop(&worker).await.fence > before.fence);
     assert_eq!(worker.data.runs.load(Ordering::SeqCst), 2);
+    assert_eq!(master.cluster.settings().await.unwrap(), settings);
+    poll("the worker's copy is known", async || {
+        master.cluster.pin_status(pin).await.ok()?.filter(|status| status.complete() == 1)
+    })
+    .await;
     for node in [worker, master] {
         node.stop().await;
     }

@@ -114,3 +114,79 @@ async fn failed_copies_name_their_reason_and_lost_workers_are_replaced() {
         node.stop().await;
     }
 }
+
+async fn has_alert(node: &Node, name: &str) -> bool {
+    node.cluster.alerts().await.unwrap().iter().any(|alert| alert.name == name)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_copy_stays_until_another_member_has_one() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let (first, pin) = (Node::joined(&master, Role::Worker).await, cid(1));
+    let name = first.net.local_peer().to_string();
+    master.cluster.pin_add(vec![pin]).await.unwrap();
+    let second = Node::start().await;
+    second.data.broken.store(true, Ordering::SeqCst);
+    copied(&master, &[pin], "one copy", |status| status.complete() == 1).await;
+    let second = second.join(&master, Role::Worker).await;
+
+    let refusals = [
+        master.cluster.remove(&name, false).await.unwrap_err(),
+        master.cluster.set_role(&name, Role::Leecher).await.unwrap_err(),
+        first.cluster.leave(false).await.unwrap_err(),
+    ];
+    for error in refusals {
+        assert!(error.to_string().contains(&format!("the only copy of {pin}")), "{error}");
+    }
+
+    // As a master it has a new number, and no group.
+    master.cluster.set_role(&name, Role::Master).await.unwrap();
+    let calls = || master.cluster.inner.parts.metrics.calls("replicas");
+    let before = calls();
+    poll("both have followed the leader for a while", async || {
+        master.cluster.retry_pins().await.unwrap();
+        (calls() > before + 40).then_some(())
+    })
+    .await;
+    assert!(holds(&first, &pin));
+    assert!(master.cluster.remove(&name, false).await.unwrap_err().to_string().contains("the only copy"));
+    second.data.broken.store(false, Ordering::SeqCst);
+    poll("the copy has moved", async || {
+        master.cluster.retry_pins().await.unwrap();
+        (!holds(&first, &pin)).then_some(())
+    })
+    .await;
+    assert!(holds(&second, &pin));
+
+    // The last worker cannot pass its copies on.
+    master.cluster.drain(&second.net.local_peer().to_string(), true).await.unwrap();
+    poll("the alerts", async || {
+        (has_alert(&master, "draining").await && has_alert(&master, "few-holders").await).then_some(())
+    })
+    .await;
+    second.cluster.leave(true).await.unwrap();
+    assert_eq!(second.data.left.load(Ordering::SeqCst), 1);
+    for node in [first, second, master] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_that_cannot_copy_gets_a_substitute() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let mut workers = Vec::new();
+    for _ in 0..3 {
+        workers.push(Node::joined(&master, Role::Worker).await);
+    }
+    until(&master, "all alive", |status| status.members.iter().all(|member| member.state == "alive")).await;
+    workers[0].data.broken.store(true, Ordering::SeqCst);
+    let pins: Vec<Cid> = (0..20).map(cid).collect();
+    master.cluster.pin_add(pins.clone()).await.unwrap();
+    copied(&master, &pins, "two copies", |status| status.complete() == 2).await;
+    assert!(pins.iter().all(|pin| holds(&workers[1], pin) && holds(&workers[2], pin)));
+    for node in workers.into_iter().chain([master]) {
+        node.stop().await;
+    }
+}

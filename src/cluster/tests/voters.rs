@@ -104,3 +104,25 @@ async fn five_masters_join_at_once_and_one_of_six_stands_by() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_standby_master_takes_the_vote_of_a_dead_one() {
+    let first = Node::start().await;
+    first.cluster.init().await.unwrap();
+    let (second, dead) = (Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await);
+    until(&first, "three voters", |status| voters(status) == 3).await;
+    let standby = Node::joined(&first, Role::Master).await;
+    let (peer, dead_peer) = (standby.net.local_peer(), dead.net.local_peer());
+    dead.stop().await;
+    let mut status = standby.cluster.raft().unwrap().watch();
+    let grace = Duration::from_millis(plan::voters::LOST_FOR_GOOD_MS);
+    let replaced = status.wait_for(|status| {
+        let votes = |peer| status.voters.iter().any(|(_, info)| info.peer == peer);
+        votes(peer) && !votes(dead_peer)
+    });
+    tokio::time::timeout(grace + TIMEOUT, replaced).await.unwrap().unwrap();
+    for node in [standby, second, first] {
+        node.stop().await;
+    }
+}

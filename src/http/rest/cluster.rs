@@ -9,7 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::Json;
 use crate::{
     base::Role,
-    cluster::{Alert, ClusterStatus, Timing, Token, plan::resources::MemberResources, problems, tokens::TokenRecord},
+    cluster::{
+        Alert, ClusterStatus, Timing, Token,
+        plan::{alerts::OF_THE_LEADER, resources::MemberResources},
+        problems,
+        tokens::TokenRecord,
+    },
     http::HttpError,
     node::Node,
 };
@@ -103,7 +108,7 @@ pub struct AlertsReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct AlertReply {
-    /// What kind of problem: `member-lost`, `member-silent`, `two-masters`, `copies-failed` or `disk-low`
+    /// What kind of problem: `member-lost`, `member-silent`, `two-masters`, `copies-failed`, `disk-low`, `draining` or `few-holders`
     pub name: String,
     /// Peer ID of the member that has it; null when it is the cluster's
     pub peer: Option<String>,
@@ -259,7 +264,7 @@ pub async fn status(State(node): State<Node>) -> Reply<ClusterReply> {
     let mut found = problems(status.leader.is_some(), &status.members);
     // The leader knows of further ones. Masters of earlier versions have no alerts.
     let alerts = cluster.alerts().await.unwrap_or_default().into_iter();
-    found.extend(alerts.filter(|alert| ["copies-failed", "disk-low"].contains(&alert.name.as_str())));
+    found.extend(alerts.filter(|alert| OF_THE_LEADER.contains(&alert.name.as_str())));
     let warnings: Vec<String> = found.into_iter().map(|alert| alert.message).chain(cluster.warnings()?).collect();
     let status = status_reply(status);
     let healthy = warnings.is_empty();

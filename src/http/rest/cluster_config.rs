@@ -90,8 +90,8 @@ pub struct ProposalReply {
     pub proposal: u64,
     /// Name of the setting
     pub key: String,
-    /// Proposed value
-    pub value: u64,
+    /// Proposed value; null for the default
+    pub value: Option<u64>,
     /// Node IDs of the masters that agree
     pub agree: Vec<String>,
     /// Node IDs of the masters that do not

@@ -27,6 +27,17 @@ pub struct MemberRequest {
     pub member: String,
 }
 
+/// The request body of `POST /api/v1/cluster/remove`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveRequest {
+    /// The member's peer id or node id.
+    pub member: String,
+    /// Whether it may have the only copy of a pin.
+    #[serde(default)]
+    pub force: bool,
+}
+
 /// The request body of `POST /api/v1/cluster/set-role`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -49,8 +60,8 @@ pub struct LeaderRequest {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LeaveRequest {
-    /// Whether the only master may leave, which ends the cluster.
-    pub last: bool,
+    /// Whether it may be the only master, which ends the cluster, or have the only copy of a pin.
+    pub force: bool,
 }
 
 /// A member after a change.
@@ -92,8 +103,8 @@ fn changed(member: Member) -> Reply<ChangedMember> {
 }
 
 /// Ends a membership.
-pub async fn remove(State(node): State<Node>, Json(request): Json<MemberRequest>) -> Reply<ChangedMember> {
-    changed(node.online()?.cluster.remove(&request.member).await?)
+pub async fn remove(State(node): State<Node>, Json(request): Json<RemoveRequest>) -> Reply<ChangedMember> {
+    changed(node.online()?.cluster.remove(&request.member, request.force).await?)
 }
 
 /// Stops assigning tasks to a member.
@@ -119,7 +130,7 @@ pub async fn transfer_leader(State(node): State<Node>, Json(request): Json<Leade
 
 /// Ends the node's own membership.
 pub async fn leave(State(node): State<Node>, Json(request): Json<LeaveRequest>) -> Reply<LeaveReply> {
-    let cluster = node.online()?.cluster.leave(request.last).await?;
+    let cluster = node.online()?.cluster.leave(request.force).await?;
     Ok(axum::Json(LeaveReply { cluster: cluster.to_string() }))
 }
 

@@ -7,6 +7,7 @@ mod tests;
 
 use std::{ops::Bound, sync::Arc};
 
+use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
 pub use self::temporary::TemporaryPin;
@@ -206,6 +207,24 @@ impl Pins {
                 Ok(())
             })
             .await
+    }
+
+    /// Replaces the holds whose owner starts with `prefix` by recursive pins; new ones get `name`.
+    pub(crate) async fn pin_holds(&self, prefix: &str, name: &str) -> Result<(), StoreError> {
+        /// So many share a sync.
+        const AT_ONCE: usize = 256;
+        let holds = self.holds(prefix)?;
+        for part in holds.chunks(AT_ONCE) {
+            try_join_all(part.iter().map(|(_, cid)| async move {
+                let name = self.get(cid)?.is_none().then(|| name.to_owned());
+                self.add(cid, PinKind::Recursive, name).await
+            }))
+            .await?;
+        }
+        for part in holds.chunks(AT_ONCE) {
+            try_join_all(part.iter().map(|(owner, _)| self.release(owner))).await?;
+        }
+        Ok(())
     }
 
     /// Holds whose owner starts with `prefix`, ordered by owner.
