@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures a cluster of three masters and a worker on this machine: planned hand-overs, pins, and the log of a job.
+"""Measures a cluster of three masters and a worker on this machine: planned hand-overs, pins, a killed worker, and the log of a job.
 
     cluster.py [TRANSFERS]     default 20; IPFS_KIT_BIN names the binary (target/release/ipfs-kit)
 """
@@ -136,6 +136,31 @@ def moved(node, workers, scratch):
     return (received() - before) / (500 * size)
 
 
+def killed(node, token, scratch):
+    """Seconds from the kill of a worker until its task is another one's."""
+    (scratch / "slow.yaml").write_text("tasks:\n  handlers: [slow=sleep 60]\n")
+    options = ["--join", node.address, "--token", token, "--config", scratch / "slow.yaml"]
+    workers = {worker.kit("id")["id"]: worker for worker in (Node(scratch / f"slow{n}", *options) for n in range(2))}
+    try:
+        task = node.kit("task", "submit", "slow")["id"]
+
+        def worker_other_than(peer):
+            while (now := node.get(f"/api/v1/tasks/status?id={task}")["worker"]) in (None, peer):
+                time.sleep(0.02)
+            return now
+
+        first = worker_other_than(None)
+        workers[first].process.kill()
+        began = time.monotonic()
+        worker_other_than(first)
+        return time.monotonic() - began
+    finally:
+        for peer, worker in workers.items():
+            worker.process.kill()
+            worker.process.wait()
+            node.kit("cluster", "remove", peer)
+
+
 def main():
     with tempfile.TemporaryDirectory() as folder:
         scratch, nodes = pathlib.Path(folder), []
@@ -155,6 +180,7 @@ def main():
             print(f"| seconds of that job | {seconds:.1f} |")
             nodes.append(Node(scratch / "w2", "--join", nodes[0].address, "--token", token))
             print(f"| bytes moved for 1,000 tasks with inputs on two workers, of random placement's | {moved(nodes[0], nodes[3:], scratch):.3f} |")
+            print(f"| a killed worker's task is another one's after, s | {killed(nodes[0], token, scratch):.1f} |")
             # Last, because the workers search for the content of these pins from then on.
             print(f"| pins accepted a second, one by one | {pins(nodes[0], 1, 1_000):.0f} |")
             print(f"| pins accepted a second, 1,000 at a time | {pins(nodes[0], 1_000, 50_000):.0f} |")
