@@ -25,12 +25,12 @@ pub(crate) struct DropBehind {
 impl DropBehind {
     /// Notes `bytes` that end at offset `end` of the file. It starts writes to the disk, but does not wait for them.
     pub(crate) fn wrote(&mut self, file: &File, end: u64, bytes: u64) {
-        if let Some((from, length)) = self.to_drop(end, bytes) {
+        if let Some((from, length)) = self.advance(end, bytes) {
             let _ = fadvise(file, from, Some(length), Advice::DontNeed);
         }
     }
 
-    fn to_drop(&mut self, end: u64, bytes: u64) -> Option<(u64, NonZeroU64)> {
+    fn advance(&mut self, end: u64, bytes: u64) -> Option<(u64, NonZeroU64)> {
         let before = self.written;
         self.written += bytes;
         if self.written / STEP_BYTES == before / STEP_BYTES {
@@ -53,7 +53,7 @@ mod tests {
         const MIB: u64 = 1 << 20;
         let mut download = DropBehind::default();
         // It begins 10 MiB into the file.
-        let ranges = (11..=210).filter_map(|end| download.to_drop(end * MIB, MIB));
+        let ranges = (11..=210).filter_map(|end| download.advance(end * MIB, MIB));
         let dropped: BTreeSet<_> = ranges.flat_map(|(from, length)| from / MIB..(from + length.get()) / MIB).collect();
         assert_eq!(dropped, (10 + 64..210 - 16).collect());
     }
