@@ -9,6 +9,7 @@ mod address;
 mod certificate;
 mod dht;
 mod discovery;
+mod dnsaddr;
 mod error;
 mod filters;
 #[cfg(any(fuzzing, test))]

@@ -14,6 +14,7 @@ use libp2p::{
 };
 
 use super::{
+    dnsaddr::Dnsaddr,
     error::NetError,
     gate::{Gate, Resolved},
     muxer::Yamux,
@@ -32,7 +33,7 @@ pub(super) fn build(
     book: Arc<AddressBook>,
 ) -> Result<(Connections, Option<relay::client::Behaviour>), NetError> {
     let security = Security::new(&options.keypair)?;
-    let mut inner = match &connectivity.swarm_key {
+    let inner = match &connectivity.swarm_key {
         Some(key) => {
             let key = key.config();
             let tcp = move || tcp().and_then(move |socket, _| key.handshake(socket));
@@ -52,6 +53,7 @@ pub(super) fn build(
             both.map(|either, _| either.into_inner()).boxed()
         }
     };
+    let mut inner = Dnsaddr::new(inner).boxed();
     let mut client = None;
     if connectivity.profile.is_public() {
         let (circuits, behaviour) = relay::client::new(options.keypair.public().to_peer_id());

@@ -13,11 +13,12 @@ machine() { # NAME
   ln -s "$BIN" "$SCRATCH/$1/ipfs-kit"
 }
 
-# enter MACHINE COMMAND…: replaces this shell by the command, in the machine's namespace, home and folder.
+# enter MACHINE COMMAND…: replaces this shell by the command, in the machine's namespace, home and folder. A resolv.conf
+# there replaces the system's for this command alone.
 enter() {
   local name=$1; shift
   exec ip netns exec "$NET-$name" env -i HOME="$SCRATCH/$name" PATH="$SCRATCH/$name:/usr/bin:/bin:/usr/sbin" RUST_LOG="${RUST_LOG:-}" \
-    bash -c "cd \"\$HOME\" && $*"
+    bash -c "cd \"\$HOME\" && { [ ! -e resolv.conf ] || mount --bind resolv.conf /etc/resolv.conf; } && $*"
 }
 on() { (enter "$@"); }
 
