@@ -26,6 +26,7 @@ mod progress;
 mod released;
 mod replication;
 mod repo;
+mod rolling;
 mod rpc;
 mod several;
 mod steering;

@@ -39,6 +39,10 @@ fn members_adopt_settings_and_run_the_tasks_that_fit_their_machines() {
     adopted(&master, &|bytes| bytes == 64 << 20);
     assert_eq!(setting(&plain, "storage.max"), ("64MiB".into(), "\"cluster revision 1\"".into()));
     assert_eq!(most(&own), 70 << 20, "its own file goes first");
+    let ticket = master.json(&["cluster", "token", "create", "--role", "leecher"]);
+    let join = Some((address.as_str(), ticket["token"].as_str().unwrap(), "leecher"));
+    let leecher = Daemon::start(&folder.path().join("leecher"), &Start { namespace, join, ..Start::default() });
+    adopted(&leecher, &|bytes| bytes == 64 << 20);
     let wrong = master.fails(&["cluster", "config", "set", "storage.gc_watermark", "7"]);
     assert!(wrong.contains("allowed: 10 to 100"), "{wrong}");
     let wrong = master.fails(&["cluster", "config", "set", "api.address", "127.0.0.1:1"]);

@@ -52,6 +52,10 @@ single() { # in a network of two, where its address is tested once
 }
 closed() { home closed 7 port && start closed kit public "${LISTEN[@]}"; }
 stays_client() { within 60 autonat closed Private && within 60 says closed p2p-circuit && within 30 protocols closed && ! serves closed; }
+small() {
+  public small 11 && start small kit lowpower "${LISTEN[@]}" && within 60 autonat small Public && within 30 protocols small &&
+    ! says small "$KAD\|relay/0.2.0/hop\|autonat/2/dial-request"
+}
 check "a daemon with an untested public address is a DHT client" unconfirmed
 check "a daemon starts behind a router with UPnP" gateway upnp 5 yes no
 check "a daemon starts behind a router with PCP" gateway pcp 6 no yes
@@ -61,6 +65,7 @@ check "UPnP opens the ports of the second: a DHT server" reachable upnp 5
 check "PCP opens the ports of the third: a DHT server" reachable pcp 6
 check "the last stays a DHT client, and uses a relay" stays_client
 check "one confirmed address is enough for a DHT server" single
+check "the profile lowpower serves no DHT, relay or AutoNAT at a public address" small
 
 shares() { add "$1" 1000000 && within 60 provides "$1" "$2" && fetches "$2"; } # PROVIDER READER
 for peer in kubo go helia; do

@@ -1,0 +1,62 @@
+//! Every member restarts, one at a time as docs/operations.md says for an upgrade, and clients notice no failure.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use crate::common::{Cluster, Daemon, Start, eventually};
+use ipfs_kit::{base::time, http::Client};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+/// How many tasks end between two steps.
+const TASKS_BETWEEN: usize = 20;
+
+/// Runs one task after another; returns the longest time that one took.
+async fn client(api: String, done: Arc<AtomicUsize>, stop: Arc<AtomicBool>) -> Duration {
+    let (client, order) = (Client::connect(&api).unwrap(), json!({"kind": "noop", "direct": true, "wait_ms": 20_000}));
+    let mut longest = Duration::ZERO;
+    while !stop.load(Ordering::Relaxed) {
+        let begun = time::now();
+        let task: Value = client.post_json("/api/v1/tasks", &order).await.unwrap();
+        assert_eq!(task["state"], "completed", "{task}");
+        longest = longest.max(time::now() - begun);
+        done.fetch_add(1, Ordering::Relaxed);
+    }
+    longest
+}
+
+#[test]
+#[ignore = "slow; .ci/run slow runs it"]
+fn a_rolling_restart_fails_no_request() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let mut cluster = Cluster::start(3, 2);
+    let (done, stop) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+    let clients = [(); 4].map(|()| runtime.spawn(client(cluster.leecher.api.clone(), done.clone(), stop.clone())));
+    let work_goes_on = || {
+        let before = done.load(Ordering::Relaxed);
+        eventually("tasks end", || (done.load(Ordering::Relaxed) >= before + TASKS_BETWEEN).then_some(()));
+    };
+    let leader = cluster.leecher.json(&["cluster", "status"])["leader"].clone();
+    let mut members: Vec<_> = cluster.workers.iter_mut().chain(&mut cluster.masters).collect();
+    members.sort_by_key(|member| leader == member.peer.as_str());
+    for member in members {
+        work_goes_on();
+        member.signal(Signal::TERM);
+        assert!(member.child.wait().unwrap().success());
+        work_goes_on();
+        let start = Start { namespace: &cluster.namespace, swarm: &member.swarm[0], ..Start::default() };
+        *member = Daemon::start(&member.repo, &start);
+        member.status_when("all are alive", |status| {
+            status["members"].as_array().unwrap().iter().all(|member| member["state"] == "alive")
+        });
+    }
+    work_goes_on();
+    stop.store(true, Ordering::Relaxed);
+    let longest = clients.map(|client| runtime.block_on(client).unwrap());
+    println!("{} tasks ended; the slowest of each client after {longest:?}", done.load(Ordering::Relaxed));
+}
