@@ -203,7 +203,8 @@ async fn many_keys_share_their_lookups() {
     let count = std::env::var("KEYS").map_or(2_000, |count| count.parse().unwrap());
     assert!(provider.provide_all(&keys(count, rng)).await.iter().all(|servers| *servers == K));
     let together = requests();
-    assert!(together * 100 < one * count * 3, "{together} requests, {one} for one key");
+    println!("{together} requests for {count} keys, {one} for one key");
+    assert!(together * 100 < one * count * 3);
 }
 
 #[tokio::test]
