@@ -18,8 +18,6 @@ mod provider_store;
 mod refresh;
 mod remote;
 mod server;
-#[cfg(test)]
-mod simulation;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,7 @@
 //! Tests of lookups on loopback, against a mock DHT server.
 
+mod simulation;
+
 use std::{collections::HashMap, sync::Arc};
 
 use futures::{AsyncReadExt, AsyncWriteExt, future::select_all};

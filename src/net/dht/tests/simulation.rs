@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::sync::{Semaphore, mpsc};
 
-use super::{
+use super::super::{
     find_providers,
     kademlia::{Kademlia, Records, Remote},
     position::{KadId, common_bits, flipped, kad_id},
