@@ -118,7 +118,7 @@ pub struct PrintOptions {
 #[derive(Args, Debug)]
 pub struct StoreOptions {
     /// Compute CIDs only; store nothing
-    #[arg(short = 'n', long)]
+    #[arg(short = 'n', long, conflicts_with = "copies")]
     pub only_hash: bool,
     /// Put everything into one folder and print that folder's CID
     #[arg(short, long)]
@@ -132,9 +132,11 @@ pub struct StoreOptions {
     /// Name of the pins
     #[arg(long, value_name = "NAME")]
     pub pin_name: Option<String>,
-    /// Pin it in this node's cluster too, whose members copy it
+    /// Pin it in this node's cluster too, whose members copy it; --copies implies it
     #[arg(long, conflicts_with = "only_hash")]
     pub cluster: bool,
+    #[command(flatten)]
+    pub copies: cluster_pins::CopyOptions,
     /// Say in its record, which 'meta query' finds, that it has this tag; may be repeated
     #[arg(long = "tag", value_name = "TAG", conflicts_with = "only_hash")]
     pub tags: Vec<String>,
@@ -216,6 +218,7 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
         let why = "this node keeps every block in its own store and has no filestore; leave it out";
         return Err(Failure::new(format!("--nocopy and --fscache are not supported: {why}")));
     }
+    args.store.copies.check()?;
     let options = options(&args, context)?;
     context.note_stdin(&args.paths);
     let node = reach::node(context, Need::Repo).await?;
@@ -247,9 +250,9 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     progress.while_counting(adding, client.add_total(&args.paths, &options)).await;
     drop(coming);
     drop(progress);
-    if args.store.cluster && !roots.is_empty() {
+    if (args.store.cluster || args.store.copies.copies.is_some()) && !roots.is_empty() {
         let cids: Vec<String> = roots.iter().map(|root| root.cid.clone()).collect();
-        cluster_pins::add(node.client(), &cids).await?;
+        cluster_pins::add(node.client(), &cids, &args.store.copies).await?;
     }
     if !(args.store.tags.is_empty() && args.store.title.is_none() || roots.is_empty()) {
         let record = |root: &Added| MetaRecord {

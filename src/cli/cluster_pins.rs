@@ -1,6 +1,6 @@
 //! `cluster pin`: pins with copies on several members.
 
-use clap::{Subcommand, builder::NonEmptyStringValueParser};
+use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
@@ -10,29 +10,58 @@ use super::{
     schema::json_help,
     task::with_waiting_line,
 };
-use crate::http::{
-    Client,
-    client::ClientError,
-    model::{ClusterPinsReply, ReplicasReply},
+use crate::{
+    cluster::replication::Pool,
+    http::{
+        Client,
+        client::ClientError,
+        model::{ClusterPinsReply, ReplicasReply},
+    },
 };
 
 /// Longest wait of one request for copies, in milliseconds.
 const WAIT_MS: u64 = 20_000;
+
+/// The numbers of copies of a pin, as the route takes them.
+#[derive(Args, Debug, Serialize)]
+pub struct CopyOptions {
+    /// Keep this many copies in the cluster, 1 to 16 [default: the cluster's pins.target_copies]
+    #[arg(long, value_name = "N")]
+    pub copies: Option<u8>,
+    /// With fewer copies it is copied at once [default: the cluster's pins.min_copies]
+    #[arg(long, value_name = "N", requires = "copies")]
+    min_copies: Option<u8>,
+    /// Most copies while one moves to another member [default: one more than --copies]
+    #[arg(long, value_name = "N", requires = "copies")]
+    max_copies: Option<u8>,
+}
+
+impl CopyOptions {
+    /// Checks the numbers before any work is done.
+    pub fn check(&self) -> Result<(), Failure> {
+        self.copies.map(|target| Pool::new(self.min_copies, target, self.max_copies)).transpose()?;
+        Ok(())
+    }
+}
 
 /// The subcommands of `cluster pin`.
 #[derive(Subcommand, Debug)]
 pub enum ClusterPinCommand {
     /// Pin content in the cluster: its members copy it
     #[command(after_help = json_help::<AddOutput>("Members fetch it from this node or from others that provide it.
+Pinning a CID again changes its numbers of copies; the old copies stay until the new ones are complete.
 
 Examples:
   ipfs-kit cluster pin add CID
+  ipfs-kit cluster pin add CID --copies 5  with more copies than the cluster's settings say
   ipfs-kit cluster pin add CID --wait      until it has the minimum of copies"))]
     Add {
         /// Roots of what is pinned
         #[arg(value_name = "CID", required = true, value_parser = NonEmptyStringValueParser::new())]
         cids: Vec<String>,
-        /// Wait until each has the cluster's minimum of copies
+        #[command(flatten)]
+        copies: CopyOptions,
+        /// Wait until each has its minimum of copies
         #[arg(long)]
         wait: bool,
     },
@@ -93,8 +122,10 @@ impl Item for ClusterPin {
 }
 
 /// Pins roots in the cluster.
-pub async fn add(client: &Client, cids: &[String]) -> Result<Vec<String>, ClientError> {
-    let reply: ClusterPinsReply = client.post_json("/api/v1/cluster/pins", &json!({"cids": cids})).await?;
+pub async fn add(client: &Client, cids: &[String], copies: &CopyOptions) -> Result<Vec<String>, ClientError> {
+    let mut body = json!(copies);
+    body["cids"] = json!(cids);
+    let reply: ClusterPinsReply = client.post_json("/api/v1/cluster/pins", &body).await?;
     Ok(reply.cids)
 }
 
@@ -105,8 +136,8 @@ async fn status(client: &Client, cid: &str, wait_ms: u64) -> Result<ReplicasRepl
 
 pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context) -> Result<(), Failure> {
     match command {
-        ClusterPinCommand::Add { cids, wait } => {
-            let added = with_waiting_line(context, "the cluster's log", add(client, &cids)).await?;
+        ClusterPinCommand::Add { cids, copies, wait } => {
+            let added = with_waiting_line(context, "the cluster's log", add(client, &cids, &copies)).await?;
             let mut pins = Vec::new();
             for cid in added.iter().filter(|_| wait) {
                 let copied = async {

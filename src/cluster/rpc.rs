@@ -17,7 +17,10 @@ use super::{
     model::{Certificate, Fence, MasterInfo, Receipt, SignedSpec, TaskId, TaskRecord, TaskSpec, TaskState, Token},
     plan::{alerts::Alert, resources::MemberResources},
     raft::Timing,
-    replication::wire::{HeldGroups, PinStatus, PinsPage, ReplicaReport},
+    replication::{
+        group::{Group, Pool},
+        wire::{HeldGroups, PinStatus, PinsPage, ReplicaReport},
+    },
     settings::members::MemberValues,
     state::{FEATURE_LEVEL, PinId, Reply, Request},
     tasks::reports::{TaskExplanation, TaskOutput},
@@ -109,11 +112,14 @@ pub enum RpcRequest {
         cids: Vec<Cid>,
         /// Whether they are added.
         add: bool,
+        /// The pool that they are added to.
+        #[serde(default)]
+        pool: Pool,
     },
     /// A page of the cluster's pins.
     Pins {
         /// Only those of this placement group.
-        group: Option<u8>,
+        group: Option<Group>,
         /// Only those that changed after this log index.
         since: u64,
         /// The end of the page before.

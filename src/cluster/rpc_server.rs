@@ -282,7 +282,9 @@ pub async fn answer(
             manage::transfer_leader(ctx, to).await.map(|()| RpcResponse::Done)
         }
         RpcRequest::SwitchRole { .. } => Err(unexpected(from.peer)),
-        RpcRequest::ChangePins { cids, add } => replication::server::change_pins(ctx, from, cids, add).await,
+        RpcRequest::ChangePins { cids, add, pool } => {
+            replication::server::change_pins(ctx, from, cids, add, pool).await
+        }
         RpcRequest::Pins { group, since, after } => {
             replication::server::pins(side, group, since, after).map(RpcResponse::Pins)
         }

@@ -89,7 +89,8 @@ pub(super) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
     if let Some((desk, asked)) = desk {
         tasks.spawn("leader", leader::run(ctx.clone(), desk));
         tasks.spawn("settings of members", members::follow_log(ctx.clone()));
-        tasks.spawn("placement of pins", replication::progress::follow_log(ctx.clone()));
+        tasks.spawn("placement of pins", replication::groups::follow_log(ctx.clone()));
+        tasks.spawn("moves of pins", replication::superseded::run(ctx.clone()));
         tasks.spawn("changes of tasks", super::tasks::server::follow_log(ctx.clone()));
         tasks.spawn("pipelined rpc server", super::rpc_pipeline::serve(ctx.clone()));
         tasks.spawn("sessions", session::server::run(ctx.clone()));

@@ -79,3 +79,23 @@ fn a_member_that_leaves_keeps_its_copies_as_pins_of_its_own() {
     worker.json(&["repo", "gc"]);
     worker.fails(&["--offline", "cat", &cid]);
 }
+
+#[test]
+fn a_pin_has_the_copies_that_its_flags_ask_for() {
+    let cluster = Cluster::start(1, 3);
+    let master = &cluster.masters[0];
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "three copies").unwrap();
+    let path = file.path().to_str().unwrap();
+    assert!(master.fails(&["add", "--copies", "2", "--min-copies", "3", path]).contains("ascending order"));
+    let cid = master.json(&["add", "--copies", "1", path])["cid"].as_str().unwrap().to_owned();
+    assert_eq!(master.json(&["cluster", "pin", "status", &cid])["target"], 1);
+    let added = master.json(&["cluster", "pin", "add", &cid, "--copies", "3", "--min-copies", "3", "--wait"]);
+    assert_eq!(added["pins"][0]["complete"], 3);
+    for worker in &cluster.workers {
+        worker.json(&["repo", "gc"]);
+        assert_eq!(worker.ok(&["--offline", "cat", &cid]), b"three copies");
+    }
+    master.json(&["cluster", "pin", "rm", &cid]);
+    assert!(master.fails(&["cluster", "pin", "status", &cid]).contains("does not pin"));
+}

@@ -69,7 +69,8 @@ impl Leader {
             let drained = members.iter().filter(|member| member.state == MemberState::Draining);
             out.extend(drained.filter_map(|member| draining(member.peer, groups.of(member.node).groups.len())));
             let (copies, fitness) = self.fitness_of_members(now)?;
-            out.extend(few_holders(fitness.values().filter(|is| **is != Fitness::Leaving).count(), copies.min));
+            let min = groups.pools().iter().map(|pool| pool.copies(copies).min).fold(copies.min, usize::max);
+            out.extend(few_holders(fitness.values().filter(|is| **is != Fitness::Leaving).count(), min));
         }
         Ok(out)
     }

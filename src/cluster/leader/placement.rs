@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    base::{HasKind, NodeId, Role},
+    base::{HasKind, NodeId, Role, cbor},
     cluster::{
         model::{Member, MemberState},
         plan::{
             health::MemberHealth,
             placement::{Copies, Fitness, next_holders},
         },
-        replication::progress::{key, to_text},
+        replication::group::{Group, Holders, key, to_text},
         settings,
-        state::{Command, StateError},
+        state::{Command, StateError, command::MAX_ENTRY_BYTES},
     },
 };
 
@@ -47,11 +47,17 @@ impl Leader {
             return;
         }
         self.placement.next_ms = now + CHECK_MS;
-        let commands = match self.placement_changes(now) {
+        let mut commands = match self.placement_changes(now) {
             Ok(commands) if commands.is_empty() => return,
             Ok(commands) => commands,
             Err(e) => return tracing::error!(kind = ?e.kind(), "the placement of pins cannot be read: {e}"),
         };
+        // The rest follows with the next check.
+        let mut bytes = 0;
+        commands.retain(|command| {
+            bytes += cbor::to_vec(command).len();
+            bytes <= MAX_ENTRY_BYTES / 2
+        });
         tracing::info!(groups = commands.len(), "groups of pins get other holders");
         self.placement.busy = true;
         let proposal = self.propose(commands);
@@ -86,19 +92,27 @@ impl Leader {
         let (copies, mut members) = self.fitness_of_members(now)?;
         let (complete, failing) = (side.progress.complete(now), side.progress.failing(now));
         let mut commands = Vec::new();
-        for group in 0..=u8::MAX {
-            let (holders, complete) = (groups.holders(group), &complete[usize::from(group)]);
+        let mut step = |group: Group, holders: &[NodeId]| {
+            if !groups.is_needed(group) {
+                return Vec::new();
+            }
+            let (copies, complete) = (group.pool.copies(copies), complete.of(group));
             // Content that no holder has is no fault of theirs. The limit keeps a group from spreading to all members.
             let is_fit = |node: &NodeId| holders.contains(node) && members.get(node) == Some(&Fitness::Fit);
             let substitutes = if complete.is_empty() { 0 } else { copies.target };
-            let mut failing: Vec<NodeId> = failing[usize::from(group)].iter().copied().filter(is_fit).collect();
+            let mut failing: Vec<NodeId> = failing.of(group).iter().copied().filter(is_fit).collect();
             failing.sort_unstable();
             failing.truncate(substitutes);
             members.extend(failing.iter().map(|node| (*node, Fitness::Failing)));
-            let next = next_holders(group, holders, &members, |node| complete.contains(&node), copies);
+            let next = next_holders(group.byte, holders, &members, |node| complete.contains(&node), copies);
             members.extend(failing.iter().map(|node| (*node, Fitness::Fit)));
-            if next != holders {
-                commands.push(Command::SetSetting { key: key(group), value: to_text(&next), expect: None });
+            next
+        };
+        for byte in 0..=u8::MAX {
+            let holders = groups.with(byte);
+            let next: Holders = holders.iter().map(|(group, holders)| (*group, step(*group, holders))).collect();
+            if next != holders && groups.is_current(self.raft.state(), byte)? {
+                commands.push(Command::SetSetting { key: key(byte), value: to_text(&next), expect: None });
             }
         }
         Ok(commands)

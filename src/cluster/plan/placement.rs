@@ -1,6 +1,6 @@
 //! Sans-IO: which members hold the copies of the cluster's pins.
 //!
-//! A pin belongs to one of [`GROUPS`] groups by the first byte of its id, and the log maps groups to members: the loss of a
+//! A pin belongs to one of the [`GROUPS`] groups of its pool by the first byte of its id, and the log maps groups to members: the loss of a
 //! member changes a few hundred rows, not one for each pin. Each group ranks the members in its own order (rendezvous
 //! hashing), which spreads the groups evenly and moves few of them when members come and go.
 
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use crate::base::NodeId;
 
-/// The number of groups.
+/// The number of groups of a pool.
 pub const GROUPS: usize = 256;
 
 /// How many copies of a pin there are.

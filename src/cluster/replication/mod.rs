@@ -3,16 +3,18 @@
 //!
 //! [`replicator`] runs on every member that can hold copies: it asks the leader for its groups, reads their pins, fetches
 //! the content and reports what is missing. [`progress`] collects the reports, from which the leader decides the next
-//! holders (`leader/placement.rs`). [`server`] answers the calls of members; [`Cluster`]'s methods are below.
+//! holders (`leader/placement.rs`) of the [`groups`]. [`group`] defines groups and pools, [`superseded`] moves pins between
+//! pools, [`server`] answers the calls of members; [`Cluster`]'s methods are below.
 
+pub mod group;
+pub(super) mod groups;
 pub(super) mod progress;
 pub(super) mod replicator;
 pub(super) mod server;
+pub(super) mod superseded;
 pub mod wire;
 
 use std::time::Duration;
-
-use sha2::{Digest, Sha256};
 
 use crate::base::Cid;
 
@@ -22,15 +24,11 @@ use super::{
     state::{PinId, command::MAX_PIN_CHANGES},
 };
 
+pub use group::Pool;
 pub use wire::{PinStatus, PinsPage, ReplicaStatus};
 
 /// Time limit of a change in the log.
 const CHANGE_LIMIT: Duration = Duration::from_secs(10);
-
-/// The id of the cluster's pin of `cid`. Its first byte is the placement group.
-pub(super) fn pin_id(cid: &Cid) -> PinId {
-    PinId(Sha256::new().chain_update(b"ipfs-kit pin v1").chain_update(cid.to_bytes()).finalize().into())
-}
 
 impl Cluster {
     /// Pins DAGs in the cluster: members copy them until each has its target of copies. Returns when the pins are in the
@@ -39,7 +37,16 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError::Refused`] for leechers and for a full cluster; [`ClusterError::NoLeader`].
     pub async fn pin_add(&self, cids: Vec<Cid>) -> Result<(), ClusterError> {
-        self.change_pins(cids, true).await
+        self.pin_add_to(Pool::default(), cids).await
+    }
+
+    /// As [`Cluster::pin_add`], with the numbers of copies of `pool`. A CID that is pinned with other numbers keeps its
+    /// copies until the new ones are complete.
+    ///
+    /// # Errors
+    /// As [`Cluster::pin_add`], and [`ClusterError::Refused`] when [`group::MAX_POOLS`] other pools are in use.
+    pub async fn pin_add_to(&self, pool: Pool, cids: Vec<Cid>) -> Result<(), ClusterError> {
+        self.change_pins(cids, true, pool).await
     }
 
     /// Removes pins from the cluster; unknown ones are no error. Members drop their copies.
@@ -47,13 +54,13 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::pin_add`].
     pub async fn pin_remove(&self, cids: Vec<Cid>) -> Result<(), ClusterError> {
-        self.change_pins(cids, false).await
+        self.change_pins(cids, false, Pool::default()).await
     }
 
-    async fn change_pins(&self, cids: Vec<Cid>, add: bool) -> Result<(), ClusterError> {
+    async fn change_pins(&self, cids: Vec<Cid>, add: bool, pool: Pool) -> Result<(), ClusterError> {
         let ctx = self.ctx()?;
         for part in cids.chunks(MAX_PIN_CHANGES) {
-            let request = RpcRequest::ChangePins { cids: part.to_vec(), add };
+            let request = RpcRequest::ChangePins { cids: part.to_vec(), add, pool };
             if !matches!(ctx.call_any_master(request, CHANGE_LIMIT).await?, RpcResponse::Done) {
                 return Err(unexpected(ctx.peer));
             }

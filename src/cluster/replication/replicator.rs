@@ -21,7 +21,7 @@ use crate::{
 };
 
 use super::{
-    progress::group,
+    group::Group,
     wire::{GroupVersion, HeldGroups, MAX_FAILED, MAX_LISTED, MAX_REASON_BYTES, ReplicaReport},
 };
 
@@ -49,8 +49,14 @@ fn owner(pin: &PinId) -> String {
     format!("{OWNERS}{pin}")
 }
 
-fn group_prefix(group: u8) -> String {
-    format!("{OWNERS}{group:02x}")
+fn group_prefix(group: Group) -> String {
+    format!("{OWNERS}{}", data_encoding::HEXLOWER.encode(&group.prefix()))
+}
+
+/// The pins of a group that this member has copies of.
+async fn kept(ctx: &Ctx, group: Group) -> BTreeSet<PinId> {
+    let owners = ctx.data.kept(group_prefix(group)).await;
+    owners.iter().filter_map(|owner| pin_of(owner)).filter(|pin| Group::of(pin) == group).collect()
 }
 
 fn pin_of(owner: &str) -> Option<PinId> {
@@ -74,13 +80,13 @@ struct Missing {
 /// The member's copies: what it has read of its groups, and what is missing.
 #[derive(Default)]
 struct Replicas {
-    groups: BTreeMap<u8, u64>,
+    groups: BTreeMap<Group, u64>,
     missing: BTreeMap<PinId, Missing>,
     /// The missing pins that are not being copied, by [`Missing::next_ms`].
     queue: BTreeSet<(u64, PinId)>,
     retries: u64,
     /// See [`ReplicaReport::orphans`]. After a switch of roles they may be the only copies.
-    orphans: BTreeSet<u8>,
+    orphans: BTreeSet<Group>,
 }
 
 impl Replicas {
@@ -109,9 +115,9 @@ impl Replicas {
     }
 
     /// The pins that are missing in a group.
-    fn missing_in(&self, of: u8) -> BTreeSet<PinId> {
-        let bound = |rest| PinId(std::array::from_fn(|at| if at == 0 { of } else { rest }));
-        let missing = self.missing.range(bound(0)..=bound(u8::MAX)).filter(|(_, missing)| !missing.unpinned);
+    fn missing_in(&self, of: Group) -> BTreeSet<PinId> {
+        let (before, last) = of.bounds();
+        let missing = self.missing.range(before..=last).filter(|(_, missing)| !missing.unpinned);
         missing.map(|(pin, _)| *pin).collect()
     }
 
@@ -181,8 +187,14 @@ fn now_ms() -> u64 {
 
 /// Copies pins until the membership ends.
 pub async fn run(ctx: Arc<Ctx>) {
-    let orphans =
-        ctx.data.kept(OWNERS.into()).await.iter().filter_map(|owner| pin_of(owner)).map(|pin| group(&pin)).collect();
+    let orphans = ctx
+        .data
+        .kept(OWNERS.into())
+        .await
+        .iter()
+        .filter_map(|owner| pin_of(owner))
+        .map(|pin| Group::of(&pin))
+        .collect();
     let mut replicas = Replicas { orphans, ..Replicas::default() };
     let mut copying: FuturesUnordered<BoxFuture<'static, (PinId, Result<(), String>)>> = FuturesUnordered::new();
     let mut asking = ask(&ctx, replicas.report());
@@ -246,14 +258,14 @@ async fn follow(ctx: &Arc<Ctx>, replicas: &mut Replicas, held: HeldGroups) -> Re
         replicas.retries = held.retries;
         replicas.retry_now();
     }
-    let wanted: BTreeSet<u8> = held.groups.iter().map(|held| held.group).collect();
-    for group in 0..=u8::MAX {
-        if !wanted.contains(&group) && (replicas.groups.remove(&group).is_some() || held.covered.contains(&group)) {
-            replicas.orphans.remove(&group);
-            replicas.missing_in(group).iter().for_each(|pin| replicas.remove(pin));
-            for owner in ctx.data.kept(group_prefix(group)).await {
-                ctx.data.drop_copy(owner).await;
-            }
+    let wanted: BTreeSet<Group> = held.groups.iter().map(|held| held.group).collect();
+    let had: BTreeSet<Group> = replicas.groups.keys().chain(&held.covered).copied().collect();
+    for group in had.difference(&wanted) {
+        replicas.groups.remove(group);
+        replicas.orphans.remove(group);
+        replicas.missing_in(*group).iter().for_each(|pin| replicas.remove(pin));
+        for pin in kept(ctx, *group).await {
+            ctx.data.drop_copy(owner(&pin)).await;
         }
     }
     for GroupVersion { group, version } in held.groups {
@@ -268,9 +280,8 @@ async fn follow(ctx: &Arc<Ctx>, replicas: &mut Replicas, held: HeldGroups) -> Re
 
 /// Compares a group's pins at `version` or later with this member's copies. Only pins that changed since the last time are
 /// read, unless some were removed.
-async fn read_group(ctx: &Arc<Ctx>, replicas: &mut Replicas, of: u8, version: u64) -> Result<(), ClusterError> {
-    let kept: BTreeSet<PinId> =
-        ctx.data.kept(group_prefix(of)).await.iter().filter_map(|owner| pin_of(owner)).collect();
+async fn read_group(ctx: &Arc<Ctx>, replicas: &mut Replicas, of: Group, version: u64) -> Result<(), ClusterError> {
+    let kept = kept(ctx, of).await;
     let since = replicas.groups.get(&of).copied().unwrap_or(0);
     let (mut pins, scanned) = read_pins(ctx, of, since, version).await?;
     let known: BTreeSet<PinId> = kept.union(&replicas.missing_in(of)).copied().collect();
@@ -293,7 +304,7 @@ async fn read_group(ctx: &Arc<Ctx>, replicas: &mut Replicas, of: u8, version: u6
 /// The pins of a group that changed after `since`, and the number of all, from a master that has applied `version`.
 async fn read_pins(
     ctx: &Arc<Ctx>,
-    group: u8,
+    group: Group,
     since: u64,
     version: u64,
 ) -> Result<(BTreeMap<PinId, Cid>, usize), ClusterError> {
@@ -324,7 +335,7 @@ mod tests {
         let cid = Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(b"x").unwrap());
         let (pin, mut replicas) = (PinId([7; 32]), Replicas::default());
         assert_eq!(pin_of(&owner(&pin)), Some(pin));
-        assert!(owner(&pin).starts_with(&group_prefix(group(&pin))));
+        assert!(owner(&pin).starts_with(&group_prefix(Group::of(&pin))));
         replicas.add(pin, cid);
         let mut now = 0;
         for (nth, pause) in [5_000, 10_000, 20_000].into_iter().enumerate() {
@@ -349,7 +360,7 @@ mod tests {
             replicas.add(pin, cid);
             assert_eq!(replicas.due(0, 0).len(), 1);
             replicas.remove(&pin);
-            assert_eq!((replicas.report(), replicas.missing_in(7).len()), (ReplicaReport::default(), 0));
+            assert_eq!((replicas.report(), replicas.missing_in(Group::of(&pin)).len()), (ReplicaReport::default(), 0));
             if again {
                 replicas.add(pin, cid);
             }

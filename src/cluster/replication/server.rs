@@ -1,6 +1,6 @@
 //! Masters' answers to calls about pins.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
     base::{Cid, Kind, NodeId, Role, time},
@@ -8,17 +8,18 @@ use crate::{
         ClusterError,
         ctx::{Ctx, MasterSide},
         error::storage,
-        model::{Certificate, MemberState},
-        plan::health::MemberHealth,
+        model::{Certificate, MemberState, PinRecord},
+        plan::{health::MemberHealth, placement::GROUPS},
         rpc::RpcResponse,
         settings,
-        state::{Command, PinChange, PinId},
+        state::{Command, PinChange, PinId, Reply, command::MAX_PIN_CHANGES},
     },
 };
 
 use super::{
-    pin_id,
-    progress::group,
+    group::{Group, MAX_POOLS, Pool},
+    groups,
+    superseded::pins_of,
     wire::{HeldGroups, MAX_LISTED, PAGE, PinStatus, PinsPage, ReplicaReport, ReplicaStatus},
 };
 
@@ -31,56 +32,86 @@ fn now_ms() -> u64 {
     time::since_boot().as_millis() as u64
 }
 
-/// Adds or removes pins in one entry of the log.
+/// Adds pins to a pool, or removes them from all pools.
 pub async fn change_pins(
     ctx: &Ctx,
     from: &Certificate,
-    cids: Vec<Cid>,
+    mut cids: Vec<Cid>,
     add: bool,
+    pool: Pool,
 ) -> Result<RpcResponse, ClusterError> {
     if from.role == Role::Leecher {
         let message = "leechers cannot change the cluster's pins; use a master or a worker".into();
         return Err(ClusterError::Refused { kind: Kind::Denied, message });
     }
-    let mut changes: Vec<PinChange> = cids
-        .into_iter()
-        .map(|cid| match add {
-            true => PinChange::Put { id: pin_id(&cid), cid, holders: Vec::new() },
-            false => PinChange::Remove { id: pin_id(&cid) },
-        })
-        .collect();
-    let id = |change: &PinChange| match change {
-        PinChange::Put { id, .. } | PinChange::Holders { id, .. } | PinChange::Remove { id } => *id,
-    };
-    changes.sort_by_key(id);
-    changes.dedup_by_key(|change| id(change));
-    ctx.propose_one(Command::PinBatch { changes }, LOG_LIMIT).await?;
+    let side = ctx.master("change the cluster's pins")?;
+    cids.sort_unstable();
+    cids.dedup();
+    if add {
+        check_room(side, pool.checked()?)?;
+        let put = |cid: &Cid| PinChange::Put { id: pool.pin_id(cid), cid: *cid, holders: Vec::new() };
+        log(ctx, cids.iter().map(put).collect()).await?;
+        return Ok(RpcResponse::Done);
+    }
+    let reply =
+        log(ctx, cids.iter().map(|cid| PinChange::Remove { id: Pool::default().pin_id(cid) }).collect()).await?;
+    // Once that entry is applied here, this master knows every pin that was acknowledged before.
+    if let Reply::Done { index } = reply {
+        side.raft.watch().wait_for(|status| status.applied >= index).await.map_err(|_| ClusterError::Stopped)?;
+    }
+    let mut rest = Vec::new();
+    for cid in &cids {
+        let ids = pins_of(side.raft.state(), cid).map_err(storage)?.into_iter().map(|(id, _)| id);
+        rest.extend(ids.filter(|id| !Group::of(id).pool.is_default()).map(|id| PinChange::Remove { id }));
+    }
+    for part in rest.chunks(MAX_PIN_CHANGES) {
+        log(ctx, part.to_vec()).await?;
+    }
     Ok(RpcResponse::Done)
 }
 
-/// A page of pins. The results of tasks are among those of a group if they are copied.
-pub fn pins(side: &MasterSide, of: Option<u8>, since: u64, after: Option<PinId>) -> Result<PinsPage, ClusterError> {
-    let start = after.or_else(|| {
-        // The id before the group's first one.
-        let mut before = [0xff; 32];
-        before[0] = of?.checked_sub(1)?;
-        Some(PinId(before))
-    });
-    let applied = side.raft.applied();
-    let rows = side.raft.state().pins(start.as_ref(), PAGE).map_err(storage)?;
+/// Logs changes in the order of their keys, in which the table takes them fastest.
+async fn log(ctx: &Ctx, mut changes: Vec<PinChange>) -> Result<Reply, ClusterError> {
+    changes.sort_by_key(|(PinChange::Put { id, .. } | PinChange::Holders { id, .. } | PinChange::Remove { id })| *id);
+    ctx.propose_one(Command::PinBatch { changes }, LOG_LIMIT).await
+}
+
+/// Refuses a new pool when [`MAX_POOLS`] are in use.
+fn check_room(side: &MasterSide, pool: Pool) -> Result<(), ClusterError> {
+    if pool.is_default() {
+        return Ok(());
+    }
+    let pools = side.progress.groups.borrow().pools();
+    if pools.len() < MAX_POOLS || pools.contains(&pool) {
+        return Ok(());
+    }
+    let used = pools.iter().map(Pool::to_string).collect::<Vec<_>>().join(", ");
+    let message = format!(
+        "the pins of a cluster can have {MAX_POOLS} different numbers of copies beside its settings; use one of these, as \
+         minimum/target/maximum: {used}"
+    );
+    Err(ClusterError::Refused { kind: Kind::Conflict, message })
+}
+
+/// A page of the pins of a group, with the results of tasks if they are copied; or of all pins, each CID once.
+pub fn pins(side: &MasterSide, of: Option<Group>, since: u64, after: Option<PinId>) -> Result<PinsPage, ClusterError> {
+    let (state, applied) = (side.raft.state(), side.raft.applied());
+    let rows = match of.map(Group::bounds) {
+        Some((before, last)) => state.pins_between(&after.unwrap_or(before), &last, PAGE),
+        None => state.pins(after.as_ref(), PAGE),
+    };
+    let rows = rows.map_err(storage)?;
     let more = rows.len() == PAGE;
     let mut page = PinsPage { next: rows.last().map(|(id, _)| *id).filter(|_| more), applied, ..PinsPage::default() };
-    let results = of.is_some() && settings::copy_results(side.raft.state()).map_err(storage)?;
-    for (id, pin) in rows {
-        if of.is_some_and(|of| group(&id) != of) {
-            page.next = None;
-            break;
+    let results = of.is_some() && settings::copy_results(state).map_err(storage)?;
+    let newest_only = of.is_none() && !side.progress.groups.borrow().pools().is_empty();
+    for (id, pin) in rows.into_iter().filter(|(_, pin)| pin.task.is_none() || results) {
+        if newest_only && pins_of(state, &pin.cid).map_err(storage)?.last().is_some_and(|(newest, _)| *newest != id) {
+            continue;
         }
-        if pin.task.is_none() || results {
-            page.scanned += 1;
-            if pin.index > since {
-                page.pins.push((id, pin.cid));
-            }
+        page.scanned += 1;
+        if pin.index > since {
+            page.pins.push((id, pin.cid));
         }
     }
     Ok(page)
@@ -96,13 +127,16 @@ pub async fn replicas(
     let Some(node) = from.node else {
         return Err(ClusterError::Refused { kind: Kind::Denied, message: "leechers hold no copies".into() });
     };
-    if report.missing.len() + report.failed.len() > MAX_LISTED {
+    let most_groups = 2 * GROUPS * (MAX_POOLS + 1);
+    if report.missing.len() + report.failed.len() > MAX_LISTED
+        || report.groups.len() + report.orphans.len() > most_groups
+    {
         return Err(ClusterError::Protocol { peer: from.peer, why: "its report is too long".into() });
     }
     let (known, orphans) = (report.groups.clone(), report.orphans.clone());
     side.progress.report(node, report, now_ms());
     let mut groups = side.progress.groups();
-    let retries = groups.borrow().retries();
+    let retries = groups.borrow().retries;
     let changed = groups.wait_for(|groups| {
         let held = groups.of(node);
         held.groups != known || held.retries != retries
@@ -117,8 +151,40 @@ pub async fn replicas(
     let copy_rate = settings::copy_rate(side.raft.state()).map_err(storage)?;
     let held = side.progress.groups().borrow().of(node);
     let (copies, _) = settings::placement(side.raft.state()).map_err(storage)?;
-    let covered = side.progress.covered(orphans, copies.min, now_ms());
+    let mut covered = side.progress.covered(orphans.clone(), copies, now_ms());
+    let holds: BTreeSet<Group> = held.groups.iter().map(|held| held.group).collect();
+    let released: Vec<Group> = known.iter().map(|held| held.group).filter(|group| !holds.contains(group)).collect();
+    let emptied: Vec<Group> = orphans.into_iter().filter(|group| !groups.borrow().is_needed(*group)).collect();
+    confirm_release(side, node, &released, &emptied).await?;
+    covered.extend(emptied);
     Ok(RpcResponse::Replicas(HeldGroups { copy_rate, covered, ..held }))
+}
+
+/// A member drops the copies of groups that an answer takes from it, and of groups without pins. A master that has just
+/// started or been elected may not have read the newest placement, so the replicated state has to confirm both.
+async fn confirm_release(
+    side: &MasterSide,
+    node: NodeId,
+    released: &[Group],
+    emptied: &[Group],
+) -> Result<(), ClusterError> {
+    if released.is_empty() && emptied.is_empty() {
+        return Ok(());
+    }
+    side.raft.read_barrier().await.map_err(|e| ClusterError::NoLeader { reason: e.to_string() })?;
+    let behind = || Err(ClusterError::Busy { what: "a leader that has yet to read the placement of pins" });
+    for group in released {
+        let holders = groups::read_holders(side.raft.state(), group.byte).map_err(storage)?;
+        if holders.get(group).is_some_and(|holders| holders.contains(&node)) {
+            return behind();
+        }
+    }
+    for group in emptied {
+        if groups::is_needed(side.raft.state(), *group).map_err(storage)? {
+            return behind();
+        }
+    }
+    Ok(())
 }
 
 /// Refuses if the member may have the only copy of a pin, on the leader. A lost member cannot pass its copies on.
@@ -130,9 +196,9 @@ pub fn check_copies_elsewhere(side: &MasterSide, node: NodeId) -> Result<RpcResp
     };
     let (groups, complete) = (side.progress.groups().borrow().clone(), side.progress.complete(now_ms()));
     let own = side.progress.reported(node, now_ms()).unwrap_or_default();
-    for of in (0..=u8::MAX).filter(|of| groups.holders(*of).contains(&node) || own.orphans.contains(of)) {
-        let others = || groups.holders_since(of).into_iter().filter(|(holder, _)| *holder != node);
-        if others().any(|(holder, _)| complete[usize::from(of)].contains(&holder)) {
+    for of in groups.all().filter(|of| groups.holders(*of).contains(&node) || own.orphans.contains(of)) {
+        let others = || groups.holders_since(of).iter().copied().filter(|(holder, _)| *holder != node);
+        if others().any(|(holder, _)| complete.of(of).contains(&holder)) {
             continue;
         }
         let reports: Vec<_> =
@@ -164,26 +230,31 @@ pub fn check_copies_elsewhere(side: &MasterSide, node: NodeId) -> Result<RpcResp
 
 /// Where the copies of a pin are, on the leader.
 pub fn pin_status(side: &MasterSide, cid: Cid) -> Result<RpcResponse, ClusterError> {
-    let (id, state) = (pin_id(&cid), side.raft.state());
-    let Some(pin) = state.pin(&id).map_err(storage)? else { return Ok(RpcResponse::PinStatus(None)) };
-    let (copies, _) = settings::placement(state).map_err(storage)?;
-    let holders = side.progress.groups().borrow().holders_since(group(&id));
-    let health = side.health.borrow().clone();
+    let newest = pins_of(side.raft.state(), &cid).map_err(storage)?.pop();
+    let status = newest.map(|(id, pin)| status_of(side, &id, &pin)).transpose()?;
+    Ok(RpcResponse::PinStatus(status.map(Box::new)))
+}
+
+/// Where the copies of one record of a pin are.
+pub(super) fn status_of(side: &MasterSide, id: &PinId, pin: &PinRecord) -> Result<PinStatus, ClusterError> {
+    let (group, state) = (Group::of(id), side.raft.state());
+    let copies = group.pool.copies(settings::placement(state).map_err(storage)?.0);
+    let holders = side.progress.groups.borrow().holders_since(group).to_vec();
     let mut replicas = Vec::with_capacity(holders.len());
     for (node, since) in holders {
         let Some(member) = state.member(node).map_err(storage)? else { continue };
         let away = member.state == MemberState::Lost
-            || matches!(health.get(&node), Some(MemberHealth::Suspect | MemberHealth::Lost));
+            || matches!(side.health.borrow().get(&node), Some(MemberHealth::Suspect | MemberHealth::Lost));
         let report = side.progress.reported(node, now_ms());
         let (state, reason) = match report {
             _ if away => ("away", None),
             None => ("away", Some("it has not reported its copies yet".into())),
-            Some(report) => state_of(&report, &id, pin.index.max(since)),
+            Some(report) => state_of(&report, id, pin.index.max(since)),
         };
         replicas.push(ReplicaStatus { peer: member.peer, node, state: state.into(), reason });
     }
     let (min, target) = (copies.min as u32, copies.target as u32);
-    Ok(RpcResponse::PinStatus(Some(Box::new(PinStatus { cid, time_ms: pin.time_ms, min, target, replicas }))))
+    Ok(PinStatus { cid: pin.cid, time_ms: pin.time_ms, min, target, replicas })
 }
 
 /// The state of a pin by its holder's report.
@@ -191,7 +262,7 @@ pub(super) fn state_of(report: &ReplicaReport, id: &PinId, index: u64) -> (&'sta
     if let Some((_, reason)) = report.failed.iter().find(|(pin, _)| pin == id) {
         return ("failed", Some(reason.clone()));
     }
-    let read = report.groups.iter().any(|held| held.group == group(id) && held.version >= index);
+    let read = report.groups.iter().any(|held| held.group == Group::of(id) && held.version >= index);
     let all_listed = (report.missing.len() + report.failed.len()) as u64 == report.open;
     match read && all_listed && !report.missing.contains(id) {
         true => ("pinned", None),

@@ -9,6 +9,8 @@ use crate::{
     cluster::{plan::resources::Resources, state::PinId},
 };
 
+use super::group::Group;
+
 /// The most pins in [`ReplicaReport::missing`] and [`ReplicaReport::failed`] together.
 pub const MAX_LISTED: usize = 1_000;
 /// The most of them in [`ReplicaReport::failed`].
@@ -22,7 +24,7 @@ pub const MAX_REASON_BYTES: usize = 200;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupVersion {
     /// The group.
-    pub group: u8,
+    pub group: Group,
     /// The version.
     pub version: u64,
 }
@@ -40,7 +42,7 @@ pub struct ReplicaReport {
     /// How many pins are missing or failed, beyond those listed too.
     pub open: u64,
     /// Groups of which it has copies from before its start, and that it was not told to hold.
-    pub orphans: BTreeSet<u8>,
+    pub orphans: BTreeSet<Group>,
     /// What the member's machine has left.
     pub resources: Resources,
 }
@@ -55,7 +57,7 @@ pub struct HeldGroups {
     /// How many bytes a second the member may fetch for its copies; 0 is no limit.
     pub copy_rate: u64,
     /// Those of its [`ReplicaReport::orphans`] that are complete elsewhere.
-    pub covered: BTreeSet<u8>,
+    pub covered: BTreeSet<Group>,
 }
 
 /// A part of the cluster's pins.

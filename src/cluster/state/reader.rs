@@ -158,6 +158,47 @@ impl<R: StateRead> StateReader<R> {
         rows.iter().map(|(key, value)| Ok((PinId(id_of(PINS, key)?), records::decode(PINS, value)?))).collect()
     }
 
+    /// As [`StateReader::pins`], up to `last`.
+    pub(crate) fn pins_between(
+        &self,
+        after: &PinId,
+        last: &PinId,
+        limit: usize,
+    ) -> Result<Vec<(PinId, PinRecord)>, StateError> {
+        let rows = self.tables.range(PINS, &next_key(&after.0), Some(&next_key(&last.0)), limit)?;
+        rows.iter().map(|(key, value)| Ok((PinId(id_of(PINS, key)?), records::decode(PINS, value)?))).collect()
+    }
+
+    /// The ids of all pins of `cid`.
+    pub(crate) fn pin_ids_of(&self, cid: &Cid) -> Result<Vec<PinId>, StateError> {
+        let prefix = super::pins::cid_prefix(cid);
+        let end = next_key(&[&prefix[..], &[u8::MAX; 32]].concat());
+        let rows = self.tables.range(PIN_CIDS, &prefix, Some(&end), usize::MAX)?;
+        rows.iter().map(|(key, _)| id_of(PIN_CIDS, &key[prefix.len()..]).map(PinId)).collect()
+    }
+
+    /// At most `limit` CIDs that have several pins, of which one is `wanted`. Reads the ids of all pins.
+    pub(crate) fn cids_with_several_pins(
+        &self,
+        wanted: impl Fn(&PinId) -> bool,
+        limit: usize,
+    ) -> Result<Vec<Cid>, StateError> {
+        let (mut out, mut prefix, mut pins, mut has_wanted) = (Vec::new(), Vec::new(), 0, false);
+        walk(&self.tables, PIN_CIDS, &[], |key, _| {
+            let (start, id) = key.split_last_chunk().ok_or_else(|| damaged(PIN_CIDS, "a key that is no id"))?;
+            if start != prefix {
+                (prefix, pins, has_wanted) = (start.to_vec(), 0, false);
+            }
+            let listed = pins > 1 && has_wanted;
+            (pins, has_wanted) = (pins + 1, has_wanted || wanted(&PinId(*id)));
+            if !listed && pins > 1 && has_wanted {
+                out.extend(self.pin(&PinId(*id))?.map(|pin| pin.cid));
+            }
+            Ok(out.len() < limit)
+        })?;
+        Ok(out)
+    }
+
     /// At most `limit` pins of `cid`.
     pub fn pins_of(&self, cid: &Cid, limit: usize) -> Result<Vec<(PinId, PinRecord)>, StateError> {
         let prefix = super::pins::cid_prefix(cid);

@@ -1,7 +1,7 @@
 //! Pins are copied to as many members as the cluster's settings say, also after members are lost or drained.
 
 use super::*;
-use crate::cluster::replication::{PinStatus, ReplicaStatus};
+use crate::cluster::replication::{PinStatus, Pool, ReplicaStatus, group::MAX_POOLS};
 
 fn cid(n: u8) -> Cid {
     Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(&[n]).unwrap())
@@ -187,6 +187,87 @@ async fn a_holder_that_cannot_copy_gets_a_substitute() {
     copied(&master, &pins, "two copies", |status| status.complete() == 2).await;
     assert!(pins.iter().all(|pin| holds(&workers[1], pin) && holds(&workers[2], pin)));
     for node in workers.into_iter().chain([master]) {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let mut workers = Vec::new();
+    for _ in 0..3 {
+        workers.push(Node::joined(&master, Role::Worker).await);
+    }
+    until(&master, "all alive", |status| status.members.iter().all(|member| member.state == "alive")).await;
+    let [one, two, three] = [0, 10, 20].map(|first| (first..first + 10).map(cid).collect::<Vec<_>>());
+    let pool = |target| Pool::new(None, target, None).unwrap();
+    master.cluster.pin_add_to(pool(1), one.clone()).await.unwrap();
+    master.cluster.pin_add(two.clone()).await.unwrap();
+    workers[0].cluster.pin_add_to(pool(3), three.clone()).await.unwrap();
+    let holders = |pin: &Cid| workers.iter().filter(|worker| holds(worker, pin)).count();
+    let have = async |pins: &[Cid], copies: usize| {
+        copied(&master, pins, "the target", |status| [status.complete(), status.target as usize] == [copies; 2]).await;
+        poll("no other copies", async || pins.iter().all(|pin| holders(pin) == copies).then_some(())).await;
+    };
+    for (pins, copies) in [(&one, 1), (&two, 2), (&three, 3)] {
+        have(pins, copies).await;
+    }
+
+    // While the new copies fail, the old ones stay.
+    workers.iter().for_each(|worker| worker.data.broken.store(true, Ordering::SeqCst));
+    master.cluster.pin_add_to(pool(3), one.clone()).await.unwrap();
+    master.cluster.pin_add(three.clone()).await.unwrap();
+    let failed = |status: &PinStatus| status.replicas.iter().filter(|copy| copy.state == "failed").count();
+    for pins in [&one, &three] {
+        copied(&master, pins, "all have failed", |status| failed(status) == status.target as usize).await;
+    }
+    assert!(one.iter().all(|pin| holders(pin) == 1) && three.iter().all(|pin| holders(pin) == 3));
+    assert_eq!(master.cluster.pins(None).await.unwrap().pins.len(), 30, "each CID is listed once");
+    workers.iter().for_each(|worker| worker.data.broken.store(false, Ordering::SeqCst));
+    master.cluster.retry_pins().await.unwrap();
+    have(&one, 3).await;
+    have(&three, 2).await;
+
+    // Pools are few, and one without pins is forgotten.
+    let progress = master.cluster.ctx().unwrap().master.as_ref().unwrap().progress.clone();
+    let pools =
+        async |count| poll("pools", async || (progress.groups.borrow().pools().len() == count).then_some(())).await;
+    pools(1).await;
+    for target in 4..3 + MAX_POOLS as u8 {
+        master.cluster.pin_add_to(pool(target), vec![cid(100 + target)]).await.unwrap();
+    }
+    pools(MAX_POOLS).await;
+    let error = master.cluster.pin_add_to(pool(1), vec![cid(99)]).await.unwrap_err();
+    assert!(error.to_string().contains("1/3/4, 1/4/5"), "{error}");
+    workers[1].cluster.pin_remove((0..120).map(cid).collect()).await.unwrap();
+    assert!(master.cluster.pins(None).await.unwrap().pins.is_empty());
+    pools(0).await;
+    poll("no copy", async || workers.iter().all(|worker| worker.data.copies.lock().unwrap().is_empty()).then_some(()))
+        .await;
+    for node in workers.into_iter().chain([master]) {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let (worker, pin) = (Node::joined(&master, Role::Worker).await, cid(1));
+    master.cluster.pin_add(vec![pin]).await.unwrap();
+    copied(&master, &[pin], "one copy", |status| status.complete() == 1 && holds(&worker, &pin)).await;
+    let calls = || master.cluster.inner.parts.metrics.calls("replicas");
+    let before = calls();
+    // As between a master's start and its first reading of the state.
+    master.cluster.ctx().unwrap().master.as_ref().unwrap().progress.groups.send_replace(Default::default());
+    poll("the worker has asked twice", async || {
+        master.cluster.retry_pins().await.unwrap();
+        (calls() > before + 1).then_some(())
+    })
+    .await;
+    assert!(holds(&worker, &pin));
+    for node in [worker, master] {
         node.stop().await;
     }
 }

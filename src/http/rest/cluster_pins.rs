@@ -9,7 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::Json;
 use crate::{
     base::{Cid, Kind, cid},
-    cluster::{replication::PinStatus, state::PinId},
+    cluster::{
+        replication::{PinStatus, Pool},
+        state::PinId,
+    },
     http::{HttpError, params::Params},
     node::Node,
 };
@@ -25,6 +28,22 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub struct PinsRequest {
     /// The roots.
     pub cids: Vec<String>,
+    /// The number of copies of added pins; without it they follow the cluster's settings.
+    pub copies: Option<u8>,
+    /// Their minimum.
+    pub min_copies: Option<u8>,
+    /// Their maximum.
+    pub max_copies: Option<u8>,
+}
+
+impl PinsRequest {
+    fn pool(&self) -> Result<Pool, HttpError> {
+        match (self.copies, self.min_copies.or(self.max_copies)) {
+            (Some(target), _) => Ok(Pool::new(self.min_copies, target, self.max_copies)?),
+            (None, None) => Ok(Pool::default()),
+            (None, Some(_)) => Err(HttpError::invalid("'min_copies' and 'max_copies' need 'copies'")),
+        }
+    }
 }
 
 /// Pins of the cluster.
@@ -47,9 +66,9 @@ pub struct ReplicasReply {
     pub replicated: bool,
     /// How many copies are complete, on members that can be reached
     pub complete: usize,
-    /// The cluster's minimum of copies
+    /// Its minimum of copies
     pub min: u32,
-    /// The number of copies that the cluster keeps
+    /// The number of copies that the cluster keeps of it
     pub target: u32,
     /// The members that hold it or are to hold it
     pub copies: Vec<CopyReply>,
@@ -91,7 +110,7 @@ fn cids(request: &PinsRequest) -> Result<Vec<Cid>, HttpError> {
 
 /// Pins DAGs in the cluster; answers once the pins are in the log.
 pub async fn add(State(node): State<Node>, Json(request): Json<PinsRequest>) -> Reply<ClusterPinsReply> {
-    node.online()?.cluster.pin_add(cids(&request)?).await?;
+    node.online()?.cluster.pin_add_to(request.pool()?, cids(&request)?).await?;
     Ok(axum::Json(ClusterPinsReply { cids: request.cids, next: None }))
 }
 

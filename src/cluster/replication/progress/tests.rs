@@ -5,7 +5,11 @@ use std::collections::BTreeMap;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
-use crate::cluster::plan::placement::{Copies, Fitness, next_holders};
+use crate::cluster::{
+    plan::placement::{Fitness, next_holders},
+    replication::{groups::batch, wire::HeldGroups},
+    state::{Event, PinId},
+};
 
 #[test]
 fn missed_events_are_noticed_within_a_batch() {
@@ -18,19 +22,24 @@ fn missed_events_are_noticed_within_a_batch() {
     assert!(batch(first, &mut events).is_none());
 }
 
-/// The one pin; it is in group 0.
+/// The one pin.
 const PIN: PinId = PinId([0; 32]);
+
+fn group() -> Group {
+    Group::of(&PIN)
+}
 
 #[test]
 fn a_holder_that_was_taken_back_is_not_shown_as_pinned_by_its_old_report() {
-    let (mut groups, stays, returns) = (Progress::default().groups.borrow().clone(), NodeId(1), NodeId(2));
-    groups.changed(0, 5, Some(vec![stays, returns]));
-    groups.changed(0, 6, Some(vec![stays]));
-    groups.changed(0, 7, Some(vec![stays, returns]));
+    let (mut groups, stays, returns) = (Groups::default(), NodeId(1), NodeId(2));
+    groups.set_holders(0, 5, [(group(), vec![stays, returns])].into());
+    groups.set_holders(0, 6, [(group(), vec![stays])].into());
+    groups.set_holders(0, 7, [(group(), vec![stays, returns])].into());
     let states = |version| {
-        let report = ReplicaReport { groups: vec![GroupVersion { group: 0, version }], ..ReplicaReport::default() };
+        let report =
+            ReplicaReport { groups: vec![GroupVersion { group: group(), version }], ..ReplicaReport::default() };
         let state = |(_, since)| crate::cluster::replication::server::state_of(&report, &PIN, since).0;
-        groups.holders_since(0).into_iter().map(state).collect::<Vec<_>>()
+        groups.holders_since(group()).iter().copied().map(state).collect::<Vec<_>>()
     };
     assert_eq!([states(5), states(7)], [["pinned", "copying"], ["pinned", "pinned"]]);
 }
@@ -96,10 +105,10 @@ fn no_pin_falls_below_its_minimum_while_its_holders_change() {
                 }
                 1 => worker.has_copy |= !worker.groups.is_empty(),
                 2 | 3 => {
-                    let (holders, complete) = (leader.groups.borrow().holders(0).to_vec(), leader.complete(0));
-                    let next = next_holders(0, &holders, &members, |node| complete[0].contains(&node), copies);
+                    let (holders, complete) = (leader.groups.borrow().holders(group()), leader.complete(0));
+                    let next = next_holders(0, &holders, &members, |node| complete.of(group()).contains(&node), copies);
                     if next != holders {
-                        leader.groups.send_modify(|groups| groups.changed(0, index, Some(next)));
+                        leader.groups.send_modify(|groups| groups.set_holders(0, index, [(group(), next)].into()));
                     }
                 }
                 _ => worker.step(node, &leader),

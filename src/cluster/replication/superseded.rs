@@ -1,0 +1,94 @@
+//! Ends the move of a pin to another pool.
+//!
+//! Pinning a CID with other numbers of copies adds a second record. The newest one counts; the leader removes the older
+//! ones once the new one has its copies, so that no copy goes before its replacement is complete.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    base::{Cid, spawn_blocking, time},
+    cluster::{
+        ClusterError, PinRecord,
+        ctx::{Ctx, MasterSide},
+        error::storage,
+        raft::State,
+        state::{Command, PinChange, PinId, Request, StateError, command::MAX_PIN_CHANGES},
+    },
+};
+
+use super::{
+    group::{Group, MAX_POOLS},
+    server::status_of,
+};
+
+/// The shortest pause between two searches.
+const PAUSE: Duration = Duration::from_millis(500);
+/// A search reads the ids of all pins, so the pause is at least this many times as long as the last search.
+const PAUSE_FACTOR: u32 = 20;
+/// The most CIDs that one search returns.
+const MAX_MOVED: usize = 50_000;
+
+/// The cluster's pins of a CID, the newest last; results of tasks are not among them.
+pub(super) fn pins_of(state: &State, cid: &Cid) -> Result<Vec<(PinId, PinRecord)>, StateError> {
+    let mut pins = Vec::new();
+    for id in state.pin_ids_of(cid)?.into_iter().filter(|id| Group::of(id).pool.pin_id(cid) == *id) {
+        pins.extend(state.pin(&id)?.map(|pin| (id, pin)));
+    }
+    pins.sort_by_key(|(_, pin)| pin.index);
+    Ok(pins)
+}
+
+/// The changes that end the move of a CID; none while its newest pin lacks copies.
+fn end_of_move(side: &MasterSide, cid: &Cid) -> Result<Vec<PinChange>, ClusterError> {
+    let mut old = pins_of(side.raft.state(), cid).map_err(storage)?;
+    let Some((id, newest)) = old.pop().filter(|_| !old.is_empty()) else { return Ok(Vec::new()) };
+    let status = status_of(side, &id, &newest)?;
+    let groups = side.progress.groups();
+    let holders = old.iter().map(|(id, _)| groups.borrow().holders_since(Group::of(id)).len());
+    // A cluster may have fewer members than the target.
+    let possible = holders.fold(status.replicas.len(), usize::max);
+    if status.complete() < possible.clamp(1, status.target as usize) {
+        return Ok(Vec::new());
+    }
+    // If a user removes the newest pin meanwhile, this change has the batch refused.
+    let guard = PinChange::Holders { id, holders: Vec::new() };
+    Ok(old.into_iter().map(|(id, _)| PinChange::Remove { id }).chain([guard]).collect())
+}
+
+/// Ends the moves whose copies are complete; returns whether it found any move.
+async fn end_moves(side: &MasterSide) -> Result<bool, ClusterError> {
+    let state = side.raft.state().clone();
+    let search = move || state.cids_with_several_pins(|id| !Group::of(id).pool.is_default(), MAX_MOVED);
+    let cids = spawn_blocking(search).await.map_err(|_| ClusterError::Stopped)?.map_err(storage)?;
+    for cids in cids.chunks(MAX_PIN_CHANGES / (MAX_POOLS + 2)) {
+        let changes = cids.iter().map(|cid| end_of_move(side, cid)).collect::<Result<Vec<_>, _>>()?.concat();
+        if changes.is_empty() {
+            tokio::task::yield_now().await;
+        } else if let Err(e) = side.raft.propose(vec![Request::once(Command::PinBatch { changes })]).await {
+            return Err(ClusterError::NoLeader { reason: e.to_string() });
+        }
+    }
+    Ok(!cids.is_empty())
+}
+
+/// Runs on every master, and acts on the leader while there are pools.
+pub async fn run(ctx: Arc<Ctx>) {
+    let Some(side) = &ctx.master else { return };
+    let (mut groups, mut leads) = (side.progress.groups(), side.raft.watch_leads());
+    loop {
+        if groups.wait_for(|groups| !groups.pools().is_empty()).await.is_err()
+            || leads.wait_for(|leads| *leads).await.is_err()
+        {
+            return;
+        }
+        let began = time::now();
+        let again = end_moves(side).await.unwrap_or_else(|e| {
+            tracing::debug!("pins that have moved to another pool are removed later: {e}");
+            true
+        });
+        tokio::time::sleep(PAUSE.max(began.elapsed() * PAUSE_FACTOR)).await;
+        if !again && groups.changed().await.is_err() {
+            return;
+        }
+    }
+}
