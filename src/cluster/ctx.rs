@@ -123,6 +123,10 @@ pub struct Ctx {
     pub leaving: AtomicBool,
     /// Cancelled when this node is to give up its role for the one in its membership file.
     pub switching: CancellationToken,
+    /// Cancelled when this node is about to stop, and is to take no more tasks.
+    pub stopping: CancellationToken,
+    /// Cancelled when it has returned its tasks to the leader.
+    pub tasks_returned: CancellationToken,
     pipelines: Pipelines,
     file: Mutex<MemberFile>,
     leader: Mutex<Option<PeerId>>,
@@ -156,6 +160,8 @@ impl Ctx {
             removed: CancellationToken::new(),
             leaving: AtomicBool::new(false),
             switching: CancellationToken::new(),
+            stopping: CancellationToken::new(),
+            tasks_returned: CancellationToken::new(),
             pipelines: Pipelines::default(),
             file: Mutex::new(file),
             leader: Mutex::new(None),

@@ -27,6 +27,8 @@ use super::{
 
 /// Time limit for a proposal.
 const LOG_LIMIT: Duration = Duration::from_secs(6);
+/// Time limit for returning the tasks of a node that stops.
+const RETURN_LIMIT: Duration = Duration::from_millis(600);
 /// Time limit for another master to take over the leadership or the only vote.
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(30);
 /// Time limit for a change of the voters to end before a leader stops.
@@ -130,10 +132,16 @@ impl Cluster {
         leader.ok_or(ClusterError::Stopped)
     }
 
-    /// Passes the leadership on before this node stops; otherwise the others would wait for its heartbeats before they
-    /// elect a leader. Does nothing on members that do not lead, and when no other master can lead.
+    /// Returns this node's tasks to the leader and passes the leadership on, before the node stops; otherwise the others
+    /// would wait for its leases and heartbeats. It takes no task afterwards.
     pub async fn hand_over(&self) {
         let Ok(ctx) = self.ctx() else { return };
+        ctx.stopping.cancel();
+        if ctx.role != Role::Leecher
+            && tokio::time::timeout(RETURN_LIMIT, ctx.tasks_returned.cancelled()).await.is_err()
+        {
+            tracing::debug!("this node's tasks were not returned in time; they wait for their leases");
+        }
         let Some(side) = &ctx.master else { return };
         let status = side.raft.status();
         if !status.is_leader || status.voters.len() < 2 {

@@ -55,7 +55,7 @@ pub use error::ClusterError;
 pub use join::JOIN_LIMIT;
 pub use model::{
     Certificate, ClusterId, Fence, Outcome, PinRecord, Receipt, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState,
-    Token, token::TOKEN_MS,
+    Token, task::FailedAttempt, token::TOKEN_MS,
 };
 pub use options::{Assignment, BoxFuture, ClusterOptions, DataPlane, NoData, SUSPENDED, TaskOutcome};
 pub use plan::alerts::{Alert, problems};

@@ -190,6 +190,8 @@ pub enum RpcRequest {
         /// In milliseconds, at most 20,000.
         wait_ms: u32,
     },
+    /// To the leader: the caller stops and has closed its session; its attempts are to run elsewhere.
+    Stopping,
 }
 
 impl RpcRequest {
@@ -218,6 +220,7 @@ impl RpcRequest {
             | RpcRequest::Explain(_)
             | RpcRequest::TaskChange { .. }
             | RpcRequest::Run { .. }
+            | RpcRequest::Stopping
             | RpcRequest::Output { .. } => &[PROTOCOL_1_1],
             _ => &[PROTOCOL],
         }
@@ -254,6 +257,7 @@ impl RpcRequest {
             RpcRequest::TaskChange { .. } => "task_change",
             RpcRequest::Output { .. } => "output",
             RpcRequest::Run { .. } => "run",
+            RpcRequest::Stopping => "stopping",
         }
     }
 

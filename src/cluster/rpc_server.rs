@@ -297,6 +297,7 @@ pub async fn answer(
         | RpcRequest::MemberValues { .. }
         | RpcRequest::Alerts
         | RpcRequest::Resources
+        | RpcRequest::Stopping
             if !side.raft.status().is_leader =>
         {
             Ok(redirect(ctx))
@@ -316,6 +317,7 @@ pub async fn answer(
         RpcRequest::Replicas { report, wait_ms } => replication::server::replicas(side, from, *report, wait_ms).await,
         RpcRequest::PinStatus(cid) => replication::server::pin_status(side, cid),
         RpcRequest::CopiesElsewhere(node) => replication::server::check_copies_elsewhere(side, node),
+        RpcRequest::Stopping => tasks::stopping(side, from).await,
         RpcRequest::RetryPins => {
             side.progress.retry();
             Ok(RpcResponse::Done)

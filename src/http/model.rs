@@ -22,7 +22,9 @@ pub use super::rest::{
     members::{ChangedMember, LeaderReply, LeaveReply},
     metadata::{MetaFound, MetaImported, MetaLocations, MetaPage, MetaRecord, MetaRecords, MetaStats, MetaSynced},
     operations::HealthReply,
-    tasks::{ExplainReply, FitReply, OutputReply, TaskOrder, TaskReply, TaskReport, TaskRequest, TasksReply},
+    tasks::{
+        ExplainReply, FailureReply, FitReply, OutputReply, TaskOrder, TaskReply, TaskReport, TaskRequest, TasksReply,
+    },
 };
 pub use ls::{LsLink, LsObject, LsReply};
 

@@ -260,7 +260,7 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
     work(&new_worker);
     // Now the old build is rejected, as a new master and on an upgraded repo.
     let said = mixed.try_start("late", true, Some((&masters[0].2, "master"))).err().expect("it was let in");
-    assert!(said.contains("feature level 1") && said.contains("upgrade it"), "{said}");
+    assert!(said.contains(&format!("feature level {FEATURE_LEVEL}")) && said.contains("upgrade it"), "{said}");
     stop(&mut masters[2].2);
     let said = mixed.try_start("c", true, None).err().expect("it started");
     assert!(said.contains("use a newer ipfs-kit"), "{said}");

@@ -119,7 +119,15 @@ pub async fn run(command: ControlCommand, client: &Client, context: &Context) ->
             let reply = with_waiting_line(context, answer, asking).await?;
             context.show(&reply, || {
                 let members = reply.members.iter().map(|fit| format!("\n{} {} {}", fit.role, fit.peer, fit.note));
-                format!("{}: {}{}", reply.state, reply.reason, members.collect::<String>())
+                let failures = reply.failures.iter().map(|failure| {
+                    format!(
+                        "\nfailed {} on {}: {}",
+                        crate::base::time::utc(failure.ended_ms),
+                        failure.worker,
+                        failure.error
+                    )
+                });
+                format!("{}: {}{}", reply.state, reply.reason, failures.chain(members).collect::<String>())
             })
         }
         ControlCommand::Cancel { id } => {

@@ -115,7 +115,7 @@ impl Leader {
             // The failure detector may not watch a worker yet that was just admitted.
             let new = log_ms.saturating_sub(worker.since_ms) < SUSPECT_MS;
             let heard = new || self.health.standing(worker.node, now) == MemberHealth::Alive;
-            if worker.state == MemberState::Alive && heard {
+            if worker.state == MemberState::Alive && heard && !self.stopped.contains(&worker.node) {
                 return AbsentWorkers::Returning;
             }
             missing = AbsentWorkers::Away;

@@ -40,20 +40,10 @@ impl Leader {
                 format!("it is {state} after {} attempts; {ran}{error}", record.attempts)
             }
         };
-        Some(TaskExplanation { state: record.state, reason: reason + &self.history(&record), members })
-    }
-
-    /// What has happened to the task so far, as a further sentence.
-    fn history(&self, record: &TaskRecord) -> String {
-        let state = self.raft.state();
-        let tried = state.task_tried(&record.id).unwrap_or_default();
-        let peers = tried.into_iter().filter_map(|node| Some(state.member(node).ok()??.peer.to_string()));
-        let failed = match peers.collect::<Vec<_>>().join(", ") {
-            none if none.is_empty() => none,
-            peers => format!("; attempts failed on {peers}"),
-        };
         let (accepted, changed) = (time::utc(record.accepted_ms), time::utc(record.changed_ms));
-        format!(". Accepted {accepted}{failed}; {} since {changed}", record.state)
+        let reason = format!("{reason}. Accepted {accepted}; {} since {changed}", record.state);
+        let failures = self.raft.state().task_failures(task).ok()?;
+        Some(TaskExplanation { state: record.state, reason, members, failures })
     }
 
     /// Why the member that runs the task was chosen.

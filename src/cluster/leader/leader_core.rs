@@ -58,6 +58,8 @@ pub(super) enum Completion {
     Membership(Result<(), ProposeError>),
     /// Leases and tasks were expired.
     Expired,
+    /// The attempts of a member that stops were ended.
+    Returned,
     /// Old records were forgotten.
     Forgotten,
     /// A higher feature level was proposed.
@@ -121,6 +123,8 @@ pub(super) struct Leader {
     /// How the tasks that this leader proposed were submitted, until they end.
     pub submitted_via: HashMap<TaskId, Via>,
     pub draining: BTreeSet<NodeId>,
+    /// Members that said that they stop, until their next session.
+    pub stopped: BTreeSet<NodeId>,
     pub heard_masters: HashMap<NodeId, MasterInfo>,
     pub levels: Levels,
     pub eviction: Eviction,
@@ -161,6 +165,7 @@ impl Leader {
             deadlines: BTreeSet::new(),
             submitted_via: HashMap::new(),
             draining: BTreeSet::new(),
+            stopped: BTreeSet::new(),
             heard_masters: HashMap::new(),
             levels: Levels::default(),
             eviction: Eviction::default(),
@@ -304,6 +309,7 @@ impl Leader {
                 }
             }
             Completion::Expired => self.expiring = false,
+            Completion::Returned => {}
             Completion::Level => self.levels.raising = false,
             Completion::Placement => self.placement.busy = false,
             Completion::Counted(live) => self.counted(live),
@@ -378,6 +384,7 @@ impl Leader {
                     self.sessions.remove(&node);
                 }
             }
+            LeaderMsg::Stopping { node, answer } => self.member_stops(node, answer),
             LeaderMsg::Heartbeat { node, id, seq, running } => {
                 if self.sessions.get(&node).is_some_and(|s| s.id == id) {
                     self.heartbeat(node, seq, running);
@@ -396,6 +403,7 @@ impl Leader {
         let NewSession { id, node, peer, role, kinds, capacity, running, down } = new;
         tracing::info!(%node, %peer, %role, capacity, "a member opened a session");
         self.prefetch.forget(node);
+        self.stopped.remove(&node);
         self.kinds.insert(node, kinds.clone());
         self.sessions.insert(node, MemberSession { id, role, kinds, capacity, down, unconfirmed: None });
         self.heard(node);
@@ -480,7 +488,9 @@ impl Leader {
                 self.send_assignment(node, id, fence);
             }
             Event::TaskRequeued { id, node, fence } => {
-                if !matches!(self.raft.state().task(&id), Ok(Some(task)) if task.error.as_deref() == Some(RETURNED)) {
+                let returned =
+                    matches!(self.raft.state().task(&id), Ok(Some(task)) if task.error.as_deref() == Some(RETURNED));
+                if !returned && !self.stopped.contains(&node) {
                     self.reliability.failed(node, boot_ms());
                 }
                 self.leases.end(&id);
@@ -523,6 +533,7 @@ impl Leader {
                 self.kinds.remove(&node);
                 self.heard_masters.remove(&node);
                 self.draining.remove(&node);
+                self.stopped.remove(&node);
             }
             Event::Reloaded => self.reload(),
             Event::PinChanged { .. } | Event::SettingChanged { .. } => {}

@@ -77,6 +77,13 @@ pub enum LeaderMsg {
         /// The session.
         id: u64,
     },
+    /// A member stops, and has closed its session.
+    Stopping {
+        /// The member.
+        node: NodeId,
+        /// Receives when the end of its attempts is in the log.
+        answer: oneshot::Sender<()>,
+    },
     /// A worker's heartbeat.
     Heartbeat {
         /// The worker.

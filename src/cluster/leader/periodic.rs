@@ -2,10 +2,16 @@
 
 use std::time::Duration;
 
-use crate::cluster::{
-    model::TaskId,
-    plan::health::HealthChange,
-    state::{Command, Request},
+use futures::future::OptionFuture;
+use tokio::sync::oneshot;
+
+use crate::{
+    base::NodeId,
+    cluster::{
+        model::{Fence, TaskId},
+        plan::health::HealthChange,
+        state::{Command, MAX_ATTEMPTS, Request},
+    },
 };
 
 use super::{
@@ -48,11 +54,38 @@ impl Leader {
         self.publish_health(now);
     }
 
+    /// Ends the attempts of a member that stops, without waiting for their leases.
+    pub(super) fn member_stops(&mut self, node: NodeId, answer: oneshot::Sender<()>) {
+        self.sessions.remove(&node);
+        self.stopped.insert(node);
+        let leases = self.returnable(node);
+        tracing::info!(%node, attempts = leases.len(), "a member stops; its tasks are assigned again");
+        let expire = |part: &[_]| Command::Expire { leases: part.to_vec(), tasks: Vec::new() };
+        let proposal = (!leases.is_empty()).then(|| self.propose(leases.chunks(MAX_EXPIRE).map(expire).collect()));
+        self.start(async move {
+            if let Some(Err(e)) = OptionFuture::from(proposal).await {
+                tracing::debug!(%node, "the attempts of a member that stops are ended later: {e}");
+            }
+            let _ = answer.send(());
+            Completion::Returned
+        });
+    }
+
+    /// The attempts of a member that another can repeat. A task's last attempt waits for the member, or for its lease.
+    fn returnable(&self, node: NodeId) -> Vec<(TaskId, Fence)> {
+        let mut leases = self.leases.of(node);
+        leases
+            .retain(|(task, _)| matches!(self.raft.state().task(task), Ok(Some(task)) if task.attempts < MAX_ATTEMPTS));
+        leases
+    }
+
     fn expire(&mut self, now: u64) {
         if self.expiring {
             return;
         }
         let mut leases = self.leases.expired(now);
+        // Assignments that were being proposed when a member stopped.
+        leases.extend(self.stopped.iter().flat_map(|node| self.returnable(*node)));
         leases.truncate(MAX_EXPIRE);
         // The log's time, which the entry will carry: by a clock ahead of it, tasks would expire too early.
         let overdue = self.deadlines.range(..=(self.raft.now_ms(), TaskId([0xff; 32])));

@@ -102,6 +102,20 @@ pub enum Outcome {
     },
 }
 
+/// An attempt that failed, or whose lease ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FailedAttempt {
+    /// The member that ran it.
+    pub worker: PeerId,
+    /// The entry time of its assignment, in milliseconds since 1970.
+    pub assigned_ms: u64,
+    /// The entry time of its end.
+    pub ended_ms: u64,
+    /// The error.
+    pub error: String,
+}
+
 /// Longest failure message kept, in bytes.
 pub const MAX_MESSAGE_BYTES: usize = 1024;
 

@@ -99,6 +99,12 @@ impl Leases {
         self.leases.iter().filter(|(_, l)| l.ends_ms <= now_ms).map(|(t, l)| (*t, l.fence)).collect()
     }
 
+    /// The attempts of `node`.
+    pub(crate) fn of(&self, node: NodeId) -> Vec<(TaskId, Fence)> {
+        let own = self.leases.iter().filter(|(_, lease)| lease.node == node);
+        own.map(|(task, lease)| (*task, lease.fence)).take(self.load(node) as usize).collect()
+    }
+
     /// How many attempts `node` has.
     pub fn load(&self, node: NodeId) -> u32 {
         self.loads.get(&node).copied().unwrap_or_default()

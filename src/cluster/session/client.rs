@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{AsyncReadExt, AsyncWriteExt};
+use futures::{AsyncReadExt, AsyncWriteExt, FutureExt};
 use tokio::{sync::mpsc, time::MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -18,6 +18,7 @@ use crate::{
         },
         plan::{prefetch::PREFETCHES, resources::Resources},
         resources,
+        rpc::RpcRequest,
     },
     net::Class,
     store::Kv,
@@ -42,6 +43,8 @@ const QUEUE: usize = 64;
 const STORAGE_RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(60) };
 /// After a refusal: leaders of older versions accept no sessions of masters, but the next leader may.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
+/// How long a node that stops lets its attempts end. Tasks assigned to it meanwhile wait as long.
+const STOP_GRACE: Duration = Duration::from_millis(100);
 
 /// Keeps a session with the leader until the node stops: on workers, and on masters, which run tasks if no worker can.
 pub async fn run(ctx: Arc<Ctx>) {
@@ -51,17 +54,39 @@ pub async fn run(ctx: Arc<Ctx>) {
 
 /// As [`run`], with the outbox in `kv`.
 pub(in crate::cluster) async fn run_on(ctx: Arc<Ctx>, kv: Arc<dyn Kv>) {
+    let _returned = ctx.tasks_returned.drop_guard_ref();
     if ctx.master.is_some() && ctx.data.capacity() == 0 {
         return;
     }
     let outbox = open_outbox(&ctx, kv).await;
     let (mut runner, mut ends) = Runner::new(ctx.data.clone(), outbox, ctx.tasks.clone(), ctx.metrics.clone());
     runner.set_capacity(capacity(&ctx));
+    let overdue = ctx.stopping.cancelled().then(|()| tokio::time::sleep(STOP_GRACE));
+    tokio::select! {
+        () = keep_session(&ctx, &mut runner, &mut ends) => {}
+        () = overdue => {}
+    }
+    for (task, fence) in runner.list() {
+        runner.cancel(task, fence);
+    }
+    let told = match ctx.leader() {
+        Some(leader) if leader == ctx.peer => ctx.call_any_master(RpcRequest::Stopping, OPEN_LIMIT).await,
+        Some(leader) => ctx.call(leader, RpcRequest::Stopping, OPEN_LIMIT).await,
+        None => return,
+    };
+    if let Err(e) = told {
+        tracing::debug!("the leader was not told that this node stops; its tasks wait for their leases: {e}");
+    }
+}
+
+/// Opens one session after another. Returns when the node is about to stop.
+async fn keep_session(ctx: &Arc<Ctx>, runner: &mut Runner, ends: &mut mpsc::Receiver<PendingOutcome>) {
     let (mut failures, mut hint) = (0u32, None);
-    loop {
+    while !ctx.stopping.is_cancelled() {
         let (mut progress, mut refused) = (false, false);
-        for peer in leaders(&ctx, hint.take()) {
-            match attempt(&ctx, peer, &mut runner, &mut ends).await {
+        for peer in leaders(ctx, hint.take()) {
+            match attempt(ctx, peer, runner, ends).await {
+                Ok(SessionEnd::Lost) if ctx.stopping.is_cancelled() => return,
                 Ok(SessionEnd::Redirect(leader)) => {
                     tracing::trace!(%peer, ?leader, "redirected");
                     if leader.is_some_and(|l| l != peer) {
@@ -81,7 +106,7 @@ pub(in crate::cluster) async fn run_on(ctx: Arc<Ctx>, kv: Arc<dyn Kv>) {
         }
         failures = if progress { 0 } else { failures + 1 };
         let wait = if refused { REFUSED_PAUSE } else { RETRY.wait(failures.max(1), random::fraction()) };
-        pause(&mut runner, &mut ends, wait).await;
+        ctx.stopping.run_until_cancelled(pause(runner, ends, wait)).await;
     }
 }
 
@@ -232,7 +257,9 @@ async fn attempt(
     ctx.set_leader(Some(peer));
     serve(ctx, &kinds, runner, ends, up, downs, &group).await;
     group.stop();
-    ctx.set_leader(None);
+    if !ctx.stopping.is_cancelled() {
+        ctx.set_leader(None);
+    }
     Ok(SessionEnd::Lost)
 }
 
@@ -268,6 +295,7 @@ async fn serve(
     loop {
         tokio::select! {
             biased;
+            () = ctx.stopping.cancelled(), if runner.is_idle() => return,
             _ = check.tick() => {
                 runner.tick();
                 if boot_ms().saturating_sub(last_ack) > ACK_TIMEOUT_MS {
@@ -296,6 +324,8 @@ async fn serve(
                         last_ack = boot_ms();
                         runner.guard().acknowledged(seq);
                     }
+                    // The leader learns that this node stops, and assigns it again.
+                    ToWorker::Assign { .. } if ctx.stopping.is_cancelled() => {}
                     ToWorker::Assign { task, fence, spec } => runner.assign(task, fence, *spec),
                     ToWorker::Cancel { task, fence } => runner.cancel(task, fence),
                     ToWorker::CompleteAck { seq, verdict } => {

@@ -127,6 +127,11 @@ impl Runner {
         }
     }
 
+    /// Whether no attempt runs and the leader has every outcome.
+    pub(super) fn is_idle(&self) -> bool {
+        self.running.is_empty() && self.outbox.is_empty()
+    }
+
     /// To be called a few times a second: cancels all attempts when their leases may have expired, and saves outcomes
     /// that wait.
     pub fn look(&mut self) -> Result<(), ClusterError> {

@@ -9,7 +9,9 @@ use crate::base::Kind;
 use super::{apply::EntryContext, command::Reply, error::StateError};
 
 /// The highest feature level this build supports.
-pub const FEATURE_LEVEL: u32 = 1;
+pub const FEATURE_LEVEL: u32 = 2;
+/// From this level on a task's row lists its failed attempts.
+pub(super) const FAILURES_LEVEL: u32 = 2;
 
 impl EntryContext<'_, '_> {
     pub(super) fn raise_level(&mut self, level: u32, admission: u64) -> Result<Reply, StateError> {

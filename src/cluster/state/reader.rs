@@ -4,7 +4,7 @@ use sha2::{Digest, Sha256};
 
 use crate::{
     base::{Cid, NodeId, PeerId},
-    cluster::model::{ClusterId, Member, MemberState, PinRecord, TaskId, TaskRecord, TaskState},
+    cluster::model::{ClusterId, Member, MemberState, PinRecord, TaskId, TaskRecord, TaskState, task::FailedAttempt},
 };
 
 use super::{
@@ -98,6 +98,11 @@ impl<R: StateRead> StateReader<R> {
     /// The nodes whose attempts at a task failed or expired, oldest first.
     pub fn task_tried(&self, id: &TaskId) -> Result<Vec<NodeId>, StateError> {
         Ok(task_row(&self.tables, id)?.map(|row| row.tried).unwrap_or_default())
+    }
+
+    /// A task's failed attempts, oldest first.
+    pub fn task_failures(&self, id: &TaskId) -> Result<Vec<FailedAttempt>, StateError> {
+        Ok(task_row(&self.tables, id)?.map(|row| row.failures).unwrap_or_default())
     }
 
     /// At most `limit` tasks after `after`: those in `state` in order of acceptance, or all by id.

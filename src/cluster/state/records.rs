@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     base::{Multiaddr, NodeId, cbor},
-    cluster::model::{ClusterId, Fence, Member, TaskRecord},
+    cluster::model::{ClusterId, Fence, Member, TaskRecord, task::FailedAttempt},
 };
 
 use super::{error::StateError, level::FEATURE_LEVEL};
@@ -144,6 +144,9 @@ pub(super) struct TaskRow {
     pub tried: Vec<NodeId>,
     /// The last reported outcome as its fence and the start of its hash, so that a repeated report is harmless.
     pub told: Option<(Fence, [u8; 8])>,
+    /// Oldest first; empty below [`FAILURES_LEVEL`](super::level::FAILURES_LEVEL).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<FailedAttempt>,
 }
 
 /// The id of a pin.

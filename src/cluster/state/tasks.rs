@@ -7,7 +7,7 @@ use crate::{
     cluster::model::{
         Fence, MemberState, Outcome, PinRecord, TaskId, TaskRecord, TaskSpec, TaskState,
         spec::{CLOCK_SKEW_MS, MAX_LIFE_MS},
-        task::MAX_MESSAGE_BYTES,
+        task::{FailedAttempt, MAX_MESSAGE_BYTES},
     },
 };
 
@@ -16,6 +16,7 @@ use super::{
     apply::EntryContext,
     command::{Event, Reply},
     error::StateError,
+    level::FAILURES_LEVEL,
     reader::{get, member_row, task_row},
     records::{self, PINS, PinId, TASK_ENDS, TASK_STATES, TASKS, TaskRow},
     view::StateRead,
@@ -139,7 +140,7 @@ impl EntryContext<'_, '_> {
         };
         self.meta.live_tasks += 1;
         self.meta.tasks += 1;
-        self.save_task(TaskRow { record, tried: Vec::new(), told: None }, None);
+        self.save_task(TaskRow { record, tried: Vec::new(), told: None, failures: Vec::new() }, None);
         self.events.push(Event::TaskSubmitted { id: *task });
         Ok(Reply::Task { id: *task, index: self.index, duplicate: false })
     }
@@ -230,6 +231,15 @@ impl EntryContext<'_, '_> {
             if row.tried.len() > MAX_TRIED {
                 row.tried.remove(0);
             }
+        }
+        if let Some(worker) = record.worker.filter(|_| self.level >= FAILURES_LEVEL) {
+            let error = record.error.clone().unwrap_or_default();
+            row.failures.push(FailedAttempt {
+                worker,
+                assigned_ms: record.changed_ms,
+                ended_ms: self.meta.time_ms,
+                error,
+            });
         }
         if !retryable || record.attempts >= MAX_ATTEMPTS {
             return self.end(row, TaskState::Failed);

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     base::{PeerId, Role},
-    cluster::model::{Fence, TaskState},
+    cluster::model::{Fence, TaskState, task::FailedAttempt},
 };
 
 /// A part of what the last attempt at a task has printed.
@@ -34,6 +34,9 @@ pub struct TaskExplanation {
     pub reason: String,
     /// For a pending task, what speaks for and against each member.
     pub members: Vec<MemberFit>,
+    /// Its failed attempts, oldest first.
+    #[serde(default)]
+    pub failures: Vec<FailedAttempt>,
 }
 
 /// Whether a member can take a task.

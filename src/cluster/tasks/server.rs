@@ -282,3 +282,13 @@ pub async fn own_output(ctx: &Ctx, task: TaskId, fence: Fence, offset: u64, wait
     let wait = Duration::from_millis(u64::from(wait_ms));
     RpcResponse::Output(Box::new(ctx.data.output(task, fence, offset, wait).await))
 }
+
+/// Has the attempts of a member that stops run elsewhere, on the leader.
+pub async fn stopping(side: &MasterSide, from: &Certificate) -> Result<RpcResponse, ClusterError> {
+    if let Some(node) = from.node {
+        let (answer, done) = oneshot::channel();
+        side.leader_task.send(LeaderMsg::Stopping { node, answer }).await.map_err(|_| ClusterError::Stopped)?;
+        done.await.map_err(|_| ClusterError::NoLeader { reason: "the leader has changed".into() })?;
+    }
+    Ok(RpcResponse::Done)
+}

@@ -59,3 +59,29 @@ async fn members_follow_tasks_and_only_their_authors_and_masters_cancel_them() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_that_is_about_to_stop_returns_its_tasks() {
+    let master = Node::with_kinds(&[]).await;
+    master.cluster.init().await.unwrap();
+    let raft = master.cluster.raft().unwrap();
+    poll("the feature level rises", async || (raft.state().level().unwrap() == state::FEATURE_LEVEL).then_some(()))
+        .await;
+    let stopping = Node::joined(&master, Role::Worker).await;
+    stopping.data.gate.send_replace(false);
+    let task = master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap().id;
+    poll("it runs", async || (stopping.data.runs.load(Ordering::SeqCst) == 1).then_some(())).await;
+    let other = Node::joined(&master, Role::Worker).await;
+
+    stopping.cluster.hand_over().await;
+    // The leader has ended the attempt before it answered, long before the lease runs out.
+    let record = raft.state().task(&task).unwrap().unwrap();
+    assert!(record.state == TaskState::Pending || record.attempts == 2, "{record:?}");
+    master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
+    assert_eq!(master.cluster.task(task).await.unwrap().worker, Some(other.net.local_peer()));
+    let failures = master.cluster.explain_task(task).await.unwrap().failures;
+    assert_eq!(failures.iter().map(|failure| failure.worker).collect::<Vec<_>>(), [stopping.net.local_peer()]);
+    for node in [stopping, other, master] {
+        node.stop().await;
+    }
+}

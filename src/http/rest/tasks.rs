@@ -11,7 +11,8 @@ use super::Json;
 use crate::{
     base::{HasKind, Kind, Role, cid},
     cluster::{
-        Fence, MemberFit, Receipt, ReceiptBody, TaskExplanation, TaskId, TaskOutput, TaskRecord, TaskState, Via,
+        FailedAttempt, Fence, MemberFit, Receipt, ReceiptBody, TaskExplanation, TaskId, TaskOutput, TaskRecord,
+        TaskState, Via,
     },
     http::{
         HttpError,
@@ -189,6 +190,23 @@ pub struct ExplainReply {
     pub reason: String,
     /// For a pending task, all members, with what speaks for and against each
     pub members: Vec<FitReply>,
+    /// Its failed attempts, the oldest first
+    #[serde(default)]
+    pub failures: Vec<FailureReply>,
+}
+
+/// An attempt that failed.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct FailureReply {
+    /// Peer ID of the member that ran it
+    pub worker: String,
+    /// When it was assigned, in milliseconds since 1970
+    pub assigned_ms: u64,
+    /// When it ended
+    pub ended_ms: u64,
+    /// Why it failed
+    pub error: String,
 }
 
 /// Whether a member can take a task.
@@ -317,10 +335,17 @@ pub async fn retry(
 /// Why a task runs where it does, or why nowhere.
 pub async fn explain(State(node): State<Node>, params: Params) -> Result<axum::Json<ExplainReply>, HttpError> {
     let id = id(&params)?;
-    let TaskExplanation { state, reason, members } = node.online()?.cluster.explain_task(id).await?;
+    let TaskExplanation { state, reason, members, failures } = node.online()?.cluster.explain_task(id).await?;
     let fit = |fit: MemberFit| FitReply { peer: fit.peer.to_string(), role: fit.role, note: fit.note };
     let members = members.into_iter().map(fit).collect();
-    Ok(axum::Json(ExplainReply { id: id.to_string(), state: state.to_string(), reason, members }))
+    let failure = |FailedAttempt { worker, assigned_ms, ended_ms, error }| FailureReply {
+        worker: worker.to_string(),
+        assigned_ms,
+        ended_ms,
+        error,
+    };
+    let failures = failures.into_iter().map(failure).collect();
+    Ok(axum::Json(ExplainReply { id: id.to_string(), state: state.to_string(), reason, members, failures }))
 }
 
 /// What the last attempt at a task has printed.

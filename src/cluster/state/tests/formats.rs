@@ -83,7 +83,7 @@ fn task_row() -> TaskRow {
         changed_index: 301,
         changed_ms: START_MS + 1,
     };
-    TaskRow { record, tried: vec![node], told: Some((fence, [6; 8])) }
+    TaskRow { record, tried: vec![node], told: Some((fence, [6; 8])), failures: Vec::new() }
 }
 
 fn member_row() -> MemberRow {
@@ -241,4 +241,19 @@ fn an_unsupported_feature_level_stops_the_node() {
     let error = world.state.meta().unwrap_err();
     assert_eq!(error, StateError::Level { level: FEATURE_LEVEL + 1 });
     assert!(error.to_string().contains("upgrade"), "{error}");
+}
+
+#[test]
+fn failed_attempts_are_recorded_only_from_their_feature_level_on() {
+    let mut world = TestMachine::founded();
+    let (node, task) = (world.worker(2), world.submit(1));
+    let admission = world.state.meta().unwrap().last_admission;
+    for (attempt, level) in [(1, 1), (2, 2), (3, 2)] {
+        world.one(Command::RaiseLevel { level, admission });
+        let Reply::Assigned { fence, .. } = world.one(Command::Assign { task, node, attempt }) else { panic!() };
+        let outcome = Outcome::Failure { message: format!("error {attempt}"), retryable: true };
+        world.one(Command::Complete { task, fence, node, outcome, holders: Vec::new() });
+    }
+    let failures = world.state.task_failures(&task).unwrap();
+    assert_eq!(failures.iter().map(|failure| &failure.error[..]).collect::<Vec<_>>(), ["error 2", "error 3"]);
 }
