@@ -16,6 +16,7 @@ mod filters;
 pub(crate) mod fuzz;
 mod gate;
 mod gossip;
+mod identify;
 mod mdns;
 mod muxer;
 mod observed;

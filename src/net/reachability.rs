@@ -171,9 +171,9 @@ impl Driver {
                     }
                 });
             }
-            SwarmEvent::ListenerClosed { listener_id, .. } => {
+            SwarmEvent::ListenerClosed { listener_id, reason, .. } => {
                 if let Some(relay) = self.relays.remove(listener_id) {
-                    tracing::debug!(%relay, "a reservation has ended");
+                    tracing::debug!(%relay, ?reason, "a reservation has ended");
                     self.backoffs.insert(relay, time::now() + RELAY_BACKOFF);
                     self.state.findings(|findings| findings.relays.retain(|other| *other != relay));
                 }

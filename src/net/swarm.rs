@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use libp2p::{
     Swarm, allow_block_list, autonat, connection_limits,
     connection_limits::ConnectionLimits,
-    dcutr, gossipsub, identify, relay, swarm,
+    dcutr, gossipsub, relay, swarm,
     swarm::{NetworkBehaviour, behaviour::toggle::Toggle},
     upnp,
 };
@@ -14,7 +14,7 @@ use prometheus_client::registry::Registry;
 use super::{
     address,
     error::NetError,
-    mdns, observed,
+    identify, mdns, observed,
     options::{Connectivity, NetOptions, Profile},
     peers::AddressBook,
     pings, streams, transport,
@@ -77,7 +77,7 @@ pub(super) fn build(
         // Reserves an eighth for outbound connections: inbound ones must not prevent dialling providers.
         .with_max_established_incoming(Some(limits.connections - limits.connections / 8))
         .with_max_established_per_peer(Some(limits.connections_per_peer));
-    let identify = identify::Config::new("ipfs/0.1.0".into(), options.keypair.public())
+    let identify = libp2p::identify::Config::new("ipfs/0.1.0".into(), options.keypair.public())
         .with_agent_version(options.agent_version.clone())
         .with_push_listen_addr_updates(true)
         .with_cache_size(0);
@@ -87,7 +87,7 @@ pub(super) fn build(
     let behaviour = Behaviour {
         block_list: allow_block_list::Behaviour::default(),
         limits: connection_limits::Behaviour::new(connection_limits),
-        identify: identify::Behaviour::new(identify),
+        identify: identify::Behaviour::new(identify, profile),
         ping: pings::Behaviour::new(streams.protected.clone()),
         gossip: gossipsub(options, registry)?,
         mdns: mdns::Behaviour::new(local, !options.listen.iter().all(address::is_loopback)),

@@ -52,6 +52,10 @@ single() { # in a network of two, where its address is tested once
 }
 closed() { home closed 7 port && start closed kit public "${LISTEN[@]}"; }
 stays_client() { within 60 autonat closed Private && within 60 says closed p2p-circuit && within 30 protocols closed && ! serves closed; }
+discreet() { # Kubo would drop them itself.
+  rpc closed swarm/connect "/ip4/11.18.4.1/tcp/4001/p2p/${ID_OF[open]}" &&
+    rpc open id "${ID_OF[closed]}" | jq -e '.Addresses | any(test("p2p-circuit")) and all(test("^/ip4/11[.]"))'
+}
 small() {
   public small 11 && start small kit lowpower "${LISTEN[@]}" && within 60 autonat small Public && within 30 protocols small &&
     ! says small "$KAD\|relay/0.2.0/hop\|autonat/2/dial-request"
@@ -64,6 +68,7 @@ check "AutoNAT makes the first a DHT server" reachable open 4
 check "UPnP opens the ports of the second: a DHT server" reachable upnp 5
 check "PCP opens the ports of the third: a DHT server" reachable pcp 6
 check "the last stays a DHT client, and uses a relay" stays_client
+check "a public peer is told no private address of it" discreet
 check "one confirmed address is enough for a DHT server" single
 check "the profile lowpower serves no DHT, relay or AutoNAT at a public address" small
 

@@ -180,7 +180,10 @@ impl Driver {
                 self.state.remove_external_addr(&address::split(address).0);
             }
             SwarmEvent::ListenerClosed { addresses, reason, .. } => {
-                if let Err(error) = reason {
+                // Relays refuse and end reservations all the time; `reachability.rs` asks the next one.
+                if let Err(error) = reason
+                    && !addresses.iter().all(address::is_relayed)
+                {
                     tracing::warn!(?addresses, %error, "a listener ended");
                 }
                 for address in addresses {
