@@ -90,7 +90,10 @@ impl Leader {
             return Ok(Vec::new());
         }
         let (copies, mut members) = self.fitness_of_members(now)?;
-        let (complete, failing) = (side.progress.complete(now), side.progress.failing(now));
+        // No holder has these, so none can lose them; they must not keep the rest of their groups from moving.
+        let unavailable = side.progress.unavailable(now);
+        let (complete, failing) =
+            (side.progress.complete_without(&unavailable, now), side.progress.failing(&unavailable, now));
         let mut commands = Vec::new();
         let mut step = |group: Group, holders: &[NodeId]| {
             if !groups.is_needed(group) {

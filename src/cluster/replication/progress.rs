@@ -15,6 +15,7 @@ use crate::{
             placement::Copies,
             resources::{DiskHistory, MemberResources},
         },
+        state::PinId,
     },
 };
 
@@ -86,8 +87,25 @@ impl Progress {
         members.iter().filter_map(of).collect()
     }
 
+    /// The pins that every holder of their group has failed to copy.
+    pub fn unavailable(&self, now_ms: u64) -> BTreeSet<PinId> {
+        let groups = self.groups.borrow();
+        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failed: BTreeMap<PinId, Vec<NodeId>> = BTreeMap::new();
+        for (node, (_, report)) in reports.iter().filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS) {
+            report.failed.iter().for_each(|(pin, _)| failed.entry(*pin).or_default().push(*node));
+        }
+        failed.retain(|pin, nodes| groups.holders_since(Group::of(pin)).iter().all(|(node, _)| nodes.contains(node)));
+        failed.into_keys().collect()
+    }
+
     /// For each group the members that have every pin of it.
     pub fn complete(&self, now_ms: u64) -> MembersByGroup {
+        self.complete_without(&BTreeSet::new(), now_ms)
+    }
+
+    /// As [`Progress::complete`], but for the failed pins that are `ignored`.
+    pub fn complete_without(&self, ignored: &BTreeSet<PinId>, now_ms: u64) -> MembersByGroup {
         let groups = self.groups.borrow();
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         let mut out = MembersByGroup::default();
@@ -96,8 +114,7 @@ impl Progress {
             if now_ms.saturating_sub(*at) >= VALID_MS || listed as u64 != report.open {
                 continue;
             }
-            let open: BTreeSet<Group> =
-                report.missing.iter().chain(report.failed.iter().map(|(pin, _)| pin)).map(Group::of).collect();
+            let open: BTreeSet<Group> = report.missing.iter().chain(failed(report, ignored)).map(Group::of).collect();
             for GroupVersion { group, version } in &report.groups {
                 if groups.version(*group) == Some(*version) && !open.contains(group) {
                     out.0.entry(*group).or_default().push(*node);
@@ -120,13 +137,13 @@ impl Progress {
         of
     }
 
-    /// For each group the members that could not copy a pin of it.
-    pub fn failing(&self, now_ms: u64) -> MembersByGroup {
+    /// For each group the members that could not copy a pin of it that is not `ignored`.
+    pub fn failing(&self, ignored: &BTreeSet<PinId>, now_ms: u64) -> MembersByGroup {
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         let mut out = MembersByGroup::default();
         for (node, (_, report)) in reports.iter().filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS) {
             let failed: BTreeSet<Group> = match report.failed.len() < MAX_FAILED {
-                true => report.failed.iter().map(|(pin, _)| Group::of(pin)).collect(),
+                true => failed(report, ignored).map(Group::of).collect(),
                 // The list is cut off.
                 false => report.groups.iter().map(|held| held.group).collect(),
             };
@@ -134,6 +151,10 @@ impl Progress {
         }
         out
     }
+}
+
+fn failed<'a>(report: &'a ReplicaReport, ignored: &'a BTreeSet<PinId>) -> impl Iterator<Item = &'a PinId> {
+    report.failed.iter().map(|(pin, _)| pin).filter(|pin| !ignored.contains(pin))
 }
 
 #[cfg(test)]

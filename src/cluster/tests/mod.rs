@@ -74,6 +74,11 @@ impl Default for CountingDataPlane {
     }
 }
 
+/// Content that no member can copy.
+fn unavailable() -> Cid {
+    Cid::try_from("bafkqaaa").unwrap()
+}
+
 impl DataPlane for CountingDataPlane {
     fn holds(&self, _: Cid) -> BoxFuture<'static, bool> {
         Box::pin(async { false })
@@ -119,7 +124,7 @@ impl DataPlane for CountingDataPlane {
     }
 
     fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), String>> {
-        let broken = self.broken.load(Ordering::SeqCst);
+        let broken = self.broken.load(Ordering::SeqCst) || cid == unavailable();
         if !broken {
             self.copies.lock().unwrap().insert(owner, cid);
         }

@@ -271,3 +271,19 @@ async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let (drained, pins) = (Node::joined(&master, Role::Worker).await, [unavailable()]);
+    master.cluster.pin_add(pins.to_vec()).await.unwrap();
+    let fails_at = |status: &PinStatus, node: &Node| matches!(&status.replicas[..], [copy] if copy.peer == node.net.local_peer() && copy.state == "failed");
+    copied(&master, &pins, "it has failed", |status| fails_at(status, &drained)).await;
+    let other = Node::joined(&master, Role::Worker).await;
+    master.cluster.drain(&drained.net.local_peer().to_string(), true).await.unwrap();
+    copied(&master, &pins, "only the other tries", |status| fails_at(status, &other)).await;
+    for node in [drained, other, master] {
+        node.stop().await;
+    }
+}

@@ -8,7 +8,7 @@ use super::*;
 use crate::cluster::{
     plan::placement::{Fitness, next_holders},
     replication::{groups::batch, wire::HeldGroups},
-    state::{Event, PinId},
+    state::Event,
 };
 
 #[test]
