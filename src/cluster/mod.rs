@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use crate::base::{Cid, Multiaddr, Role, Tasks, random};
 
+mod alert_events;
 mod clock;
 mod connections;
 mod ctx;
@@ -51,6 +52,7 @@ pub mod view;
 #[cfg(test)]
 mod tests;
 
+pub use alert_events::AlertEvent;
 pub use error::ClusterError;
 pub use join::JOIN_LIMIT;
 pub use model::{

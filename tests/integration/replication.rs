@@ -1,7 +1,7 @@
 //! Pins of the cluster between real daemons: copies are made, repaired after a kill, and served.
 
 use std::{
-    io::{BufRead, BufReader},
+    io::{BufRead, BufReader, Write},
     process::Stdio,
 };
 
@@ -64,6 +64,11 @@ fn a_member_that_leaves_keeps_its_copies_as_pins_of_its_own() {
     assert!(alerts.next().is_some());
     master.json(&["cluster", "drain", &worker.peer]);
     assert!(alerts.any(|line| line.contains("still holds")));
+    let mut stream =
+        std::net::TcpStream::connect(format!("127.0.0.1:{}", master.api.split('/').nth(4).unwrap())).unwrap();
+    stream.write_all(b"GET /api/v1/cluster/alerts/events HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    let events = BufReader::new(stream).lines().map_while(Result::ok).filter_map(|line| line.parse::<Value>().ok());
+    assert!(events.take(20).any(|event| event["opened"]["name"] == "draining"));
     watch.kill().unwrap();
     watch.wait().unwrap();
     let status = String::from_utf8(master.ok(&["cluster", "status"])).unwrap();

@@ -113,7 +113,7 @@ pub fn low_disk(member: &MemberResources) -> Option<Alert> {
     low.then(|| alert("disk-low", Some(peer), message()))
 }
 
-/// The open alerts of a leader.
+/// Open alerts.
 #[derive(Clone, Debug, Default)]
 pub struct Alerts {
     open: BTreeMap<(String, Option<PeerId>), Alert>,
@@ -128,7 +128,8 @@ impl Alerts {
             match before.remove(&key) {
                 Some(known) => problem.since_ms = known.since_ms,
                 None => {
-                    problem.since_ms = now_ms;
+                    // One that comes from the leader has its time.
+                    problem.since_ms = if problem.since_ms == 0 { now_ms } else { problem.since_ms };
                     opened.push(problem.clone());
                 }
             }

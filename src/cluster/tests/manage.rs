@@ -240,3 +240,33 @@ async fn a_switch_of_roles_goes_on_after_a_restart() {
     }
     first.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_hear_of_alerts_that_open_and_close_and_of_a_missing_leader() {
+    use futures::StreamExt;
+
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let leecher = Node::joined(&master, Role::Leecher).await;
+    let mut events = Box::pin(leecher.cluster.alert_events().unwrap());
+    assert_eq!(events.next().await, Some(AlertEvent::Checked(0)));
+    let mut hear = async |opens: bool, name: &str| {
+        let mut wanted = events.as_mut().filter(|event| {
+            std::future::ready(match event {
+                AlertEvent::Opened(alert) => opens && alert.name == name,
+                AlertEvent::Closed(alert) => !opens && alert.name == name,
+                AlertEvent::Checked(_) => false,
+            })
+        });
+        tokio::time::timeout(TIMEOUT, wanted.next()).await.expect(name).unwrap();
+    };
+    let second = Node::joined(&master, Role::Master).await;
+    hear(true, "two-masters").await;
+    second.cluster.leave(false).await.unwrap();
+    hear(false, "two-masters").await;
+    master.stop().await;
+    hear(true, "no-leader").await;
+    leecher.stop().await;
+    assert!(events.count().await <= 1, "the stream ends with the node");
+    second.stop().await;
+}

@@ -2,20 +2,22 @@
 
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::{body::Body, extract::State, response::Response};
+use futures::StreamExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::Json;
 use crate::{
     base::Role,
     cluster::{
-        Alert, ClusterStatus, Timing, Token,
+        Alert, AlertEvent, ClusterStatus, Timing, Token,
         plan::{alerts::OF_THE_LEADER, resources::MemberResources},
         problems,
         tokens::TokenRecord,
     },
-    http::HttpError,
+    http::{HttpError, params::Params, reply},
     node::Node,
 };
 
@@ -312,6 +314,16 @@ pub async fn resources(State(node): State<Node>) -> Reply<ClusterResources> {
 pub async fn alerts(State(node): State<Node>) -> Reply<AlertsReply> {
     let alerts = node.online()?.cluster.alerts().await?;
     Ok(axum::Json(AlertsReply { alerts: alerts.into_iter().map(AlertReply::from).collect() }))
+}
+
+/// The alerts as they open and close, for as long as the request lasts.
+pub async fn alert_events(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
+    let line = |event| match event {
+        AlertEvent::Opened(alert) => json!({"opened": AlertReply::from(alert)}),
+        AlertEvent::Closed(alert) => json!({"closed": AlertReply::from(alert)}),
+        AlertEvent::Checked(open) => json!({"checked": {"open": open}}),
+    };
+    reply::lines(params.trailers, node.online()?.cluster.alert_events()?.map(line).map(Ok)).await
 }
 
 fn status_reply(status: ClusterStatus) -> StatusReply {

@@ -41,6 +41,7 @@ pub fn routes() -> Router<Node> {
         .route("/cluster/status", get(cluster::status))
         .route("/cluster/peers", get(cluster::peers))
         .route("/cluster/alerts", get(cluster::alerts))
+        .route("/cluster/alerts/events", get(cluster::alert_events))
         .route("/cluster/resources", get(cluster::resources))
         .route("/cluster/token", post(cluster::token))
         .route("/cluster/tokens", get(cluster::tokens))

@@ -1,0 +1,74 @@
+//! The cluster's alerts as a stream of events, on any member.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{Stream, StreamExt, stream};
+
+use super::{
+    Alert, Cluster, ClusterError,
+    ctx::Ctx,
+    plan::alerts::{Alerts, problems},
+    rpc::{RpcRequest, RpcResponse},
+};
+
+/// The leader looks for problems once in this time.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Time limit of a call to the leader.
+const CALL_LIMIT: Duration = Duration::from_secs(2);
+/// After this many failed calls in a row the alert `no-leader` opens. An election is over before.
+const MAX_FAILURES: u32 = 3;
+
+/// A change of the cluster's alerts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AlertEvent {
+    /// An alert has opened, or was open when the stream began.
+    Opened(Alert),
+    /// An alert has closed.
+    Closed(Alert),
+    /// The heartbeat, which follows the changes of each check: so many alerts are open.
+    Checked(usize),
+}
+
+struct Watcher {
+    ctx: Arc<Ctx>,
+    alerts: Alerts,
+    failures: u32,
+}
+
+impl Watcher {
+    async fn check(&mut self) -> Vec<AlertEvent> {
+        let found = match self.ctx.call_leader(RpcRequest::Alerts, CALL_LIMIT).await {
+            Ok(RpcResponse::Alerts(alerts)) => {
+                self.failures = 0;
+                alerts
+            }
+            _ => {
+                self.failures = self.failures.saturating_add(1);
+                let no_leader = problems(self.failures != MAX_FAILURES, &[]);
+                self.alerts.open().into_iter().chain(no_leader).collect()
+            }
+        };
+        let (opened, closed) = self.alerts.update(found, self.ctx.clock.now_ms());
+        let changes = closed.into_iter().map(AlertEvent::Closed).chain(opened.into_iter().map(AlertEvent::Opened));
+        changes.chain([AlertEvent::Checked(self.alerts.open().len())]).collect()
+    }
+}
+
+impl Cluster {
+    /// The alerts as they open and close, checked once a second; without a leader `no-leader` opens and the others stay.
+    /// The stream ends with this node's membership.
+    ///
+    /// # Errors
+    /// [`ClusterError::NotMember`].
+    pub fn alert_events(&self) -> Result<impl Stream<Item = AlertEvent> + Send + use<>, ClusterError> {
+        let ctx = self.ctx()?;
+        let tasks = ctx.tasks.clone();
+        let watcher = Watcher { ctx, alerts: Alerts::default(), failures: 0 };
+        let checks = stream::unfold((watcher, Duration::ZERO), |(mut watcher, pause)| async move {
+            tokio::time::sleep(pause).await;
+            Some((stream::iter(watcher.check().await), (watcher, PAUSE)))
+        });
+        Ok(checks.flatten().take_until(async move { tasks.stopped().await }))
+    }
+}
