@@ -7,7 +7,7 @@ use std::{
     collections::VecDeque,
     io, iter,
     pin::Pin,
-    task::{Context, Poll, ready},
+    task::{Context, Poll, Waker, ready},
 };
 
 use futures::{
@@ -40,7 +40,10 @@ const OPENING_FLAGS: u8 = 0b11;
 
 /// The upgrade of an encrypted connection.
 #[derive(Clone)]
-pub(super) struct Yamux;
+pub(super) struct Yamux {
+    /// Whether the connection leads through a relay; see [`Substream`].
+    pub(super) relayed: bool,
+}
 
 impl UpgradeInfo for Yamux {
     type Info = &'static str;
@@ -57,7 +60,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin> InboundConnectionUpgrade<C> for Yamux {
     type Future = Ready<io::Result<Muxer<C>>>;
 
     fn upgrade_inbound(self, socket: C, _: &'static str) -> Self::Future {
-        ok(Muxer::new(socket, Mode::Server))
+        ok(Muxer::new(socket, Mode::Server, self.relayed))
     }
 }
 
@@ -67,7 +70,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin> OutboundConnectionUpgrade<C> for Yamux {
     type Future = Ready<io::Result<Muxer<C>>>;
 
     fn upgrade_outbound(self, socket: C, _: &'static str) -> Self::Future {
-        ok(Muxer::new(socket, Mode::Client))
+        ok(Muxer::new(socket, Mode::Client, self.relayed))
     }
 }
 
@@ -75,29 +78,32 @@ impl<C: AsyncRead + AsyncWrite + Unpin> OutboundConnectionUpgrade<C> for Yamux {
 pub(super) struct Muxer<C> {
     connection: Connection<SplitFrames<C>>,
     inbound: VecDeque<Stream>,
+    relayed: bool,
 }
 
 impl<C: AsyncRead + AsyncWrite + Unpin> Muxer<C> {
-    fn new(socket: C, mode: Mode) -> Self {
+    fn new(socket: C, mode: Mode, relayed: bool) -> Self {
         let mut config = Config::default();
         config
             .set_max_num_streams(MAX_STREAMS)
             .set_max_connection_receive_window(Some(MAX_STREAMS * DEFAULT_CREDIT as usize + WINDOW_GROWTH))
             .set_split_send_size(SENT_BODY);
-        Muxer { connection: Connection::new(SplitFrames::new(socket), config, mode), inbound: VecDeque::new() }
+        Muxer { connection: Connection::new(SplitFrames::new(socket), config, mode), inbound: VecDeque::new(), relayed }
     }
 }
 
 impl<C: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Muxer<C> {
-    type Substream = Stream;
+    type Substream = Substream;
     type Error = ConnectionError;
 
-    fn poll_inbound(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<Stream, ConnectionError>> {
-        self.inbound.pop_front().map_or(Poll::Pending, |stream| Poll::Ready(Ok(stream)))
+    fn poll_inbound(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Result<Substream, ConnectionError>> {
+        self.inbound
+            .pop_front()
+            .map_or(Poll::Pending, |stream| Poll::Ready(Ok(Substream { stream, relayed: self.relayed })))
     }
 
-    fn poll_outbound(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<Stream, ConnectionError>> {
-        self.connection.poll_new_outbound(cx)
+    fn poll_outbound(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<Substream, ConnectionError>> {
+        self.connection.poll_new_outbound(cx).map_ok(|stream| Substream { stream, relayed: self.relayed })
     }
 
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
@@ -112,6 +118,42 @@ impl<C: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Muxer<C> {
         // The socket may have more.
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+}
+
+/// A stream that, on a relayed connection, is closed when it is dropped, not reset. libp2p's hole punching drops its stream
+/// after the last message, and go-libp2p discards a message that it has not read by the time of a reset.
+pub(super) struct Substream {
+    stream: Stream,
+    relayed: bool,
+}
+
+impl Drop for Substream {
+    fn drop(&mut self) {
+        if self.relayed {
+            // It only queues a frame. With a full queue the stream is reset.
+            let _ = Pin::new(&mut self.stream).poll_close(&mut Context::from_waker(Waker::noop()));
+        }
+    }
+}
+
+impl AsyncRead for Substream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_read(cx, out)
+    }
+}
+
+impl AsyncWrite for Substream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_close(cx)
     }
 }
 
@@ -197,18 +239,45 @@ pub(crate) fn fuzz(data: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use futures::{AsyncReadExt, TryStreamExt, stream};
+    use futures::{AsyncReadExt, AsyncWriteExt, TryStreamExt, future::poll_fn, stream};
+    use tokio_util::compat::TokioAsyncReadCompatExt;
 
     use super::*;
+
+    const ACK: u8 = 2;
+    const FIN: u8 = 4;
+    const RST: u8 = 8;
 
     fn frame(kind: u8, flags: u8, length: usize, body: &[u8]) -> Vec<u8> {
         [&[0, kind, 0, flags, 0, 0, 0, 7][..], &(length as u32).to_be_bytes(), body].concat()
     }
 
     #[tokio::test]
+    async fn a_dropped_stream_is_closed_on_a_relayed_connection_and_reset_on_others() {
+        for (relayed, flag) in [(true, FIN), (false, RST)] {
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let (mut muxer, mut far) = (Muxer::new(near.compat(), Mode::Client, relayed), far.compat());
+            let mut stream = poll_fn(|cx| Pin::new(&mut muxer).poll_outbound(cx)).await.unwrap();
+            stream.write_all(b"sync").await.unwrap();
+            drop(stream);
+            let last_flag = async {
+                let mut header = [0; HEADER_BYTES];
+                while header[3] & (FIN | RST) == 0 {
+                    far.read_exact(&mut header).await.unwrap();
+                    let body = if header[1] == DATA { header[HEADER_BYTES - 1] } else { 0 };
+                    far.read_exact(&mut vec![0; body.into()]).await.unwrap();
+                }
+                header[3] & (FIN | RST)
+            };
+            tokio::select! {
+                last = last_flag => assert_eq!(last, flag),
+                ended = poll_fn(|cx| Pin::new(&mut muxer).poll(cx)) => panic!("{ended:?}"),
+            }
+        }
+    }
+
+    #[tokio::test]
     async fn large_frames_are_split_and_others_pass_unchanged() {
-        const ACK: u8 = 2;
-        const FIN: u8 = 4;
         let (data, max) = (|flags, body: &[u8]| frame(DATA, flags, body.len(), body), MAX_BODY as usize);
         let body: Vec<u8> = (0..2 * max + 5).map(|at| (at % 251) as u8).collect();
         // The length of a window update is no body's.

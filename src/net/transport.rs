@@ -84,7 +84,10 @@ where
     T::ListenerUpgrade: Send,
 {
     let sockets = sockets.map(|socket, _| Box::new(socket) as Socket);
-    let upgraded = sockets.upgrade(Version::V1Lazy).authenticate(security.clone()).multiplex(Yamux);
+    let upgraded = sockets
+        .upgrade(Version::V1Lazy)
+        .authenticate(security.clone())
+        .multiplex_ext(|_, endpoint| Yamux { relayed: endpoint.is_relayed() });
     upgraded.map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer))).boxed()
 }
 
