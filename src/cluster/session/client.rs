@@ -35,8 +35,8 @@ use super::{
 const OPEN_LIMIT: Duration = Duration::from_secs(3);
 /// Time without an acknowledged heartbeat after which the session ends: two heartbeats and a margin.
 const ACK_TIMEOUT_MS: u64 = 2 * BEAT_MS + 500;
-/// Between attempts on all masters. Short: tasks with an input wait only briefly for a worker without a leader.
-const RETRY: Backoff = Backoff { base: Duration::from_millis(200), max: Duration::from_millis(500) };
+/// Between attempts on all masters. Short: a hand-over takes milliseconds, and tasks wait for the session.
+const RETRY: Backoff = Backoff { base: Duration::from_millis(40), max: Duration::from_millis(500) };
 const CHECK: Duration = Duration::from_millis(250);
 const QUEUE: usize = 64;
 /// Between attempts to read the outbox of an earlier run.
