@@ -5,7 +5,8 @@ use std::{
     process::Stdio,
 };
 
-use crate::common::{Cluster, Daemon, binary, eventually, http};
+use crate::common::{Cluster, Daemon, Start, binary, eventually, http};
+use rustix::process::Signal;
 use serde_json::Value;
 
 /// The peers with complete copies, once there are two.
@@ -86,9 +87,17 @@ fn a_member_that_leaves_keeps_its_copies_as_pins_of_its_own() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run slow runs it"]
 fn a_pin_has_the_copies_that_its_flags_ask_for() {
-    let cluster = Cluster::start(1, 3);
-    let master = &cluster.masters[0];
+    let mut cluster = Cluster::start(1, 3);
+    let restart = |member: &mut Daemon, meanwhile: &dyn Fn()| {
+        member.signal(Signal::TERM);
+        assert!(member.child.wait().unwrap().success());
+        meanwhile();
+        let start = Start { namespace: &cluster.namespace, swarm: &member.swarm[0], ..Start::default() };
+        *member = Daemon::start(&member.repo, &start);
+    };
+    let master = &mut cluster.masters[0];
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "three copies").unwrap();
     let path = file.path().to_str().unwrap();
@@ -97,10 +106,21 @@ fn a_pin_has_the_copies_that_its_flags_ask_for() {
     assert_eq!(master.json(&["cluster", "pin", "status", &cid])["target"], 1);
     let added = master.json(&["cluster", "pin", "add", &cid, "--copies", "3", "--min-copies", "3", "--wait"]);
     assert_eq!(added["pins"][0]["complete"], 3);
+    restart(master, &|| {});
+    eventually("the master knows the copies again", || {
+        let status = master.run(&["cluster", "pin", "status", &cid]).stdout;
+        String::from_utf8(status).unwrap().contains("3 of 3 copies").then_some(())
+    });
     for worker in &cluster.workers {
         worker.json(&["repo", "gc"]);
         assert_eq!(worker.ok(&["--offline", "cat", &cid]), b"three copies");
     }
-    master.json(&["cluster", "pin", "rm", &cid]);
+    restart(&mut cluster.workers[0], &|| drop(master.json(&["cluster", "pin", "rm", &cid])));
+    for worker in &cluster.workers {
+        eventually("the copy is dropped", || {
+            worker.json(&["repo", "gc"]);
+            (!worker.run(&["--offline", "cat", &cid]).status.success()).then_some(())
+        });
+    }
     assert!(master.fails(&["cluster", "pin", "status", &cid]).contains("does not pin"));
 }

@@ -38,21 +38,21 @@ pub(super) fn pins_of(state: &State, cid: &Cid) -> Result<Vec<(PinId, PinRecord)
     Ok(pins)
 }
 
-/// The changes that end the move of a CID; none while its newest pin lacks copies.
-fn end_of_move(side: &MasterSide, cid: &Cid) -> Result<Vec<PinChange>, ClusterError> {
+/// The changes that end the move of a CID; empty while its newest pin lacks copies, and `None` if it does not move.
+fn end_of_move(side: &MasterSide, cid: &Cid) -> Result<Option<Vec<PinChange>>, ClusterError> {
     let mut old = pins_of(side.raft.state(), cid).map_err(storage)?;
-    let Some((id, newest)) = old.pop().filter(|_| !old.is_empty()) else { return Ok(Vec::new()) };
+    let Some((id, newest)) = old.pop().filter(|_| !old.is_empty()) else { return Ok(None) };
     let status = status_of(side, &id, &newest)?;
     let groups = side.progress.groups();
     let holders = old.iter().map(|(id, _)| groups.borrow().holders_since(Group::of(id)).len());
     // A cluster may have fewer members than the target.
     let possible = holders.fold(status.replicas.len(), usize::max);
     if status.complete() < possible.clamp(1, status.target as usize) {
-        return Ok(Vec::new());
+        return Ok(Some(Vec::new()));
     }
     // If a user removes the newest pin meanwhile, this change has the batch refused.
     let guard = PinChange::Holders { id, holders: Vec::new() };
-    Ok(old.into_iter().map(|(id, _)| PinChange::Remove { id }).chain([guard]).collect())
+    Ok(Some(old.into_iter().map(|(id, _)| PinChange::Remove { id }).chain([guard]).collect()))
 }
 
 /// Ends the moves whose copies are complete; returns whether it found any move.
@@ -60,15 +60,18 @@ async fn end_moves(side: &MasterSide) -> Result<bool, ClusterError> {
     let state = side.raft.state().clone();
     let search = move || state.cids_with_several_pins(|id| !Group::of(id).pool.is_default(), MAX_MOVED);
     let cids = spawn_blocking(search).await.map_err(|_| ClusterError::Stopped)?.map_err(storage)?;
+    let mut found = false;
     for cids in cids.chunks(MAX_PIN_CHANGES / (MAX_POOLS + 2)) {
-        let changes = cids.iter().map(|cid| end_of_move(side, cid)).collect::<Result<Vec<_>, _>>()?.concat();
+        let moves = cids.iter().filter_map(|cid| end_of_move(side, cid).transpose()).collect::<Result<Vec<_>, _>>()?;
+        found |= !moves.is_empty();
+        let changes = moves.concat();
         if changes.is_empty() {
             tokio::task::yield_now().await;
         } else if let Err(e) = side.raft.propose(vec![Request::once(Command::PinBatch { changes })]).await {
             return Err(ClusterError::NoLeader { reason: e.to_string() });
         }
     }
-    Ok(!cids.is_empty())
+    Ok(found)
 }
 
 /// Runs on every master, and acts on the leader while there are pools.
