@@ -374,8 +374,11 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     std::fs::create_dir(at("over")).unwrap();
     write(&at("over/one"), "1");
     let over = text(&lonely.json(&["add", "-r", at("over").to_str().unwrap()]), "cid");
+    lonely.status_when("failed attempts are recorded", |status| status["feature_level"].as_u64() >= Some(2));
     let job = printed.run(&["--api-url", &lonely.api], "job run", &["fail", "--over", &over]);
     assert!(job["failed"][0]["entries"][0] == "one" && job["failed"][0]["id"].is_string(), "{job}");
+    let failed = printed.run(&["--api-url", &lonely.api], "task explain", &[&text(&job["failed"][0], "id")]);
+    assert!(text(&failed["failures"][0], "error").contains("exit status 1"), "{failed}");
     // It waits for the first worker that runs it.
     let waiting = text(&lonely.json(&["task", "submit", "render"]), "id");
     let explained = printed.run(&["--api-url", &lonely.api], "task explain", &[&waiting]);
