@@ -25,6 +25,9 @@ pub const LIVE: &[&str] = &[
     "storage.gc_interval",
 ];
 
+/// The limits of bandwidth.
+const RATES: [&str; 4] = ["network.upload", "network.download", "network.peer_upload", "network.peer_download"];
+
 /// See the module.
 pub fn cluster_keys() -> &'static [ClusterKey] {
     static OF_MEMBERS: LazyLock<Vec<ClusterKey>> = LazyLock::new(|| {
@@ -32,8 +35,8 @@ pub fn cluster_keys() -> &'static [ClusterKey] {
         let of = |key: &Key| {
             key.shape.value(0).filter(|_| !key.name.starts_with("import."))?;
             let default = key.value(&config).number().unwrap_or_default();
-            // A wrong value of these stops all members from storing, or from reaching each other.
-            let guarded = key.name == "storage.max" || key.name.starts_with("swarm.");
+            // A wrong value of these stops all members from storing, from copying, or from reaching each other.
+            let guarded = key.name == "storage.max" || key.name.starts_with("swarm.") || RATES.contains(&key.name);
             Some(ClusterKey { name: key.name, default, allowed: Allowed::Read(read), guarded, about: key.about })
         };
         KEYS.iter().filter_map(of).collect()
@@ -79,6 +82,9 @@ mod tests {
     fn every_value_becomes_a_number_and_back() {
         let keys = cluster_keys();
         assert!(LIVE.iter().all(|name| keys.iter().any(|key| key.name == *name)));
+        let guarded = |name: &str| keys.iter().any(|key| key.name == name && key.guarded);
+        assert!(["network.upload", "network.peer_download", "storage.max"].map(guarded) == [true; 3]);
+        assert!(!guarded("storage.gc"));
         assert!(!keys.iter().any(|key| ["role", "api.address", "swarm.listen"].contains(&key.name)));
         for (name, text, number) in [
             ("network.upload", "2MiB", 2 << 20),
