@@ -135,6 +135,14 @@ impl Clock {
     }
 }
 
+#[cfg(test)]
+impl super::Cluster {
+    /// Sets this node's clock ahead, or behind if negative.
+    pub(crate) fn set_clock_wrong(&self, by_ms: i64) {
+        self.inner.parts.clock.wall().set_wrong(by_ms);
+    }
+}
+
 /// One sentence for each wrong clock of this node and of the masters.
 pub fn warnings(ctx: &Ctx) -> Vec<String> {
     let (clock, now) = (&ctx.clock, ctx.clock.now());

@@ -6,6 +6,8 @@
 mod chunks;
 mod results;
 mod stage;
+#[cfg(test)]
+mod tests;
 
 use std::{collections::BTreeMap, num::NonZeroUsize};
 

@@ -1,0 +1,74 @@
+//! Jobs whose tasks expire, on a cluster of one node whose clock jumps.
+
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+
+use super::*;
+use crate::{
+    cluster::{BoxFuture, TaskId},
+    content::AddOptions,
+    work::{TaskContext, TaskHandler, TaskResult, WorkError},
+};
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// Reports each attempt, and completes it when the test says so.
+struct Gated(mpsc::UnboundedSender<(TaskId, oneshot::Sender<()>)>);
+
+impl TaskHandler for Gated {
+    fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
+        let (open, gate) = oneshot::channel();
+        self.0.send((context.task, open)).unwrap();
+        Box::pin(async move {
+            gate.await.map_err(|_| WorkError::Stopped)?;
+            context.output(b"done".to_vec()).await
+        })
+    }
+}
+
+/// Runs a job of one task. While each of its tasks runs, the clock jumps to the next of `hours_ahead`; a further task
+/// completes. Returns the output and the tasks that ran.
+async fn run_with_jumps(hours_ahead: &[i64]) -> (JobOutput, Vec<TaskId>) {
+    let (folder, (handler, mut attempts)) = (tempfile::tempdir().unwrap(), mpsc::unbounded_channel());
+    let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+    let node = builder.task_handler("gated", Gated(handler)).start().await.unwrap();
+    let cluster = &node.online().unwrap().cluster;
+    cluster.init().await.unwrap();
+    let list = node.content().add_bytes("one line\n", AddOptions::default()).await.unwrap().cid;
+    let (job, (progress, _)) = (Job::new("gated", list), watch::channel(JobProgress::default()));
+    let (mut ran, mut gates) = (Vec::new(), Vec::new());
+    let steer = async {
+        while let Some((task, open)) = attempts.recv().await {
+            match hours_ahead.get(ran.len()) {
+                Some(hours) => {
+                    cluster.set_clock_wrong(hours * HOUR_MS);
+                    gates.push(open);
+                }
+                None => open.send(()).unwrap(),
+            }
+            ran.push(task);
+        }
+    };
+    let output = tokio::select! {
+        output = tokio::time::timeout(Duration::from_secs(120), node.run_job(&job, &progress)) => output,
+        () = steer => unreachable!("the node keeps its handler"),
+    };
+    node.stop().await;
+    (output.expect("the job ends").unwrap(), ran)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_expired_task_is_submitted_again() {
+    let (output, ran) = run_with_jumps(&[2]).await;
+    assert!(output.failed.is_empty(), "{output:?}");
+    assert!(matches!(ran[..], [first, second] if first != second), "{ran:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_task_that_expires_twice_has_failed() {
+    let (output, ran) = run_with_jumps(&[2, 27]).await;
+    let failed: Vec<_> = output.failed.iter().map(|task| (task.id.clone(), &task.error[..])).collect();
+    assert_eq!(ran.len(), 2);
+    assert_eq!(failed, [(Some(ran[1].to_string()), "its time was over before it was done")]);
+}
