@@ -4,6 +4,7 @@ use crate::{
     base::{Role, time},
     cluster::{
         model::{Member, Needs, TaskId, TaskRecord, TaskState},
+        state::StateError,
         tasks::reports::{MemberFit, TaskExplanation},
     },
 };
@@ -15,12 +16,12 @@ const MAX_MEMBERS: usize = 1_000;
 
 impl Leader {
     /// Why a task runs where it does, or why nowhere; `None` when there is no such task.
-    pub(super) fn explain(&self, task: &TaskId) -> Option<TaskExplanation> {
-        let record = self.raft.state().task(task).ok().flatten()?;
+    pub(super) fn explain(&self, task: &TaskId) -> Result<Option<TaskExplanation>, StateError> {
+        let Some(record) = self.raft.state().task(task)? else { return Ok(None) };
         let mut members = Vec::new();
         let reason = match (record.state, record.worker) {
             (TaskState::Pending, _) => {
-                members = self.fits(&record);
+                members = self.fits(&record)?;
                 self.pending_reason(task).unwrap_or_else(|| "it is about to be assigned".into())
             }
             (TaskState::Assigned | TaskState::Running, Some(worker)) => {
@@ -42,8 +43,8 @@ impl Leader {
         };
         let (accepted, changed) = (time::utc(record.accepted_ms), time::utc(record.changed_ms));
         let reason = format!("{reason}. Accepted {accepted}; {} since {changed}", record.state);
-        let failures = self.raft.state().task_failures(task).ok()?;
-        Some(TaskExplanation { state: record.state, reason, members, failures })
+        let failures = self.raft.state().task_failures(task)?;
+        Ok(Some(TaskExplanation { state: record.state, reason, members, failures }))
     }
 
     /// Why the member that runs the task was chosen.
@@ -57,11 +58,11 @@ impl Leader {
     }
 
     /// What speaks for and against each member.
-    fn fits(&self, record: &TaskRecord) -> Vec<MemberFit> {
+    fn fits(&self, record: &TaskRecord) -> Result<Vec<MemberFit>, StateError> {
         let (kind, now) = (&record.spec.kind, boot_ms());
         let (open, loads) = (self.accepting(now), self.loads());
         let needs = Needs::of(&record.spec.params).unwrap_or_default();
-        let tried = self.raft.state().task_tried(&record.id).unwrap_or_default();
+        let tried = self.raft.state().task_tried(&record.id)?;
         let worker_can = self
             .sessions
             .iter()
@@ -100,8 +101,8 @@ impl Leader {
                 false => format!("is full: it has {load} tasks{again}"),
             }
         };
-        let members = self.raft.state().members().unwrap_or_default();
+        let members = self.raft.state().members()?;
         let fit = |member: &Member| MemberFit { peer: member.peer, role: member.role, note: note(member) };
-        members.iter().take(MAX_MEMBERS).map(fit).collect()
+        Ok(members.iter().take(MAX_MEMBERS).map(fit).collect())
     }
 }

@@ -141,7 +141,7 @@ pub enum LeaderMsg {
         /// The task.
         task: TaskId,
         /// Receives the explanation; `None` when there is no such task.
-        answer: oneshot::Sender<Option<TaskExplanation>>,
+        answer: oneshot::Sender<Result<Option<TaskExplanation>, super::state::StateError>>,
     },
 }
 

@@ -244,6 +244,7 @@ pub async fn explain(side: &MasterSide, task: TaskId) -> Result<RpcResponse, Clu
     reply
         .await
         .map_err(lost)?
+        .map_err(storage)?
         .map(|found| RpcResponse::Explanation(Box::new(found)))
         .ok_or(ClusterError::NoTask { task })
 }
