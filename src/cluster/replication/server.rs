@@ -57,7 +57,10 @@ pub async fn change_pins(
         log(ctx, cids.iter().map(|cid| PinChange::Remove { id: Pool::default().pin_id(cid) }).collect()).await?;
     // Once that entry is applied here, this master knows every pin that was acknowledged before.
     if let Reply::Done { index } = reply {
-        side.raft.watch().wait_for(|status| status.applied >= index).await.map_err(|_| ClusterError::Stopped)?;
+        let mut status = side.raft.watch();
+        let applied = tokio::time::timeout(LOG_LIMIT, status.wait_for(|status| status.applied >= index)).await;
+        let behind = ClusterError::Busy { what: "a master that has yet to catch up with the log" };
+        applied.map_err(|_| behind)?.map_err(|_| ClusterError::Stopped)?;
     }
     let mut rest = Vec::new();
     for cid in &cids {
