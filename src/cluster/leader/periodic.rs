@@ -60,8 +60,8 @@ impl Leader {
         self.stopped.insert(node);
         let leases = self.returnable(node);
         tracing::info!(%node, attempts = leases.len(), "a member stops; its tasks are assigned again");
-        let expire = |part: &[_]| Command::Expire { leases: part.to_vec(), tasks: Vec::new() };
-        let proposal = (!leases.is_empty()).then(|| self.propose(leases.chunks(MAX_EXPIRE).map(expire).collect()));
+        let commands = leases.chunks(MAX_EXPIRE).map(|part| self.return_command(part)).collect();
+        let proposal = (!leases.is_empty()).then(|| self.propose(commands));
         self.start(async move {
             if let Some(Err(e)) = OptionFuture::from(proposal).await {
                 tracing::debug!(%node, "the attempts of a member that stops are ended later: {e}");
@@ -79,18 +79,27 @@ impl Leader {
         leases
     }
 
+    /// The command that returns attempts; until the feature level allows it, their leases expire early.
+    fn return_command(&self, attempts: &[(TaskId, Fence)]) -> Command {
+        let command = Command::Return { attempts: attempts.to_vec() };
+        match self.raft.state().level().is_ok_and(|level| level >= command.level()) {
+            true => command,
+            false => Command::Expire { leases: attempts.to_vec(), tasks: Vec::new() },
+        }
+    }
+
     fn expire(&mut self, now: u64) {
         if self.expiring {
             return;
         }
         let mut leases = self.leases.expired(now);
-        // Assignments that were being proposed when a member stopped.
-        leases.extend(self.stopped.iter().flat_map(|node| self.returnable(*node)));
         leases.truncate(MAX_EXPIRE);
+        // Assignments that were being proposed when a member stopped.
+        let returned: Vec<_> = self.stopped.iter().flat_map(|node| self.returnable(*node)).take(MAX_EXPIRE).collect();
         // The log's time, which the entry will carry: by a clock ahead of it, tasks would expire too early.
         let overdue = self.deadlines.range(..=(self.raft.now_ms(), TaskId([0xff; 32])));
         let tasks: Vec<TaskId> = overdue.map(|(_, task)| *task).take(MAX_EXPIRE).collect();
-        if leases.is_empty() && tasks.is_empty() {
+        if leases.is_empty() && returned.is_empty() && tasks.is_empty() {
             return;
         }
         for (task, fence) in &leases {
@@ -102,7 +111,9 @@ impl Leader {
             |task: &TaskId| !matches!(self.raft.state().task(task), Ok(Some(record)) if !record.state.is_final());
         let ended: Vec<TaskId> = tasks.iter().copied().filter(gone).collect();
         self.deadlines.retain(|(_, task)| !ended.contains(task));
-        let proposal = self.propose(vec![Command::Expire { leases, tasks }]);
+        let mut commands: Vec<_> = (!returned.is_empty()).then(|| self.return_command(&returned)).into_iter().collect();
+        commands.push(Command::Expire { leases, tasks });
+        let proposal = self.propose(commands);
         self.start(async move {
             if let Err(e) = proposal.await {
                 tracing::debug!("expired leases and tasks were not proposed: {e}");

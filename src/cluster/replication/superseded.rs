@@ -12,7 +12,7 @@ use crate::{
         ctx::{Ctx, MasterSide},
         error::storage,
         raft::State,
-        state::{Command, PinChange, PinId, Request, StateError, command::MAX_PIN_CHANGES},
+        state::{Command, PinId, Request, StateError, command::MAX_PIN_CHANGES},
     },
 };
 
@@ -38,8 +38,8 @@ pub(super) fn pins_of(state: &State, cid: &Cid) -> Result<Vec<(PinId, PinRecord)
     Ok(pins)
 }
 
-/// The changes that end the move of a CID; empty while its newest pin lacks copies, and `None` if it does not move.
-fn end_of_move(side: &MasterSide, cid: &Cid) -> Result<Option<Vec<PinChange>>, ClusterError> {
+/// The old pins of a CID, each with the newest; empty while that one lacks copies, and `None` if the CID does not move.
+fn end_of_move(side: &MasterSide, cid: &Cid) -> Result<Option<Vec<(PinId, PinId)>>, ClusterError> {
     let mut old = pins_of(side.raft.state(), cid).map_err(storage)?;
     let Some((id, newest)) = old.pop().filter(|_| !old.is_empty()) else { return Ok(None) };
     let status = status_of(side, &id, &newest)?;
@@ -50,9 +50,7 @@ fn end_of_move(side: &MasterSide, cid: &Cid) -> Result<Option<Vec<PinChange>>, C
     if status.complete() < possible.clamp(1, status.target as usize) {
         return Ok(Some(Vec::new()));
     }
-    // If a user removes the newest pin meanwhile, this change has the batch refused.
-    let guard = PinChange::Holders { id, holders: Vec::new() };
-    Ok(Some(old.into_iter().map(|(id, _)| PinChange::Remove { id }).chain([guard]).collect()))
+    Ok(Some(old.into_iter().map(|(old, _)| (old, id)).collect()))
 }
 
 /// Ends the moves whose copies are complete; returns whether it found any move.
@@ -61,13 +59,15 @@ async fn end_moves(side: &MasterSide) -> Result<bool, ClusterError> {
     let search = move || state.cids_with_several_pins(|id| !Group::of(id).pool.is_default(), MAX_MOVED);
     let cids = spawn_blocking(search).await.map_err(|_| ClusterError::Stopped)?.map_err(storage)?;
     let mut found = false;
-    for cids in cids.chunks(MAX_PIN_CHANGES / (MAX_POOLS + 2)) {
+    for cids in cids.chunks(MAX_PIN_CHANGES / (MAX_POOLS + 1)) {
         let moves = cids.iter().filter_map(|cid| end_of_move(side, cid).transpose()).collect::<Result<Vec<_>, _>>()?;
         found |= !moves.is_empty();
-        let changes = moves.concat();
-        if changes.is_empty() {
+        let pins = moves.concat();
+        let (none, command) = (pins.is_empty(), Command::Supersede { pins });
+        // While a master of an older build holds the level back, the old copies stay.
+        if none || side.raft.state().level().map_err(storage)? < command.level() {
             tokio::task::yield_now().await;
-        } else if let Err(e) = side.raft.propose(vec![Request::once(Command::PinBatch { changes })]).await {
+        } else if let Err(e) = side.raft.propose(vec![Request::once(command)]).await {
             return Err(ClusterError::NoLeader { reason: e.to_string() });
         }
     }

@@ -76,6 +76,9 @@ impl EntryContext<'_, '_> {
             }
             Command::Noop { .. } => Ok(self.done()),
             _ if self.meta.cluster.is_none() => Ok(Reply::refused(Kind::Conflict, "no cluster is founded here yet")),
+            command if command.level() > self.level => {
+                Ok(Reply::refused(Kind::Conflict, format!("the command needs feature level {}", command.level())))
+            }
             Command::Admit { member, .. } => self.admit(member),
             Command::SetRole { node, role } => self.set_role(*node, *role),
             Command::Drain { node } => self.set_draining(*node, true),
@@ -95,6 +98,8 @@ impl EntryContext<'_, '_> {
             Command::ForgetReplies { before_ms } => dedup::forget(self, *before_ms),
             Command::PinBatch { changes } => self.pin_batch(changes),
             Command::RaiseLevel { level, admission } => self.raise_level(*level, *admission),
+            Command::Return { attempts } => self.end_attempts(attempts, "its worker was stopped").map(|()| self.done()),
+            Command::Supersede { pins } => self.supersede(pins),
             // `apply` refuses the whole entry before its first request runs.
             Command::Unknown(_) => Err(StateError::Newer { index: self.index, reason: "an unknown command".into() }),
         }

@@ -235,6 +235,16 @@ pub enum Command {
         /// The last admission that the leader saw; a later one is a conflict, since that member may run an older build.
         admission: u64,
     },
+    /// Requeues the tasks of a member that stops; from feature level 3 on.
+    Return {
+        /// Its attempts; ignored if the task has another fence by now.
+        attempts: Vec<(TaskId, Fence)>,
+    },
+    /// Removes pins that newer ones replace; from feature level 3 on.
+    Supersede {
+        /// Pairs of an old pin and its replacement; ignored unless the replacement exists and was written later.
+        pins: Vec<(PinId, PinId)>,
+    },
     /// A command of a newer version. The leader refuses to log it; a node that reads one from the log stops, because
     /// its state would diverge.
     #[serde(skip)]

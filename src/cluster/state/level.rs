@@ -6,12 +6,28 @@
 
 use crate::base::Kind;
 
-use super::{apply::EntryContext, command::Reply, error::StateError};
+use super::{
+    apply::EntryContext,
+    command::{Command, Reply},
+    error::StateError,
+};
 
 /// The highest feature level this build supports.
-pub const FEATURE_LEVEL: u32 = 2;
+pub const FEATURE_LEVEL: u32 = 3;
 /// From this level on a task's row lists its failed attempts.
 pub(super) const FAILURES_LEVEL: u32 = 2;
+/// From this level on the log may hold [`Command::Return`] and [`Command::Supersede`].
+const RETURN_LEVEL: u32 = 3;
+
+impl Command {
+    /// The lowest feature level at which the command may be logged.
+    pub(crate) fn level(&self) -> u32 {
+        match self {
+            Command::Return { .. } | Command::Supersede { .. } => RETURN_LEVEL,
+            _ => 0,
+        }
+    }
+}
 
 impl EntryContext<'_, '_> {
     pub(super) fn raise_level(&mut self, level: u32, admission: u64) -> Result<Reply, StateError> {

@@ -66,6 +66,17 @@ impl EntryContext<'_, '_> {
         self.events.push(Event::PinChanged { id, cid: pin.cid });
     }
 
+    pub(super) fn supersede(&mut self, pins: &[(PinId, PinId)]) -> Result<Reply, StateError> {
+        for (id, replacement) in pins {
+            let old: Option<PinRecord> = get(self.view, PINS, &id.0)?;
+            let new: Option<PinRecord> = get(self.view, PINS, &replacement.0)?;
+            if let Some((old, _)) = old.zip(new).filter(|(old, new)| old.index < new.index) {
+                self.remove_pin(*id, &old);
+            }
+        }
+        Ok(self.done())
+    }
+
     pub(super) fn pin_batch(&mut self, changes: &[PinChange]) -> Result<Reply, StateError> {
         if changes.len() > MAX_PIN_CHANGES {
             return Ok(Reply::refused(Kind::Invalid, format!("at most {MAX_PIN_CHANGES} pins change at once")));

@@ -263,14 +263,20 @@ impl EntryContext<'_, '_> {
         Ok(self.end(row, TaskState::Cancelled))
     }
 
-    pub(super) fn expire(&mut self, leases: &[(TaskId, Fence)], tasks: &[TaskId]) -> Result<Reply, StateError> {
-        for (task, fence) in leases {
+    /// Ends those of the attempts that still run with `error`; their tasks are pending at once.
+    pub(super) fn end_attempts(&mut self, attempts: &[(TaskId, Fence)], error: &str) -> Result<(), StateError> {
+        for (task, fence) in attempts {
             let Some(mut row) = task_row(self.view, task)? else { continue };
             if row.record.state == TaskState::Assigned && row.record.fence == Some(*fence) {
-                row.record.error = Some("the lease ran out".into());
+                row.record.error = Some(error.into());
                 self.retry_or_fail(row, true, 0);
             }
         }
+        Ok(())
+    }
+
+    pub(super) fn expire(&mut self, leases: &[(TaskId, Fence)], tasks: &[TaskId]) -> Result<Reply, StateError> {
+        self.end_attempts(leases, "the lease ran out")?;
         for task in tasks {
             let Some(mut row) = task_row(self.view, task)? else { continue };
             if !row.record.state.is_final() && row.record.spec.not_after_ms <= self.meta.time_ms {

@@ -80,8 +80,35 @@ async fn a_worker_that_is_about_to_stop_returns_its_tasks() {
     master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
     assert_eq!(master.cluster.task(task).await.unwrap().worker, Some(other.net.local_peer()));
     let failures = master.cluster.explain_task(task).await.unwrap().failures;
-    assert_eq!(failures.iter().map(|failure| failure.worker).collect::<Vec<_>>(), [stopping.net.local_peer()]);
+    let failures: Vec<_> = failures.iter().map(|failure| (failure.worker, &failure.error[..])).collect();
+    assert_eq!(failures, [(stopping.net.local_peer(), "its worker was stopped")]);
     for node in [stopping, other, master] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_that_is_about_to_stop_keeps_the_last_attempt_of_a_task() {
+    let master = Node::with_kinds(&[]).await;
+    master.cluster.init().await.unwrap();
+    let raft = master.cluster.raft().unwrap();
+    let stopping = Node::joined(&master, Role::Worker).await;
+    stopping.data.gate.send_replace(false);
+    let task = master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap().id;
+    let record = || raft.state().task(&task).unwrap().unwrap();
+    for attempt in 1..=state::MAX_ATTEMPTS {
+        poll("it is assigned", async || (record().attempts == attempt).then_some(())).await;
+        if attempt < state::MAX_ATTEMPTS {
+            let expire = state::Command::Expire { leases: vec![(task, record().fence.unwrap())], tasks: Vec::new() };
+            master.cluster.ctx().unwrap().propose_one(expire, TIMEOUT).await.unwrap();
+        }
+    }
+    let runs = async || master.cluster.task_output(task, record().fence, 0, Duration::ZERO).await.ok();
+    poll("the last attempt runs", async || runs().await.filter(|output| output.running)).await;
+
+    stopping.cluster.hand_over().await;
+    assert_eq!(record().state, TaskState::Assigned, "returning it would fail the task");
+    for node in [stopping, master] {
         node.stop().await;
     }
 }

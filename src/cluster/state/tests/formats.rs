@@ -257,3 +257,17 @@ fn failed_attempts_are_recorded_only_from_their_feature_level_on() {
     let failures = world.state.task_failures(&task).unwrap();
     assert_eq!(failures.iter().map(|failure| &failure.error[..]).collect::<Vec<_>>(), ["error 2", "error 3"]);
 }
+
+#[test]
+fn attempts_are_returned_only_from_their_feature_level_on() {
+    let mut world = TestMachine::founded();
+    let (node, task) = (world.worker(2), world.submit(1));
+    let returned = Command::Return { attempts: vec![(task, world.assign(task, node, 1))] };
+    assert_eq!(kind(&world.one(returned.clone())), Some(Kind::Conflict));
+    world.raise_level();
+    world.one(returned.clone());
+    let record = world.state.task(&task).unwrap().unwrap();
+    assert_eq!((record.state, record.error.as_deref()), (TaskState::Pending, Some("its worker was stopped")));
+    world.assign(task, node, 2);
+    assert_eq!(world.entry(vec![Request::once(returned)]).events, [], "its fence is old");
+}

@@ -47,6 +47,9 @@ fn any_command() -> impl Strategy<Value = Command> {
         1 => task().prop_map(|task| Command::Cancel { task }),
         3 => (proptest::collection::vec((task(), fence()), 0..4), proptest::collection::vec(task(), 0..2))
             .prop_map(|(leases, tasks)| Command::Expire { leases, tasks }),
+        1 => proptest::collection::vec((task(), fence()), 0..4).prop_map(|attempts| Command::Return { attempts }),
+        1 => (0u8..3, 0u8..3)
+            .prop_map(|(old, new)| Command::Supersede { pins: vec![(PinId([old; 32]), PinId([new; 32]))] }),
         1 => Just(Command::ForgetTasks { before_ms: u64::MAX }),
         1 => Just(Command::ForgetReplies { before_ms: u64::MAX }),
         1 => (0u8..3, 0u8..4, node()).prop_map(|(id, c, node)| Command::PinBatch {
@@ -152,8 +155,16 @@ proptest! {
     fn random_histories_keep_the_invariants(
         steps in proptest::collection::vec((any_step(), 0u64..9_000), 1..60),
         snapshot_at in 0usize..60,
+        newest_level in any::<bool>(),
     ) {
-        let mut machine = TestMachine::founded();
+        let start = || {
+            let mut machine = TestMachine::founded();
+            if newest_level {
+                machine.raise_level();
+            }
+            machine
+        };
+        let mut machine = start();
         let mut log = Vec::new();
         let mut snapshot = None;
         let mut given: BTreeSet<NodeId> = BTreeSet::from([FOUNDER]);
@@ -202,7 +213,7 @@ proptest! {
             }
         }
         // Replaying from the start and from the snapshot gives the same bytes, replies and events.
-        let again = TestMachine::founded();
+        let again = start();
         for (index, entry, applied) in &log {
             prop_assert_eq!(&again.apply(*index, entry), applied);
         }

@@ -92,6 +92,13 @@ impl TestMachine {
         self.entry(vec![Request::once(command)]).replies.remove(0)
     }
 
+    fn raise_level(&mut self) {
+        let admission = self.state.meta().unwrap().last_admission;
+        for level in 1..=FEATURE_LEVEL {
+            self.one(Command::RaiseLevel { level, admission });
+        }
+    }
+
     fn admit(&mut self, n: u8, disk: u8, role: Role) -> Reply {
         self.one(Command::Admit { member: member(n, disk, role), token_id: [0; 16] })
     }
@@ -405,6 +412,26 @@ fn pins_change_all_or_none() {
     assert!(machine.state.pins_of(&cid(1), 10).unwrap().is_empty());
     assert_eq!(machine.state.pins_of(&cid(2), 10).unwrap().len(), 1);
     assert_eq!(machine.state.meta().unwrap().pins, 1);
+}
+
+#[test]
+fn a_pin_is_superseded_only_by_one_that_is_still_newer() {
+    let mut machine = TestMachine::founded();
+    machine.raise_level();
+    let [old, new] = [1, 2].map(|n| PinId([n; 32]));
+    let put = |id| PinChange::Put { id, cid: cid(1), holders: Vec::new() };
+    // What users change between the leader's decision and its log entry, and the pins that remain.
+    for (meanwhile, left) in
+        [(vec![], vec![new]), (vec![put(old)], vec![old, new]), (vec![PinChange::Remove { id: new }], vec![old])]
+    {
+        for changes in [vec![put(old)], vec![put(new)], meanwhile] {
+            machine.one(Command::PinBatch { changes });
+        }
+        let before = machine.state.pins(None, 9).unwrap();
+        machine.one(Command::Supersede { pins: vec![(old, new)] });
+        let unchanged: Vec<_> = before.into_iter().filter(|(id, _)| left.contains(id)).collect();
+        assert_eq!((unchanged.len(), machine.state.pins(None, 9).unwrap()), (left.len(), unchanged));
+    }
 }
 
 #[test]
