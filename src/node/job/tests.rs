@@ -14,12 +14,12 @@ use crate::{
 const HOUR_MS: i64 = 3_600_000;
 
 /// Reports each attempt, and completes it when the test says so.
-struct Gated(mpsc::UnboundedSender<(TaskId, oneshot::Sender<()>)>);
+struct Gated(mpsc::Sender<(TaskId, oneshot::Sender<()>)>);
 
 impl TaskHandler for Gated {
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
         let (open, gate) = oneshot::channel();
-        self.0.send((context.task, open)).unwrap();
+        self.0.try_send((context.task, open)).unwrap();
         Box::pin(async move {
             gate.await.map_err(|_| WorkError::Stopped)?;
             context.output(b"done".to_vec()).await
@@ -30,7 +30,7 @@ impl TaskHandler for Gated {
 /// Runs a job of one task. While each of its tasks runs, the clock jumps to the next of `hours_ahead`; a further task
 /// completes. Returns the output and the tasks that ran.
 async fn run_with_jumps(hours_ahead: &[i64]) -> (JobOutput, Vec<TaskId>) {
-    let (folder, (handler, mut attempts)) = (tempfile::tempdir().unwrap(), mpsc::unbounded_channel());
+    let (folder, (handler, mut attempts)) = (tempfile::tempdir().unwrap(), mpsc::channel(4));
     let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
     let node = builder.task_handler("gated", Gated(handler)).start().await.unwrap();
     let cluster = &node.online().unwrap().cluster;
