@@ -1,8 +1,8 @@
-//! Jobs on a cluster of processes: tasks run next to their entries, and outlive the leader.
+//! Jobs on a cluster of processes: tasks run next to their entries, and outlive the leader and workers.
 
 use std::{fs, process::Stdio};
 
-use crate::common::{Cluster, binary, eventually, http};
+use crate::common::{Cluster, Daemon, Start, binary, eventually, http};
 
 #[test]
 fn the_tasks_of_a_job_run_where_their_entries_are() {
@@ -45,4 +45,37 @@ fn a_job_outlives_its_leader_and_a_worker() {
     let job: serde_json::Value = serde_json::from_slice(&job.wait_with_output().unwrap().stdout).unwrap();
     assert!(job["tasks"] == TASKS && job["failed"] == serde_json::json!([]), "{job}");
     eventually("each task has completed once", || (completed() == TASKS).then_some(()));
+}
+
+#[test]
+fn a_task_runs_again_when_its_result_is_lost_with_its_worker() {
+    let (mut cluster, folder) = (Cluster::start(1, 1), tempfile::tempdir().unwrap());
+    // The worker is too slow to pass on its result.
+    let repo = cluster.workers.remove(0).stop();
+    let settings = repo.join("slow.yaml");
+    fs::write(&settings, "network: {upload: 4KiB}\n").unwrap();
+    let extra = vec!["--config", settings.to_str().unwrap()];
+    let doomed = Daemon::start(&repo, &Start { namespace: &cluster.namespace, extra, ..Start::default() });
+    let master = &cluster.masters[0];
+    let takes_tasks = || master.json(&["task", "submit", "noop", "--wait"])["worker"] == doomed.peer;
+    eventually("the worker is back", || takes_tasks().then_some(()));
+    fs::write(folder.path().join("file"), (0..200_000).map(|n| n.to_string()).collect::<String>()).unwrap();
+    let over = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    let completed = || {
+        let mut tasks = master.json(&["task", "list", "--state", "completed"])["tasks"].as_array().unwrap().clone();
+        tasks.retain(|task| task["kind"] == "car-export");
+        tasks
+    };
+    let run = ["job", "run", "car-export", "--over", &over];
+    let mut job = binary();
+    let job =
+        job.args(["--api-url", &master.api, "--format", "json"]).args(run).stdout(Stdio::piped()).spawn().unwrap();
+    assert_eq!(eventually("the task completes", || completed().pop())["worker"], doomed.peer);
+    let peer = doomed.peer.clone();
+    doomed.kill();
+    master.ok(&["cluster", "remove", &peer]);
+
+    let job: serde_json::Value = serde_json::from_slice(&job.wait_with_output().unwrap().stdout).unwrap();
+    assert_eq!(job, master.json(&[&run[..], &["--parallel", "0"]].concat()));
+    assert_eq!(completed().len(), 2);
 }

@@ -16,8 +16,11 @@ use super::{FailedTask, Job, JobError, JobProgress, Node, chunks::Chunk, results
 use crate::{
     base::{Cid, HasKind, Kind, PeerId, time},
     cluster::{
-        ClusterError, ReceiptBody, TaskId, TaskState, Via,
-        model::spec::{BULK, NEAR},
+        Cluster, ClusterError, MemberStatus, ReceiptBody, TaskId, TaskState, Via,
+        model::{
+            MemberState,
+            spec::{BULK, NEAR},
+        },
     },
     dag::read::DirEntry,
 };
@@ -29,6 +32,10 @@ const AHEAD: Duration = Duration::from_secs(4);
 const MAX_AT_ONCE: usize = 1_536;
 /// Results that are fetched at once.
 const FETCHES: usize = 64;
+/// How often the fetch of a result asks whether its worker is lost.
+const CHECK_WORKER: Duration = Duration::from_secs(2);
+/// Most tasks for one chunk whose results cannot be fetched.
+const MAX_RUNS: usize = 3;
 /// Time limit for the acceptance of a task, and of one wait for its outcome.
 const RECEIPT_LIMIT: Duration = Duration::from_secs(60);
 /// The lifetime of a task that has expired once. Not the first choice, because masters keep its record for so long.
@@ -69,6 +76,8 @@ impl Drop for Unfinished<'_> {
 
 /// The result of a completed task and the worker that has it, or why the task did not complete.
 type Ended = Result<(Option<Cid>, Option<PeerId>), String>;
+/// The result of a completed task, which this node stores, or why there is none.
+type Fetched = Result<Option<Cid>, String>;
 
 impl<'a> Stage<'a> {
     pub fn new(node: &'a Node, job: &'a Job, kind: &'a str, shared: &'a [DirEntry]) -> Self {
@@ -106,19 +115,34 @@ impl<'a> Stage<'a> {
         let largest = entries.iter().max_by_key(|entry| entry.tsize).map(|entry| entry.cid);
         entries.extend_from_slice(self.shared);
         let (input, _) = self.node.content().put_directory(&entries, &self.node.config().import).await?;
-        let (id, ended) = if self.job.parallel == Some(0) {
+        let (id, result) = if self.job.parallel == Some(0) {
             let ran = Box::pin(self.node.run_task(self.kind.into(), Some(input), self.job.params.clone())).await;
-            (None, ran.map(|result| (result.cid, None)).map_err(|error| error.to_string()))
+            (None, ran.map(|result| result.cid).map_err(|error| error.to_string()))
         } else {
-            self.run_in_cluster(input, largest).await?
+            self.run_and_fetch(input, largest).await?
         };
-        let error = match ended {
-            Ok((Some(result), worker)) => {
-                Box::pin(self.collect(number, result, worker)).await.err().map(|e| e.to_string())
-            }
-            ended => ended.err(),
+        let error = match result {
+            Ok(Some(result)) => Box::pin(self.merge(number, result)).await.err().map(|e| e.to_string()),
+            result => result.err(),
         };
         Ok(error.map(|error| FailedTask { id: id.map(|id| id.to_string()), error, entries: chunk.names() }))
+    }
+
+    /// Runs a task and fetches its result. Only its worker has that, so the task runs again if the worker is lost first.
+    async fn run_and_fetch(&self, input: Cid, near: Option<Cid>) -> Result<(Option<TaskId>, Fetched), JobError> {
+        let mut runs = 0;
+        loop {
+            runs += 1;
+            let (id, ended) = self.run_in_cluster(input, near).await?;
+            let Ok((Some(result), worker)) = ended else { return Ok((id, ended.map(|_| None))) };
+            match Box::pin(self.fetch(result, worker)).await {
+                Ok(()) => return Ok((id, Ok(Some(result)))),
+                Err(error) if runs < MAX_RUNS && matches!(error.kind(), Kind::NotFound | Kind::Timeout) => {
+                    tracing::info!(%result, "a task of a job runs again, because its result cannot be fetched: {error}");
+                }
+                Err(error) => return Ok((id, Err(error.to_string()))),
+            }
+        }
     }
 
     async fn run_in_cluster(&self, input: Cid, near: Option<Cid>) -> Result<(Option<TaskId>, Ended), JobError> {
@@ -162,17 +186,39 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Fetches a result, which its worker keeps for a limited time, and merges it: the entries of a folder, or a file.
-    async fn collect(&self, number: usize, result: Cid, worker: Option<PeerId>) -> Result<(), JobError> {
-        let _slot = self.fetches.acquire().await;
-        if let Some(worker) = worker.filter(|worker| *worker != self.node.peer_id()) {
-            self.node.online()?.routing.hint(&result, worker, Vec::new());
+    /// Fetches a result, which its worker keeps for a limited time.
+    async fn fetch(&self, result: Cid, worker: Option<PeerId>) -> Result<(), JobError> {
+        let (_slot, online) = (self.fetches.acquire().await, self.node.online()?);
+        let Some(worker) = worker.filter(|worker| *worker != self.node.peer_id()) else {
+            return Ok(self.node.content().fetch(&result).await.map(drop)?);
+        };
+        online.routing.hint(&result, worker, Vec::new());
+        tokio::select! {
+            fetched = self.node.content().fetch(&result) => Ok(fetched.map(drop)?),
+            () = until_lost(&online.cluster, worker) => {
+                let message = format!("the worker {worker} is lost, and with it the result {result}; run the job again");
+                Err(ClusterError::Refused { kind: Kind::NotFound, message }.into())
+            }
         }
-        self.node.content().fetch(&result).await?;
+    }
+
+    /// Merges a stored result: the entries of a folder, or a file.
+    async fn merge(&self, number: usize, result: Cid) -> Result<(), JobError> {
         let entries = match self.node.link(&format!("result-{number}"), result).await? {
             (_, true) => self.node.content().directory_links(result).await?,
             (file, false) => vec![file],
         };
         self.results.lock().await.add(self.node, entries).await
+    }
+}
+
+/// Returns when a member is lost or removed.
+async fn until_lost(cluster: &Cluster, peer: PeerId) {
+    let is_there = |member: &MemberStatus| member.peer == peer && member.state != MemberState::Lost.to_string();
+    loop {
+        tokio::time::sleep(CHECK_WORKER).await;
+        if cluster.status().await.is_ok_and(|status| !status.members.iter().any(is_there)) {
+            return;
+        }
     }
 }
