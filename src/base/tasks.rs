@@ -55,6 +55,8 @@ impl Tasks {
             match stop {
                 None => task.await,
                 Some(stop) => tokio::select! {
+                    // A stopped task must not see the end of the tasks that it works with.
+                    biased;
                     () = stop.cancelled() => {}
                     () = task => {}
                 },

@@ -240,7 +240,8 @@ pub async fn heartbeats(ctx: Arc<Ctx>) {
                     }
                 }
                 Ok(_) => {}
-                Err(e) if e.is_member_removed() && !removed => {
+                // A switch of roles begins with a removal too.
+                Err(e) if e.is_member_removed() && !removed && !ctx.switching.is_cancelled() => {
                     removed = true;
                     tracing::error!("{e}; to be a master again, join with a new token");
                 }

@@ -99,6 +99,8 @@ struct Inner {
     events: broadcast::Sender<(u64, Event)>,
     snapshots: SnapshotPolicy,
     timing: Timing,
+    /// The tasks that serve other masters.
+    serving: Tasks,
 }
 
 impl Raft {
@@ -337,6 +339,8 @@ impl Raft {
 
     /// Stops Raft on this node; returns when log and state are durable.
     pub async fn shutdown(&self) {
+        // First, because openraft logs an error for each request that reaches it afterwards.
+        self.inner.serving.stop();
         if let Err(e) = self.inner.raft.shutdown().await {
             tracing::warn!(%e, "raft did not stop cleanly");
         }

@@ -179,6 +179,7 @@ async fn start_by(clock: Clock, disk: RaftFiles, settings: StartOptions, tasks: 
     let proposer = Proposer::start(node, raft.clone(), last_ms, time.clone(), tasks);
     let pulse = Arc::new(Pulse::default());
     Succession { node, raft: raft.clone(), link: link.clone(), timing }.start(pulse.clone(), tasks);
+    let serving = tasks.child();
     let server = RaftServer {
         node,
         raft: raft.clone(),
@@ -187,13 +188,26 @@ async fn start_by(clock: Clock, disk: RaftFiles, settings: StartOptions, tasks: 
         authorise,
         snapshots,
         pulse,
-        tasks: tasks.clone(),
+        tasks: serving.clone(),
     };
     server.start(&*link);
     let (status, leads) = status::watch(node, &raft, tasks);
     tasks.spawn("raft log marker", write_log_marker(marker, cluster, node, status.clone()));
     let raft = Raft {
-        inner: Arc::new(Inner { node, raft, machine, state, time, proposer, status, leads, events, snapshots, timing }),
+        inner: Arc::new(Inner {
+            node,
+            raft,
+            machine,
+            state,
+            time,
+            proposer,
+            status,
+            leads,
+            events,
+            snapshots,
+            timing,
+            serving,
+        }),
     };
     let (ending, stopped) = (raft.clone(), tasks.clone());
     tasks.spawn_graceful("raft end", async move {
