@@ -3,6 +3,7 @@
 # Builds that release from this repository's history into target/released, with the dependencies that the tests have compiled,
 # and runs the mixed cluster of tests/integration/released.rs with it, on loopback. IPFS_KIT_RELEASED may name an existing
 # binary instead.
+#   released.sh [build]    `build` stops after the build
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 RELEASE=7db4378
@@ -10,9 +11,9 @@ TARGET=${CARGO_TARGET_DIR:-$PWD/target}
 HOME_OF_OLD=$TARGET/released
 if [ -z "${IPFS_KIT_RELEASED:-}" ]; then
   IPFS_KIT_RELEASED=$HOME_OF_OLD/target/debug/ipfs-kit
-  if [ ! -x "$IPFS_KIT_RELEASED" ]; then
+  if [ ! -x "$IPFS_KIT_RELEASED" ] || [ ! -d "$HOME_OF_OLD/source" ]; then
     git cat-file -e "$RELEASE^{commit}" 2>/dev/null || {
-      echo "LOUD  masters of two builds were NOT tried together: commit $RELEASE is not in this clone (is it shallow?)"; exit 77; }
+      echo "LOUD  today's build was NOT tried with the first release: commit $RELEASE is not in this clone (is it shallow?)"; exit 77; }
     began=$SECONDS
     rm -rf "$HOME_OF_OLD"
     mkdir -p "$HOME_OF_OLD/source" "$HOME_OF_OLD/target/debug"
@@ -28,9 +29,9 @@ if [ -z "${IPFS_KIT_RELEASED:-}" ]; then
     # Built as a test and without debug information, as its dependencies were; this builds the binary too.
     (cd "$HOME_OF_OLD/source" &&
       CARGO_TARGET_DIR=$HOME_OF_OLD/target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 cargo test --locked --no-run --test architecture)
-    rm -rf "$HOME_OF_OLD/source"
     echo "building $RELEASE took $((SECONDS - began)) s"
   fi
 fi
+[ "${1:-}" != build ] || exit 0
 export IPFS_KIT_RELEASED
 cargo test --locked --test integration a_cluster_of_two_builds -- --nocapture

@@ -1,0 +1,34 @@
+#!/usr/bin/env bash
+# Runs clippy or rustdoc on the package in the current folder, against the dependencies that `cargo test` has built.
+# `cargo clippy` and `cargo doc` would first check all dependencies again, which takes longer than their own work.
+#   inspect.sh clippy                 lints all targets
+#   inspect.sh docs FOLDER FLAG…      documents the library in FOLDER, with these flags of rustdoc
+# Both see all features, and fail on a warning.
+set -eu
+if [ -z "${INSPECT:-}" ]; then
+  [[ ${1:-} = clippy || (${1:-} = docs && $# -ge 2) ]] || { echo "usage: inspect.sh clippy | docs FOLDER FLAG…" >&2; exit 2; }
+  INSPECT=$1 INSPECT_OUT=${2:-} INSPECT_FLAGS=${*:3} RUSTC_WORKSPACE_WRAPPER=$(realpath "$0") \
+    exec cargo build --locked --all-targets --all-features
+fi
+
+# Cargo calls this script in place of the compiler, for the package's own targets. It never finds their outputs, so it
+# calls again in every run.
+[[ ${CARGO_CRATE_NAME:-} =~ ^(build_script_build)?$ ]] && exec "$@"
+shift
+flags=()
+while [ $# -gt 0 ]; do
+  case $1 in
+  --emit=*) ;;
+  --out-dir) out=$2; shift ;;
+  ipfs_kit=*.rlib) flags+=("${1%.rlib}.rmeta") ;;
+  *) flags+=("$1") ;;
+  esac
+  shift
+done
+if [ "$INSPECT" = clippy ]; then
+  exec clippy-driver "${flags[@]}" --emit=dep-info,metadata --out-dir "$out" -D warnings
+elif [[ " ${flags[*]} " == *" --crate-type lib "* ]]; then
+  read -ra more <<<"$INSPECT_FLAGS"
+  # Only rustdoc gets unstable features, for its JSON: setting them for the compiler would rebuild every dependency.
+  RUSTC_BOOTSTRAP=1 exec rustdoc "${flags[@]}" --out-dir "$INSPECT_OUT" -D warnings "${more[@]}"
+fi
