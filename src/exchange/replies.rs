@@ -107,7 +107,7 @@ fn hand_over(inner: &Arc<Inner>, peer: PeerId, ready: ReadyReply) -> bool {
     repliers.entry(peer).or_insert_with(|| start_writer(inner, peer, false)).try_send(ready).is_ok()
 }
 
-/// Opens the stream for replies while the first wantlist of a peer is on its way, which saves a round trip.
+/// Opens the stream for replies when a peer opens its own, so that the first reply waits for no negotiation.
 pub(super) fn prepare(inner: &Arc<Inner>, peer: PeerId) {
     // A peer that got this node's wants has most likely opened its stream to reply.
     if !inner.want_writers.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&peer) {
@@ -124,8 +124,8 @@ fn start_writer(inner: &Arc<Inner>, peer: PeerId, early: bool) -> mpsc::Sender<R
 
 async fn write(inner: Arc<Inner>, peer: PeerId, early: bool, mut queue: mpsc::Receiver<ReadyReply>) {
     let mut stream: Option<(Version, Stream)> = None;
-    if early && let Some((protocol, io)) = inner.net.streams().try_open(peer, PROTOCOLS, Class::Bulk).await {
-        stream = Some((Version::of(protocol), io));
+    if early && let Some(io) = inner.net.streams().try_propose(peer, PROTOCOLS[0], Class::Bulk).await {
+        stream = Some((Version::of(PROTOCOLS[0]), io));
     }
     loop {
         let ready = match tokio::time::timeout(IDLE, queue.recv()).await {
@@ -144,7 +144,7 @@ async fn write(inner: Arc<Inner>, peer: PeerId, early: bool, mut queue: mpsc::Re
         let flush = queue.is_empty();
         let mut result = send(&inner, peer, &mut stream, &ready.reply, flush).await;
         if matches!(result, Err(NetError::Closed { .. })) && stream.take().is_some() {
-            // The peer may have closed the idle stream: retry once on a new one.
+            // The peer may have closed the idle stream, or refused the proposed version: retry once on a new one.
             result = send(&inner, peer, &mut stream, &ready.reply, flush).await;
         }
         let well = result.is_ok();
@@ -224,7 +224,11 @@ async fn write_steadily(
             }
         }
     }
-    match tokio::time::timeout(SILENCE, async { if flush { io.flush().await } else { Ok(()) } }).await {
+    let finish = async {
+        io.confirm().await?;
+        if flush { io.flush().await } else { Ok(()) }
+    };
+    match tokio::time::timeout(SILENCE, finish).await {
         Ok(flushed) => flushed.map_err(|_| NetError::Closed { peer }),
         Err(_) => Err(late(SILENCE)),
     }

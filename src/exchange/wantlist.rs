@@ -9,12 +9,12 @@ use futures::AsyncWriteExt;
 use tokio::sync::Notify;
 
 use super::{
-    message::{Version, encode_wants},
+    message::{PROTOCOLS, Version, WantlistEntry, encode_wants},
     service::Inner,
 };
 use crate::{
     base::{PeerId, backoff::Backoff, random},
-    net::{NetError, Stream},
+    net::{Class, NetError, Stream},
     routing::Observation,
 };
 
@@ -91,14 +91,34 @@ async fn send(
     inner: &Arc<Inner>,
     peer: PeerId,
     stream: &mut Option<(Version, Stream)>,
-    entries: &[super::message::WantlistEntry],
+    entries: &[WantlistEntry],
+    full: bool,
+) -> Result<(), NetError> {
+    if stream.is_none() {
+        // Nearly every peer speaks the newest version, so the first message does not wait for the negotiation.
+        let io = inner.net.streams().propose(peer, PROTOCOLS[0], Some(Class::Bulk)).await?;
+        *stream = Some((Version::of(PROTOCOLS[0]), io));
+        match write_message(inner, peer, stream, entries, full).await {
+            Err(NetError::Closed { .. }) => *stream = None,
+            done => return done,
+        }
+    }
+    write_message(inner, peer, stream, entries, full).await
+}
+
+async fn write_message(
+    inner: &Arc<Inner>,
+    peer: PeerId,
+    stream: &mut Option<(Version, Stream)>,
+    entries: &[WantlistEntry],
     full: bool,
 ) -> Result<(), NetError> {
     let (version, io) = inner.stream(peer, stream).await?;
     let bytes = encode_wants(entries, full, *version);
     let written = tokio::time::timeout(WRITE_LIMIT, async {
         io.write_all(&bytes).await?;
-        io.flush().await
+        io.flush().await?;
+        io.confirm().await
     });
     match written.await {
         Ok(Ok(())) => {

@@ -1,6 +1,7 @@
 //! Integration tests of the network, with several nodes on loopback.
 
 mod connectivity;
+mod proposals;
 
 use std::{future::Future, sync::Arc, time::Duration};
 

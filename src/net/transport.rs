@@ -21,6 +21,7 @@ use super::{
     options::{Connectivity, NetOptions},
     peers::AddressBook,
     security::{Security, Socket},
+    streams::RawStreams,
 };
 use crate::base::PeerId;
 
@@ -71,7 +72,7 @@ fn tcp() -> tcp::tokio::Transport {
 fn quic(options: &NetOptions) -> Connections {
     let mut config = quic::Config::new(&options.keypair);
     config.max_concurrent_stream_limit = u32::try_from(options.limits.streams_per_connection).unwrap_or(u32::MAX);
-    quic::tokio::Transport::new(config).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer))).boxed()
+    quic::tokio::Transport::new(config).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(RawStreams(muxer)))).boxed()
 }
 
 /// Adds encryption and yamux to a transport of byte streams.
@@ -88,7 +89,7 @@ where
         .upgrade(Version::V1Lazy)
         .authenticate(security.clone())
         .multiplex_ext(|_, endpoint| Yamux { relayed: endpoint.is_relayed() });
-    upgraded.map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer))).boxed()
+    upgraded.map(|(peer, muxer), _| (peer, StreamMuxerBox::new(RawStreams(muxer)))).boxed()
 }
 
 /// Resolves DNS names for a transport. Without /etc/resolv.conf names in /etc/hosts still resolve.

@@ -1,10 +1,6 @@
 //! The DHT's [`Remote`] on this node's connections.
 
-use std::{
-    io,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{io, sync::Arc, time::Duration};
 
 use futures::{AsyncWriteExt, future::BoxFuture};
 use tokio::sync::Semaphore;
@@ -19,7 +15,7 @@ use super::{
     kademlia::Remote,
     wire::{self, Message},
 };
-use crate::base::{Multiaddr, PeerId, time};
+use crate::base::{Multiaddr, PeerId};
 
 /// The time limit of an exchange with one request, including the dial.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,14 +39,17 @@ impl Remote for SwarmRemote {
     fn exchange(&self, peer: PeerId, messages: Vec<Message>) -> BoxFuture<'_, Result<Message, NetError>> {
         let limit = REQUEST_TIMEOUT + RECORD_TIMEOUT * messages.len() as u32;
         let exchange = async move {
-            // Every request may be repeated.
-            if let Some((stream, opened)) = self.streams.unpark(peer, self.protocol)
-                && let Ok(answer) = self.ask(stream, opened, &messages).await
-            {
-                return Ok(answer);
+            let failed = |_| NetError::Closed { peer };
+            let mut stream = self.streams.propose(peer, self.protocol, None).await?;
+            if send(&mut stream, &messages).await.is_err() {
+                // Every request may be repeated.
+                (_, stream) = self.streams.open_on(peer, &[self.protocol], None).await?;
+                send(&mut stream, &messages).await.map_err(failed)?;
             }
-            let (_, stream) = self.streams.open_on(peer, &[self.protocol], None).await?;
-            self.ask(stream, time::now(), &messages).await.map_err(|_| NetError::Closed { peer })
+            let answer = wire::read(&mut stream, wire::MAX_ANSWER_BYTES, &self.read_permits).await.map_err(failed)?;
+            // With the answer here, an error on close does not matter.
+            let _ = stream.close().await;
+            Ok(answer)
         };
         Box::pin(async move {
             match tokio::time::timeout(limit, exchange).await {
@@ -82,6 +81,13 @@ impl Remote for SwarmRemote {
     }
 }
 
+async fn send(stream: &mut Stream, messages: &[Message]) -> io::Result<()> {
+    for message in messages {
+        wire::write(stream, message).await?;
+    }
+    stream.confirm().await
+}
+
 impl SwarmRemote {
     pub(in super::super) fn new(
         protocol: &'static str,
@@ -91,22 +97,6 @@ impl SwarmRemote {
         state: Arc<SwarmState>,
     ) -> Self {
         SwarmRemote { protocol, scope, streams, book, state, read_permits: wire::read_permits() }
-    }
-
-    /// Sends messages, reads the answer to the last, and parks the stream.
-    async fn ask(&self, mut stream: Stream, opened: Instant, messages: &[Message]) -> io::Result<Message> {
-        for message in messages {
-            wire::write(&mut stream, message).await?;
-        }
-        let answer = wire::read(&mut stream, wire::MAX_ANSWER_BYTES, &self.read_permits).await?;
-        // With the answer here, an error on close does not matter.
-        if messages.len() > 1 {
-            // Some servers answer `ADD_PROVIDER` too, so further answers may follow.
-            let _ = stream.close().await;
-        } else if let Some(mut former) = stream.park(self.protocol, opened) {
-            let _ = former.close().await;
-        }
-        Ok(answer)
     }
 
     /// Whether an address of the peer may be named in this DHT: else the peer is no server for others.

@@ -117,7 +117,7 @@ impl Handler {
             self.shared.refused.inc();
             return;
         };
-        let stream = Stream { io, guard, rate: self.shared.rate(self.peer, accepted.class) };
+        let stream = Stream::new(io, guard, self.shared.rate(self.peer, accepted.class));
         match accepted.queue.try_send(Inbound { peer: self.peer, protocol: name, stream }) {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(_)) => {

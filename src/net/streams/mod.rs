@@ -1,14 +1,15 @@
 //! Raw negotiated substreams, whose data bypasses the swarm task.
 //!
 //! `table.rs` selects the connection for a stream class, `behaviour.rs` maintains that table, `trim.rs` selects the
-//! connections to close near the limit, `handler.rs` opens and accepts streams on one connection, this file has the
-//! handle. Invariants: an inbound stream whose queue is full is reset and counted; nothing here waits for a slow
+//! connections to close near the limit, `handler.rs` opens and accepts streams on one connection, `proposal.rs`
+//! opens them without waiting for the peer, this file has the handle.
+//! Invariants: an inbound stream whose queue is full is reset and counted; nothing here waits for a slow
 //! receiver.
 
 mod behaviour;
 mod handler;
+mod proposal;
 mod rate;
-mod reuse;
 mod shared;
 mod stream;
 mod table;
@@ -24,9 +25,9 @@ use libp2p::swarm::ConnectionId;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot};
 
-pub(super) use self::behaviour::Behaviour;
 pub use self::rate::RateLimits;
 pub use self::stream::{Class, Inbound, Stream};
+pub(super) use self::{behaviour::Behaviour, proposal::RawStreams};
 use self::{
     shared::{AcceptedProtocol, Connection, HandlerCommand, OpenError, SharedState, StreamGuard},
     table::Pick,
@@ -149,19 +150,6 @@ impl Streams {
         Err(last)
     }
 
-    /// As [`Streams::open`], but it never dials and tries once.
-    pub(crate) async fn try_open(
-        &self,
-        peer: PeerId,
-        protocols: &[&'static str],
-        class: Class,
-    ) -> Option<(&'static str, Stream)> {
-        match self.pick(&peer, Some(class)) {
-            Pick::Use(conn) if !conn.relayed => self.open_at(peer, &conn, protocols, Some(class)).await.ok(),
-            _ => None,
-        }
-    }
-
     async fn open_at(
         &self,
         peer: PeerId,
@@ -178,7 +166,7 @@ impl Streams {
         let limit = self.shared.timeout * 2;
         match tokio::time::timeout(limit, asked).await {
             Ok(Some(Ok((name, io)))) => {
-                Ok((name, Stream { io, guard: StreamGuard::outbound(conn), rate: self.shared.rate(peer, class) }))
+                Ok((name, Stream::new(io, StreamGuard::outbound(conn), self.shared.rate(peer, class))))
             }
             Ok(Some(Err(OpenError::Unsupported))) => {
                 Err(NetError::Unsupported { peer, protocols: protocols.join(", ") })

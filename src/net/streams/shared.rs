@@ -16,7 +16,6 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use super::{
     Class, Inbound, RateLimits,
     rate::{Rates, StreamRate},
-    reuse::Parked,
     table::ConnectionTable,
 };
 use crate::base::{PeerId, time};
@@ -61,8 +60,6 @@ pub(super) struct Connection {
     pub(super) relayed: bool,
     /// It was selected by `trim.rs` and is closing.
     pub(super) closing: AtomicBool,
-    /// A stream that waits for another request.
-    pub(super) parked: Mutex<Option<Box<Parked>>>,
     /// When it was opened, and when a stream on it last opened or closed, in milliseconds since boot.
     opened_ms: u64,
     used_ms: AtomicU64,
@@ -79,7 +76,6 @@ impl Connection {
             from,
             relayed,
             closing: AtomicBool::new(false),
-            parked: Mutex::default(),
             opened_ms: now,
             used_ms: AtomicU64::new(now),
         }
@@ -175,7 +171,7 @@ impl SharedState {
 /// Counts an open stream of a connection until it is dropped.
 #[derive(Debug)]
 pub(super) struct StreamGuard {
-    pub(super) conn: Arc<Connection>,
+    conn: Arc<Connection>,
     inbound: bool,
 }
 

@@ -27,11 +27,17 @@ pub enum Class {
 #[derive(Debug)]
 pub struct Stream {
     pub(super) io: libp2p::Stream,
-    pub(super) guard: StreamGuard,
-    pub(super) rate: Option<Box<StreamRate>>,
+    _guard: StreamGuard,
+    rate: Option<Box<StreamRate>>,
+    /// A protocol that the peer has not yet confirmed.
+    pub(super) proposed: Option<&'static str>,
 }
 
 impl Stream {
+    pub(super) fn new(io: libp2p::Stream, guard: StreamGuard, rate: Option<Box<StreamRate>>) -> Self {
+        Stream { io, _guard: guard, rate, proposed: None }
+    }
+
     /// Lets the connection close as idle while this stream is open.
     pub fn ignore_for_keep_alive(&mut self) {
         self.io.ignore_for_keep_alive();

@@ -159,31 +159,3 @@ fn published_records_are_judged_as_by_others() {
     ];
     assert_eq!(judged, expected);
 }
-
-#[tokio::test]
-async fn requests_share_a_stream_until_the_server_closes_it() {
-    let (server, mut unanswered) = server(Answers::new()).await;
-    let node = Node::new().await;
-    node.meet(&server).await;
-    let (permits, mut open, mut reused) = (wire::read_permits(), None::<crate::net::Stream>, 0);
-    for round in 0..12 {
-        let mut found = node.net.dht().find_providers(b"key", 1).await;
-        let again = async {
-            let mut stream = open.take()?;
-            // A refresh of the routing table may take the stream, or replace it.
-            let request = wire::read(&mut stream, wire::MAX_REQUEST_BYTES, &permits).await.ok()?;
-            (request.r#type() == MessageType::GetProviders).then_some(stream)
-        };
-        let again = soon("a request or the end of the stream", again).await;
-        reused += usize::from(again.is_some());
-        let mut stream = match again {
-            Some(stream) => stream,
-            None => soon("a new stream", unanswered.recv()).await.unwrap(),
-        };
-        let provider = PeerId::random();
-        wire::write(&mut stream, &providers([wire::peer(provider, &[at(7)])])).await.unwrap();
-        assert_eq!(soon("a provider", found.recv()).await.unwrap().peer, provider);
-        open = (round % 4 != 3).then_some(stream);
-    }
-    assert!(reused > 0);
-}
