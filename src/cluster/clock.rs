@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::{
     base::{PeerId, Role, frame, time},
-    net::{Class, Inbound, Net},
+    net::{Class, Inbound, Net, NetError},
 };
 
 use super::{
@@ -181,9 +181,7 @@ pub(super) async fn request_time(net: &Net, peer: PeerId) -> Result<Option<Clock
             return Ok(None);
         }
         let reading = frame::read(&mut stream, MAX_BYTES).await?;
-        reading
-            .map(Some)
-            .ok_or_else(|| ClusterError::Protocol { peer, why: "it closed the stream without sending its time".into() })
+        reading.map(Some).ok_or_else(|| NetError::Closed { peer }.into())
     };
     let late = |_| ClusterError::Timeout { what: format!("the time by the clock of {peer}"), limit: LIMIT };
     tokio::time::timeout(LIMIT, asked).await.map_err(late)?

@@ -182,6 +182,7 @@ impl HasKind for ClusterError {
             ClusterError::NoTask { .. } => Kind::NotFound,
             ClusterError::Timeout { .. } => Kind::Timeout,
             ClusterError::Refused { kind, .. } | ClusterError::Storage { kind, .. } => *kind,
+            ClusterError::Frame(FrameError::Io(_)) => Kind::Offline,
             ClusterError::Protocol { .. } | ClusterError::Frame(_) | ClusterError::Cbor(_) => Kind::Invalid,
             ClusterError::Busy { .. } => Kind::Busy,
             ClusterError::Membership { .. } => Kind::Corrupt,

@@ -428,7 +428,7 @@ pub async fn read_answer(stream: &mut Stream, peer: PeerId) -> Result<RpcRespons
     match frame::read(stream, MAX_ANSWER_BYTES).await? {
         Some(RpcResponse::Error(e)) => Err(e.into()),
         Some(answer) => Ok(answer),
-        None => Err(ClusterError::Protocol { peer, why: "the stream ended without an answer".into() }),
+        None => Err(NetError::Closed { peer }.into()),
     }
 }
 

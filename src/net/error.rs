@@ -75,7 +75,7 @@ pub enum NetError {
         /// The protocols proposed, separated by commas.
         protocols: String,
     },
-    /// The connection ended before the stream was negotiated.
+    /// The connection ended before the stream was negotiated, or before its answer.
     #[error("the connection to {peer} ended; try again")]
     Closed {
         /// The peer.

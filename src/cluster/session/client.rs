@@ -20,7 +20,7 @@ use crate::{
         resources,
         rpc::RpcRequest,
     },
-    net::Class,
+    net::{Class, NetError},
     store::Kv,
 };
 
@@ -197,7 +197,7 @@ async fn open(
         let (_, mut stream) = ctx.net.streams().open(peer, &[PROTOCOL], Class::Control).await?;
         frame::write(&mut stream, &hello).await?;
         let first: Option<ToWorker> = frame::read(&mut stream, MAX_FRAME_BYTES).await?;
-        let first = first.ok_or(ClusterError::Protocol { peer, why: "the session ended at once".into() })?;
+        let first = first.ok_or(NetError::Closed { peer })?;
         Ok::<_, ClusterError>((stream, first))
     };
     let opening = tokio::time::timeout(OPEN_LIMIT, opening);

@@ -1,10 +1,10 @@
-//! Unauthenticated peers that send malformed frames, or nothing at all.
+//! Peers that send malformed frames, or nothing at all.
 
 use futures::{AsyncReadExt, AsyncWriteExt, StreamExt, stream, stream::FuturesUnordered};
 
 use super::{gossip::unauthenticated_peer, *};
 use crate::{
-    base::cbor,
+    base::{HasKind, Kind, cbor, frame},
     cluster::raft::link::{RAFT_PROTOCOL, RESUMABLE_SNAPSHOT_PROTOCOL, SNAPSHOT_PROTOCOL},
 };
 
@@ -54,6 +54,27 @@ async fn a_malformed_frame_ends_only_its_stream() {
     for node in [worker, master] {
         node.stop().await;
     }
+}
+
+/// A crash ends a stream anywhere. Callers repeat offline errors, and show invalid ones as the user's mistake.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_whose_answer_breaks_off_fails_as_offline() {
+    let tasks = Tasks::new();
+    let ((caller, _), (master, _)) = (unauthenticated_peer(&tasks).await, unauthenticated_peer(&tasks).await);
+    let mut inbound = master.streams().accept(&[rpc::PROTOCOL], Class::Control, 1);
+    caller.peers().add_address(master.local_peer(), master.peers().listen_addrs());
+    let call = rpc::Call { certificate: None, ask: rpc::RpcRequest::Status };
+    for sent in [&b""[..], b"\0\0", b"\0\0\0\x09half"] {
+        let breaking_off = async {
+            let mut stream = inbound.recv().await.unwrap().stream;
+            frame::read::<_, rpc::Call>(&mut stream, 1024).await.unwrap();
+            stream.write_all(sent).await.unwrap();
+            stream.close().await.unwrap();
+        };
+        let error = tokio::join!(rpc::call(&caller, master.local_peer(), &call, TIMEOUT), breaking_off).0.unwrap_err();
+        assert_eq!(error.kind(), Kind::Offline, "{sent:?}: {error}");
+    }
+    assert!(tasks.shutdown(Duration::from_secs(20)).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
