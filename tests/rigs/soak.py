@@ -7,6 +7,7 @@ tasks and jobs. In the end every pin has its copies, removed pins have none, and
 The seed decides the order of the faults, not their timing. After a failure the repos and logs stay.
 """
 
+import contextlib
 import hashlib
 import http.client
 import json
@@ -33,6 +34,10 @@ MAX_PINS = 150
 
 class Refused(Exception):
     """A command or a request has failed."""
+
+
+class Down(Refused):
+    """A node has not answered."""
 
 
 def until(what: str, check: Callable[[], Any]) -> Any:
@@ -99,7 +104,7 @@ class Node:
             response = connection.getresponse()
             answer = response.read()
         except (OSError, http.client.HTTPException) as error:
-            raise Refused(f"{self.repo.name}: {path}: {error}") from error
+            raise Down(f"{self.repo.name}: {path}: {error}") from error
         finally:
             connection.close()
         if response.status != 200:
@@ -211,10 +216,9 @@ class Soak:
         self.jobs += 1
 
     def collect(self, choice: random.Random) -> None:
-        try:
-            choice.choice([*self.masters, *self.workers, self.client]).request("/api/v0/repo/gc", {})
-        except Refused:
-            pass  # The node is down.
+        with contextlib.suppress(Down):
+            lines = choice.choice([*self.masters, *self.workers, self.client]).request("/api/v0/repo/gc", {}).splitlines()
+            assert not any(json.loads(line).get("Error") for line in lines), lines
 
     def repeat(self, step: Callable[[random.Random], None]) -> None:
         choice = random.Random(f"{self.seed} {step.__name__}")
@@ -341,6 +345,7 @@ class Soak:
         for client in clients:
             client.join()
         assert not self.errors, self.errors[0]
+        assert self.tasks and self.jobs, "no task or no job has run"
         self.check()
         print(f"soak: after {rounds} faults {len(self.pins)} pins have their copies, {len(self.tasks)} tasks and {self.jobs} jobs are completed")
 
