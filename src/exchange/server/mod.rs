@@ -142,6 +142,11 @@ impl Ledger {
 /// cannot block them; and the most bytes for each of them.
 const RESERVE: (usize, usize) = (64 * 1024 * 1024, 1024 * 1024 + BLOCK_OVERHEAD);
 
+/// A queue of at most this many bytes leaves in replies of [`SMALL_REPLY_BYTES`]. Kubo wants 32 blocks at a time, and
+/// asks for more only when it has stored a whole message.
+const SHORT_QUEUE_BYTES: usize = 64 * 1024;
+const SMALL_REPLY_BYTES: usize = 8 * 1024;
+
 /// The wantlists of all peers and the queue of responses.
 #[derive(Debug)]
 pub struct BitswapServer {
@@ -373,7 +378,10 @@ impl BitswapServer {
             .map(|(_, p)| *p)?;
         let ledger = self.peers.get_mut(&peer)?;
         let mut job = ReplyJob { peer, blocks: Vec::new(), presences: Vec::new(), bytes: 0, pending_bytes: 0 };
-        let full = self.limits.reply_bytes.min(share.saturating_sub(ledger.outstanding));
+        let mut full = self.limits.reply_bytes.min(share.saturating_sub(ledger.outstanding));
+        if ledger.queued_bytes <= SHORT_QUEUE_BYTES {
+            full = full.min(SMALL_REPLY_BYTES);
+        }
         while let Some(first) = ledger.queue.first_entry() {
             if job.bytes > 0 && job.bytes + first.get().bytes > full {
                 break;

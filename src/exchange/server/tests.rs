@@ -49,6 +49,16 @@ fn blocks_presences_and_small_blocks_instead_of_haves() {
 }
 
 #[test]
+fn a_short_queue_leaves_in_small_replies_and_a_long_one_in_one() {
+    for (wanted, expected) in [(32, &[7, 7, 7, 7, 4][..]), (500, &[500])] {
+        let mut s = server();
+        s.wants(PeerId::random(), Version::V1_2, false, (0..wanted).map(|n| block(n, 1024)));
+        let replies: Vec<usize> = std::iter::from_fn(|| s.pop()).map(|job| job.blocks.len()).collect();
+        assert_eq!(replies, expected);
+    }
+}
+
+#[test]
 fn peers_before_1_2_get_no_presences() {
     let mut s = server();
     s.wants(PeerId::random(), Version::V1_1, false, [ask(1, WantKind::Block, None)]);
@@ -61,10 +71,10 @@ fn peers_before_1_2_get_no_presences() {
 fn cancels_upgrades_and_full_lists() {
     let mut s = server();
     let peer = PeerId::random();
-    s.wants(peer, Version::V1_2, false, [block(1, 10), block(2, 10), ask(3, WantKind::Have, Some(9000))]);
+    s.wants(peer, Version::V1_2, false, [block(1, 10), block(2, 10), ask(3, WantKind::Have, Some(5000))]);
     let cancel = WantlistEntry { cancel: true, ..block(1, 0).entry };
-    s.wants(peer, Version::V1_2, false, [SizedEntry { entry: cancel, size: None }, block(3, 9000)]);
-    s.wants(peer, Version::V1_2, false, [ask(3, WantKind::Have, Some(9000))]);
+    s.wants(peer, Version::V1_2, false, [SizedEntry { entry: cancel, size: None }, block(3, 5000)]);
+    s.wants(peer, Version::V1_2, false, [ask(3, WantKind::Have, Some(5000))]);
     assert_eq!(s.pop().unwrap().blocks, [(cid(2), true), (cid(3), true)]);
     s.wants(peer, Version::V1_2, false, [block(4, 10), ask(5, WantKind::Block, None)]);
     s.wants(peer, Version::V1_2, true, [block(6, 10)]);
