@@ -5,12 +5,13 @@ use std::time::Duration;
 use futures::StreamExt;
 
 use crate::{
-    base::{Multiaddr, PeerId, Role, frame},
+    base::{HasKind, Kind, Multiaddr, PeerId, Role, frame},
     net::{Net, NetError},
 };
 
 use super::{
     clock::{self, Clock},
+    discovery,
     error::ClusterError,
     member_file::MemberFile,
     model::{CertError, ClusterKey, MasterInfo, Token, TokenError},
@@ -26,6 +27,10 @@ const DIAL_LIMIT: Duration = Duration::from_secs(3);
 const ADMIT_LIMIT: Duration = Duration::from_secs(5);
 /// The most members that a join contacts.
 const MAX_TRIES: usize = 16;
+/// The pause before an interrupted join is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Time limit of the search for other masters during that pause.
+const SEARCH_LIMIT: Duration = Duration::from_secs(1);
 
 /// The result of a join.
 #[derive(Debug)]
@@ -37,7 +42,8 @@ pub struct Joined {
 }
 
 /// Joins through the first of `addrs` that admits the node; all are dialled at once. Members that are no masters
-/// redirect to the masters.
+/// redirect to the masters. If a member fails during the join, it is repeated until [`JOIN_LIMIT`], also with the masters
+/// that the DHT knows.
 pub async fn join(
     net: &Net,
     clock: &Clock,
@@ -50,9 +56,46 @@ pub async fn join(
         Err(e @ TokenError::Expired { .. }) => Some(e),
         checked => checked.map(|()| None)?,
     };
-    let errors = std::sync::Mutex::new(Vec::<String>::new());
-    let note = |text: String| errors.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(text);
-    let joining = async {
+    let mut joining = Joining { net, clock, token, request, errors: Vec::new(), interrupted: false };
+    let joined = tokio::time::timeout(JOIN_LIMIT, joining.run(addrs)).await.unwrap_or_else(|_| {
+        joining.note(format!("no member admitted this node within {} s", JOIN_LIMIT.as_secs_f32()));
+        Err(joining.failure())
+    });
+    match (joined, expired) {
+        (Err(ClusterError::JoinFailed { .. }), Some(expired)) => Err(expired.into()),
+        (joined, _) => joined,
+    }
+}
+
+/// A join in progress.
+struct Joining<'a> {
+    net: &'a Net,
+    clock: &'a Clock,
+    token: &'a Token,
+    request: JoinRequest,
+    errors: Vec<String>,
+    /// Whether a member has failed after it was reached, so that the address was right.
+    interrupted: bool,
+}
+
+impl Joining<'_> {
+    async fn run(&mut self, given: Vec<Multiaddr>) -> Result<Joined, ClusterError> {
+        let mut found = Vec::new();
+        loop {
+            if let Some(joined) = self.ask_all([&given[..], &found].concat()).await? {
+                return Ok(joined);
+            }
+            if !self.interrupted {
+                return Err(self.failure());
+            }
+            let search = discovery::find(self.net, &self.token.cluster, SEARCH_LIMIT);
+            (found, ()) = tokio::join!(search, tokio::time::sleep(RETRY_PAUSE));
+        }
+    }
+
+    /// Asks each member once; `None` if none has admitted or finally refused this node.
+    async fn ask_all(&mut self, addrs: Vec<Multiaddr>) -> Result<Option<Joined>, ClusterError> {
+        let Joining { net, clock, token, .. } = *self;
         let mut asked: Vec<PeerId> = Vec::new();
         let mut masters: Vec<MasterInfo> = Vec::new();
         let dial =
@@ -61,14 +104,8 @@ pub async fn join(
         while let Some((dialled, addr)) = dials.next().await {
             match dialled {
                 Ok(Ok(peer)) => masters.insert(0, MasterInfo { peer, addrs: vec![] }),
-                Ok(Err(e)) => {
-                    note(format!("{addr}: {e}"));
-                    continue;
-                }
-                Err(_) => {
-                    note(format!("{addr}: no answer within {DIAL_LIMIT:?}"));
-                    continue;
-                }
+                Ok(Err(e)) => self.note(format!("{addr}: {e}")),
+                Err(_) => self.note(format!("{addr}: no answer within {DIAL_LIMIT:?}")),
             }
             while let Some(at) = masters.iter().position(|m| !asked.contains(&m.peer)) {
                 let MasterInfo { peer, addrs } = masters.swap_remove(at);
@@ -80,27 +117,33 @@ pub async fn join(
                     net.peers().add_address(peer, addrs);
                 }
                 let asked = async {
-                    check_clock(net, clock, peer, token, request.role).await?;
-                    ask(net, clock, peer, token, &request).await
+                    check_clock(net, clock, peer, token, self.request.role).await?;
+                    ask(net, clock, peer, token, &self.request).await
                 };
                 match tokio::time::timeout(ADMIT_LIMIT, asked).await {
-                    Ok(Ok(Attempt::Joined(joined))) => return Ok(*joined),
+                    Ok(Ok(Attempt::Joined(joined))) => return Ok(Some(*joined)),
                     Ok(Ok(Attempt::Redirected(more))) => masters.extend(more),
                     Ok(Err(e)) if final_refusal(&e) => return Err(e),
-                    Ok(Err(e)) => note(format!("{peer}: {e}")),
-                    Err(_) => note(format!("{peer}: no answer within {ADMIT_LIMIT:?}")),
+                    Ok(Err(e)) => {
+                        self.interrupted |= e.kind() == Kind::Offline && !matches!(e, ClusterError::JoinFailed { .. });
+                        self.note(format!("{peer}: {e}"));
+                    }
+                    Err(_) => self.note(format!("{peer}: no answer within {ADMIT_LIMIT:?}")),
                 }
             }
         }
-        Err(failed(&errors))
-    };
-    let joined = tokio::time::timeout(JOIN_LIMIT, joining).await.unwrap_or_else(|_| {
-        note(format!("no member admitted this node within {} s", JOIN_LIMIT.as_secs_f32()));
-        Err(failed(&errors))
-    });
-    match (joined, expired) {
-        (Err(ClusterError::JoinFailed { .. }), Some(expired)) => Err(expired.into()),
-        (joined, _) => joined,
+        Ok(None)
+    }
+
+    fn note(&mut self, error: String) {
+        if !self.errors.contains(&error) {
+            self.errors.push(error);
+        }
+    }
+
+    fn failure(&self) -> ClusterError {
+        let reason = if self.errors.is_empty() { "no address was given".to_owned() } else { self.errors.join("; ") };
+        ClusterError::JoinFailed { reason }
     }
 }
 
@@ -136,20 +179,11 @@ pub async fn check_certificate(net: &Net, clock: &Clock, file: &MemberFile) -> R
     found.map_or(checked, |found| check(found.cluster_ms))
 }
 
-fn failed(errors: &std::sync::Mutex<Vec<String>>) -> ClusterError {
-    let errors = errors.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-    let reason = if errors.is_empty() { "no address was given".to_owned() } else { errors.join("; ") };
-    ClusterError::JoinFailed { reason }
-}
-
 /// Whether every other member would refuse the join as well.
 fn final_refusal(e: &ClusterError) -> bool {
     match e {
         ClusterError::Token(_) | ClusterError::Clock { .. } => true,
-        ClusterError::Refused { kind, .. } => {
-            use crate::base::Kind;
-            matches!(kind, Kind::Denied | Kind::Invalid | Kind::Conflict)
-        }
+        ClusterError::Refused { kind, .. } => matches!(kind, Kind::Denied | Kind::Invalid | Kind::Conflict),
         _ => false,
     }
 }

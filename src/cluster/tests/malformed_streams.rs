@@ -78,6 +78,53 @@ async fn a_call_whose_answer_breaks_off_fails_as_offline() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_join_is_repeated_with_the_same_member_or_with_a_master_from_the_dht() {
+    let (master, first, second) = (Node::start().await, Node::start().await, Node::start().await);
+    master.cluster.init().await.unwrap();
+    let token = master.cluster.token_create(Role::Worker, TIMEOUT).await.unwrap();
+    let tasks = Tasks::new();
+    let (member, _) = unauthenticated_peer(&tasks).await;
+    let mut inbound = member.streams().accept(&[rpc::PROTOCOL], Class::Control, 1);
+    let mut answer = async |response: Option<rpc::RpcResponse>| {
+        let mut stream = inbound.recv().await.unwrap().stream;
+        frame::read::<_, rpc::Call>(&mut stream, 4096).await.unwrap();
+        if let Some(response) = response {
+            frame::write(&mut stream, &response).await.unwrap();
+        }
+        stream.close().await.unwrap();
+    };
+
+    let masters = vec![model::MasterInfo { peer: master.net.local_peer(), addrs: master.addrs() }];
+    let recovering = async {
+        answer(None).await;
+        answer(Some(rpc::RpcResponse::Elsewhere { leader: None, masters })).await;
+        std::future::pending().await
+    };
+    tokio::select! {
+        joined = first.cluster.join(member.peers().listen_addrs(), &token, Role::Worker) => joined.unwrap(),
+        () = recovering => {}
+    }
+
+    second.net.peers().connect(first.addrs()[0].clone()).await.unwrap();
+    let search = async || discovery::find(&second.net, &token.cluster, TIMEOUT).await.pop();
+    poll("the master is announced", search).await;
+    let failing = async {
+        loop {
+            answer(None).await;
+        }
+    };
+    tokio::select! {
+        joined = second.cluster.join(member.peers().listen_addrs(), &token, Role::Worker) => joined.unwrap(),
+        () = failing => {}
+    }
+    assert_eq!(master.cluster.status().await.unwrap().members.len(), 3);
+    assert!(tasks.shutdown(Duration::from_secs(20)).await);
+    for node in [second, first, master] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_streams_and_long_polls_do_not_block_other_requests() {
     const MANY: usize = 256;
     let master = Node::start().await;
