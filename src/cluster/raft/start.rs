@@ -12,7 +12,7 @@ use crate::{
         error::ClusterError,
         member_file,
         model::ClusterId,
-        state::{FEATURE_LEVEL, KvTables, StateError, StateReader},
+        state::{FEATURE_LEVEL, StateError},
     },
     store::{Kv, Recovered, Repo, StoreError, Wal},
 };
@@ -150,7 +150,7 @@ async fn start_by(clock: Clock, disk: RaftFiles, settings: StartOptions, tasks: 
     let RaftFiles { folder, marker, storage_id, wal: (wal, recovered), kv } = disk;
     let (events, _) = broadcast::channel(EVENTS);
     let log = LogStore::open(wal, recovered).await.map_err(failed)?;
-    let machine = StateMachine::open(kv.clone(), &folder.join("snapshots"), events.clone()).map_err(failed)?;
+    let machine = StateMachine::open(kv, &folder.join("snapshots"), events.clone()).map_err(failed)?;
     machine.check_recoverable(log.last(), log.purged()).map_err(failed)?;
     let empty = log.is_pristine() && machine.applied().is_none();
     let cluster = authorise.certificate().cluster();
@@ -167,7 +167,7 @@ async fn start_by(clock: Clock, disk: RaftFiles, settings: StartOptions, tasks: 
         authorise: authorise.clone(),
         response_limit: Duration::from_millis(2 * timing.election_max_ms),
     };
-    let state = StateReader::new(KvTables(kv));
+    let state = machine.reader();
     // Before any vote: a build that cannot read the state must not take part.
     let last_ms = state.meta().map_err(unreadable)?.time_ms;
     let config = Arc::new(config(timing, snapshots)?);

@@ -15,7 +15,7 @@ use tokio::sync::broadcast;
 
 use crate::{
     base::{cbor, spawn_blocking},
-    cluster::state::{self, Entry, Event, KvTables, Overlay, apply, tables},
+    cluster::state::{self, Entry, Event, KvTables, Overlay, StateReader, TaskCache, apply, tables},
     store::{Batch, Durability, Kv},
 };
 
@@ -95,6 +95,7 @@ impl Stored for Applied {
 #[derive(Clone)]
 pub(crate) struct StateMachine {
     kv: Arc<dyn Kv>,
+    tasks: TaskCache,
     applied: Arc<Mutex<Applied>>,
     sizes: Arc<Mutex<LogSizes>>,
     events: broadcast::Sender<(u64, Event)>,
@@ -107,7 +108,12 @@ impl StateMachine {
     pub fn open(kv: Arc<dyn Kv>, folder: &Path, events: broadcast::Sender<(u64, Event)>) -> io::Result<Self> {
         let snapshots = Arc::new(SnapshotStore::open(kv.clone(), folder, read_applied(&*kv)?.last)?);
         let applied = Arc::new(Mutex::new(read_applied(&*kv)?));
-        Ok(StateMachine { kv, applied, sizes: Arc::default(), events, snapshots })
+        Ok(StateMachine { kv, tasks: TaskCache::enabled(), applied, sizes: Arc::default(), events, snapshots })
+    }
+
+    /// Typed reads of the state.
+    pub fn reader(&self) -> StateReader<KvTables> {
+        StateReader::with_cache(KvTables(self.kv.clone()), self.tasks.clone())
     }
 
     /// Errors when the snapshot is damaged but needed, because the log (after `purged`, up to `last`) misses entries.
@@ -193,7 +199,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let mut bytes = chunk.len() * ENTRY_BYTES;
             let batch = {
                 let base = KvTables(self.kv.clone());
-                let mut view = Overlay::new(&base);
+                let mut view = Overlay::with_cache(&base, self.tasks.clone());
                 for item in chunk {
                     let (entry, responder) = item?;
                     let index = entry.log_id.index;

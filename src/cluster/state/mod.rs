@@ -14,6 +14,7 @@ mod pins;
 pub mod reader;
 pub mod records;
 pub mod tables;
+mod task_cache;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ pub(crate) use members::{NewEpoch, begin_epoch};
 pub use reader::StateReader;
 pub use records::{Meta, PinId, STATE_TABLES, SettingRecord};
 pub use tables::KvTables;
+pub(crate) use task_cache::TaskCache;
 pub use view::{Change, Overlay, Row, StateRead};
 
 use crate::base::NodeId;

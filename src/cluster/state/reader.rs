@@ -15,6 +15,7 @@ use super::{
         self, MEMBER_PEERS, MEMBERS, META, META_KEY, MemberRow, Meta, PIN_CIDS, PINS, PinId, REPLY_TIMES, SETTINGS,
         STATE_TABLES, SettingRecord, TASK_ENDS, TASK_STATES, TASKS, TaskRow, node_key,
     },
+    task_cache::TaskCache,
     tasks::{state_key, state_prefix},
     view::StateRead,
 };
@@ -26,12 +27,17 @@ const PAGE: usize = 1_000;
 #[derive(Clone, Debug)]
 pub struct StateReader<R> {
     tables: R,
+    tasks: TaskCache,
 }
 
 impl<R: StateRead> StateReader<R> {
     /// Reads from `tables`.
     pub fn new(tables: R) -> Self {
-        StateReader { tables }
+        Self::with_cache(tables, TaskCache::default())
+    }
+
+    pub(crate) fn with_cache(tables: R, tasks: TaskCache) -> Self {
+        StateReader { tables, tasks }
     }
 
     /// Counts, epoch and time.
@@ -92,17 +98,17 @@ impl<R: StateRead> StateReader<R> {
 
     /// A task.
     pub fn task(&self, id: &TaskId) -> Result<Option<TaskRecord>, StateError> {
-        Ok(task_row(&self.tables, id)?.map(|row| row.record))
+        Ok(self.tasks.read(&self.tables, id)?.map(|row| row.record))
     }
 
     /// The nodes whose attempts at a task failed or expired, oldest first.
     pub fn task_tried(&self, id: &TaskId) -> Result<Vec<NodeId>, StateError> {
-        Ok(task_row(&self.tables, id)?.map(|row| row.tried).unwrap_or_default())
+        Ok(self.tasks.read(&self.tables, id)?.map(|row| row.tried).unwrap_or_default())
     }
 
     /// A task's failed attempts, oldest first.
     pub fn task_failures(&self, id: &TaskId) -> Result<Vec<FailedAttempt>, StateError> {
-        Ok(task_row(&self.tables, id)?.map(|row| row.failures).unwrap_or_default())
+        Ok(self.tasks.read(&self.tables, id)?.map(|row| row.failures).unwrap_or_default())
     }
 
     /// At most `limit` tasks after `after`: those in `state` in order of acceptance, or all by id.
@@ -128,7 +134,7 @@ impl<R: StateRead> StateReader<R> {
         let mut out = Vec::new();
         for (key, _) in self.tables.range(TASK_STATES, &from, Some(&to), limit)? {
             let id = id_of(TASK_STATES, key.get(9..).unwrap_or_default())?;
-            let row = task_row(&self.tables, &TaskId(id))?;
+            let row = self.tasks.read(&self.tables, &TaskId(id))?;
             out.push(row.ok_or_else(|| damaged(TASK_STATES, "names a task that is not there"))?.record);
         }
         Ok(out)
@@ -311,8 +317,4 @@ pub(super) fn member_row(tables: &dyn StateRead, node: NodeId) -> Result<Option<
 
 pub(super) fn node_of_peer(tables: &dyn StateRead, peer: &PeerId) -> Result<Option<NodeId>, StateError> {
     get(tables, MEMBER_PEERS, &peer.to_bytes())
-}
-
-pub(super) fn task_row(tables: &dyn StateRead, id: &TaskId) -> Result<Option<TaskRow>, StateError> {
-    get(tables, TASKS, &id.0)
 }

@@ -17,8 +17,8 @@ use super::{
     command::{Event, Reply},
     error::StateError,
     level::FAILURES_LEVEL,
-    reader::{get, member_row, task_row},
-    records::{self, PINS, PinId, TASK_ENDS, TASK_STATES, TASKS, TaskRow},
+    reader::{get, member_row},
+    records::{PINS, PinId, TASK_ENDS, TASK_STATES, TASKS, TaskRow},
     view::StateRead,
 };
 
@@ -63,6 +63,10 @@ fn digest(node: NodeId, outcome: &Outcome) -> [u8; 8] {
 }
 
 impl EntryContext<'_, '_> {
+    fn task_row(&self, id: &TaskId) -> Result<Option<TaskRow>, StateError> {
+        self.view.tasks.read(self.view, id)
+    }
+
     /// Writes a task's new state; `old` is its previous state.
     fn save_task(&mut self, mut row: TaskRow, old: Option<TaskState>) {
         row.record.changed_index = self.index;
@@ -76,7 +80,8 @@ impl EntryContext<'_, '_> {
             self.view.put(TASK_ENDS, end_key(record), Vec::new());
             self.meta.live_tasks = self.meta.live_tasks.saturating_sub(1);
         }
-        self.view.put(TASKS, record.id.0, records::encode(&row));
+        let (id, bytes) = (record.id, self.view.tasks.encode(row));
+        self.view.put(TASKS, id.0, bytes);
     }
 
     fn end(&mut self, mut row: TaskRow, state: TaskState) -> Reply {
@@ -93,7 +98,7 @@ impl EntryContext<'_, '_> {
     }
 
     pub(super) fn submit(&mut self, task: &TaskId, spec: &TaskSpec) -> Result<Reply, StateError> {
-        if let Some(row) = task_row(self.view, task)? {
+        if let Some(row) = self.task_row(task)? {
             if row.record.spec != *spec {
                 return Ok(Reply::refused(Kind::Conflict, format!("task {task} has another spec")));
             }
@@ -146,7 +151,7 @@ impl EntryContext<'_, '_> {
     }
 
     pub(super) fn assign(&mut self, task: &TaskId, node: NodeId, attempt: u32) -> Result<Reply, StateError> {
-        let Some(mut row) = task_row(self.view, task)? else { return Ok(unknown(task)) };
+        let Some(mut row) = self.task_row(task)? else { return Ok(unknown(task)) };
         let record = &mut row.record;
         if record.state != TaskState::Pending || attempt != record.attempts + 1 {
             let why = format!("task {task} is {} after {} attempts", record.state, record.attempts);
@@ -182,7 +187,7 @@ impl EntryContext<'_, '_> {
         outcome: &Outcome,
         holders: &[NodeId],
     ) -> Result<Reply, StateError> {
-        let Some(mut row) = task_row(self.view, task)? else { return Ok(unknown(task)) };
+        let Some(mut row) = self.task_row(task)? else { return Ok(unknown(task)) };
         let reported = (fence, digest(node, outcome));
         if row.told == Some(reported) {
             let TaskRecord { state, changed_index, .. } = row.record;
@@ -255,7 +260,7 @@ impl EntryContext<'_, '_> {
     }
 
     pub(super) fn cancel(&mut self, task: &TaskId) -> Result<Reply, StateError> {
-        let Some(row) = task_row(self.view, task)? else { return Ok(unknown(task)) };
+        let Some(row) = self.task_row(task)? else { return Ok(unknown(task)) };
         let TaskRecord { state, changed_index, .. } = row.record;
         if state.is_final() {
             return Ok(Reply::Completed { task: *task, state, index: changed_index });
@@ -266,7 +271,7 @@ impl EntryContext<'_, '_> {
     /// Ends those of the attempts that still run with `error`; their tasks are pending at once.
     pub(super) fn end_attempts(&mut self, attempts: &[(TaskId, Fence)], error: &str) -> Result<(), StateError> {
         for (task, fence) in attempts {
-            let Some(mut row) = task_row(self.view, task)? else { continue };
+            let Some(mut row) = self.task_row(task)? else { continue };
             if row.record.state == TaskState::Assigned && row.record.fence == Some(*fence) {
                 row.record.error = Some(error.into());
                 self.retry_or_fail(row, true, 0);
@@ -278,7 +283,7 @@ impl EntryContext<'_, '_> {
     pub(super) fn expire(&mut self, leases: &[(TaskId, Fence)], tasks: &[TaskId]) -> Result<Reply, StateError> {
         self.end_attempts(leases, "the lease ran out")?;
         for task in tasks {
-            let Some(mut row) = task_row(self.view, task)? else { continue };
+            let Some(mut row) = self.task_row(task)? else { continue };
             if !row.record.state.is_final() && row.record.spec.not_after_ms <= self.meta.time_ms {
                 row.record.error.get_or_insert_with(|| "its time was over before it was done".into());
                 self.end(row, TaskState::TimedOut);
@@ -294,7 +299,7 @@ impl EntryContext<'_, '_> {
                 .get(8..)
                 .and_then(|id| id.try_into().ok())
                 .ok_or_else(|| StateError::Damaged { table: TASK_ENDS, reason: "a key that is no id".into() })?;
-            if let Some(row) = task_row(self.view, &TaskId(id))? {
+            if let Some(row) = self.task_row(&TaskId(id))? {
                 let TaskRecord { state, accepted_index, id, .. } = row.record;
                 self.view.delete(TASK_STATES, state_key(state, accepted_index, &id));
                 self.view.delete(TASKS, id.0);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::error::StateError;
+use super::{error::StateError, task_cache::TaskCache};
 
 /// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
@@ -34,12 +34,17 @@ type Changes = BTreeMap<&'static str, BTreeMap<Vec<u8>, Option<Vec<u8>>>>;
 pub struct Overlay<'a> {
     base: &'a dyn StateRead,
     changes: Changes,
+    pub(super) tasks: TaskCache,
 }
 
 impl<'a> Overlay<'a> {
     /// An overlay without changes.
     pub fn new(base: &'a dyn StateRead) -> Self {
-        Overlay { base, changes: BTreeMap::new() }
+        Self::with_cache(base, TaskCache::default())
+    }
+
+    pub(crate) fn with_cache(base: &'a dyn StateRead, tasks: TaskCache) -> Self {
+        Overlay { base, changes: BTreeMap::new(), tasks }
     }
 
     /// Sets a key.

@@ -1,0 +1,33 @@
+//! Readers that share the cache of task rows with the state machine.
+
+use super::*;
+
+#[test]
+fn a_cached_row_is_visible_only_while_the_tables_have_it() {
+    let mut machine = TestMachine::founded();
+    let (worker, task) = (machine.worker(2), machine.submit(1));
+    let (tables, cache) = (KvTables(machine.kv.clone()), TaskCache::enabled());
+    let reader = StateReader::with_cache(tables.clone(), cache.clone());
+    let state = || {
+        let record = reader.task(&task).unwrap();
+        assert_eq!(record, StateReader::new(&tables).task(&task).unwrap());
+        record.map(|record| record.state)
+    };
+
+    let requests = vec![Request::once(Command::Assign { task, node: worker, attempt: 1 })];
+    let mut view = Overlay::with_cache(&tables, cache);
+    machine.index += 1;
+    apply(&mut view, machine.index, &Entry { time_ms: START_MS, proposer: FOUNDER, requests }).unwrap();
+    assert_eq!(state(), Some(TaskState::Pending), "before the commit");
+    let mut batch = Batch::new();
+    tables::fill(&mut batch, view.into_changes());
+    machine.kv.commit(batch, Durability::Lazy).unwrap();
+    assert_eq!(state(), Some(TaskState::Assigned));
+
+    // These change the tables without the cache, as a snapshot does.
+    machine.one(Command::Cancel { task });
+    assert_eq!(state(), Some(TaskState::Cancelled));
+    machine.time_ms += 3 * TASK_KEPT_MS;
+    machine.one(Command::ForgetTasks { before_ms: machine.time_ms });
+    assert_eq!(state(), None);
+}
