@@ -184,8 +184,8 @@ impl RedbKv {
             let mut rows = txn.open_table(Table::new(name)).map_err(failed)?;
             for (key, value) in changes {
                 match value {
-                    Some(value) => drop(rows.insert(&key[..], &value[..]).map_err(failed)?),
-                    None => drop(rows.remove(&key[..]).map_err(failed)?),
+                    Some(value) => drop(rows.insert(&key.bytes[..], &value[..]).map_err(failed)?),
+                    None => drop(rows.remove(&key.bytes[..]).map_err(failed)?),
                 }
             }
         }

@@ -23,7 +23,9 @@ enum Change {
 const TABLES: [&str; 3] = ["a", "ab", "b"];
 
 fn key() -> impl Strategy<Value = Vec<u8>> {
-    proptest::collection::vec(prop_oneof![Just(0u8), Just(1), Just(0x61), Just(0xff)], 0..4)
+    let end = proptest::collection::vec(prop_oneof![Just(0u8), Just(1), Just(0x61), Just(0xff)], 0..4);
+    // A buffer compares the first 16 bytes as two numbers.
+    (prop_oneof![4 => Just(0), 1 => Just(7), 2 => Just(15)], end).prop_map(|(same, end)| [vec![1; same], end].concat())
 }
 
 fn bound() -> impl Strategy<Value = Bound<Vec<u8>>> {

@@ -13,11 +13,29 @@ use std::{
 use super::{Batch, Durability, Kv, KvPair, Op, RedbKv, is_empty_range};
 use crate::store::StoreError;
 
+/// A key in a [`Buffer`], ordered as its bytes. Most comparisons end with the inline prefix, without a cache miss.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    /// The first bytes, padded with zeros, as big-endian numbers.
+    prefix: (u64, u64),
+    pub(super) bytes: Box<[u8]>,
+}
+
+impl Key {
+    fn new(bytes: impl Into<Box<[u8]>>) -> Self {
+        let (bytes, mut padded) = (bytes.into(), [0; 16]);
+        let length = bytes.len().min(padded.len());
+        padded[..length].copy_from_slice(&bytes[..length]);
+        let number = u128::from_be_bytes(padded);
+        Key { prefix: ((number >> 64) as u64, number as u64), bytes }
+    }
+}
+
 /// Changes that are visible, but not yet in redb.
 #[derive(Default)]
 pub(super) struct Buffer {
     /// The newest values by table and key; `None` if removed.
-    pub(super) rows: BTreeMap<String, BTreeMap<Vec<u8>, Option<Vec<u8>>>>,
+    pub(super) rows: BTreeMap<String, BTreeMap<Key, Option<Vec<u8>>>>,
     /// The size of the changes, overwritten ones included.
     bytes: usize,
 }
@@ -43,12 +61,12 @@ impl Buffer {
                 Op::Delete { table, key } => (table, key, None),
                 Op::Clear { .. } => continue,
             };
-            self.rows.entry(table).or_default().insert(key, value);
+            self.rows.entry(table).or_default().insert(Key::new(key), value);
         }
     }
 
     pub(super) fn get(&self, table: &str, key: &[u8]) -> Option<&Option<Vec<u8>>> {
-        self.rows.get(table)?.get(key)
+        self.rows.get(table)?.get(&Key::new(key))
     }
 
     /// The `older` rows of a range with these changes.
@@ -58,19 +76,19 @@ impl Buffer {
         range: (Bound<&[u8]>, Bound<&[u8]>),
         older: impl Iterator<Item = Result<KvPair, StoreError>>,
     ) -> impl Iterator<Item = Result<KvPair, StoreError>> {
-        let changes = self.rows.get(table).map(|rows| rows.range::<[u8], _>(range));
+        let changes = self.rows.get(table).map(|rows| rows.range((range.0.map(Key::new), range.1.map(Key::new))));
         let (mut changes, mut older) = (changes.unwrap_or_default().peekable(), older.peekable());
         std::iter::from_fn(move || {
-            while let Some(&(key, value)) = changes.peek() {
+            while let Some(&(Key { bytes: key, .. }, value)) = changes.peek() {
                 match older.peek() {
-                    Some(Ok((old, _))) if old == key => drop(older.next()),
-                    Some(Ok((old, _))) if old < key => break,
+                    Some(Ok((old, _))) if old[..] == key[..] => drop(older.next()),
+                    Some(Ok((old, _))) if old[..] < key[..] => break,
                     Some(Err(_)) => break,
                     _ => {}
                 }
                 changes.next();
                 if let Some(value) = value {
-                    return Some(Ok((key.clone(), value.clone())));
+                    return Some(Ok((key.to_vec(), value.clone())));
                 }
             }
             older.next()
