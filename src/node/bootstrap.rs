@@ -1,13 +1,14 @@
 //! The bootstrap peers of a repo: the file `bootstrap`, one address a line. Without the file they are the profile's
 //! defaults.
 
-use std::{fs, io, path::Path};
+use std::{collections::HashSet, fs, io, path::Path, sync::PoisonError};
 
 use super::{Node, NodeError};
 use crate::{
-    base::Multiaddr,
+    base::{Multiaddr, spawn_blocking},
     config::ConfigError,
     net::{Connectivity, PUBLIC_BOOTSTRAP, SwarmKey},
+    store::write_atomic,
 };
 
 const FILE: &str = "bootstrap";
@@ -60,17 +61,32 @@ impl Node {
         Ok(read(self.repo().dir(), self.inner.connectivity.clone())?.bootstrap)
     }
 
-    /// Sets the bootstrap peers, also for later starts.
-    pub fn set_bootstrap_peers(&self, peers: Vec<Multiaddr>) -> Result<(), NodeError> {
-        let (file, part) = (self.repo().dir().join(FILE), self.repo().dir().join("bootstrap.part"));
-        let lines: String = peers.iter().map(|peer| format!("{peer}\n")).collect();
-        // Renamed, so that a reader never sees half of the list.
-        let written = fs::write(&part, lines).and_then(|()| fs::rename(&part, &file));
-        written.map_err(|e| ConfigError::File { file, reason: e.to_string() })?;
-        if let Ok(online) = self.online() {
-            online.net.discovery().set_bootstrap_peers(peers);
-        }
-        Ok(())
+    /// Changes the bootstrap peers, also for later starts; returns what `change` returns. Changes are durable, and run one
+    /// at a time.
+    pub async fn change_bootstrap_peers<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut Vec<Multiaddr>) -> T + Send + 'static,
+    ) -> Result<T, NodeError> {
+        let (node, file) = (self.clone(), self.repo().dir().join(FILE));
+        let failed = move |reason| NodeError::from(ConfigError::File { file: file.clone(), reason });
+        let stopped = failed("the node is stopping".into());
+        let changing = spawn_blocking(move || {
+            let _turn = node.inner.bootstrap_turn.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut peers = node.bootstrap_peers()?;
+            let (changed, mut seen) = (change(&mut peers), HashSet::new());
+            peers.retain(|peer| seen.insert(peer.clone()));
+            let lines: String = peers.iter().map(|peer| format!("{peer}\n")).collect();
+            // The node would not start again.
+            if lines.len() > MAX_BYTES {
+                return Err(failed(format!("it would have more than {MAX_BYTES} bytes; remove some peers")));
+            }
+            write_atomic(&node.repo().dir().join(FILE), lines.as_bytes()).map_err(|e| failed(e.to_string()))?;
+            if let Ok(online) = node.online() {
+                online.net.discovery().set_bootstrap_peers(peers);
+            }
+            Ok(changed)
+        });
+        changing.await.map_err(|_| stopped)?
     }
 }
 

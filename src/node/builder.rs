@@ -142,8 +142,19 @@ impl NodeBuilder {
             let content = with_block_timeout(Content::new(repo.clone(), None, None), &config);
             let (online, notices, connectivity) = (None, Vec::new(), self.connectivity);
             let runner = None;
-            let inner =
-                Inner { config, repo, content, metadata, tasks, online, notices, connectivity, storage, runner };
+            let inner = Inner {
+                config,
+                repo,
+                content,
+                metadata,
+                tasks,
+                online,
+                notices,
+                connectivity,
+                bootstrap_turn: Default::default(),
+                storage,
+                runner,
+            };
             return Ok(Node { inner: Arc::new(inner) });
         }
         match assemble(&config, &self.connectivity, (self.handlers, self.labels), &repo, &tasks).await {
@@ -164,8 +175,19 @@ impl NodeBuilder {
                 let (leftovers, runner) = (runner.clone(), Some(runner));
                 tasks.spawn("old results", async move { leftovers.release_old().await });
                 let (online, connectivity) = (Some(online), self.connectivity);
-                let inner =
-                    Inner { config, repo, content, metadata, tasks, online, notices, connectivity, storage, runner };
+                let inner = Inner {
+                    config,
+                    repo,
+                    content,
+                    metadata,
+                    tasks,
+                    online,
+                    notices,
+                    connectivity,
+                    bootstrap_turn: Default::default(),
+                    storage,
+                    runner,
+                };
                 let node = Node { inner: Arc::new(inner) };
                 if let Some(join) = join
                     && let Err(error) = node.join(&join).await

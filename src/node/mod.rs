@@ -59,6 +59,8 @@ struct Inner {
     online: Option<Online>,
     notices: Vec<String>,
     connectivity: Connectivity,
+    /// Held while the file of bootstrap peers changes.
+    bootstrap_turn: std::sync::Mutex<()>,
     storage: watch::Sender<Storage>,
     runner: Option<TaskRunner>,
 }

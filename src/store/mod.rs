@@ -27,7 +27,7 @@ pub use blocks::{BlockStat, Blocks, Compacted, Cursor, Damage, NewBlock, Removal
 pub use cache::CacheStat;
 pub(crate) use drop_behind::DropBehind;
 pub use error::StoreError;
-pub(crate) use files::sync_dir;
+pub(crate) use files::{sync_dir, write_atomic};
 pub use keys::Keys;
 pub use kv::{Batch, Durability, Kv, KvPair, MemoryKv};
 pub use migrate::Migration;

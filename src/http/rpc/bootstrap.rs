@@ -25,6 +25,7 @@ pub struct BootstrapReply {
 fn reply(peers: &[Multiaddr]) -> Json<BootstrapReply> {
     let mut peers: Vec<_> = peers.iter().map(ToString::to_string).collect();
     peers.sort_unstable();
+    peers.dedup();
     Json(BootstrapReply { peers })
 }
 
@@ -50,21 +51,18 @@ pub async fn add(State(node): State<Node>, Args(params): Args) -> Result<Json<Bo
         }
         added.push(address);
     }
-    let mut peers = node.bootstrap_peers()?;
-    peers.retain(|peer| !added.contains(peer));
-    peers.extend(added.iter().cloned());
-    node.set_bootstrap_peers(peers)?;
-    Ok(reply(&added))
+    append(&node, added).await
+}
+
+async fn append(node: &Node, added: Vec<Multiaddr>) -> Result<Json<BootstrapReply>, HttpError> {
+    let reply = reply(&added);
+    node.change_bootstrap_peers(|peers| peers.extend(added)).await?;
+    Ok(reply)
 }
 
 /// Adds those of the public network.
 pub async fn add_default(State(node): State<Node>) -> Result<Json<BootstrapReply>, HttpError> {
-    let added = public_bootstrap_peers();
-    let mut peers = node.bootstrap_peers()?;
-    peers.retain(|peer| !added.contains(peer));
-    peers.extend(added.iter().cloned());
-    node.set_bootstrap_peers(peers)?;
-    Ok(reply(&added))
+    append(&node, public_bootstrap_peers()).await
 }
 
 /// Removes peers: addresses, or `/p2p/PEER` for all addresses of one.
@@ -73,27 +71,26 @@ pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Json
         return remove_all(State(node)).await;
     }
     params.arg("peer")?;
-    let given: Vec<&str> = params.args().collect();
+    let given: Vec<String> = params.args().map(str::to_owned).collect();
     for text in &given {
         let id = text.strip_prefix("/p2p/").unwrap_or(text);
         if text.parse::<Multiaddr>().is_err() && cids::peer_named(id).is_none() {
             return Err(HttpError::invalid(format!("'{text}' is neither an address nor a peer ID")));
         }
     }
-    let listed = |peer: &Multiaddr| {
+    let listed = move |peer: &Multiaddr| {
         let (text, id) = (peer.to_string(), peer.iter().last().map(|part| part.to_string()).unwrap_or_default());
-        given.iter().any(|given| *given == text || *given == id || id.strip_prefix("/p2p/") == Some(given))
+        given.iter().any(|given| *given == text || *given == id || id.strip_prefix("/p2p/") == Some(given.as_str()))
     };
-    let (removed, left): (Vec<_>, Vec<_>) = node.bootstrap_peers()?.into_iter().partition(listed);
-    if !removed.is_empty() {
-        node.set_bootstrap_peers(left)?;
+    // Without a change no file is written, which would replace the profile's defaults.
+    if !node.bootstrap_peers()?.iter().any(&listed) {
+        return Ok(reply(&[]));
     }
-    Ok(reply(&removed))
+    let remove = move |peers: &mut Vec<Multiaddr>| peers.extract_if(.., |peer| listed(peer)).collect::<Vec<_>>();
+    Ok(reply(&node.change_bootstrap_peers(remove).await?))
 }
 
 /// Removes all.
 pub async fn remove_all(State(node): State<Node>) -> Result<Json<BootstrapReply>, HttpError> {
-    let removed = node.bootstrap_peers()?;
-    node.set_bootstrap_peers(Vec::new())?;
-    Ok(reply(&removed))
+    Ok(reply(&node.change_bootstrap_peers(std::mem::take).await?))
 }
