@@ -29,6 +29,8 @@ pub struct ReputationStore {
 struct Inner {
     table: Mutex<ReputationTable>,
     soft: Arc<dyn Kv>,
+    /// Held while records are saved, so that they reach the store in the order of their changes.
+    saving: Mutex<()>,
 }
 
 impl ReputationStore {
@@ -53,7 +55,7 @@ impl ReputationStore {
                 _ => break,
             }
         }
-        ReputationStore { inner: Arc::new(Inner { table: Mutex::new(table), soft }) }
+        ReputationStore { inner: Arc::new(Inner { table: Mutex::new(table), soft, saving: Mutex::default() }) }
     }
 
     /// Saves changed records every few seconds and when the tasks are stopped.
@@ -80,6 +82,7 @@ impl ReputationStore {
 
     /// Saves the records that changed since the last call; blocks on the store.
     pub fn save(&self) {
+        let _turn = self.inner.saving.lock().unwrap_or_else(PoisonError::into_inner);
         let dirty = self.table().take_dirty();
         if dirty.is_empty() {
             return;
@@ -93,6 +96,14 @@ impl ReputationStore {
         }
         if let Err(error) = self.inner.soft.commit(batch, Durability::Lazy) {
             tracing::warn!(%error, "reputation could not be saved; recent observations are lost at the next start");
+        }
+    }
+
+    /// As [`ReputationStore::save`], and makes the records durable.
+    pub(super) fn sync(&self) {
+        self.save();
+        if let Err(error) = self.inner.soft.sync() {
+            tracing::warn!(%error, "reputation could not be synced; a crash undoes recent bans");
         }
     }
 

@@ -16,7 +16,7 @@ use super::{
     reputation_store::ReputationStore,
 };
 use crate::{
-    base::{Cid, Multiaddr, PeerId, Tasks, time},
+    base::{Cid, Multiaddr, PeerId, Tasks, spawn_blocking, time},
     net::{Dht, Net},
     store::{Blocks, Kv},
 };
@@ -85,7 +85,6 @@ impl Routing {
     pub fn start(net: Net, soft: Arc<dyn Kv>, tasks: &Tasks) -> Routing {
         let reputation = ReputationStore::open(soft.clone());
         reputation.save_in_background(tasks);
-        reputation.blocked().into_iter().for_each(|(peer, _)| net.peers().block(peer));
         let (announce, intake) = mpsc::channel(INTAKE);
         let (roots, roots_seen) = watch::channel(None);
         let events = net.peers().subscribe();
@@ -103,7 +102,9 @@ impl Routing {
             provide_stat,
             tasks: tasks.clone(),
         };
-        Routing { inner: Arc::new(inner) }
+        let routing = Routing { inner: Arc::new(inner) };
+        routing.inner.reputation.blocked().into_iter().for_each(|(peer, _)| routing.block_while_banned(peer));
+        routing
     }
 
     /// Searches providers of `cid`: hinted peers, connected peers that delivered before, then the DHT. Each peer is
@@ -185,14 +186,25 @@ impl Routing {
     /// Bans a peer for this long: it may not connect, and gets no requests. Also after a restart.
     pub fn ban(&self, peer: PeerId, duration: Duration) {
         self.inner.reputation.ban(peer, time::unix_ms().saturating_add(duration.as_millis() as u64));
+        self.block_while_banned(peer);
+    }
+
+    fn block_while_banned(&self, peer: PeerId) {
         self.inner.net.peers().block(peer);
-        let routing = self.clone();
+        let (net, reputation) = (self.inner.net.clone(), self.inner.reputation.clone());
         self.inner.tasks.spawn("end of a ban", async move {
-            tokio::time::sleep(duration).await;
-            if !routing.inner.reputation.blocked().iter().any(|(other, _)| *other == peer) {
-                routing.inner.net.peers().unblock(peer);
+            while let Some((_, until_ms)) = reputation.blocked().into_iter().find(|(other, _)| *other == peer) {
+                tokio::time::sleep(Duration::from_millis(until_ms.saturating_sub(time::unix_ms()))).await;
             }
+            net.peers().unblock(peer);
         });
+    }
+
+    /// Writes bans and scores to the disk now, and not within seconds.
+    pub(crate) async fn sync(&self) {
+        let reputation = self.inner.reputation.clone();
+        // When the node stops, it saves them too.
+        let _ = spawn_blocking(move || reputation.sync()).await;
     }
 
     /// Ends the ban of a peer, whatever its reason; false when there is none.

@@ -30,3 +30,4 @@ mod rolling;
 mod rpc;
 mod several;
 mod steering;
+mod swarm;

@@ -100,13 +100,17 @@ pub async fn ban(State(node): State<Node>, Json(request): Json<BanRequest>) -> R
         return Err(HttpError::invalid("this is the node's own ID"));
     }
     let seconds = request.seconds.unwrap_or(BAN_SECONDS).min(MAX_BAN_SECONDS);
-    node.online()?.routing.ban(peer, Duration::from_secs(seconds));
+    let routing = &node.online()?.routing;
+    routing.ban(peer, Duration::from_secs(seconds));
+    routing.sync().await;
     Ok(Reply(BanReply { id: peer.to_string(), banned: true }))
 }
 
 /// Ends a ban, whatever its reason.
 pub async fn unban(State(node): State<Node>, Json(request): Json<BanRequest>) -> Result<Reply<BanReply>, HttpError> {
     let peer = peer(&request.peer)?;
-    node.online()?.routing.unban(&peer);
+    let routing = &node.online()?.routing;
+    routing.unban(&peer);
+    routing.sync().await;
     Ok(Reply(BanReply { id: peer.to_string(), banned: false }))
 }

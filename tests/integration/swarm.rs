@@ -1,0 +1,42 @@
+//! What an operator tells a daemon about its peers is kept: bootstrap peers and bans.
+
+use std::process::Stdio;
+
+use ipfs_kit::base::PeerId;
+
+use crate::common::{Daemon, Start, binary, eventually};
+
+#[test]
+fn bootstrap_peers_that_are_added_at_the_same_time_are_all_kept_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(folder.path(), &Start::default());
+    let own = daemon.address();
+    let peer = |_| format!("{}/p2p/{}", own.split_once("/p2p/").unwrap().0, PeerId::random());
+    let mut peers: Vec<String> = (0..24).map(peer).collect();
+    let add = |peer: &String| {
+        let mut command = binary();
+        command.args(["--api-url", &daemon.api, "bootstrap", "add", peer, peer]).stdout(Stdio::null());
+        command.spawn().unwrap()
+    };
+    let commands: Vec<_> = peers.iter().map(add).collect();
+    commands.into_iter().for_each(|mut command| assert!(command.wait().unwrap().success()));
+    peers.sort();
+    assert_eq!(daemon.json(&["bootstrap", "list"])["peers"], serde_json::json!(peers));
+    assert_eq!(std::fs::read_to_string(folder.path().join("bootstrap")).unwrap().lines().count(), peers.len());
+}
+
+#[test]
+fn a_ban_survives_a_crash_and_still_ends_in_time() {
+    let folder = tempfile::tempdir().unwrap();
+    let start = |name: &str| Daemon::start(&folder.path().join(name), &Start::default());
+    let (daemon, long, short, pardoned) = (start("own"), start("long"), start("short"), start("pardoned"));
+    for (peer, time) in [(&long, "1h"), (&pardoned, "1h"), (&short, "4s")] {
+        daemon.json(&["swarm", "ban", &peer.peer, "--for", time]);
+    }
+    daemon.json(&["swarm", "unban", &pardoned.peer]);
+    daemon.kill();
+    let daemon = start("own");
+    daemon.json(&["connect", &pardoned.address()]);
+    eventually("the short ban ends", || daemon.run(&["connect", &short.address()]).status.success().then_some(()));
+    assert!(daemon.fails(&["connect", &long.address()]).contains("block list"));
+}
