@@ -276,12 +276,15 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
     // A symbolic link stays; its target is changed.
     let path = path.canonicalize().unwrap_or(path);
     let failed = |e: std::io::Error| Failure::new(format!("the settings file {}: {e}", path.display()));
-    if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty() && !folder.exists()) {
+    let folder = folder_of(&path);
+    if !folder.exists() {
         return Err(Failure::new(format!(
             "there is no folder {}: make a repo with 'ipfs-kit init', or name another file with --config",
             folder.display()
         )));
     }
+    // Commands that run at once take turns. The lock is on the folder, because the file is replaced; some file systems have none.
+    let _turn = std::fs::File::open(folder).and_then(|folder| folder.lock().map(|()| folder));
     let text = match std::fs::read_to_string(&path) {
         Ok(text) => text,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => String::new(),
@@ -309,13 +312,14 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
     Ok(())
 }
 
+fn folder_of(file: &Path) -> &Path {
+    file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
 /// Writes a temporary file, syncs it and renames it, so that readers see the old file or the new one. Without
 /// `replace`, an existing file is an error.
 fn write_atomically(path: &Path, text: &str, replace: bool) -> std::io::Result<()> {
-    let folder = match path.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
-        _ => Path::new("."),
-    };
+    let folder = folder_of(path);
     let mut new = tempfile::Builder::new().prefix(".config-").tempfile_in(folder)?;
     new.write_all(text.as_bytes())?;
     if let Ok(old) = std::fs::metadata(path) {

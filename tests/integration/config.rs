@@ -283,3 +283,24 @@ fn a_member_joins_with_the_address_and_token_in_its_settings() {
     let said = Daemon::try_start(&sandbox.folder.path().join("other"), &start).err().expect("there is no token");
     assert!(said.contains("cluster.token_file"), "{said}");
 }
+
+#[test]
+fn settings_that_are_set_at_the_same_time_are_all_kept() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("settings.yaml");
+    let settings = [
+        ("tasks.memory", "1GiB"),
+        ("tasks.disk", "2GiB"),
+        ("tasks.processes", "9"),
+        ("storage.max", "3GiB"),
+        ("logging.level", "warn"),
+    ];
+    let set = |(key, value)| {
+        let mut command = binary();
+        command.arg("--config").arg(&file).args(["config", "set", key, value]).stdout(std::process::Stdio::null());
+        command.spawn().unwrap()
+    };
+    settings.map(set).into_iter().for_each(|mut command| assert!(command.wait().unwrap().success()));
+    let text = fs::read_to_string(&file).unwrap();
+    assert!(settings.iter().all(|(_, value)| text.contains(value)), "{text}");
+}
