@@ -7,10 +7,12 @@ use serde_json::json;
 
 use super::{
     output::{Context, Failure, Item, Listing},
+    resolve::cid_of,
     schema::json_help,
     task::with_waiting_line,
 };
 use crate::{
+    base::{Kind, time},
     cluster::replication::Pool,
     http::{
         Client,
@@ -57,7 +59,7 @@ Examples:
   ipfs-kit cluster pin add CID --wait      until it has the minimum of copies"))]
     Add {
         /// Roots of what is pinned
-        #[arg(value_name = "CID", required = true, value_parser = NonEmptyStringValueParser::new())]
+        #[arg(value_name = "CID[/PATH]", required = true, value_parser = NonEmptyStringValueParser::new())]
         cids: Vec<String>,
         #[command(flatten)]
         copies: CopyOptions,
@@ -70,7 +72,7 @@ Examples:
   ipfs-kit cluster pin rm CID"))]
     Rm {
         /// Roots of what is pinned
-        #[arg(value_name = "CID", required = true)]
+        #[arg(value_name = "CID[/PATH]", required = true)]
         cids: Vec<String>,
     },
     /// List what the cluster pins
@@ -82,7 +84,7 @@ Examples:
   ipfs-kit cluster pin status CID"))]
     Status {
         /// Root of what is pinned
-        #[arg(value_name = "CID")]
+        #[arg(value_name = "CID[/PATH]")]
         cid: String,
     },
     /// Try failed copies again now, not after the next pause
@@ -134,21 +136,66 @@ async fn status(client: &Client, cid: &str, wait_ms: u64) -> Result<ReplicasRepl
     client.get_json("/api/v1/cluster/pins/status", &[("cid", cid), ("wait_ms", &wait)]).await
 }
 
+/// Waits until a pin has its minimum of copies, at most as long as `--timeout` says.
+async fn replicated(client: &Client, context: &Context, cid: &str) -> Result<ReplicasReply, Failure> {
+    // Each request has the time limit too.
+    let wait_ms = context.timeout().map_or(WAIT_MS, |limit| WAIT_MS.min(limit.as_millis() as u64 / 2));
+    let began = time::now();
+    loop {
+        let status = status(client, cid, wait_ms).await?;
+        if status.replicated {
+            return Ok(status);
+        }
+        if let Some(limit) = context.timeout_or(None).filter(|limit| began.elapsed() >= *limit) {
+            return Err(Failure::new(format!("too few copies after {limit:?}; the pin stays.\n{}", text(&status))));
+        }
+    }
+}
+
+async fn cids_of(client: &Client, context: &Context, arguments: Vec<String>) -> Result<Vec<String>, ClientError> {
+    let mut cids = Vec::with_capacity(arguments.len());
+    for argument in arguments {
+        cids.push(cid_of(client, context, argument).await?);
+    }
+    Ok(cids)
+}
+
+/// Removes pins, and fails afterwards if some were unknown. The route takes those silently, so that calls can be repeated.
+async fn remove(client: &Client, context: &Context, cids: Vec<String>) -> Result<(), Failure> {
+    let (mut removed, mut unknown) = (Vec::new(), Vec::new());
+    let removing = async {
+        for cid in &cids {
+            match status(client, cid, 0).await {
+                Ok(_) => removed.push(cid.clone()),
+                Err(ClientError::Refused { kind: Kind::NotFound, .. }) => unknown.push(cid.as_str()),
+                Err(error) => return Err(error),
+            }
+        }
+        client.post_json::<ClusterPinsReply>("/api/v1/cluster/pins/rm", &json!({"cids": cids})).await
+    };
+    with_waiting_line(context, "the cluster's log", removing).await?;
+    let output = RemoveOutput { removed };
+    if !output.removed.is_empty() {
+        let lines = || output.removed.iter().map(|cid| format!("unpinned {cid}")).collect::<Vec<_>>().join("\n");
+        context.show(&output, lines)?;
+    }
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(format!(
+        "the cluster does not pin {}; 'ipfs-kit cluster pin ls' lists its pins",
+        unknown.join(", ")
+    )))
+}
+
 pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context) -> Result<(), Failure> {
     match command {
         ClusterPinCommand::Add { cids, copies, wait } => {
+            let cids = cids_of(client, context, cids).await?;
             let added = with_waiting_line(context, "the cluster's log", add(client, &cids, &copies)).await?;
             let mut pins = Vec::new();
             for cid in added.iter().filter(|_| wait) {
-                let copied = async {
-                    loop {
-                        let status = status(client, cid, WAIT_MS).await?;
-                        if status.replicated {
-                            return Ok::<_, ClientError>(status);
-                        }
-                    }
-                };
-                pins.push(with_waiting_line(context, "copies", copied).await?);
+                pins.push(with_waiting_line(context, "copies", replicated(client, context, cid)).await?);
             }
             let output = AddOutput { pins, added };
             context.show(&output, || match output.pins.is_empty() {
@@ -156,15 +203,7 @@ pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context)
                 false => output.pins.iter().map(text).collect::<Vec<_>>().join("\n"),
             })
         }
-        ClusterPinCommand::Rm { cids } => {
-            let body = json!({"cids": cids});
-            let removing = client.post_json::<ClusterPinsReply>("/api/v1/cluster/pins/rm", &body);
-            let output =
-                RemoveOutput { removed: with_waiting_line(context, "the cluster's log", removing).await?.cids };
-            context.show(&output, || {
-                output.removed.iter().map(|cid| format!("unpinned {cid}")).collect::<Vec<_>>().join("\n")
-            })
-        }
+        ClusterPinCommand::Rm { cids } => remove(client, context, cids_of(client, context, cids).await?).await,
         ClusterPinCommand::Ls => {
             let (mut listing, mut after) = (Listing::new(context), String::new());
             loop {
@@ -182,6 +221,7 @@ pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context)
             }
         }
         ClusterPinCommand::Status { cid } => {
+            let cid = cid_of(client, context, cid).await?;
             let status = with_waiting_line(context, "the leader's answer", status(client, &cid, 0)).await?;
             context.show(&status, || text(&status))
         }

@@ -3,6 +3,7 @@
 use std::num::NonZeroUsize;
 
 use clap::{Args, Subcommand};
+use tokio::sync::watch;
 
 use super::{
     daemon::Stop,
@@ -33,6 +34,7 @@ enum JobCommand {
 in a file called 'list'. The files of all results are merged into one folder, which is pinned; a result that is a file is called
 result-N there. Two different files of the same name are an error.
 The exit code is 1 if a task has failed; the results of the others are there all the same.
+With --timeout the job is cancelled when no task has ended for that long.
 
 Examples:
   ipfs-kit job run word-count --over CID
@@ -93,12 +95,22 @@ pub async fn run(args: JobArgs, context: &Context) -> Result<(), Failure> {
     let job = Job { kind, over, with, chunk, parallel, then, params, priority };
     let mut stop = Stop::listen()?;
     let line = Line::new(context, "reading the input".to_owned());
+    let progress = watch::Sender::new(0);
+    let stalled = async {
+        let (Some(limit), mut progress) = (context.timeout_or(None), progress.subscribe()) else {
+            return std::future::pending().await;
+        };
+        while tokio::time::timeout(limit, progress.changed()).await.is_ok() {}
+        let hint = "without --timeout it waits, and 'ipfs-kit task list' and 'task explain ID' say for what";
+        Failure::new(format!("no task has ended for {limit:?}, so the job is cancelled; {hint}"))
+    };
     let running = async {
         let mut events = node.client().clone().with_timeout(None).post_lines("/api/v1/jobs", &job).await?;
         loop {
             match events.next().await? {
                 Some(JobEvent::Progress(JobProgress { tasks: 0, .. })) => {}
                 Some(JobEvent::Progress(JobProgress { tasks, ended, seconds_left })) => {
+                    progress.send_if_modified(|before| std::mem::replace(before, ended) != ended);
                     let left = seconds_left.map(|seconds| format!(", about {seconds} s left")).unwrap_or_default();
                     line.set(format!("{ended} of {tasks} tasks have ended{left}"));
                 }
@@ -109,6 +121,7 @@ pub async fn run(args: JobArgs, context: &Context) -> Result<(), Failure> {
     };
     let output = tokio::select! {
         output = running => output,
+        failure = stalled => Err(failure),
         never = line.draw() => never,
         () = stop.wait() => Err(Failure::Stopped),
     }?;

@@ -9,7 +9,9 @@ use super::{
     pin::path_or_stdin,
     reach::{self, Need},
     schema::json_help,
+    task::with_waiting_line,
 };
+use crate::http::{Client, client::ClientError};
 
 /// Resolves a path to a CID.
 #[derive(Args, Debug)]
@@ -29,6 +31,15 @@ pub struct ResolveArgs {
 struct ResolveOutput {
     /// `/ipfs/CID`, and the rest of the path within that block
     path: String,
+}
+
+/// The CID of an argument `CID[/PATH]`, for routes that take no paths.
+pub async fn cid_of(client: &Client, context: &Context, argument: String) -> Result<String, ClientError> {
+    if !argument.contains('/') {
+        return Ok(argument);
+    }
+    let resolved = with_waiting_line(context, "the folders of the path", client.resolve(&argument)).await?;
+    Ok(resolved.trim_start_matches("/ipfs/").to_owned())
 }
 
 pub async fn run(args: ResolveArgs, context: &Context) -> Result<(), Failure> {

@@ -49,6 +49,33 @@ fn a_lost_workers_copies_are_made_elsewhere_and_serve_content() {
 }
 
 #[test]
+fn pins_are_named_by_paths_and_removing_an_unknown_one_fails() {
+    let cluster = Cluster::start(1, 0);
+    let (master, folder) = (&cluster.masters[0], tempfile::tempdir().unwrap());
+    std::fs::write(folder.path().join("file"), "pinned by its path").unwrap();
+    let root = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    let path = format!("{root}/file");
+    let cid = master.json(&["cluster", "pin", "add", &path])["added"][0].clone();
+    assert_ne!(cid, root.as_str());
+    assert_eq!(master.json(&["cluster", "pin", "status", &path])["cid"], cid);
+
+    let removal = master.run(&["cluster", "pin", "rm", &root, &path]);
+    assert!(!removal.status.success());
+    assert_eq!(String::from_utf8(removal.stdout).unwrap(), format!("unpinned {}\n", cid.as_str().unwrap()));
+    assert!(String::from_utf8(removal.stderr).unwrap().contains(&format!("does not pin {root}")));
+    assert_eq!(master.json(&["cluster", "pin", "ls"])["pins"], serde_json::json!([]));
+}
+
+#[test]
+fn a_wait_for_copies_of_missing_content_ends_at_its_time_limit() {
+    let cluster = Cluster::start(1, 0);
+    let (master, missing) = (&cluster.masters[0], "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nm");
+    let error = master.fails(&["cluster", "pin", "add", missing, "--wait", "--timeout", "4s"]);
+    assert!(error.contains("too few copies after 4s") && error.contains("0 of 2 copies"), "{error}");
+    assert_eq!(master.json(&["cluster", "pin", "ls"])["pins"][0]["cid"], missing);
+}
+
+#[test]
 fn a_member_that_leaves_keeps_its_copies_as_pins_of_its_own() {
     let cluster = Cluster::start(1, 1);
     let (master, worker) = (&cluster.masters[0], &cluster.workers[0]);

@@ -16,6 +16,7 @@ use super::{
     output::{self, Context, Failure},
     progress::SCREEN,
     reach::{self, Need},
+    resolve::cid_of,
     schema::json_help,
 };
 use crate::{
@@ -61,8 +62,8 @@ Examples:
     Submit {
         /// The kind of task: one of those below, or of the workers' own
         kind: String,
-        /// CID of the input
-        #[arg(value_name = "CID")]
+        /// The input: a CID, or a path below one
+        #[arg(value_name = "CID[/PATH]")]
         input: Option<String>,
         /// Wait for the outcome
         #[arg(long)]
@@ -151,6 +152,10 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
         TaskCommand::Submit { kind, input, wait, direct, params, needs, priority } => {
             let timeout_ms = context.timeout().map(|t| t.as_millis() as u64);
             let params = with_needs(params, &needs);
+            let input = match input {
+                Some(input) => Some(cid_of(client, context, input).await?),
+                None => None,
+            };
             let order = TaskOrder { kind, input, params, direct, timeout_ms, priority, wait_ms: None };
             let mut task = with_waiting_line(context, "a master to accept the task", submit(client, &order)).await?;
             if wait {
