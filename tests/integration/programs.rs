@@ -31,6 +31,13 @@ chain) # Each process starts the next and ends; the last one ends by itself.
 memory) tail /dev/zero ;;
 disk) mkdir input; dd if=/dev/zero of=input/zeros bs=1M count=40; sleep 1000 ;;
 burst) fallocate -l 40M output/zeros ;;
+sparse) truncate -s 1G output/holes ;;
+empty) cd tmp; seq 6000 | xargs touch ;;
+pipe) mkdir output/deep; mkfifo output/deep/pipe ;;
+replace) rmdir output; ln -s tmp output ;;
+bar) printf '10%%\r\033[2Jstopped\r\n'; exit 3 ;;
+group) trap "" TERM; kill 0; sleep 1; echo done >output/done ;;
+orphan) setsid sh -c 'echo $$ >"$0"; exec sleep 1000' "$2" & until [ -s "$2" ]; do :; done; kill -9 $PPID; sleep 1000 ;;
 fork) while :; do sleep 1000 & done ;;
 talk) echo begun; until [ -e "$2" ]; do sleep 0.05; done; echo "done, ünd so weiter" >&2 ;;
 hang) echo $$ >"$2"; trap "" TERM; while :; do sleep 1; done ;;
@@ -46,20 +53,23 @@ fn runs(file: &Path) -> bool {
 
 /// A cluster of one master, which runs the program, on a repo in `folder`.
 fn master(folder: &Path) -> Daemon {
+    master_of("", folder)
+}
+
+/// As [`master`], with another binary.
+fn master_of(binary: &str, folder: &Path) -> Daemon {
     let program = folder.join("program.sh");
     fs::write(&program, PROGRAM).unwrap();
-    let kinds = [
-        "upper", "words", "same", "lines", "fail", "escape", "chain", "memory", "disk", "burst", "fork", "talk", "hang",
-    ];
-    let lines: String = kinds
-        .iter()
+    let lines: String = PROGRAM
+        .lines()
+        .filter_map(|line| line.split_once(')').map(|(kind, _)| kind).filter(|kind| !kind.contains(' ')))
         .map(|kind| format!("    - {kind}=/bin/sh {} {kind} {}\n", program.display(), folder.join(kind).display()))
         .collect();
     let settings = folder.join("settings.yaml");
     let limits = "  time_limit: 20s\n  memory: 300MiB\n  disk: 20MiB\n  processes: 40\n";
     fs::write(&settings, format!("tasks:\n{limits}  handlers:\n{lines}    - absent=/no/such/program\n")).unwrap();
     let extra = vec!["--config", settings.to_str().unwrap()];
-    Daemon::start(&folder.join("repo"), &Start { extra, ..Start::default() })
+    Daemon::start(&folder.join("repo"), &Start { extra, program: binary, ..Start::default() })
 }
 
 #[test]
@@ -163,6 +173,65 @@ fn a_program_turns_files_into_files_within_its_limits() {
 }
 
 #[test]
+fn odd_files_and_odd_output_fail_a_task_with_a_readable_reason() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = master(folder.path());
+    daemon.json(&["cluster", "init"]);
+    let input = folder.path().join("input");
+    fs::create_dir_all(input.join("many")).unwrap();
+    (0..6_000).for_each(|n| fs::write(input.join(format!("many/{n}")), "").unwrap());
+    let many = format!("{}/many", daemon.json(&["add", "-r", input.to_str().unwrap()])["cid"].as_str().unwrap());
+    let cases = [
+        (&["sparse"][..], "wrote more than 20 MiB of files"),
+        (&["empty"], "wrote more than 20 MiB of files"),
+        (&["same", &many], "the input takes more than 20 MiB"),
+        (&["pipe"], "left output/deep/pipe, which is neither a file"),
+        (&["replace"], "removed or replaced the folder 'output'"),
+        (&["bar"], "exit status 3: \u{fffd}[2Jstopped"),
+    ];
+    let outcome = |task: &[&str]| daemon.run(&[&["task", "submit", "--wait"], task].concat()).stderr;
+    let outcomes = cases.map(|(task, why)| (task[0], why, String::from_utf8(outcome(task)).unwrap()));
+    let wrong: Vec<_> = outcomes.iter().filter(|(_, why, error)| !error.contains(why)).collect();
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn a_program_that_signals_its_process_group_completes() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = master(folder.path());
+    daemon.json(&["cluster", "init"]);
+    let task = daemon.json(&["task", "submit", "group", "--wait"]);
+    let task = daemon.json(&["task", "status", task["id"].as_str().unwrap()]);
+    assert!(task["attempts"] == 1 && task["result"].is_string(), "{task}");
+}
+
+#[test]
+fn a_killed_supervisor_leaves_no_process_of_its_attempt() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = master(folder.path());
+    daemon.json(&["cluster", "init"]);
+    let list = folder.path().join("list");
+    fs::write(&list, "one").unwrap();
+    let list = daemon.json(&["add", list.to_str().unwrap()]);
+    let job = daemon.run(&["job", "run", "orphan", "--over", list["cid"].as_str().unwrap(), "--parallel", "0"]);
+    assert!(!runs(&folder.path().join("orphan")));
+    let printed = String::from_utf8(job.stdout).unwrap();
+    assert!(printed.contains("supervisor of the task's program was ended from outside"), "{printed}");
+}
+
+#[test]
+fn programs_run_after_an_upgrade_has_removed_the_daemons_binary() {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let old = folder.path().join("ipfs-kit");
+    fs::hard_link(binary().get_program(), &old).unwrap();
+    let daemon = master_of(old.to_str().unwrap(), folder.path());
+    daemon.json(&["cluster", "init"]);
+    fs::remove_file(old).unwrap();
+    let error = daemon.fails(&["task", "submit", "fail", "--wait"]);
+    assert!(error.contains("not on my watch"), "{error}");
+}
+
+#[test]
 fn a_running_task_is_followed_explained_and_cancelled() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = master(folder.path());
@@ -201,6 +270,9 @@ fn a_running_task_is_followed_explained_and_cancelled() {
     job.kill().unwrap();
     job.wait().unwrap();
     assert!(daemon.fails(&["task", "watch", id]).contains("the task ended as cancelled"));
+    let error = daemon.fails(&["job", "run", "noop", "--over", &list, "--needs", "gpu", "--timeout", "1s"]);
+    assert!(error.contains("no task has ended for 1s"), "{error}");
+    eventually("its task is cancelled", || daemon.json(&["task", "list"])["tasks"].get(0).is_none().then_some(()));
 }
 
 #[test]

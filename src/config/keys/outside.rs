@@ -256,5 +256,9 @@ pub(in super::super) fn handler(text: &str) -> Result<(String, Vec<String>), Str
     if command.is_empty() {
         return Err(format!("names no program for the kind '{kind}'"));
     }
+    // It would be searched in the folder of the attempt.
+    if command[0].contains('/') && !command[0].starts_with('/') {
+        return Err(format!("has the program '{}'; give its absolute path, or a name in PATH", command[0]));
+    }
     Ok((kind.to_owned(), command))
 }

@@ -58,9 +58,14 @@ fn every_setting_changes_only_its_own_value() {
 fn a_handler_is_a_kind_and_a_command() {
     let command = ["/bin/thumb", "--size=9", "x"].map(str::to_owned).to_vec();
     assert_eq!(handler("thumbnail=/bin/thumb --size=9  x"), Ok(("thumbnail".to_owned(), command)));
-    for (bad, why) in
-        [("thumbnail", "KIND=PROGRAM"), ("Thumb nail=x", "lower-case"), ("a=", "no program"), ("=x", "1 to 64")]
-    {
+    for (bad, why) in [
+        ("thumbnail", "KIND=PROGRAM"),
+        ("Thumb nail=x", "lower-case"),
+        ("a=", "no program"),
+        ("=x", "1 to 64"),
+        ("a=./x", "absolute path"),
+        ("a=~/x", "absolute path"),
+    ] {
         let error = handler(bad).unwrap_err();
         assert!(error.contains(why), "{bad}: {error}");
     }

@@ -1,6 +1,9 @@
-//! The descendants of this process, as `/proc` lists them.
+//! The processes of an attempt, as `/proc` lists them.
 
-use std::{collections::HashMap, fs, io};
+use std::{
+    collections::{HashMap, HashSet},
+    fs, io,
+};
 
 use rustix::process::{Pid, Signal, getpid, kill_process};
 
@@ -26,16 +29,38 @@ fn parse(stat: &str) -> Option<Process> {
     Some(Process { parent, dead: matches!(state, "Z" | "X") })
 }
 
-/// The living descendants; with `stop` those that are children of this process are stopped as soon as they are found.
-fn living(stop: bool) -> io::Result<Vec<Pid>> {
+/// Which processes are meant, each with its descendants.
+#[derive(Clone, Copy)]
+pub enum Roots<'a> {
+    /// The children of this process.
+    Children,
+    /// The processes that were started with one of these `NAME=VALUE` in their environment.
+    Environment(&'a [Vec<u8>]),
+}
+
+impl Roots<'_> {
+    fn include(self, pid: i32, process: &Process, own: i32) -> bool {
+        match self {
+            Roots::Children => process.parent == own,
+            Roots::Environment(wanted) => fs::read(format!("/proc/{pid}/environ"))
+                .is_ok_and(|all| all.split(|byte| *byte == 0).any(|found| wanted.iter().any(|one| one == found))),
+        }
+    }
+}
+
+/// The living roots and their descendants; with `stop` the roots are stopped as soon as they are found.
+fn living(roots: Roots<'_>, stop: bool) -> io::Result<Vec<Pid>> {
     let own = getpid().as_raw_nonzero().get();
-    let mut all = HashMap::new();
+    let (mut all, mut tops) = (HashMap::new(), HashSet::new());
     for entry in fs::read_dir("/proc")? {
         let Some(pid) = entry?.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else { continue };
         // It may have ended meanwhile.
         if let Some(process) = fs::read_to_string(format!("/proc/{pid}/stat")).ok().and_then(|stat| parse(&stat)) {
-            if let (true, Some(child)) = (stop && process.parent == own, Pid::from_raw(pid)) {
-                send(child, Signal::STOP);
+            if roots.include(pid, &process, own) {
+                if let (true, Some(root)) = (stop, Pid::from_raw(pid)) {
+                    send(root, Signal::STOP);
+                }
+                tops.insert(pid);
             }
             all.insert(pid, process);
         }
@@ -44,7 +69,7 @@ fn living(stop: bool) -> io::Result<Vec<Pid>> {
         // Bounded: the list is no snapshot, and could hold a loop.
         for _ in 0..all.len() {
             match all.get(&pid) {
-                Some(process) if process.parent == own => return true,
+                Some(_) if tops.contains(&pid) => return true,
                 Some(process) => pid = process.parent,
                 None => return false,
             }
@@ -55,9 +80,9 @@ fn living(stop: bool) -> io::Result<Vec<Pid>> {
     Ok(found.filter_map(|(pid, _)| Pid::from_raw(*pid)).collect())
 }
 
-/// What the living descendants use.
+/// What the living descendants of this process use.
 pub fn usage() -> io::Result<Usage> {
-    let living = living(false)?;
+    let living = living(Roots::Children, false)?;
     // `/proc/PID/statm` counts pages: all, resident, and those of the latter that are files or shared.
     let own_pages = |pid: &Pid| {
         let text = fs::read_to_string(format!("/proc/{}/statm", pid.as_raw_nonzero())).ok()?;
@@ -68,16 +93,17 @@ pub fn usage() -> io::Result<Usage> {
     Ok(Usage { processes: living.len() as u64, memory: pages * rustix::param::page_size() as u64 })
 }
 
-/// Sends SIGKILL to every descendant that it finds. They are stopped first, so that none starts others meanwhile.
-pub fn kill() -> io::Result<()> {
+/// Sends SIGKILL to the roots and their descendants; returns how many they were. They are stopped first, so that none starts
+/// others meanwhile.
+pub fn kill(roots: Roots<'_>) -> io::Result<usize> {
     let mut stopped = 0;
     loop {
         // In a chain of processes that each start the next and end, one is only caught at once.
-        let living = living(true)?;
+        let living = living(roots, true)?;
         // A process that was started before its parent was stopped is in the next list.
         if living.len() == stopped {
             living.iter().for_each(|pid| send(*pid, Signal::KILL));
-            return Ok(());
+            return Ok(stopped);
         }
         living.iter().for_each(|pid| send(*pid, Signal::STOP));
         stopped = living.len();

@@ -16,6 +16,19 @@ use crate::{
 
 /// How often disk space is measured.
 const MEASURE_DISK: Duration = Duration::from_secs(1);
+/// The least disk space that a file or folder counts as, in bytes: empty ones use up inodes.
+const ENTRY_BYTES: u64 = 4096;
+
+/// What a program has left in its output folder.
+pub enum Output {
+    Empty,
+    /// Files of this many bytes, their holes included.
+    Files(u64),
+    /// A pipe, socket or device, by its path in the attempt's folder.
+    Special(PathBuf),
+    /// The folder is gone, or something else has its name.
+    Replaced,
+}
 
 /// The folder of an attempt. Removed when dropped, unless a supervisor has it: that one removes it then.
 pub struct Folder {
@@ -57,8 +70,8 @@ impl Folder {
     /// Makes the input's files read-only.
     pub async fn protect_input(&self) -> Result<(), WorkError> {
         self.blocking(|path| {
-            files(&path.join("input"), &mut |file, found| {
-                if found.is_symlink() {
+            entries(&path.join("input"), &mut |file, found| {
+                if !found.is_file() {
                     return Ok(());
                 }
                 let executable = found.permissions().mode() & 0o111;
@@ -81,8 +94,27 @@ impl Folder {
         Ok(())
     }
 
-    pub async fn output_is_empty(&self) -> Result<bool, WorkError> {
-        self.blocking(|path| Ok(fs::read_dir(path.join("output"))?.next().is_none())).await
+    pub async fn inspect_output(&self) -> Result<Output, WorkError> {
+        self.blocking(|path| {
+            let output = path.join("output");
+            if !fs::symlink_metadata(&output).is_ok_and(|found| found.is_dir()) {
+                return Ok(Output::Replaced);
+            }
+            if fs::read_dir(&output)?.next().is_none() {
+                return Ok(Output::Empty);
+            }
+            let (mut bytes, mut special) = (0u64, None);
+            entries(&output, &mut |entry, found| {
+                if found.is_file() {
+                    bytes = bytes.saturating_add(found.len());
+                } else if !found.is_dir() && !found.is_symlink() {
+                    special = entry.strip_prefix(path).ok().map(Path::to_owned);
+                }
+                Ok(())
+            })?;
+            Ok(special.map_or(Output::Files(bytes), Output::Special))
+        })
+        .await
     }
 
     /// Notes whether a supervisor has the folder.
@@ -120,30 +152,29 @@ pub fn remove(path: &Path) {
     }
 }
 
-/// The disk space of the files in `folder`, in bytes.
+/// The disk space of what is in `folder`, in bytes.
 pub fn disk_space(folder: &Path) -> u64 {
-    let mut blocks = 0;
+    let mut bytes = 0;
     for part in fs::read_dir(folder).into_iter().flatten().flatten() {
         // Files may go while they are counted.
-        let _ = files(&part.path(), &mut |_, found| {
-            blocks += found.blocks();
+        let _ = entries(&part.path(), &mut |_, found| {
+            bytes += ENTRY_BYTES.max(found.blocks() * 512);
             Ok(())
         });
     }
-    blocks * 512
+    bytes
 }
 
-/// Calls `visit` for every file below `path`, or for `path` itself; follows no symbolic links.
-pub fn files(path: &Path, visit: &mut dyn FnMut(&Path, &fs::Metadata) -> std::io::Result<()>) -> std::io::Result<()> {
+/// Calls `visit` for `path` and everything below it; follows no symbolic links.
+fn entries(path: &Path, visit: &mut dyn FnMut(&Path, &fs::Metadata) -> std::io::Result<()>) -> std::io::Result<()> {
     let mut open = vec![path.to_owned()];
     while let Some(path) = open.pop() {
         let found = fs::symlink_metadata(&path)?;
+        visit(&path, &found)?;
         if found.is_dir() {
             for entry in fs::read_dir(&path)? {
                 open.push(entry?.path());
             }
-        } else {
-            visit(&path, &found)?;
         }
     }
     Ok(())

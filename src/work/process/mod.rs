@@ -10,6 +10,7 @@ mod printed;
 mod supervisor;
 
 use std::{
+    os::unix::ffi::OsStrExt,
     path::Path,
     process::{ExitCode, Stdio},
     time::Duration,
@@ -23,7 +24,8 @@ use tokio::{
 
 pub(super) use self::printed::{Printer, printed};
 use self::{
-    folder::Folder,
+    descendants::Roots,
+    folder::{Folder, Output},
     supervisor::{End, Job, Verdict},
 };
 use super::{TaskContext, TaskHandler, TaskResult, WorkError};
@@ -37,6 +39,11 @@ use crate::{
 const TRY_ELSEWHERE: i32 = 75;
 /// Longest answer of a supervisor, in bytes.
 const MAX_VERDICT_BYTES: u64 = 64 * 1024;
+/// The environment variables that name the folder `tmp` of an attempt.
+const TMP_VARIABLES: [&str; 2] = ["HOME", "TMPDIR"];
+/// How often, and with which pause, the processes of a killed supervisor are killed until none is left.
+const KILL_ROUNDS: u32 = 500;
+const KILL_PAUSE: Duration = Duration::from_millis(10);
 
 /// Limits for one attempt, with all processes that the program starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,19 +90,33 @@ impl ProcessHandler {
             folder.protect_input().await?;
         }
         let Verdict { end, tail } = self.supervise(&folder, &context).await?;
-        let last = tail.trim_end().lines().next_back().unwrap_or_default().trim();
+        // Progress bars end their lines with a carriage return.
+        let last = printable(tail.trim_end().rsplit(['\n', '\r']).next().unwrap_or_default().trim());
         let said = if last.is_empty() { String::new() } else { format!(": {last}") };
         let program = &self.command[0];
         let failed = |retryable, message| Err(WorkError::Failed { message, retryable });
+        let too_large = || failed(false, format!("{program} wrote more than {} of files", size(self.limits.disk)));
         match end {
-            End::Exited(0) => output(&folder, &context).await,
+            End::Exited(0) => match folder.inspect_output().await? {
+                Output::Empty => Ok(TaskResult::default()),
+                // Holes take no disk space, but adding them takes time.
+                Output::Files(bytes) if bytes > self.limits.disk => too_large(),
+                Output::Files(_) => add_output(&folder, &context).await,
+                Output::Special(path) => {
+                    let path = printable(&path.to_string_lossy());
+                    failed(false, format!("{program} left {path}, which is neither a file, a folder nor a link"))
+                }
+                Output::Replaced => {
+                    failed(false, format!("{program} removed or replaced the folder 'output'; it has to write into it"))
+                }
+            },
             End::Exited(code) => {
                 failed(code == TRY_ELSEWHERE, format!("{program} ended with exit status {code}{said}"))
             }
             End::Signal(signal) => failed(true, format!("{program} was ended by signal {signal}{said}")),
             End::Memory => failed(true, format!("{program} used more than {} of memory", size(self.limits.memory))),
             End::Processes => failed(false, format!("{program} started more than {} processes", self.limits.processes)),
-            End::Disk => failed(false, format!("{program} wrote more than {} of files", size(self.limits.disk))),
+            End::Disk => too_large(),
             End::Time => {
                 failed(false, format!("{program} ran for more than {} s{said}", self.limits.time.as_secs_f32()))
             }
@@ -121,11 +142,14 @@ impl ProcessHandler {
             Some(stdout) => stdout.take(MAX_VERDICT_BYTES).read_to_string(&mut answer).await,
             None => Ok(0),
         };
-        supervisor.wait().await.map_err(|e| internal("does not end", e))?;
+        let status = supervisor.wait().await.map_err(|e| internal("does not end", e))?;
         drop(lifeline);
         folder.lend(false);
+        if !status.success() {
+            kill_orphans(here).await?;
+        }
         read.map_err(|e| internal("does not answer", e))?;
-        serde_json::from_str(&answer).map_err(|e| internal("was killed", e))
+        serde_json::from_str(&answer).map_err(|_| internal("was ended from outside, or failed", status))
     }
 }
 
@@ -141,24 +165,41 @@ pub fn run_supervisor() -> Option<ExitCode> {
 }
 
 fn start(here: &Path, job: &str, context: &TaskContext) -> std::io::Result<Child> {
-    let mut command = Command::new(std::env::current_exe()?);
-    command.args([supervisor::ARGUMENT, job]).current_dir(here).env_clear();
+    // Not the binary's path, where an upgrade may have put another one or none.
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0(supervisor::NAME).args([supervisor::ARGUMENT, job]).current_dir(here).env_clear();
     // A process group of its own, so that Ctrl-C in the daemon's terminal does not reach it.
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit()).process_group(0);
     if let Some(path) = std::env::var_os("PATH") {
         command.env("PATH", path);
     }
-    command.envs([("HOME", here.join("tmp")), ("TMPDIR", here.join("tmp"))]);
+    command.envs(TMP_VARIABLES.map(|name| (name, here.join("tmp"))));
     command.envs([("LANG", "C.UTF-8"), ("IPFS_KIT_KIND", &context.kind)]);
     command.env("IPFS_KIT_TASK", context.task.to_string()).env("IPFS_KIT_FENCE", context.fence.to_string());
     command.spawn()
 }
 
-/// Adds the content of the output folder; nothing if it is empty.
-async fn output(folder: &Folder, context: &TaskContext) -> Result<TaskResult, WorkError> {
-    if folder.output_is_empty().await? {
-        return Ok(TaskResult::default());
+/// Kills the processes of an attempt whose supervisor has died. Only their environment still tells them from others.
+async fn kill_orphans(here: &Path) -> Result<(), WorkError> {
+    let marks = TMP_VARIABLES.map(|name| [name.as_bytes(), b"=", here.join("tmp").as_os_str().as_bytes()].concat());
+    for _ in 0..KILL_ROUNDS {
+        let marks = marks.clone();
+        let killing = crate::base::spawn_blocking(move || descendants::kill(Roots::Environment(&marks)));
+        if killing.await.map_err(|_| WorkError::Stopped)?.map_err(|e| io(Path::new("/proc"), e))? == 0 {
+            break;
+        }
+        tokio::time::sleep(KILL_PAUSE).await;
     }
+    Ok(())
+}
+
+/// Text of a program for an error, which terminals on other machines show.
+fn printable(text: &str) -> String {
+    text.replace('\t', " ").replace(char::is_control, "\u{fffd}")
+}
+
+/// Adds the content of the output folder.
+async fn add_output(folder: &Folder, context: &TaskContext) -> Result<TaskResult, WorkError> {
     let options = AddOptions { pin: false, hidden: true, hold: Some(context.owner.clone()), ..AddOptions::default() };
     let path = folder.output();
     let added = context.content.add_path(&path, true, options).boxed().await?;

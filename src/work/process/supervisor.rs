@@ -26,10 +26,16 @@ use tokio::{
     time::{MissedTickBehavior, interval, sleep},
 };
 
-use super::{descendants, folder, printed::Writer};
+use super::{
+    descendants::{self, Roots},
+    folder,
+    printed::Writer,
+};
 
 /// The first argument of a supervisor; the second is its [`Job`] in JSON.
 pub const ARGUMENT: &str = "supervise-task";
+/// The name of its process. Under the daemon's, `pkill -9 ipfs-kit` would kill both and leave the program running.
+pub const NAME: &str = "task-supervisor";
 /// How often memory and processes are measured, and every how many times the disk space.
 const MEASURE: Duration = Duration::from_millis(200);
 const DISK_EVERY: u32 = 5;
@@ -104,6 +110,8 @@ pub fn run_if_asked() -> Option<ExitCode> {
 /// Runs the program; `None` when the attempt was cancelled. Afterwards none of its processes is left.
 async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
     set_child_subreaper(Some(getpid()))?;
+    // Programs can run without it.
+    let _ = std::fs::write("/proc/self/comm", NAME);
     // A crash must not fill the disk.
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
     let mut lifeline = pipe::Receiver::from_owned_fd(std::io::stdin().as_fd().try_clone_to_owned()?)?;
@@ -115,7 +123,8 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
     let (printed, output) = std::io::pipe()?;
     let mut command = tokio::process::Command::new(&job.command[0]);
     command.args(&job.command[1..]).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-    let started = command.spawn();
+    // A process group of its own: scripts end their children by `kill 0`.
+    let started = command.process_group(0).spawn();
     // Its copies of the pipe would keep the reader waiting.
     drop(command);
     let mut child = match started {
@@ -168,7 +177,7 @@ async fn kill_all() -> std::io::Result<()> {
             Err(Errno::CHILD) => return Ok(()),
             Ok(Some(_)) => {}
             Ok(None) | Err(Errno::INTR) => {
-                descendants::kill()?;
+                descendants::kill(Roots::Children)?;
                 sleep(Duration::from_millis(1)).await;
             }
             Err(error) => return Err(error.into()),
