@@ -108,7 +108,11 @@ pub async fn run(command: MemberCommand, client: &Client, context: &Context) -> 
         _ => {
             let reply: ChangedMember =
                 with_waiting_line(context, "the cluster's log", client.post_json(route, &body)).await?;
-            context.show(&reply, || format!("{} {} {}", reply.peer, reply.role, reply.state))
+            context.show(&reply, || match reply.role {
+                // The state is that of its former membership: leechers have none.
+                Role::Leecher => format!("{} {}", reply.peer, reply.role),
+                _ => format!("{} {} {}", reply.peer, reply.role, reply.state),
+            })
         }
     }
 }

@@ -119,7 +119,14 @@ impl Cluster {
         let ctx = self.ctx()?;
         let side = ctx.master("transfer the leadership")?;
         let to = match to {
-            Some(name) => Some(find(&ctx, side, name).await?.node),
+            Some(name) => match find(&ctx, side, name).await? {
+                Member { node, role: Role::Master, .. } => Some(node),
+                Member { role, .. } => {
+                    let why =
+                        format!("{name} is a {role}, and only masters lead; 'ipfs-kit cluster set-role' makes it one");
+                    return Err(refused(Kind::Conflict, why));
+                }
+            },
             None => None,
         };
         let before = side.raft.status().leader;

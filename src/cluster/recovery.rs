@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     base::{HasKind, Kind, Multiaddr, PeerId, Role, cbor, frame, time},
-    store::Repo,
+    store::{Repo, sync_dir},
 };
 
 use super::{
@@ -56,7 +56,8 @@ fn io_error(path: &Path) -> impl Fn(io::Error) -> ClusterError + '_ {
 }
 
 fn damaged(path: &Path, reason: &str) -> ClusterError {
-    ClusterError::Membership { path: path.display().to_string(), reason: reason.into() }
+    let message = format!("{} cannot be restored: {reason}; use another backup", path.display());
+    ClusterError::Refused { kind: Kind::Corrupt, message }
 }
 
 /// Saves the membership of the only master of the new epoch.
@@ -113,9 +114,11 @@ impl Cluster {
                 out.write_all(&frame::encode(&head).map_err(io::Error::other)?)?;
                 io::copy(&mut File::open(&snapshot)?, &mut out)?;
                 out.sync_all()?;
+                std::path::absolute(&to)?.parent().map_or(Ok(()), sync_dir)?;
                 out.metadata().map(|found| found.len())
             };
-            write().map_err(io_error(&to))
+            // A part of a backup would pass for a whole one.
+            write().inspect_err(|_| drop(fs::remove_file(&to))).map_err(io_error(&to))
         });
         writing.await.map_err(|_| ClusterError::Stopped)?
     }
@@ -123,7 +126,7 @@ impl Cluster {
     /// Makes the node whose repo this is the only master of the cluster in a backup. No node may have the repo open.
     ///
     /// # Errors
-    /// [`ClusterError::AlreadyMember`]; [`ClusterError::Membership`] for a damaged backup; errors of the disk.
+    /// [`ClusterError::AlreadyMember`]; [`ClusterError::Refused`] for a damaged backup; errors of the disk.
     pub async fn restore(repo: &Repo, backup: &Path) -> Result<Recovery, ClusterError> {
         if let Some(MemberFile { cluster, role, .. }) = member_file::load(repo.dir())? {
             return Err(ClusterError::AlreadyMember { cluster, role });
@@ -162,6 +165,10 @@ fn member(repo: &Repo, me: &MasterInfo) -> MemberInfo {
 /// Puts a backup's snapshot into a repo; returns its key and timers.
 fn unpack(repo: &Repo, backup: &Path) -> Result<(ClusterKey, Option<Timing>), ClusterError> {
     let mut from = File::open(backup).map_err(io_error(backup))?;
+    let unreadable = |error: io::Error| match error.kind() {
+        io::ErrorKind::UnexpectedEof => damaged(backup, "it is cut off"),
+        _ => damaged(backup, &error.to_string()),
+    };
     let mut start = [0; 12];
     from.read_exact(&mut start).map_err(|_| damaged(backup, "it is no backup of a cluster"))?;
     let (magic, length) = start.split_at(MAGIC.len());
@@ -170,7 +177,7 @@ fn unpack(repo: &Repo, backup: &Path) -> Result<(ClusterKey, Option<Timing>), Cl
         return Err(damaged(backup, "it is no backup of a cluster, or one of a newer ipfs-kit"));
     }
     let mut head = vec![0; length];
-    from.read_exact(&mut head).map_err(io_error(backup))?;
+    from.read_exact(&mut head).map_err(unreadable)?;
     let head: Head = cbor::from_slice(&head, MAX_HEAD_BYTES).map_err(|e| damaged(backup, &e.to_string()))?;
     let key = ClusterKey::from_bytes(&head.key).ok_or_else(|| damaged(backup, "it holds no key"))?;
     let to = repo.dir().join(SNAPSHOT);
@@ -181,6 +188,6 @@ fn unpack(repo: &Repo, backup: &Path) -> Result<(ClusterKey, Option<Timing>), Cl
         out.sync_all()
     };
     write().map_err(io_error(&to))?;
-    raft::check_snapshot(&to).map_err(|e| damaged(backup, &e.to_string()))?;
+    raft::check_snapshot(&to).map_err(unreadable)?;
     Ok((key, head.timing))
 }

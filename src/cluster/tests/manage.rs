@@ -47,6 +47,11 @@ async fn three() -> [Node; 3] {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_passes_the_leadership_on_and_leaves() {
     let [first, second, third] = three().await;
+    let worker = Node::joined(&second, Role::Worker).await;
+    let error = second.cluster.transfer_leader(Some(&peer(&worker))).await.unwrap_err();
+    assert!(error.to_string().contains("is a worker, and only masters lead"), "{error}");
+    worker.cluster.leave(false).await.unwrap();
+    worker.stop().await;
     // Any master may be asked, and any voter may lead.
     let leader = second.cluster.transfer_leader(Some(&peer(&third))).await.unwrap();
     assert_eq!(leader, third.net.local_peer());

@@ -77,9 +77,9 @@ async fn a_new_master_is_made_from_a_backup() {
     let bytes = std::fs::read(&backup).unwrap();
     let cut = folder.path().join("cut");
     std::fs::write(&cut, &bytes[..bytes.len() - 1]).unwrap();
-    for bad in [&cut, &dir.path().join("version")] {
+    for (bad, why) in [(&cut, "it is cut off"), (&dir.path().join("version"), "it is no backup")] {
         let error = Cluster::restore(&new, bad).await.unwrap_err();
-        assert!(matches!(error, ClusterError::Membership { .. }), "{error}");
+        assert!(error.kind() == Kind::Corrupt && error.to_string().contains(why), "{error}");
     }
     assert_eq!(Cluster::restore(&new, &backup).await.unwrap().removed.len(), 1);
     assert_eq!(Cluster::restore(&new, &backup).await.unwrap_err().kind(), Kind::Conflict);

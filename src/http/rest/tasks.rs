@@ -395,8 +395,7 @@ fn id(params: &Params) -> Result<TaskId, HttpError> {
 }
 
 fn parse_id(text: &str) -> Result<TaskId, HttpError> {
-    let wrong = |e| HttpError::invalid(format!("'{text}' is no task id: {e}"));
-    text.parse().map_err(wrong)
+    text.parse::<TaskId>().map_err(|error| HttpError::invalid(error.to_string()))
 }
 
 fn receipt_reply(receipt: &Receipt) -> TaskReply {
