@@ -38,8 +38,10 @@ done
 # whereas libp2p-mdns reads the additional records as specified.
 ip -n "$NET-second" route add 224.0.0.0/4 dev kit-second
 connected() { rpc first swarm/peers | grep "${ID_OF[second]}"; }
-meet() { MDNS=true restart first second && within 30 connected; }
-check "they meet by mDNS" meet
+meet() { MDNS=true restart "$@" && within 30 connected; }
+check "they meet by mDNS" meet first second
+check "also if $PEER starts later" meet second
+check "also if ours starts later" meet first
 
 # Both are DHT servers. The writer of a record stops before it is read, so that the reader has it from the other's store.
 announce() { add "$1" 100 && within 30 provides "$1" "$2"; } # PROVIDER READER
