@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     base::{PeerId, Tasks, random, time},
-    store::{Batch, Durability, Kv},
+    store::{Batch, Durability, Kv, StoreError},
 };
 
 const TABLE: &str = "reputation";
@@ -82,10 +82,16 @@ impl ReputationStore {
 
     /// Saves the records that changed since the last call; blocks on the store.
     pub fn save(&self) {
+        if let Err(error) = self.commit() {
+            tracing::warn!(%error, "reputation could not be saved; recent observations are lost at the next start");
+        }
+    }
+
+    fn commit(&self) -> Result<(), StoreError> {
         let _turn = self.inner.saving.lock().unwrap_or_else(PoisonError::into_inner);
         let dirty = self.table().take_dirty();
         if dirty.is_empty() {
-            return;
+            return Ok(());
         }
         let mut batch = Batch::new();
         for (key, value) in dirty {
@@ -94,17 +100,18 @@ impl ReputationStore {
                 None => batch.delete(TABLE, key),
             }
         }
-        if let Err(error) = self.inner.soft.commit(batch, Durability::Lazy) {
-            tracing::warn!(%error, "reputation could not be saved; recent observations are lost at the next start");
-        }
+        self.inner.soft.commit(batch, Durability::Lazy)
     }
 
     /// As [`ReputationStore::save`], and makes the records durable.
-    pub(super) fn sync(&self) {
-        self.save();
-        if let Err(error) = self.inner.soft.sync() {
-            tracing::warn!(%error, "reputation could not be synced; a crash undoes recent bans");
+    pub(super) fn sync(&self) -> Result<(), StoreError> {
+        self.commit()?;
+        self.inner.soft.sync()?;
+        if self.inner.soft.drops_writes() {
+            let reason = "its folder cannot be written; the daemon's log says why".into();
+            return Err(StoreError::Engine { engine: "soft", reason });
         }
+        Ok(())
     }
 
     fn table(&self) -> MutexGuard<'_, ReputationTable> {

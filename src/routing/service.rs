@@ -201,10 +201,10 @@ impl Routing {
     }
 
     /// Writes bans and scores to the disk now, and not within seconds.
-    pub(crate) async fn sync(&self) {
+    pub(crate) async fn sync(&self) -> Result<(), crate::store::StoreError> {
         let reputation = self.inner.reputation.clone();
         // When the node stops, it saves them too.
-        let _ = spawn_blocking(move || reputation.sync()).await;
+        spawn_blocking(move || reputation.sync()).await.unwrap_or(Ok(()))
     }
 
     /// Ends the ban of a peer, whatever its reason; false when there is none.

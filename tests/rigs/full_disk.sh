@@ -159,6 +159,13 @@ AFTER=$(add two "$SCRATCH/small")
 check "adding works again" same two "$AFTER" "$SCRATCH/small"
 stop_daemon two
 
+echo "== the disk fails to keep a ban"
+start_daemon bans || exit 1
+strace -f -o /dev/null -e trace=fsync,fdatasync,pwrite64 -e inject=fsync,fdatasync,pwrite64:error=EIO -p "${PID_OF[bans]}" 2>"$SCRATCH/attached" &
+wait_for 100 grep -q attached "$SCRATCH/attached" || exit 1
+check "the ban is not acknowledged" fails "only until the daemon stops" kit bans swarm ban "${PEER_OF[two]}"
+killed bans
+
 # Pins and the files tree are in repo.redb and its journal. Wherever and however their writes begin to fail, acknowledged
 # changes exist after a restart, and unacknowledged ones completely or not at all.
 stage=0 ran=0

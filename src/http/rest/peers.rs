@@ -8,11 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::Json;
 use crate::{
-    base::{PeerId, time},
+    base::{HasKind, PeerId, time},
     dag::cids,
     http::HttpError,
     net::Resource,
     node::Node,
+    store::StoreError,
 };
 
 /// How long a ban lasts unless the request says otherwise: a day.
@@ -93,6 +94,13 @@ fn peer(text: &str) -> Result<PeerId, HttpError> {
     cids::peer_named(text).ok_or_else(|| HttpError::invalid(format!("'{text}' is no peer ID")))
 }
 
+fn not_saved(error: StoreError) -> HttpError {
+    HttpError::new(
+        error.kind(),
+        format!("the change holds only until the daemon stops, because it cannot be saved: {error}"),
+    )
+}
+
 /// Bans a peer: it may not connect, and gets no requests.
 pub async fn ban(State(node): State<Node>, Json(request): Json<BanRequest>) -> Result<Reply<BanReply>, HttpError> {
     let peer = peer(&request.peer)?;
@@ -102,7 +110,7 @@ pub async fn ban(State(node): State<Node>, Json(request): Json<BanRequest>) -> R
     let seconds = request.seconds.unwrap_or(BAN_SECONDS).min(MAX_BAN_SECONDS);
     let routing = &node.online()?.routing;
     routing.ban(peer, Duration::from_secs(seconds));
-    routing.sync().await;
+    routing.sync().await.map_err(not_saved)?;
     Ok(Reply(BanReply { id: peer.to_string(), banned: true }))
 }
 
@@ -111,6 +119,6 @@ pub async fn unban(State(node): State<Node>, Json(request): Json<BanRequest>) ->
     let peer = peer(&request.peer)?;
     let routing = &node.online()?.routing;
     routing.unban(&peer);
-    routing.sync().await;
+    routing.sync().await.map_err(not_saved)?;
     Ok(Reply(BanReply { id: peer.to_string(), banned: false }))
 }

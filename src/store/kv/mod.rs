@@ -51,6 +51,10 @@ pub trait Kv: Send + Sync + 'static {
     }
     /// Makes all earlier commits durable.
     fn sync(&self) -> Result<(), StoreError>;
+    /// Whether commits are dropped without an error now, which only an engine for data that can be relearnt does.
+    fn drops_writes(&self) -> bool {
+        false
+    }
 }
 
 /// When a commit becomes durable.

@@ -314,4 +314,8 @@ impl Kv for SledKv {
     fn sync(&self) -> Result<(), StoreError> {
         self.with(|db| db.flush().map(drop))
     }
+
+    fn drops_writes(&self) -> bool {
+        matches!(*self.state.read().unwrap_or_else(PoisonError::into_inner), SledState::Unavailable(_))
+    }
 }
