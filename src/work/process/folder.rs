@@ -152,15 +152,17 @@ pub fn remove(path: &Path) {
     }
 }
 
-/// The disk space of what is in `folder`, in bytes.
+/// The disk space of what is in `folder`, in bytes. What vanishes meanwhile or cannot be read is left out.
 pub fn disk_space(folder: &Path) -> u64 {
-    let mut bytes = 0;
-    for part in fs::read_dir(folder).into_iter().flatten().flatten() {
-        // Files may go while they are counted.
-        let _ = entries(&part.path(), &mut |_, found| {
+    let (mut bytes, mut open) = (0, vec![folder.to_owned()]);
+    while let Some(folder) = open.pop() {
+        for entry in fs::read_dir(folder).into_iter().flatten().map_while(Result::ok) {
+            let Ok(found) = entry.metadata() else { continue };
             bytes += ENTRY_BYTES.max(found.blocks() * 512);
-            Ok(())
-        });
+            if found.is_dir() {
+                open.push(entry.path());
+            }
+        }
     }
     bytes
 }
@@ -178,4 +180,27 @@ fn entries(path: &Path, visit: &mut dyn FnMut(&Path, &fs::Metadata) -> std::io::
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_that_cannot_be_read_hides_no_other() {
+        let folder = tempfile::tempdir().unwrap();
+        for number in 0..4 {
+            let part = folder.path().join(format!("tmp/{number}"));
+            // Its deepest paths are too long for system calls, also for root.
+            let (deep, outer) = (part.join("deep"), part.join("outer"));
+            fs::create_dir_all(&deep).unwrap();
+            for _ in 0..20 {
+                fs::create_dir(&outer).unwrap();
+                fs::rename(&deep, outer.join("d".repeat(250))).unwrap();
+                fs::rename(&outer, &deep).unwrap();
+            }
+            fs::write(part.join("large"), crate::base::random::bytes::<65_536>().repeat(16)).unwrap();
+        }
+        assert!(disk_space(folder.path()) > 4 << 20);
+    }
 }
