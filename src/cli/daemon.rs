@@ -202,6 +202,12 @@ async fn start(args: &DaemonArgs, config: Config, context: &Context) -> Result<N
         builder = builder.metadata_space(MetadataSpace { name, authors });
     }
     for (kind, command) in programs.commands {
+        // It may be installed later, so the daemon starts all the same.
+        if let Some(program) = command.first().filter(|program| !is_executable(program)) {
+            context.note(&format!(
+                "tasks of kind '{kind}' fail on this node: {program} is missing or not executable; see the setting tasks.handlers"
+            ));
+        }
         let handler = ProcessHandler::new(command, ProcessLimits { time, memory, processes, disk });
         builder = builder.task_handler(kind, handler);
     }
@@ -213,6 +219,13 @@ async fn start(args: &DaemonArgs, config: Config, context: &Context) -> Result<N
             Err(failure)
         }
     }
+}
+
+/// Whether `program`, an absolute path or a name in `PATH`, is a file that this process may execute.
+fn is_executable(program: &str) -> bool {
+    std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
+        .map(|folder| folder.join(program))
+        .any(|file| file.is_file() && rustix::fs::access(&file, rustix::fs::Access::EXEC_OK).is_ok())
 }
 
 async fn announce(

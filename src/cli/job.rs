@@ -13,6 +13,7 @@ use super::{
     task::{Line, need, pair, with_needs},
 };
 use crate::{
+    dag::dir::printable,
     http::model::JobEvent,
     node::{Job, JobOutput, JobProgress},
 };
@@ -74,8 +75,8 @@ Examples:
 impl JobOutput {
     fn text(&self) -> String {
         let failed = self.failed.iter().map(|task| {
-            let (first, id) =
-                (task.entries.first().map_or("", String::as_str), task.id.as_deref().unwrap_or("no task"));
+            let first = task.entries.first().map(|name| printable(name.as_bytes())).unwrap_or_default();
+            let id = task.id.as_deref().unwrap_or("no task");
             format!("failed: {id}, with {} entries from '{first}' on: {}\n", task.entries.len(), task.error)
         });
         let failed: String = failed.collect();
@@ -106,10 +107,15 @@ pub async fn run(args: JobArgs, context: &Context) -> Result<(), Failure> {
     };
     let running = async {
         let mut events = node.client().clone().with_timeout(None).post_lines("/api/v1/jobs", &job).await?;
+        let mut printed = None;
         loop {
             match events.next().await? {
                 Some(JobEvent::Progress(JobProgress { tasks: 0, .. })) => {}
-                Some(JobEvent::Progress(JobProgress { tasks, ended, seconds_left })) => {
+                Some(JobEvent::Progress(JobProgress { tasks, ended, seconds_left, waiting })) => {
+                    if let Some(why) = waiting.filter(|why| printed.as_ref() != Some(why)) {
+                        line.note(context, &format!("a task of the job waits: {why}"));
+                        printed = Some(why);
+                    }
                     progress.send_if_modified(|before| std::mem::replace(before, ended) != ended);
                     let left = seconds_left.map(|seconds| format!(", about {seconds} s left")).unwrap_or_default();
                     line.set(format!("{ended} of {tasks} tasks have ended{left}"));

@@ -1,6 +1,10 @@
 //! Jobs on a cluster of processes: tasks run next to their entries, and outlive the leader and workers.
 
-use std::{fs, process::Stdio};
+use std::{
+    fs,
+    io::{BufRead, BufReader},
+    process::Stdio,
+};
 
 use crate::common::{Cluster, Daemon, Start, binary, eventually, http};
 
@@ -23,6 +27,21 @@ fn the_tasks_of_a_job_run_where_their_entries_are() {
         let stores = [holder, 1 - holder].map(|worker| http(&cluster.workers[worker], &request, &[], "").0 == 200);
         assert_eq!(stores, [true, false], "{cid}");
     }
+}
+
+#[test]
+fn a_job_says_what_its_tasks_wait_for() {
+    let (cluster, folder) = (Cluster::start(1, 0), tempfile::tempdir().unwrap());
+    let master = &cluster.masters[0];
+    fs::write(folder.path().join("one"), "one").unwrap();
+    let over = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    let run = ["--api-url", &master.api, "--timeout", "60s", "job", "run", "hash", "--over", &over, "--needs", "gpu"];
+    let mut job = binary().args(run).stderr(Stdio::piped()).spawn().unwrap();
+    let said = BufReader::new(job.stderr.take().unwrap()).lines().next();
+    job.kill().unwrap();
+    job.wait().unwrap();
+    let said = said.unwrap().unwrap();
+    assert!(said.contains("no member that runs tasks of kind 'hash' has gpu"), "{said}");
 }
 
 #[test]

@@ -122,6 +122,11 @@ fn a_program_turns_files_into_files_within_its_limits() {
     for (line, text) in [("x", "line x \n"), ("z", "line z \n")] {
         assert_eq!(String::from_utf8(daemon.ok(&["cat", &format!("{cid}/{line}.txt")])).unwrap(), text);
     }
+    let error = daemon.fails(&["job", "run", "lines", "--over", &list, "--then", "wordss", "--timeout", "60s"]);
+    let before = error.split_once("'--over ").and_then(|(_, rest)| rest.split('\'').next()).expect(&error);
+    daemon.ok(&["repo", "gc"]);
+    daemon.ok(&["pin", "ls", before]);
+    assert_eq!(daemon.ok(&["cat", &format!("{before}/y.txt")]), b"line y\n");
     let error = daemon.fails(&["job", "run", "same", "--over", &over, "--chunk", "1"]);
     assert!(error.contains("2 of 3 tasks did not complete"), "{error}");
 
@@ -193,6 +198,22 @@ fn odd_files_and_odd_output_fail_a_task_with_a_readable_reason() {
     let outcomes = cases.map(|(task, why)| (task[0], why, String::from_utf8(outcome(task)).unwrap()));
     let wrong: Vec<_> = outcomes.iter().filter(|(_, why, error)| !error.contains(why)).collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn a_daemon_names_the_handlers_whose_programs_are_missing() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut daemon = binary();
+    daemon.arg("--repo").arg(folder.path()).args(["daemon", "--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0"]);
+    daemon.env("IPFS_KIT_TASKS_HANDLERS", "named=sh,whole=/bin/sh,absent=/no/such/program,folder=/bin");
+    let mut daemon = daemon.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(daemon.stdout.take().unwrap()).lines().map_while(Result::ok);
+    let ready = lines.any(|line| line == "Daemon is ready");
+    daemon.kill().unwrap();
+    let said = String::from_utf8(daemon.wait_with_output().unwrap().stderr).unwrap();
+    let named =
+        ["named", "whole", "absent", "folder"].map(|kind| said.contains(&format!("tasks of kind '{kind}' fail")));
+    assert!(ready && named == [false, false, true, true], "{said}");
 }
 
 #[test]

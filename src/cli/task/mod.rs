@@ -20,7 +20,10 @@ use super::{
     schema::json_help,
 };
 use crate::{
-    cluster::model::needs::{Feature, NEEDS},
+    cluster::model::{
+        needs::{Feature, NEEDS},
+        spec::MAX_LIFE_MS,
+    },
     config::value::read_size,
     http::{
         client::{Client, ClientError},
@@ -151,6 +154,9 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         TaskCommand::Submit { kind, input, wait, direct, params, needs, priority } => {
             let timeout_ms = context.timeout().map(|t| t.as_millis() as u64);
+            if timeout_ms.is_some_and(|limit| limit > MAX_LIFE_MS) {
+                context.note("a task ends as timed out after 24 hours at the latest, whatever --timeout says");
+            }
             let params = with_needs(params, &needs);
             let input = match input {
                 Some(input) => Some(cid_of(client, context, input).await?),
@@ -167,7 +173,8 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
         }
         TaskCommand::Status { id } => {
             let report = with_waiting_line(context, "a master's answer", client.task_report(&id)).await?;
-            context.show(&report, || text(&report.task))?;
+            let author = report.author.as_ref().map(|author| format!("\nauthor     {author}")).unwrap_or_default();
+            context.show(&report, || text(&report.task) + &author)?;
             if let (Some(why), Format::Text) = (&report.waiting, context.common.format) {
                 context.note(&format!("the task waits: {why}"));
             }
@@ -215,7 +222,7 @@ impl Line {
     }
 
     /// Prints a remark above the line.
-    fn note(&self, context: &Context, text: &str) {
+    pub(super) fn note(&self, context: &Context, text: &str) {
         match &self.0 {
             Some(bar) => bar.suspend(|| context.note(text)),
             None => context.note(text),

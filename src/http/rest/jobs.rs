@@ -44,7 +44,7 @@ pub async fn run(State(node): State<Node>, params: Params, Json(job): Json<Job>)
             Ok(Ok(ended)) => ended.map(JobEvent::Done).map_err(HttpError::from),
             Ok(Err(_)) => Err(HttpError::new(Kind::Offline, "the node is stopping")),
             Err(_) => {
-                let progress = *latest.borrow();
+                let progress = latest.borrow().clone();
                 return Some((Ok(JobEvent::Progress(progress)), Some((output, latest))));
             }
         };

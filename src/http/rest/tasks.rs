@@ -126,6 +126,9 @@ pub struct TaskReport {
     /// When it ends as timed out unless it is done, in milliseconds since 1970
     #[serde(default)]
     pub expires_ms: Option<u64>,
+    /// Peer ID of the node that submitted it; null while only its receipt is known
+    #[serde(default)]
+    pub author: Option<String>,
 }
 
 impl From<TaskReply> for TaskReport {
@@ -138,7 +141,8 @@ impl From<TaskRecord> for TaskReport {
     fn from(record: TaskRecord) -> Self {
         let (changed_index, changed_ms) = (Some(record.changed_index), Some(record.changed_ms));
         let (accepted_ms, expires_ms) = (Some(record.accepted_ms), Some(record.spec.not_after_ms));
-        TaskReport { task: record_reply(record), waiting: None, changed_index, changed_ms, accepted_ms, expires_ms }
+        let (author, task) = (Some(record.spec.author.to_string()), record_reply(record));
+        TaskReport { task, waiting: None, changed_index, changed_ms, accepted_ms, expires_ms, author }
     }
 }
 

@@ -55,7 +55,7 @@ impl Job {
 }
 
 /// How far the current stage is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JobProgress {
     /// Its tasks.
@@ -64,6 +64,8 @@ pub struct JobProgress {
     pub ended: usize,
     /// Estimated seconds until its end; `None` before a task has ended.
     pub seconds_left: Option<u64>,
+    /// Why one of its tasks waits, if none has ended for some seconds.
+    pub waiting: Option<String>,
 }
 
 /// The outcome of a job.
@@ -105,6 +107,14 @@ pub enum JobError {
     /// The node has no network, or the cluster accepts none of its tasks.
     #[error(transparent)]
     Node(#[from] NodeError),
+    /// A stage after the first cannot run.
+    #[error("{error}; the results of the stage before are pinned, and '--over {before}' goes on with them")]
+    Stage {
+        /// The folder with the results of the stage before.
+        before: Cid,
+        /// Why this one cannot run.
+        error: Box<JobError>,
+    },
 }
 
 impl From<ClusterError> for JobError {
@@ -119,6 +129,7 @@ impl HasKind for JobError {
             JobError::Invalid(_) => Kind::Invalid,
             JobError::Content(error) => error.kind(),
             JobError::Node(error) => error.kind(),
+            JobError::Stage { error, .. } => error.kind(),
         }
     }
 }
@@ -146,11 +157,21 @@ impl Node {
             self.content().protect(cid).await?;
         }
         let mut output = JobOutput::default();
-        for kind in std::iter::once(&job.kind).chain(&job.then) {
-            let chunks = chunks::divide(self, over, job).await?;
-            output.entries += chunks.iter().map(chunks::Chunk::len).sum::<usize>();
-            output.tasks += chunks.len();
-            (over, output.failed) = stage::Stage::new(self, job, kind, &shared).run(&chunks, progress).await?;
+        for (number, kind) in std::iter::once(&job.kind).chain(&job.then).enumerate() {
+            let stage = async {
+                let chunks = chunks::divide(self, over, job).await?;
+                output.entries += chunks.iter().map(chunks::Chunk::len).sum::<usize>();
+                output.tasks += chunks.len();
+                stage::Stage::new(self, job, kind, &shared).run(&chunks, progress).await
+            };
+            (over, output.failed) = match stage.await {
+                // The stage before may have taken hours.
+                Err(error) if number > 0 => {
+                    self.content().pin(&over, PinKind::Recursive, None).await?;
+                    return Err(JobError::Stage { before: over, error: Box::new(error) });
+                }
+                ended => ended?,
+            };
             if !output.failed.is_empty() {
                 break;
             }

@@ -34,6 +34,8 @@ const MAX_AT_ONCE: usize = 1_536;
 const FETCHES: usize = 64;
 /// How often the fetch of a result asks whether its worker is lost.
 const CHECK_WORKER: Duration = Duration::from_secs(2);
+/// How often a stage in which no task ends asks why.
+const CHECK_WAITING: Duration = Duration::from_secs(3);
 /// Most tasks for one chunk whose results cannot be fetched.
 const MAX_RUNS: usize = 3;
 /// Time limit for the acceptance of a task, and of one wait for its outcome.
@@ -96,16 +98,32 @@ impl<'a> Stage<'a> {
         for ended in 0..tasks {
             let per_second = ended as f64 / began.elapsed().as_secs_f64().max(0.001);
             let seconds_left = (ended > 0).then(|| ((tasks - ended) as f64 / per_second) as u64);
-            progress.send_replace(JobProgress { tasks, ended, seconds_left });
+            progress.send_replace(JobProgress { tasks, ended, seconds_left, waiting: None });
             let default = AT_ONCE + (per_second * AHEAD.as_secs_f64()) as usize;
             let at_once = self.job.parallel.filter(|most| *most > 0).unwrap_or(default).min(MAX_AT_ONCE);
             for (number, chunk) in chunks.iter().enumerate().take(ended + at_once).skip(ended + running.len()) {
                 running.push(self.run_chunk(number, chunk));
             }
-            failed.extend(running.next().await.transpose()?.flatten());
+            let next = tokio::select! {
+                next = running.next() => next,
+                never = self.report_waiting(progress) => never,
+            };
+            failed.extend(next.transpose()?.flatten());
         }
         drop(running);
         Ok((self.results.into_inner().store(self.node).await?, failed))
+    }
+
+    /// Asks the leader now and then why a task waits, and puts the answer into `progress`; never returns.
+    async fn report_waiting<T>(&self, progress: &watch::Sender<JobProgress>) -> T {
+        loop {
+            tokio::time::sleep(CHECK_WAITING).await;
+            let task = self.unfinished.ids().first().copied();
+            if let (Some(task), Ok(online)) = (task, self.node.online()) {
+                let waiting = Box::pin(online.cluster.task_waits(task)).await.ok().flatten();
+                progress.send_modify(|progress| progress.waiting = waiting);
+            }
+        }
     }
 
     /// Runs the task of a chunk and merges its result. Errors that every task would have end the job.
