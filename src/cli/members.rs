@@ -39,6 +39,7 @@ Examples:
     },
     /// End the membership of a node, running or lost
     #[command(after_help = json_help::<ChangedMember>("Its tasks run elsewhere. To be a member again, it joins with a new token.
+Leechers are in no list: 'task status ID' shows the peer ID of a task's author.
 
 Examples:
   ipfs-kit cluster remove 12D3Koo..."))]
@@ -46,7 +47,7 @@ Examples:
         /// Peer ID or node ID of the member
         #[arg(value_name = "MEMBER")]
         member: String,
-        /// Remove it although it has the only copy of a pin
+        /// Remove it although it has the only copy of a pin, or is a leecher that does not answer
         #[arg(long)]
         force: bool,
     },
@@ -110,7 +111,9 @@ pub async fn run(command: MemberCommand, client: &Client, context: &Context) -> 
                 with_waiting_line(context, "the cluster's log", client.post_json(route, &body)).await?;
             context.show(&reply, || match reply.role {
                 // The state is that of its former membership: leechers have none.
-                Role::Leecher => format!("{} {}", reply.peer, reply.role),
+                Role::Leecher if matches!(command, MemberCommand::SetRole { .. }) => {
+                    format!("{} {}", reply.peer, reply.role)
+                }
                 _ => format!("{} {} {}", reply.peer, reply.role, reply.state),
             })
         }

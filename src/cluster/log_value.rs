@@ -1,4 +1,4 @@
-//! Texts in the log that masters change by compare-and-set: the cluster's settings and the records of its join tokens.
+//! Texts in the log that masters change by compare-and-set: the cluster's settings, its join tokens and removed leechers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,6 +7,7 @@ use crate::base::Kind;
 use super::{
     ctx::Ctx,
     error::ClusterError,
+    leechers,
     raft::State,
     rpc::{RpcRequest, RpcResponse, unexpected},
     settings, state,
@@ -22,7 +23,8 @@ pub type LogValue = (String, String, u64);
 
 /// All of these texts, on a master.
 pub fn all(state: &State) -> Result<Vec<LogValue>, StateError> {
-    let ours = |name: &str| name == settings::KEY || name.starts_with(tokens::PREFIX);
+    let ours =
+        |name: &str| name == settings::KEY || name.starts_with(tokens::PREFIX) || name.starts_with(leechers::PREFIX);
     let rows = state.settings()?.into_iter().filter(|(name, _)| ours(name));
     Ok(rows.map(|(name, state::SettingRecord { value, revision })| (name, value, revision)).collect())
 }

@@ -18,10 +18,11 @@ use super::{
     Cluster, ClusterError, Token,
     ctx::{Ctx, MasterSide},
     error::storage,
+    leechers,
     member_file::{self, NextRole},
     model::{ClusterId, MasterInfo, Member, MemberState},
     raft::RaftStatus,
-    rpc::{RpcRequest, RpcResponse, unexpected},
+    rpc::{self, Call, RpcRequest, RpcResponse, unexpected},
     state::Command,
 };
 
@@ -43,7 +44,9 @@ const SWITCH_LIMIT: Duration = Duration::from_secs(60);
 const SWITCH_TOKEN: Duration = Duration::from_secs(3600);
 /// Pause between attempts to switch, while no master can be reached.
 const SWITCH_PAUSE: Duration = Duration::from_secs(1);
-/// Pause between calls during an election.
+/// Time limit for the response of a peer that may be no member.
+const PROBE_LIMIT: Duration = Duration::from_secs(3);
+/// Pause between calls during an election, or to a member that is starting.
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
 
 fn refused(kind: Kind, message: String) -> ClusterError {
@@ -65,13 +68,14 @@ async fn find(ctx: &Arc<Ctx>, side: &MasterSide, name: &str) -> Result<Member, C
         let _ = tokio::time::timeout(LOG_LIMIT, status.wait_for(|own| own.applied >= now.committed)).await;
     }
     known()?.ok_or_else(|| {
-        refused(Kind::NotFound, format!("no member is called {name}; 'ipfs-kit cluster peers' lists their peer ids"))
+        let message = format!("no master or worker is called {name}; 'ipfs-kit cluster peers' lists their peer ids");
+        refused(Kind::NotFound, message)
     })
 }
 
 impl Cluster {
     /// Ends the membership of the member with this peer id or node id. Its tasks run elsewhere, and its number is never
-    /// used again. On masters only.
+    /// used again. On masters only. For leechers see [`Cluster::remove_leecher`].
     ///
     /// # Errors
     /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for unknown members, for the only master and, without
@@ -200,7 +204,7 @@ impl Cluster {
     }
 
     /// Gives a member another role while it runs: it is removed and admitted again under a new number, with its content.
-    /// On masters only.
+    /// On masters only; a leecher has to be reachable from this one.
     ///
     /// # Errors
     /// [`ClusterError::Refused`] for unknown members, for the only master, and for a future leecher with the only copy
@@ -208,7 +212,19 @@ impl Cluster {
     pub async fn set_role(&self, member: &str, role: Role) -> Result<Member, ClusterError> {
         let ctx = self.ctx()?;
         let side = ctx.master("change roles")?;
-        let member = find(&ctx, side, member).await?;
+        let member = match (find(&ctx, side, member).await, member.parse()) {
+            (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
+                if !leechers::answers(&ctx, peer).await {
+                    return Err(refused(Kind::NotFound, format!("{unknown}, and no leecher of that name answers")));
+                }
+                if role == Role::Leecher {
+                    return Err(refused(Kind::Conflict, format!("{peer} is a leecher already")));
+                }
+                let token = self.token_create(role, SWITCH_TOKEN).await?;
+                return ask_to_switch(&ctx, peer, role, token, None).await;
+            }
+            (found, _) => found?,
+        };
         if member.role == role {
             return Ok(member);
         }
@@ -217,40 +233,20 @@ impl Cluster {
             check_copies_elsewhere(&ctx, member.node).await?;
         }
         let token = self.token_create(role, SWITCH_TOKEN).await?;
-        let next = NextRole { role, token, removed: false };
         if member.peer == ctx.peer {
-            ctx.switch_role(next).await?;
+            ctx.switch_role(NextRole { role, token, removed: false }).await?;
             // The new membership begins when nothing holds the old one any more.
             drop(ctx);
             let mut roles = self.watch_role();
             let switched = tokio::time::timeout(SWITCH_LIMIT, roles.wait_for(|now| *now == Some(role))).await;
-            switched.map_err(|_| no_switch(&member, role))?.map_err(|_| ClusterError::Stopped)?;
+            switched.map_err(|_| no_switch(member.peer, role))?.map_err(|_| ClusterError::Stopped)?;
             let node = self.membership().and_then(|now| now.certificate.node);
             return Ok(Member { role, node: node.unwrap_or(member.node), state: MemberState::Alive, ..member });
         }
-        let asked = RpcRequest::SwitchRole { role, token: Box::new(next.token) };
-        match ctx.call(member.peer, asked, HAND_OVER_LIMIT).await? {
-            RpcResponse::Done => {}
-            _ => return Err(unexpected(member.peer)),
-        }
-        let mut events = side.raft.events();
-        let admitted = async {
-            loop {
-                let members = side.raft.state().members().unwrap_or_default();
-                match members.into_iter().find(|m| m.peer == member.peer) {
-                    Some(now) if now.role == role => return Ok(now),
-                    // Leechers are not in the log.
-                    None if role == Role::Leecher => {
-                        return Ok(Member { role, state: MemberState::Removed, ..member.clone() });
-                    }
-                    _ => {}
-                }
-                if let Err(tokio::sync::broadcast::error::RecvError::Closed) = events.recv().await {
-                    return Err(ClusterError::Stopped);
-                }
-            }
-        };
-        tokio::time::timeout(SWITCH_LIMIT, admitted).await.map_err(|_| no_switch(&member, role))?
+        let peer = member.peer;
+        // Leechers are not in the log.
+        let unlisted = (role == Role::Leecher).then_some(Member { role, state: MemberState::Removed, ..member });
+        ask_to_switch(&ctx, peer, role, token, unlisted).await
     }
 
     /// Completes a switch of roles after this node's old membership has ended: joins with the token until that expires.
@@ -281,8 +277,44 @@ fn no_hand_over(what: &str) -> ClusterError {
     ClusterError::Timeout { what: format!("that another master begins to {what}"), limit: HAND_OVER_LIMIT }
 }
 
-fn no_switch(member: &Member, role: Role) -> ClusterError {
-    ClusterError::Timeout { what: format!("the admission of {} as {role}", member.peer), limit: SWITCH_LIMIT }
+fn no_switch(peer: PeerId, role: Role) -> ClusterError {
+    ClusterError::Timeout { what: format!("the admission of {peer} as {role}"), limit: SWITCH_LIMIT }
+}
+
+/// Has another member switch its role. Returns it when it answers and the log lists it in that role, or returns `unlisted`,
+/// if given, when it answers and the log lists it no more.
+async fn ask_to_switch(
+    ctx: &Arc<Ctx>,
+    peer: PeerId,
+    role: Role,
+    token: Token,
+    mut unlisted: Option<Member>,
+) -> Result<Member, ClusterError> {
+    let side = ctx.master("change roles")?;
+    match ctx.call(peer, RpcRequest::SwitchRole { role, token: Box::new(token) }, HAND_OVER_LIMIT).await? {
+        RpcResponse::Done => {}
+        _ => return Err(unexpected(peer)),
+    }
+    let mut events = side.raft.events();
+    let admitted = async {
+        loop {
+            let switched = match side.raft.state().members().map_err(storage)?.into_iter().find(|m| m.peer == peer) {
+                Some(now) => (now.role == role).then_some(now),
+                None => unlisted.take(),
+            };
+            if let Some(member) = switched {
+                // It starts its services after the admission.
+                while ctx.probe(peer).await.is_none() {
+                    tokio::time::sleep(LEADER_PAUSE).await;
+                }
+                return Ok(member);
+            }
+            if let Err(tokio::sync::broadcast::error::RecvError::Closed) = events.recv().await {
+                return Err(ClusterError::Stopped);
+            }
+        }
+    };
+    tokio::time::timeout(SWITCH_LIMIT, admitted).await.map_err(|_| no_switch(peer, role))?
 }
 
 impl Ctx {
@@ -294,6 +326,13 @@ impl Ctx {
         self.set_next_role(Some(next))?;
         self.switching.cancel();
         Ok(())
+    }
+
+    /// The response of `peer` to a call, if it serves a membership of this cluster. Unlike [`Ctx::call`] it does not believe
+    /// a peer that says that this node was removed.
+    pub(super) async fn probe(&self, peer: PeerId) -> Option<RpcResponse> {
+        let call = Call { certificate: Some(self.certificate()), ask: RpcRequest::Status };
+        rpc::call(&self.net, peer, &call, PROBE_LIMIT).await.ok()
     }
 
     /// Ends the old membership for a switch of roles; returns when it has ended.

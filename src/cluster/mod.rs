@@ -26,6 +26,7 @@ pub mod error;
 pub(crate) mod fuzz;
 mod join;
 mod leader;
+mod leechers;
 mod log_value;
 mod manage;
 mod member_file;

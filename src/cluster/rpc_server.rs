@@ -13,7 +13,7 @@ use super::{
     ctx::{Ctx, MasterSide},
     error::{ClusterError, storage},
     leader::LeaderMsg,
-    log_value, manage,
+    leechers, log_value, manage,
     model::{Certificate, MasterInfo, MemberInfo, MemberState, Subject, cert::CERTIFICATE_MS, token::TokenProof},
     peer_limits::{PeerLimits, Permit},
     plan::health::MemberHealth,
@@ -171,7 +171,10 @@ async fn join(
     request.addrs.truncate(MAX_ADDRS);
     let JoinRequest { role, storage_id, addrs, .. } = request;
     let node = match role {
-        Role::Leecher => None,
+        Role::Leecher => {
+            leechers::admit(ctx, side, &peer).await?;
+            None
+        }
         _ => {
             let member = MemberInfo { peer, storage_id, role, addrs };
             Some(admit(ctx, member, proof.id).await?)
@@ -218,9 +221,12 @@ pub async fn answer(
     level: u32,
     ask: RpcRequest,
 ) -> Result<RpcResponse, ClusterError> {
-    if let (Some(side), Some(node)) = (&ctx.master, from.node)
-        && side.raft.state().was_removed(&from.peer, node).map_err(storage)?
-    {
+    let removed = match (&ctx.master, from.node) {
+        (Some(side), Some(node)) => side.raft.state().was_removed(&from.peer, node).map_err(storage)?,
+        (Some(side), None) => leechers::is_removed(ctx, side, from).await?,
+        (None, _) => false,
+    };
+    if removed {
         let message = format!("{} was removed from the cluster", from.peer);
         return Err(ClusterError::Refused { kind: Kind::Denied, message });
     }

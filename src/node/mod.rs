@@ -134,7 +134,14 @@ impl Node {
         let token: Token = join.token.trim().parse().map_err(ClusterError::Token)?;
         if let Some(member) = cluster.membership() {
             if member.cluster == token.cluster {
-                tracing::info!(role = %member.role, "already a member of this cluster; the role stays");
+                match join.role.unwrap_or(token.role) {
+                    asked if asked == member.role => tracing::info!(role = %asked, "already a member of this cluster"),
+                    asked => tracing::warn!(
+                        "this node is a {} already and stays one; on a master, 'ipfs-kit cluster set-role {} {asked}' changes that",
+                        member.role,
+                        self.peer_id()
+                    ),
+                }
                 if !join.addresses.is_empty()
                     && let Err(error) = cluster.meet(join.addresses.clone()).await
                 {

@@ -354,6 +354,8 @@ fn members(printed: &mut Printed) {
     assert_eq!(run(&masters[0], "cluster transfer-leader", &[&masters[2].peer])["leader"], masters[2].peer.as_str());
     assert_eq!(run(&masters[0], "cluster set-role", &[&worker.peer, "master"])["role"], "master");
     assert_eq!(run(&masters[0], "cluster remove", &[&masters[1].peer])["state"], "removed");
+    let removed = run(&masters[0], "cluster remove", &[&cluster.leecher.peer]);
+    assert!(removed["role"] == "leecher" && removed["state"] == "removed" && removed["node"].is_null(), "{removed}");
     let left = printed.run(&["--api-url", &masters[2].api], "cluster leave", &[]);
     let status = masters[0].status_when("two masters go on", |status| {
         common::with_role(status, "master").len() == 2 && status["leader"].is_string()

@@ -337,7 +337,13 @@ impl Leader {
             }
             Ok(None) if self.work.len() < MAX_WORK => {
                 let author = &signed.certificate;
-                if author.node.is_some_and(|node| self.raft.state().was_removed(&author.peer, node).unwrap_or(true)) {
+                let removed = match author.node {
+                    Some(node) => self.raft.state().was_removed(&author.peer, node),
+                    None => {
+                        crate::cluster::leechers::removed_at(self.raft.state(), &author.peer).map(|at| at.is_some())
+                    }
+                };
+                if removed.unwrap_or(true) {
                     return tracing::debug!(%task, "a spec is dropped: its author was removed");
                 }
                 if let Some(why) = self.over_quota(&signed.spec.author) {

@@ -6,6 +6,7 @@ mod disk_faults;
 mod feature_level;
 mod gossip;
 mod leader_failure;
+mod leechers;
 mod malformed_streams;
 mod manage;
 mod pipeline;

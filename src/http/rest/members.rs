@@ -9,8 +9,8 @@ use tokio_util::io::ReaderStream;
 
 use super::Json;
 use crate::{
-    base::{Role, random},
-    cluster::model::Member,
+    base::{HasKind, Kind, Role, random},
+    cluster::model::{Member, MemberState},
     http::{
         HttpError,
         params::Params,
@@ -70,8 +70,8 @@ pub struct LeaveRequest {
 pub struct ChangedMember {
     /// Its peer ID
     pub peer: String,
-    /// Its node ID in the cluster
-    pub node: String,
+    /// Its node ID in the cluster; null for a removed leecher
+    pub node: Option<String>,
     /// `master`, `worker` or `leecher`
     #[schemars(with = "String")]
     pub role: Role,
@@ -99,12 +99,25 @@ type Reply<T> = Result<axum::Json<T>, HttpError>;
 
 fn changed(member: Member) -> Reply<ChangedMember> {
     let Member { node, peer, role, state, .. } = member;
-    Ok(axum::Json(ChangedMember { peer: peer.to_string(), node: node.to_string(), role, state: state.to_string() }))
+    Ok(axum::Json(ChangedMember {
+        peer: peer.to_string(),
+        node: Some(node.to_string()),
+        role,
+        state: state.to_string(),
+    }))
 }
 
 /// Ends a membership.
 pub async fn remove(State(node): State<Node>, Json(request): Json<RemoveRequest>) -> Reply<ChangedMember> {
-    changed(node.online()?.cluster.remove(&request.member, request.force).await?)
+    let cluster = &node.online()?.cluster;
+    match (cluster.remove(&request.member, request.force).await, request.member.parse()) {
+        (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
+            cluster.remove_leecher(peer, request.force).await?;
+            let state = MemberState::Removed.to_string();
+            Ok(axum::Json(ChangedMember { peer: request.member, node: None, role: Role::Leecher, state }))
+        }
+        (removed, _) => changed(removed?),
+    }
 }
 
 /// Stops assigning tasks to a member.
