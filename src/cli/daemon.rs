@@ -126,7 +126,8 @@ fn join_from_settings(config: &Config) -> Result<Join, Failure> {
     let path = config.path(file, std::env::var_os("HOME"));
     let token = std::fs::read_to_string(&path)
         .map_err(|e| Failure::new(format!("cluster.token_file {}: {e}", path.display())))?;
-    Ok(Join { addresses: config.join_addresses.clone(), token: token.trim().to_owned(), role: config.role })
+    let token = token.trim_start_matches('\u{feff}').trim().to_owned();
+    Ok(Join { addresses: config.join_addresses.clone(), token, role: config.role })
 }
 
 /// The log filter, with fewer messages of libraries.

@@ -35,7 +35,7 @@ impl FromStr for SwarmKey {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim_end);
+        let mut lines = text.lines().map(str::trim_end);
         if lines.next() != Some(KIND) {
             return Err(format!("its first line is not {KIND}"));
         }
@@ -59,7 +59,7 @@ mod tests {
         let hex = "00112233445566778899aabbccddeeff00112233445566778899AABBCCDDEEFF";
         let key: SwarmKey = format!("{KIND}\n/base16/\n{hex}\n").parse().unwrap();
         let other = BASE64.encode(&HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).unwrap());
-        assert_eq!(format!("\u{feff}{KIND}\r\n/base64/\r\n{other}").parse(), Ok(key));
+        assert_eq!(format!("{KIND}\r\n/base64/\r\n{other}").parse(), Ok(key));
         assert!(!format!("{key:?}").contains("0011"));
         for (wrong, why) in [
             ("", "first line"),

@@ -49,7 +49,8 @@ fn text(file: &Path) -> Result<Option<String>, NodeError> {
     let failed = |reason: String| NodeError::from(ConfigError::File { file: file.into(), reason });
     match fs::read_to_string(file) {
         Ok(text) if text.len() > MAX_BYTES => Err(failed(format!("it has more than {MAX_BYTES} bytes"))),
-        Ok(text) => Ok(Some(text)),
+        // Some editors begin a file with a byte order mark.
+        Ok(text) => Ok(Some(text.trim_start_matches('\u{feff}').into())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(failed(error.to_string())),
     }
@@ -101,11 +102,14 @@ mod tests {
         let with = |profile| read(folder.path(), Connectivity { profile, ..Connectivity::default() });
         assert!(with(Profile::Local).unwrap().bootstrap.is_empty());
         assert_eq!(with(Profile::Public).unwrap().bootstrap.len(), PUBLIC_BOOTSTRAP.len());
-        fs::write(folder.path().join(KEY_FILE), format!("/key/swarm/psk/1.0.0/\n/base16/\n{}\n", "0f".repeat(32)))
-            .unwrap();
+        fs::write(
+            folder.path().join(KEY_FILE),
+            format!("\u{feff}/key/swarm/psk/1.0.0/\n/base16/\n{}\n", "0f".repeat(32)),
+        )
+        .unwrap();
         let private = with(Profile::Public).unwrap();
         assert!(private.swarm_key.is_some() && private.bootstrap.is_empty());
-        fs::write(folder.path().join(FILE), "\n/ip4/10.0.0.1/tcp/4001\n").unwrap();
+        fs::write(folder.path().join(FILE), "\u{feff}\n/ip4/10.0.0.1/tcp/4001\n").unwrap();
         assert_eq!(with(Profile::Public).unwrap().bootstrap.len(), 1);
         fs::write(folder.path().join(FILE), "/ip4/10.0.0.1/tcp/4001\nnonsense\n").unwrap();
         assert!(with(Profile::Local).unwrap_err().to_string().contains("line 2"));

@@ -255,7 +255,7 @@ fn a_member_joins_with_the_address_and_token_in_its_settings() {
     let token = master.json(&["cluster", "token", "create", "--role", "worker"]);
     let repo = sandbox.folder.path().join("worker");
     fs::create_dir_all(&repo).unwrap();
-    fs::write(repo.join("token"), format!("{}\n", token["token"].as_str().unwrap())).unwrap();
+    fs::write(repo.join("token"), format!("\u{feff}{}\r\n", token["token"].as_str().unwrap())).unwrap();
     let config = repo.join("config.yaml");
     let text = format!(
         "role: worker\ncluster:\n  join: [{}]\n  token_file: token\ndht: {{namespace: set}}\n",
