@@ -87,7 +87,7 @@ Examples:
         #[arg(value_name = "CID[/PATH]")]
         cid: String,
     },
-    /// Try failed copies again now, not after the next pause
+    /// Try failed copies again now, and have all members check theirs for missing blocks
     #[command(after_help = json_help::<RecoverOutput>("Examples:
   ipfs-kit cluster pin recover"))]
     Recover,

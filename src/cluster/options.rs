@@ -107,6 +107,17 @@ pub trait DataPlane: Send + Sync + 'static {
         let _ = prefix;
         Box::pin(async { Vec::new() })
     }
+
+    /// Those of [`DataPlane::kept`] whose DAGs lack blocks, with their CIDs. Blocks without links need not be read.
+    fn incomplete(&self, prefix: String) -> BoxFuture<'static, Vec<(String, Cid)>> {
+        let _ = prefix;
+        Box::pin(async { Vec::new() })
+    }
+
+    /// Returns when a stored block was found to be damaged since it last returned.
+    fn damaged(&self) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
 }
 
 /// A [`DataPlane`] that stores and runs nothing, for masters and leechers without a data side, and for tests.

@@ -252,6 +252,11 @@ impl Content {
         if self.repo.pins().get(cid)?.is_some_and(|pin| pin.kind == PinKind::Recursive) {
             return Ok(true);
         }
+        self.has_all_blocks(cid).await
+    }
+
+    /// As [`Content::holds`], but does not trust a pin: blocks may have been lost since.
+    pub(crate) async fn has_all_blocks(&self, cid: &Cid) -> Result<bool, ContentError> {
         let source = self.source(*cid).offline();
         let mut seen = CidSet::default();
         let mut open = vec![*cid];

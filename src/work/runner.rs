@@ -313,17 +313,42 @@ impl DataPlane for TaskRunner {
     }
 
     fn kept(&self, prefix: String) -> BoxFuture<'static, Vec<String>> {
-        let pins = self.content.repo().pins().clone();
+        let content = self.content.clone();
+        Box::pin(async move { copies(&content, prefix).await.into_iter().map(|(owner, _)| owner).collect() })
+    }
+
+    fn incomplete(&self, prefix: String) -> BoxFuture<'static, Vec<(String, Cid)>> {
+        let content = self.content.clone();
         Box::pin(async move {
-            match crate::base::spawn_blocking(move || pins.holds(&prefix)).await {
-                Ok(Ok(holds)) => holds.into_iter().map(|(owner, _)| owner).collect(),
-                Ok(Err(error)) => {
-                    tracing::warn!(%error, "the copies of the cluster's pins cannot be read");
-                    Vec::new()
+            let mut found = Vec::new();
+            for (owner, cid) in copies(&content, prefix).await {
+                // After an error, copying it again reports the reason.
+                if !content.has_all_blocks(&cid).await.unwrap_or(false) {
+                    found.push((owner, cid));
                 }
-                // The node is stopping.
-                Err(_) => Vec::new(),
+                // The index answers most checks without a wait.
+                tokio::task::coop::consume_budget().await;
             }
+            found
         })
+    }
+
+    fn damaged(&self) -> BoxFuture<'static, ()> {
+        let blocks = self.content.repo().blocks().clone();
+        Box::pin(async move { blocks.found_damage().await })
+    }
+}
+
+/// The owners that start with `prefix`, each with the CID that it holds.
+async fn copies(content: &Content, prefix: String) -> Vec<(String, Cid)> {
+    let pins = content.repo().pins().clone();
+    match crate::base::spawn_blocking(move || pins.holds(&prefix)).await {
+        Ok(Ok(holds)) => holds,
+        Ok(Err(error)) => {
+            tracing::warn!(%error, "the copies of the cluster's pins cannot be read");
+            Vec::new()
+        }
+        // The node is stopping.
+        Err(_) => Vec::new(),
     }
 }

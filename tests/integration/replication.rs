@@ -2,6 +2,7 @@
 
 use std::{
     io::{BufRead, BufReader, Write},
+    os::unix::fs::FileExt,
     process::Stdio,
 };
 
@@ -46,6 +47,32 @@ fn a_lost_workers_copies_are_made_elsewhere_and_serve_content() {
     assert_eq!(cluster.leecher.ok(&["cat", &format!("{cid}/4")]), vec![4; 600_000]);
     let text = String::from_utf8(master.ok(&["cluster", "pin", "status", cid])).unwrap();
     assert!(text.starts_with(&format!("{cid}: 2 of 2 copies\n")), "{text}");
+}
+
+#[test]
+fn a_copy_that_loses_blocks_is_made_complete_again() {
+    let (mut cluster, folder) = (Cluster::start(1, 2), tempfile::tempdir().unwrap());
+    let (file, bytes) = (folder.path().join("file"), (0..150_000u32).flat_map(u32::to_be_bytes).collect::<Vec<_>>());
+    std::fs::write(&file, &bytes).unwrap();
+    let added = cluster.workers[0].json(&["add", "--cluster", file.to_str().unwrap()]);
+    let cid = added["cid"].as_str().unwrap();
+    two_copies(&cluster.masters[0], cid, None);
+    let complete = |worker: &Daemon| {
+        eventually("the copy is complete", || (worker.run(&["--offline", "cat", cid]).stdout == bytes).then_some(()));
+    };
+
+    // Its own pin does not make the worker trust the copy.
+    let worker = cluster.workers.remove(0);
+    let segment = worker.repo.join("blocks/00000001.seg");
+    std::fs::File::options().write(true).open(&segment).unwrap().write_all_at(b"damage", 100_000).unwrap();
+    assert!(worker.fails(&["repo", "verify"]).contains("1 blocks or files corrupt"));
+    complete(&worker);
+
+    let repo = worker.stop();
+    for lost in [segment.with_extension("idx"), segment] {
+        std::fs::remove_file(lost).unwrap();
+    }
+    complete(&cluster.restart(&repo));
 }
 
 #[test]

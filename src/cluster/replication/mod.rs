@@ -6,6 +6,7 @@
 //! holders (`leader/placement.rs`) of the [`groups`]. [`group`] defines groups and pools, [`superseded`] moves pins between
 //! pools, [`server`] answers the calls of members; [`Cluster`]'s methods are below.
 
+mod audit;
 pub mod group;
 pub(super) mod groups;
 pub(super) mod progress;

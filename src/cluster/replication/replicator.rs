@@ -21,6 +21,7 @@ use crate::{
 };
 
 use super::{
+    audit,
     group::Group,
     wire::{GroupVersion, HeldGroups, MAX_FAILED, MAX_LISTED, MAX_REASON_BYTES, ReplicaReport},
 };
@@ -166,12 +167,11 @@ impl Replicas {
         match result {
             _ if unpinned => drop(self.missing.remove(pin)),
             Ok(()) => drop(self.missing.remove(pin)),
-            Err(mut reason) => {
+            Err(reason) => {
                 let Some(missing) = self.missing.get_mut(pin) else { return false };
-                reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
                 missing.failures += 1;
                 missing.running = false;
-                missing.reason = Some(reason);
+                missing.reason = Some(shortened(reason));
                 let pause = RETRY.0 * 2u32.saturating_pow(missing.failures.min(10) - 1);
                 missing.next_ms = now_ms + pause.min(RETRY.1).mul_f64(1.0 + jitter / 4.0).as_millis() as u64;
                 self.queue.insert((missing.next_ms, *pin));
@@ -198,6 +198,8 @@ pub async fn run(ctx: Arc<Ctx>) {
     let mut replicas = Replicas { orphans, ..Replicas::default() };
     let mut copying: FuturesUnordered<BoxFuture<'static, (PinId, Result<(), String>)>> = FuturesUnordered::new();
     let mut asking = ask(&ctx, replicas.report());
+    // Blocks may have been lost while the daemon was stopped.
+    let mut auditing = audit::now(&ctx, OWNERS);
     loop {
         for (pin, cid) in replicas.due(copying.len(), now_ms()) {
             let kept = ctx.data.keep(owner(&pin), cid);
@@ -205,7 +207,7 @@ pub async fn run(ctx: Arc<Ctx>) {
         }
         tokio::select! {
             answer = &mut asking => {
-                let began = time::now();
+                let (began, retries) = (time::now(), replicas.retries);
                 let followed = match answer {
                     Ok(held) => follow(&ctx, &mut replicas, held).await,
                     Err(e) => Err(e),
@@ -213,6 +215,10 @@ pub async fn run(ctx: Arc<Ctx>) {
                 if let Err(e) = followed {
                     tracing::debug!("the pins to copy cannot be read: {e}");
                     tokio::time::sleep(PAUSE).await;
+                }
+                // After `cluster pin recover`.
+                if replicas.retries != retries {
+                    auditing = audit::now(&ctx, OWNERS);
                 }
                 asking = ask(&ctx, replicas.report());
                 if replicas.missing.len() >= FEW {
@@ -232,9 +238,46 @@ pub async fn run(ctx: Arc<Ctx>) {
                     asking = ask(&ctx, replicas.report());
                 }
             }
+            incomplete = &mut auditing => {
+                auditing = audit::after_damage(&ctx, OWNERS);
+                if copy_again(&ctx, &mut replicas, incomplete).await {
+                    asking = ask(&ctx, replicas.report());
+                }
+            }
             () = tokio::time::sleep(replicas.next_try(now_ms())), if copying.len() < PARALLEL => {}
         }
     }
+}
+
+/// Counts incomplete copies as missing; false if there is none.
+async fn copy_again(ctx: &Ctx, replicas: &mut Replicas, incomplete: Vec<(String, Cid)>) -> bool {
+    let mut copies = 0;
+    for (owner, cid) in incomplete {
+        // It may have been unpinned since the audit.
+        if let Some(pin) = pin_of(&owner)
+            && !ctx.data.kept(owner).await.is_empty()
+        {
+            replicas.add(pin, cid);
+            copies += 1;
+        }
+    }
+    if copies > 0 {
+        tracing::warn!(
+            copies,
+            "copies of the cluster's pins have lost blocks, which are fetched again; check the disk"
+        );
+    }
+    copies > 0
+}
+
+/// The end of a long reason, where its remedy is.
+fn shortened(reason: String) -> String {
+    const CUT: &str = "… ";
+    if reason.len() <= MAX_REASON_BYTES {
+        return reason;
+    }
+    let end = &reason[reason.ceil_char_boundary(reason.len() - (MAX_REASON_BYTES - CUT.len()))..];
+    format!("{CUT}{}", end.split_once(' ').map_or(end, |(_, words)| words))
 }
 
 /// Reports to the leader and asks for this member's groups; the answer waits for a change.
@@ -350,6 +393,13 @@ mod tests {
         assert!(replicas.due(PARALLEL, now).is_empty());
         assert!(!replicas.done(&pin, Ok(()), now, 0.0));
         assert_eq!(replicas.report(), ReplicaReport::default());
+    }
+
+    #[test]
+    fn a_long_reason_keeps_its_remedy() {
+        let reason = shortened(format!("{}; raise storage.max", "voll ä ".repeat(40)));
+        assert!(reason.len() <= MAX_REASON_BYTES && reason.ends_with("; raise storage.max"), "{reason}");
+        assert!(shortened("ä".repeat(200)).len() <= MAX_REASON_BYTES);
     }
 
     #[test]

@@ -205,7 +205,7 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
             self.marker.as_mut().keep(&cid);
             self.mark_reachable(&check_cancelled)?;
         }
-        on_marked(self.marker.as_mut(), Marked::All("held for a task"));
+        on_marked(self.marker.as_mut(), Marked::All("held for a task or a cluster pin"));
         // The files tree and pins in progress may be incomplete.
         self.strict = false;
         let files = [Some(content.files().root()?), repo.files_root()?];

@@ -392,7 +392,7 @@ async fn block_rm_refuses_blocks_below_a_hold() {
     let leaf = content.repo().blocks().links(&node).await.unwrap().unwrap()[0];
     for cid in [root, node, leaf] {
         let refused = content.block_remove(&[cid], false).await.unwrap().remove(0).unwrap_err();
-        assert_eq!(refused.to_string(), "held for a task");
+        assert_eq!(refused.to_string(), "held for a task or a cluster pin");
     }
     assert!(collect(content).await.unwrap().is_empty());
 }

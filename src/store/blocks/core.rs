@@ -94,6 +94,8 @@ pub(super) struct Core {
     pub damage: Vec<Damage>,
     /// Damage found after the opening.
     pub later_damage: Mutex<Vec<Damage>>,
+    /// A damaged block was dropped from the index.
+    pub dropped: Notify,
     // Whether the filesystem supports preadv2 with RWF_NOWAIT.
     nowait: AtomicBool,
     // Keeps the repo locked while the store is open.
@@ -145,6 +147,7 @@ impl Core {
             events: broadcast::channel(EVENT_BACKLOG).0,
             damage,
             later_damage: Mutex::default(),
+            dropped: Notify::new(),
             nowait: AtomicBool::new(true),
             _lock: lock,
         }
@@ -390,6 +393,7 @@ impl Core {
     pub(super) fn drop_damaged(&self, key: &BlockKey, location: Location, hash: &[u8], reason: &str) {
         if self.index_mut().remove_at(key, location) {
             self.remember_damage(location, hash, reason);
+            self.dropped.notify_one();
             tracing::warn!(segment = location.segment, offset = location.offset, reason, "a stored block is damaged");
         }
     }

@@ -360,6 +360,11 @@ impl Blocks {
         self.inner.core.demand.load(Ordering::Relaxed)
     }
 
+    /// Waits until a block counts as missing because it is damaged. For one caller, which misses none between its calls.
+    pub(crate) async fn found_damage(&self) {
+        self.inner.core.dropped.notified().await;
+    }
+
     /// Statistics of the block cache.
     pub fn cache_stat(&self) -> CacheStat {
         self.inner.core.cache.stat()
