@@ -76,6 +76,19 @@ fn a_copy_that_loses_blocks_is_made_complete_again() {
 }
 
 #[test]
+fn two_daemons_on_copies_of_one_repo_open_an_alert() {
+    let mut cluster = Cluster::start(1, 1);
+    let repo = cluster.workers.remove(0).stop();
+    let copy = repo.with_file_name("copy");
+    assert!(std::process::Command::new("cp").arg("-a").args([&repo, &copy]).status().unwrap().success());
+    let (_worker, clone) = (cluster.restart(&repo), cluster.restart(&copy));
+    let open = || cluster.masters[0].json(&["cluster", "alerts"]).to_string().contains("member-duplicated");
+    eventually("the alert opens", || open().then_some(()));
+    clone.kill();
+    eventually("the alert closes", || (!open()).then_some(()));
+}
+
+#[test]
 fn pins_are_named_by_paths_and_removing_an_unknown_one_fails() {
     let cluster = Cluster::start(1, 0);
     let (master, folder) = (&cluster.masters[0], tempfile::tempdir().unwrap());

@@ -3,7 +3,7 @@
 use crate::cluster::{
     model::{Member, MemberState},
     plan::{
-        alerts::{Alert, draining, failed_copies, few_holders, low_disk, problems},
+        alerts::{Alert, draining, duplicated, failed_copies, few_holders, low_disk, problems},
         health::MemberHealth,
         placement::Fitness,
     },
@@ -15,6 +15,31 @@ use super::leader_core::Leader;
 
 /// The interval between checks, in milliseconds.
 const CHECK_MS: u64 = 1_000;
+/// So many [`Takeovers`] in a row, each within so many milliseconds, open an alert.
+const MAX_TAKEOVERS: u32 = 10;
+const TAKEOVER_MS: u64 = 3_000;
+
+/// Counts the sessions of a member that have replaced a young one that was still open. Two processes with one identity do
+/// that to each other without end.
+#[derive(Clone, Copy)]
+pub(super) struct Takeovers {
+    count: u32,
+    opened_ms: u64,
+}
+
+impl Takeovers {
+    /// Those of a new session, which may replace one.
+    pub fn after(replaced: Option<Takeovers>, now_ms: u64) -> Takeovers {
+        Takeovers {
+            count: replaced.and_then(|old| old.recent(now_ms)).map_or(0, |n| n.saturating_add(1)),
+            opened_ms: now_ms,
+        }
+    }
+
+    fn recent(self, now_ms: u64) -> Option<u32> {
+        (now_ms.saturating_sub(self.opened_ms) < TAKEOVER_MS).then_some(self.count)
+    }
+}
 
 impl Leader {
     /// Looks for problems once a second.
@@ -57,6 +82,10 @@ impl Leader {
         let Some(side) = &self.ctx.master else { return Ok(out) };
         out.extend(side.progress.resources(&members, now).iter().filter_map(low_disk));
         for member in &members {
+            let takeovers = self.sessions.get(&member.node).and_then(|session| session.takeovers.recent(now));
+            if takeovers >= Some(MAX_TAKEOVERS) {
+                out.push(duplicated(member.peer));
+            }
             let report = side.progress.reported(member.node, now);
             if let Some((count, (_, reason))) =
                 report.as_ref().and_then(|report| Some((report.failed.len(), report.failed.first()?)))

@@ -30,8 +30,8 @@ use crate::{
 };
 
 use super::{
-    LeaderMsg, NewSession, assignment::PendingTasks, boot_ms, eviction::Eviction, level::Levels, placement::Placement,
-    quota::Quota,
+    LeaderMsg, NewSession, alerts::Takeovers, assignment::PendingTasks, boot_ms, eviction::Eviction, level::Levels,
+    placement::Placement, quota::Quota,
 };
 
 /// Proposals and other background work at once; specs beyond it are dropped.
@@ -93,6 +93,7 @@ pub(super) struct MemberSession {
     pub down: mpsc::Sender<ToWorker>,
     /// A heartbeat that is acknowledged once the leadership is confirmed.
     pub unconfirmed: Option<(u64, Vec<(TaskId, Fence)>)>,
+    pub takeovers: Takeovers,
 }
 
 impl MemberSession {
@@ -411,7 +412,8 @@ impl Leader {
         self.prefetch.forget(node);
         self.stopped.remove(&node);
         self.kinds.insert(node, kinds.clone());
-        self.sessions.insert(node, MemberSession { id, role, kinds, capacity, down, unconfirmed: None });
+        let takeovers = Takeovers::after(self.sessions.get(&node).map(|old| old.takeovers), boot_ms());
+        self.sessions.insert(node, MemberSession { id, role, kinds, capacity, down, unconfirmed: None, takeovers });
         self.heard(node);
         self.pending.query_holders_again();
         // Tasks skipped because no member ran their kind are read again.

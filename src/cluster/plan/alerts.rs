@@ -27,7 +27,7 @@ pub struct Alert {
 }
 
 /// The names of all alerts.
-pub const NAMES: [&str; 8] = [
+pub const NAMES: [&str; 9] = [
     "no-leader",
     "member-lost",
     "member-silent",
@@ -36,6 +36,7 @@ pub const NAMES: [&str; 8] = [
     "disk-low",
     "draining",
     "few-holders",
+    "member-duplicated",
 ];
 /// Those that [`problems`] does not find.
 pub const OF_THE_LEADER: &[&str] = NAMES.split_at(4).1;
@@ -70,6 +71,14 @@ pub fn problems(has_leader: bool, members: &[MemberStatus]) -> Vec<Alert> {
         out.push(alert("two-masters", None, message.into()));
     }
     out
+}
+
+/// The problem of a member whose sessions keep replacing each other.
+pub(in crate::cluster) fn duplicated(peer: PeerId) -> Alert {
+    let message = format!(
+        "two daemons seem to run as {peer}, as after a machine was cloned with its repo: stop one, and let it join with a new repo"
+    );
+    alert("member-duplicated", Some(peer), message)
 }
 
 /// The problem of a member that cannot copy pins.
