@@ -335,6 +335,16 @@ impl Ctx {
         peers
     }
 
+    /// Calls a peer that need not be a master, and is therefore not believed if it says that this node was removed.
+    pub async fn call_member(
+        &self,
+        peer: PeerId,
+        ask: RpcRequest,
+        limit: Duration,
+    ) -> Result<RpcResponse, ClusterError> {
+        rpc::call(&self.net, peer, &Call { certificate: Some(self.certificate()), ask }, limit).await
+    }
+
     /// Calls one master.
     pub async fn call(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> Result<RpcResponse, ClusterError> {
         if rpc_pipeline::carries(&ask)
@@ -342,8 +352,7 @@ impl Ctx {
         {
             return answer.inspect_err(|e| self.note_removal(e));
         }
-        let answer = rpc::call(&self.net, peer, &Call { certificate: Some(self.certificate()), ask }, limit).await;
-        answer.inspect_err(|e| self.note_removal(e))
+        self.call_member(peer, ask, limit).await.inspect_err(|e| self.note_removal(e))
     }
 
     /// Calls the first candidate once, if it has pipelined calls; `None` after any failure.

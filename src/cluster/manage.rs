@@ -22,7 +22,7 @@ use super::{
     member_file::{self, NextRole},
     model::{ClusterId, MasterInfo, Member, MemberState},
     raft::RaftStatus,
-    rpc::{self, Call, RpcRequest, RpcResponse, unexpected},
+    rpc::{RpcRequest, RpcResponse, unexpected},
     state::Command,
 };
 
@@ -291,7 +291,7 @@ async fn ask_to_switch(
     mut unlisted: Option<Member>,
 ) -> Result<Member, ClusterError> {
     let side = ctx.master("change roles")?;
-    match ctx.call(peer, RpcRequest::SwitchRole { role, token: Box::new(token) }, HAND_OVER_LIMIT).await? {
+    match ctx.call_member(peer, RpcRequest::SwitchRole { role, token: Box::new(token) }, HAND_OVER_LIMIT).await? {
         RpcResponse::Done => {}
         _ => return Err(unexpected(peer)),
     }
@@ -328,11 +328,9 @@ impl Ctx {
         Ok(())
     }
 
-    /// The response of `peer` to a call, if it serves a membership of this cluster. Unlike [`Ctx::call`] it does not believe
-    /// a peer that says that this node was removed.
+    /// The response of `peer` to a call, if it serves a membership of this cluster.
     pub(super) async fn probe(&self, peer: PeerId) -> Option<RpcResponse> {
-        let call = Call { certificate: Some(self.certificate()), ask: RpcRequest::Status };
-        rpc::call(&self.net, peer, &call, PROBE_LIMIT).await.ok()
+        self.call_member(peer, RpcRequest::Status, PROBE_LIMIT).await.ok()
     }
 
     /// Ends the old membership for a switch of roles; returns when it has ended.

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::{broadcast::error::RecvError, oneshot};
 
 use crate::{
-    base::{Kind, Role},
+    base::{Kind, Role, time},
     cluster::{
         ctx::{Ctx, MasterSide},
         error::{ClusterError, storage},
@@ -21,6 +21,8 @@ use super::reports::TaskOutput;
 
 /// How long a read waits for the leader to confirm that a task does not exist. Callers try another master after 3 s.
 const LEADER_LIMIT: Duration = Duration::from_millis(2_500);
+/// The same for the output of an attempt, from its worker.
+const WORKER_LIMIT: Duration = LEADER_LIMIT;
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
 /// How long a master waits for its own log before it asks the leader about an unknown task.
 const APPLY_WAIT: Duration = Duration::from_millis(250);
@@ -271,8 +273,22 @@ pub async fn output(
     let read = if worker == ctx.peer {
         own_output(ctx, task, last, offset, wait_ms).await
     } else {
-        let limit = STATUS_LIMIT + LEADER_LIMIT + Duration::from_millis(u64::from(wait_ms));
-        ctx.call(worker, RpcRequest::Output { task, fence: Some(last), offset, wait_ms }, limit).await?
+        let (began, wait) = (time::now(), Duration::from_millis(u64::from(wait_ms)));
+        let request = RpcRequest::Output { task, fence: Some(last), offset, wait_ms };
+        match ctx.call_member(worker, request, WORKER_LIMIT + wait).await {
+            Ok(read) => read,
+            // A caller that waits goes on until the worker is back, or until the next attempt.
+            Err(_) if running && wait_ms > 0 => {
+                tokio::time::sleep(wait.saturating_sub(began.elapsed())).await;
+                RpcResponse::Output(Box::new(TaskOutput { offset, printed: offset, ..TaskOutput::default() }))
+            }
+            Err(error) => {
+                let message = format!(
+                    "only {worker} has what the task printed, and it does not answer ({error}); start it again"
+                );
+                return Err(ClusterError::Refused { kind: Kind::NotFound, message });
+            }
+        }
     };
     let RpcResponse::Output(read) = read else { return Err(unexpected(worker)) };
     Ok(RpcResponse::Output(Box::new(TaskOutput { fence: Some(last), worker: Some(worker), running, ..*read })))

@@ -112,3 +112,30 @@ async fn a_worker_that_is_about_to_stop_keeps_the_last_attempt_of_a_task() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_output_of_a_task_is_followed_past_the_loss_of_its_worker() {
+    let master = Node::with_kinds(&[]).await;
+    master.cluster.init().await.unwrap();
+    let (lost, reader) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Leecher).await);
+    lost.data.gate.send_replace(false);
+    let task = reader.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap().id;
+    let read =
+        async |attempt, offset| reader.cluster.task_output(task, attempt, offset, Duration::from_millis(200)).await;
+    let first = poll("it runs", async || read(None, 0).await.unwrap().fence).await;
+    lost.stop().await;
+    let silent = read(Some(first), 7).await.unwrap();
+    assert_eq!((silent.fence, silent.offset, silent.data.len(), silent.running), (Some(first), 7, 0, true));
+
+    let next = Node::joined(&master, Role::Worker).await;
+    let ended =
+        poll("the next attempt ends", async || Some(read(Some(first), 7).await.unwrap()).filter(|part| !part.running));
+    assert_eq!(ended.await.data, b"printed");
+    let peer = next.net.local_peer();
+    next.stop().await;
+    let error = read(None, 0).await.unwrap_err();
+    assert!(error.to_string().contains(&format!("only {peer} has what the task printed")), "{error}");
+    for node in [reader, master] {
+        node.stop().await;
+    }
+}
