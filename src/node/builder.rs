@@ -152,6 +152,7 @@ impl NodeBuilder {
                 notices,
                 connectivity,
                 bootstrap_turn: Default::default(),
+                jobs: Default::default(),
                 storage,
                 runner,
             };
@@ -185,6 +186,7 @@ impl NodeBuilder {
                     notices,
                     connectivity,
                     bootstrap_turn: Default::default(),
+                    jobs: Default::default(),
                     storage,
                     runner,
                 };

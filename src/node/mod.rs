@@ -61,6 +61,7 @@ struct Inner {
     connectivity: Connectivity,
     /// Held while the file of bootstrap peers changes.
     bootstrap_turn: std::sync::Mutex<()>,
+    jobs: job::RunningJobs,
     storage: watch::Sender<Storage>,
     runner: Option<TaskRunner>,
 }
@@ -161,6 +162,7 @@ impl Node {
     pub async fn stop(&self) -> bool {
         let began = time::now();
         if let Some(online) = &self.inner.online {
+            self.inner.jobs.stop().await;
             online.cluster.hand_over().await;
         }
         let ended = self.inner.tasks.shutdown(STOP_LIMIT).await;

@@ -92,6 +92,8 @@ fn a_program_turns_files_into_files_within_its_limits() {
         assert_eq!(String::from_utf8(daemon.ok(&["cat", &format!("{result}/{file}")])).unwrap(), text);
     }
 
+    assert!(daemon.fails(&["task", "result", task["id"].as_str().unwrap()]).contains("save it with -o"));
+
     // A job: each task has two entries, and the results are in one folder.
     fs::write(input.join("c.txt"), "three\n").unwrap();
     let over = daemon.json(&["add", "-r", input.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();

@@ -20,6 +20,7 @@ use super::{
     schema::json_help,
 };
 use crate::{
+    base::{HasKind, Kind},
     cluster::model::{
         needs::{Feature, NEEDS},
         spec::MAX_LIFE_MS,
@@ -287,10 +288,19 @@ async fn result(client: &Client, id: &str, output: Option<PathBuf>, context: &Co
             return Err(Failure::new(format!("task {id} has no result: it is {state}{why}")));
         }
     };
-    match output {
-        None => output::copy(&mut client.cat(&cid, 0, None).await?, |_| ()).await,
+    let unreadable = |error: ClientError| match (error.kind(), &task.worker) {
+        (Kind::NotFound | Kind::Timeout, Some(worker)) => Failure::new(format!(
+            "{error}; the result was made on {worker}: start that, or use 'ipfs-kit task retry {id}'"
+        )),
+        (Kind::Invalid, _) if output.is_none() => {
+            Failure::new(format!("the result {cid} is no single file; save it with -o PATH"))
+        }
+        _ => error.into(),
+    };
+    match &output {
+        None => output::copy(&mut client.cat(&cid, 0, None).await.map_err(unreadable)?, |_| ()).await,
         Some(path) => {
-            let written = client.get(&cid, &path, |_| {}).await?;
+            let written = client.get(&cid, path, |_| {}).await.map_err(unreadable)?;
             let path = path.display().to_string();
             let output = ResultOutput { id: id.to_owned(), cid, path, size: written.bytes };
             context.show(&output, || format!("{}: {}", output.path, output::bytes(output.size)))

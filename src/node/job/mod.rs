@@ -9,11 +9,12 @@ mod stage;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, num::NonZeroUsize};
+use std::{collections::BTreeMap, num::NonZeroUsize, time::Duration};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{Node, NodeError};
 use crate::{
@@ -134,13 +135,40 @@ impl HasKind for JobError {
     }
 }
 
+/// The jobs of a node.
+#[derive(Default)]
+pub(super) struct RunningJobs {
+    stopping: CancellationToken,
+    /// Counts the stages that have tasks to cancel.
+    stages: TaskTracker,
+}
+
+impl RunningJobs {
+    /// Time limit for cancelling the tasks.
+    const STOP_LIMIT: Duration = Duration::from_secs(1);
+
+    /// Ends the jobs while the cluster can still be reached: nobody would collect the results of their tasks.
+    pub async fn stop(&self) {
+        self.stopping.cancel();
+        self.stages.close();
+        if tokio::time::timeout(Self::STOP_LIMIT, self.stages.wait()).await.is_err() {
+            tracing::warn!("some tasks of this node's jobs may go on; 'ipfs-kit task list' shows them");
+        }
+    }
+}
+
 impl Node {
     /// Runs a job and pins the folder with its results. Failed tasks are listed in the output, and no stage follows
-    /// theirs. Dropping the future cancels its tasks.
+    /// theirs. Dropping the future, or stopping the node, cancels its tasks.
     ///
     /// # Errors
     /// See [`JobError`].
     pub async fn run_job(&self, job: &Job, progress: &watch::Sender<JobProgress>) -> Result<JobOutput, JobError> {
+        let ended = self.inner.jobs.stopping.run_until_cancelled(self.run_stages(job, progress)).await;
+        ended.unwrap_or(Err(ClusterError::Stopped.into()))
+    }
+
+    async fn run_stages(&self, job: &Job, progress: &watch::Sender<JobProgress>) -> Result<JobOutput, JobError> {
         if self.online()?.cluster.membership().is_none() && job.parallel != Some(0) {
             return Err(ClusterError::NotMember.into());
         }

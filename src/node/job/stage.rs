@@ -11,6 +11,7 @@ use futures::{
     stream::{self, FuturesUnordered},
 };
 use tokio::sync::{Mutex, Semaphore, watch};
+use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::{FailedTask, Job, JobError, JobProgress, Node, chunks::Chunk, results::Results};
 use crate::{
@@ -58,6 +59,8 @@ pub struct Stage<'a> {
 struct Unfinished<'a> {
     node: &'a Node,
     ids: std::sync::Mutex<BTreeSet<TaskId>>,
+    /// Delays the node's stop.
+    running: TaskTrackerToken,
 }
 
 impl Unfinished<'_> {
@@ -69,9 +72,10 @@ impl Unfinished<'_> {
 impl Drop for Unfinished<'_> {
     fn drop(&mut self) {
         let (ids, Ok(online)) = (std::mem::take(&mut *self.ids()), self.node.online()) else { return };
-        let cluster = online.cluster.clone();
+        let (cluster, running) = (online.cluster.clone(), self.running.clone());
         self.node.tasks().spawn("the end of a job's tasks", async move {
             stream::iter(ids).for_each_concurrent(FETCHES, |id| cluster.cancel_task(id).map(drop)).await;
+            drop(running);
         });
     }
 }
@@ -83,7 +87,7 @@ type Fetched = Result<Option<Cid>, String>;
 
 impl<'a> Stage<'a> {
     pub fn new(node: &'a Node, job: &'a Job, kind: &'a str, shared: &'a [DirEntry]) -> Self {
-        let unfinished = Unfinished { node, ids: Default::default() };
+        let unfinished = Unfinished { node, ids: Default::default(), running: node.inner.jobs.stages.token() };
         Stage { node, job, kind, shared, results: Mutex::default(), fetches: Semaphore::new(FETCHES), unfinished }
     }
 

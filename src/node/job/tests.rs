@@ -1,12 +1,10 @@
-//! Jobs whose tasks expire, on a cluster of one node whose clock jumps.
-
-use std::time::Duration;
+//! Jobs on a cluster of one node, whose clock jumps or which stops.
 
 use tokio::sync::{mpsc, oneshot};
 
 use super::*;
 use crate::{
-    cluster::{BoxFuture, TaskId},
+    cluster::{BoxFuture, TaskId, TaskState},
     content::AddOptions,
     work::{TaskContext, TaskHandler, TaskResult, WorkError},
 };
@@ -71,4 +69,25 @@ async fn a_task_that_expires_twice_has_failed() {
     let failed: Vec<_> = output.failed.iter().map(|task| (task.id.clone(), &task.error[..])).collect();
     assert_eq!(ran.len(), 2);
     assert_eq!(failed, [(Some(ran[1].to_string()), "its time was over before it was done")]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_stops_cancels_the_tasks_of_its_jobs() {
+    let (folder, (handler, mut attempts)) = (tempfile::tempdir().unwrap(), mpsc::channel(4));
+    let builder = || Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+    let node = builder().task_handler("gated", Gated(handler)).start().await.unwrap();
+    node.online().unwrap().cluster.init().await.unwrap();
+    let list = node.content().add_bytes("one line\n", AddOptions::default()).await.unwrap().cid;
+    let (job, (progress, _)) = (Job::new("gated", list), watch::channel(JobProgress::default()));
+    let (output, task) = tokio::join!(node.run_job(&job, &progress), async {
+        let (task, _gate) = attempts.recv().await.unwrap();
+        node.stop().await;
+        task
+    });
+    assert_eq!(output.unwrap_err().kind(), Kind::Offline);
+    drop(node);
+
+    let node = builder().start().await.unwrap();
+    assert_eq!(node.online().unwrap().cluster.task(task).await.unwrap().state, TaskState::Cancelled);
+    node.stop().await;
 }
