@@ -112,7 +112,7 @@ pub enum JobError {
     #[error("{error}; the results of the stage before are pinned, and '--over {before}' goes on with them")]
     Stage {
         /// The folder with the results of the stage before.
-        before: Cid,
+        before: Box<Cid>,
         /// Why this one cannot run.
         error: Box<JobError>,
     },
@@ -145,7 +145,7 @@ pub(super) struct RunningJobs {
 
 impl RunningJobs {
     /// Time limit for cancelling the tasks.
-    const STOP_LIMIT: Duration = Duration::from_secs(1);
+    const STOP_LIMIT: Duration = Duration::from_secs(2);
 
     /// Ends the jobs while the cluster can still be reached: nobody would collect the results of their tasks.
     pub async fn stop(&self) {
@@ -196,7 +196,7 @@ impl Node {
                 // The stage before may have taken hours.
                 Err(error) if number > 0 => {
                     self.content().pin(&over, PinKind::Recursive, None).await?;
-                    return Err(JobError::Stage { before: over, error: Box::new(error) });
+                    return Err(JobError::Stage { before: Box::new(over), error: Box::new(error) });
                 }
                 ended => ended?,
             };
