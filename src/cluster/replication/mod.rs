@@ -2,9 +2,9 @@
 //! ([`placement`](super::plan::placement)); the progress of copies stays outside the log.
 //!
 //! [`replicator`] runs on every member that can hold copies: it asks the leader for its groups, reads their pins, fetches
-//! the content and reports what is missing. [`progress`] collects the reports, from which the leader decides the next
-//! holders (`leader/placement.rs`) of the [`groups`]. [`group`] defines groups and pools, [`superseded`] moves pins between
-//! pools, [`server`] answers the calls of members; [`Cluster`]'s methods are below.
+//! the content and reports what is missing, which includes the damaged copies that `audit` finds. [`progress`] collects the
+//! reports, from which the leader decides the next holders (`leader/placement.rs`) of the [`groups`]. [`group`] defines groups
+//! and pools, [`superseded`] moves pins between pools, [`server`] answers the calls of members; [`Cluster`]'s methods are below.
 
 mod audit;
 pub mod group;
