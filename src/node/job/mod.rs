@@ -147,7 +147,7 @@ impl RunningJobs {
     /// Time limit for cancelling the tasks.
     const STOP_LIMIT: Duration = Duration::from_secs(2);
 
-    /// Ends the jobs while the cluster can still be reached: nobody would collect the results of their tasks.
+    /// Cancels the jobs' tasks while the cluster can still be reached: only this node would fetch their results.
     pub async fn stop(&self) {
         self.stopping.cancel();
         self.stages.close();
