@@ -36,6 +36,7 @@ impl Leader {
             return self.confirm();
         }
         let now = boot_ms();
+        self.health.tick(now);
         self.expire(now);
         self.prefetch.expire(now);
         self.log_health(now);

@@ -8,6 +8,8 @@ use crate::base::NodeId;
 pub const SUSPECT_MS: u64 = 3_000;
 /// A member silent this long is lost, and its tasks are assigned again.
 pub const LOST_MS: u64 = 10_000;
+/// Of a gap between two ticks of the leader, at most this much counts as silence of the members.
+const MAX_GAP_MS: u64 = 1_000;
 
 /// A member's health, by the time since its last heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +41,7 @@ struct LastHeard {
 #[derive(Clone, Debug, Default)]
 pub struct FailureDetector {
     seen: BTreeMap<NodeId, LastHeard>,
+    ticked_ms: Option<u64>,
 }
 
 impl FailureDetector {
@@ -58,6 +61,15 @@ impl FailureDetector {
     pub fn heard(&mut self, node: NodeId, now_ms: u64) {
         if let Some(seen) = self.seen.get_mut(&node) {
             seen.last_ms = seen.last_ms.max(now_ms);
+        }
+    }
+
+    /// Notes that the leader runs. While it was paused it could hear no member, so that time is no silence.
+    pub(crate) fn tick(&mut self, now_ms: u64) {
+        let Some(before_ms) = self.ticked_ms.replace(now_ms) else { return };
+        let paused_ms = now_ms.saturating_sub(before_ms).saturating_sub(MAX_GAP_MS);
+        for seen in self.seen.values_mut() {
+            seen.last_ms = seen.last_ms.saturating_add(paused_ms).min(now_ms);
         }
     }
 
@@ -132,6 +144,24 @@ mod tests {
         assert_eq!(health.changes(14_000), vec![HealthChange::Back(A)]);
         health.logged(HealthChange::Back(A));
         assert!(health.changes(14_500).is_empty());
+    }
+
+    #[test]
+    fn a_pause_of_the_leader_is_no_silence_of_the_members() {
+        let (mut health, lost, early) = (FailureDetector::default(), NodeId(2), NodeId(3));
+        for node in [A, lost, early] {
+            health.watch(node, node == lost, 20_000);
+        }
+        health.tick(20_000);
+        // After the pause, one heartbeat is read before the next tick.
+        health.heard(early, 80_000);
+        health.tick(80_000);
+        assert_eq!(health.changes(80_000), []);
+        assert_eq!([A, lost].map(|node| health.standing(node, 80_000)), [MemberHealth::Alive, MemberHealth::Lost]);
+        // A leader that stalls again and again still finds silent members.
+        (1..=9).for_each(|stall| health.tick(80_000 + stall * 5_000));
+        assert_eq!(health.changes(125_000), [HealthChange::Lost(A)]);
+        assert_eq!(health.standing(early, 126_000), MemberHealth::Lost);
     }
 
     #[test]
