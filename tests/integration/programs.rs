@@ -34,6 +34,8 @@ burst) fallocate -l 40M output/zeros ;;
 sparse) truncate -s 1G output/holes ;;
 empty) cd tmp; seq 6000 | xargs touch ;;
 pipe) mkdir output/deep; mkfifo output/deep/pipe ;;
+nested) cd output; mkdir -p "$(seq -s / -f %0200g 25)" ;;
+closed) echo secret >output/file; chmod 0 output/file ;;
 replace) rmdir output; ln -s tmp output ;;
 bar) printf '10%%\r\033[2Jstopped\r\n'; exit 3 ;;
 group) trap "" TERM; kill 0; sleep 1; echo done >output/done ;;
@@ -188,17 +190,22 @@ fn odd_files_and_odd_output_fail_a_task_with_a_readable_reason() {
     fs::create_dir_all(input.join("many")).unwrap();
     (0..6_000).for_each(|n| fs::write(input.join(format!("many/{n}")), "").unwrap());
     let many = format!("{}/many", daemon.json(&["add", "-r", input.to_str().unwrap()])["cid"].as_str().unwrap());
-    let cases = [
+    let large = ["same", &many];
+    let mut cases = vec![
         (&["sparse"][..], "wrote more than 20 MiB of files"),
         (&["empty"], "wrote more than 20 MiB of files"),
-        (&["same", &many], "the input takes more than 20 MiB"),
+        (&large, "the input takes more than 20 MiB"),
         (&["pipe"], "left output/deep/pipe, which is neither a file"),
+        (&["nested"], "left output that cannot be read: File name too long"),
         (&["replace"], "removed or replaced the folder 'output'"),
         (&["bar"], "exit status 3: \u{fffd}[2Jstopped"),
     ];
+    if !rustix::process::geteuid().is_root() {
+        cases.push((&["closed"], "left output that cannot be read: Permission denied"));
+    }
     let outcome = |task: &[&str]| daemon.run(&[&["task", "submit", "--wait"], task].concat()).stderr;
-    let outcomes = cases.map(|(task, why)| (task[0], why, String::from_utf8(outcome(task)).unwrap()));
-    let wrong: Vec<_> = outcomes.iter().filter(|(_, why, error)| !error.contains(why)).collect();
+    let outcomes = cases.iter().map(|(task, why)| (task[0], *why, String::from_utf8(outcome(task)).unwrap()));
+    let wrong: Vec<_> = outcomes.filter(|(_, why, error)| !error.contains(why)).collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 

@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    io::ErrorKind,
     os::unix::fs::{MetadataExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::atomic::{AtomicBool, Ordering},
@@ -28,6 +29,8 @@ pub enum Output {
     Special(PathBuf),
     /// The folder is gone, or something else has its name.
     Replaced,
+    /// The rights or the length of a path that the program chose keep the worker from reading it.
+    Unreadable(std::io::Error),
 }
 
 /// The folder of an attempt. Removed when dropped, unless a supervisor has it: that one removes it then.
@@ -100,19 +103,27 @@ impl Folder {
             if !fs::symlink_metadata(&output).is_ok_and(|found| found.is_dir()) {
                 return Ok(Output::Replaced);
             }
-            if fs::read_dir(&output)?.next().is_none() {
-                return Ok(Output::Empty);
-            }
-            let (mut bytes, mut special) = (0u64, None);
-            entries(&output, &mut |entry, found| {
+            let (mut count, mut bytes, mut special) = (0u64, 0u64, None);
+            let walked = entries(&output, &mut |entry, found| {
+                count += 1;
                 if found.is_file() {
+                    if found.permissions().mode() & 0o400 == 0 {
+                        fs::File::open(entry)?;
+                    }
                     bytes = bytes.saturating_add(found.len());
                 } else if !found.is_dir() && !found.is_symlink() {
                     special = entry.strip_prefix(path).ok().map(Path::to_owned);
                 }
                 Ok(())
-            })?;
-            Ok(special.map_or(Output::Files(bytes), Output::Special))
+            });
+            match walked {
+                Ok(()) if count == 1 => Ok(Output::Empty),
+                Ok(()) => Ok(special.map_or(Output::Files(bytes), Output::Special)),
+                Err(error) if matches!(error.kind(), ErrorKind::InvalidFilename | ErrorKind::PermissionDenied) => {
+                    Ok(Output::Unreadable(error))
+                }
+                Err(error) => Err(error),
+            }
         })
         .await
     }
@@ -146,7 +157,7 @@ impl Drop for Folder {
 /// Removes the folder of an attempt.
 pub fn remove(path: &Path) {
     if let Err(error) = crate::store::remove_tree(path)
-        && error.kind() != std::io::ErrorKind::NotFound
+        && error.kind() != ErrorKind::NotFound
     {
         tracing::warn!(path = %path.display(), %error, "the folder of a task's attempt cannot be removed");
     }

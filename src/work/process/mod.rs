@@ -106,6 +106,7 @@ impl ProcessHandler {
                     let path = printable(&path.to_string_lossy());
                     failed(false, format!("{program} left {path}, which is neither a file, a folder nor a link"))
                 }
+                Output::Unreadable(why) => failed(false, format!("{program} left output that cannot be read: {why}")),
                 Output::Replaced => {
                     failed(false, format!("{program} removed or replaced the folder 'output'; it has to write into it"))
                 }
