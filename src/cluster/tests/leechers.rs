@@ -100,3 +100,54 @@ async fn the_published_tasks_of_a_removed_leecher_are_dropped() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_leader_only_a_certificate_from_before_the_removal_is_denied() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let others = [Node::joined(&master, Role::Master).await, Node::joined(&master, Role::Master).await];
+    until(&master, "three voters", |status| voters(status) == 3).await;
+    let (ctx, key) = (master.cluster.ctx().unwrap(), libp2p::identity::Keypair::generate_ed25519().public());
+    let side = ctx.master.as_ref().unwrap();
+    master.cluster.remove_leecher(key.to_peer_id(), true).await.unwrap();
+    let applied = async || crate::cluster::leechers::removed_at(side.raft.state(), &key.to_peer_id()).unwrap();
+    let removed_ms = poll("the removal is applied", applied).await;
+    for node in others {
+        node.stop().await;
+    }
+    poll("no majority answers", async || side.raft.read_barrier().await.err()).await;
+
+    // A later certificate may be that of a new join, which only the leader knows of.
+    for (issued_ms, denied) in [(removed_ms - model::spec::CLOCK_SKEW_MS - 1, true), (removed_ms, false)] {
+        let subject = Subject { peer_key: key.clone(), node: None, role: Role::Leecher, epoch: 1 };
+        let shown = side.key.certify(subject, issued_ms);
+        let error = rpc_server::answer(&ctx, &shown, state::FEATURE_LEVEL, rpc::RpcRequest::Status).await.unwrap_err();
+        assert_eq!(error.is_member_removed(), denied, "{error}");
+    }
+    drop(ctx);
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_does_not_believe_another_peer_that_it_was_removed() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let tasks = Tasks::new();
+    let (peer, _) = gossip::unauthenticated_peer(&tasks).await;
+    let mut inbound = peer.streams().accept(&[rpc::PROTOCOL], Class::Control, 1);
+    peer.peers().connect(master.addrs()[0].clone()).await.unwrap();
+    let message = format!("{} was removed from the cluster", master.net.local_peer());
+    let claim = ClusterError::Refused { kind: Kind::Denied, message };
+    assert!(claim.is_member_removed());
+    let claiming = async {
+        let mut stream = inbound.recv().await.unwrap().stream;
+        frame::read::<_, rpc::Call>(&mut stream, 4096).await.unwrap();
+        frame::write(&mut stream, &rpc::RpcResponse::Error(claim.to_wire())).await.unwrap();
+        stream
+    };
+    let (removal, _stream) = tokio::join!(master.cluster.remove_leecher(peer.local_peer(), false), claiming);
+    assert_eq!(removal.unwrap_err().kind(), Kind::NotFound);
+    assert!(!master.cluster.ctx().unwrap().removed.is_cancelled());
+    assert!(tasks.shutdown(Duration::from_secs(20)).await);
+    master.stop().await;
+}

@@ -53,6 +53,8 @@ struct CountingDataPlane {
     stall_after: AtomicUsize,
     /// The copies of the cluster's pins, by their owners.
     copies: Mutex<BTreeMap<String, Cid>>,
+    /// The copies that have lost blocks, until they are made again.
+    incomplete: Mutex<BTreeMap<String, Cid>>,
     /// Whether copies fail.
     broken: AtomicBool,
     left: AtomicUsize,
@@ -69,6 +71,7 @@ impl Default for CountingDataPlane {
             gate: watch::Sender::new(true),
             stall_after: AtomicUsize::new(usize::MAX),
             copies: Mutex::default(),
+            incomplete: Mutex::default(),
             broken: AtomicBool::new(false),
             left,
         }
@@ -127,6 +130,7 @@ impl DataPlane for CountingDataPlane {
     fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), String>> {
         let broken = self.broken.load(Ordering::SeqCst) || cid == unavailable();
         if !broken {
+            self.incomplete.lock().unwrap().remove(&owner);
             self.copies.lock().unwrap().insert(owner, cid);
         }
         Box::pin(async move { if broken { Err("no provider".into()) } else { Ok(()) } })
@@ -146,6 +150,12 @@ impl DataPlane for CountingDataPlane {
         let copies = self.copies.lock().unwrap();
         let kept = copies.keys().filter(|owner| owner.starts_with(&prefix)).cloned().collect();
         Box::pin(async { kept })
+    }
+
+    fn incomplete(&self, prefix: String) -> BoxFuture<'static, Vec<(String, Cid)>> {
+        let mut found = self.incomplete.lock().unwrap().clone();
+        found.retain(|owner, _| owner.starts_with(&prefix));
+        Box::pin(async { found.into_iter().collect() })
     }
 }
 

@@ -115,6 +115,21 @@ async fn failed_copies_name_their_reason_and_lost_workers_are_replaced() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recovering_pins_finds_copies_that_lost_blocks_unnoticed() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let worker = Node::joined(&master, Role::Worker).await;
+    master.cluster.pin_add(vec![cid(1)]).await.unwrap();
+    poll("the worker has a copy", async || holds(&worker, &cid(1)).then_some(())).await;
+    *worker.data.incomplete.lock().unwrap() = worker.data.copies.lock().unwrap().clone();
+    master.cluster.retry_pins().await.unwrap();
+    poll("it is copied again", async || worker.data.incomplete.lock().unwrap().is_empty().then_some(())).await;
+    for node in [worker, master] {
+        node.stop().await;
+    }
+}
+
 async fn has_alert(node: &Node, name: &str) -> bool {
     node.cluster.alerts().await.unwrap().iter().any(|alert| alert.name == name)
 }
