@@ -33,8 +33,9 @@ const FORMAT_VARIABLE: &str = "IPFS_KIT_FORMAT";
   ipfs-kit task submit word-count CID --wait
 
 Help for a command, with examples: ipfs-kit COMMAND --help
-Environment: IPFS_KIT_PATH (--repo), IPFS_KIT_CONFIG (--config), IPFS_KIT_API_URL (--api-url), IPFS_KIT_FORMAT
-(--format), IPFS_KIT_TIMEOUT (--timeout), IPFS_KIT_ROLE (--role), and one for every setting: see 'ipfs-kit config show'.")]
+Environment: IPFS_KIT_PATH (--repo), IPFS_KIT_CONFIG (--config), IPFS_KIT_API_URL (--api-url), \
+IPFS_KIT_FORMAT (--format), IPFS_KIT_TIMEOUT (--timeout), IPFS_KIT_ROLE (--role), and one for every setting: \
+see 'ipfs-kit config show'.")]
 pub struct Cli {
     #[command(flatten)]
     pub common: Common,
