@@ -207,19 +207,21 @@ async fn garbage_added_again_during_a_collection_is_kept() {
     let content = &fixture.content;
     let bytes = noise(200_000);
     let options = |pin| AddOptions { params: small_chunks(), pin, ..AddOptions::default() };
-    let mut both = 0;
+    let (mut both, mut head_start) = (0, 0u64);
     for round in 0..60u64 {
         let cid = content.add_bytes(bytes.clone(), options(false)).await.unwrap().cid;
         let collecting = tokio::spawn({
             let content = content.clone();
             async move { collect(&content).await.unwrap().len() }
         });
-        // Progress of the collection at which the add starts.
-        for _ in 0..round * 4 {
+        for _ in (0..head_start).take_while(|_| !collecting.is_finished()) {
             tokio::task::yield_now().await;
         }
         content.add_bytes(bytes.clone(), options(true)).await.unwrap();
-        both += u64::from(collecting.await.unwrap() > 0);
+        let removed = collecting.await.unwrap() > 0;
+        both += u64::from(removed);
+        // Keeps the start of the add near the first removal, whatever the machine's speed.
+        head_start = if removed { head_start * 2 / 3 } else { head_start * 2 + 1 };
         assert_eq!(content.cat_all(cid, u64::MAX).await.unwrap(), bytes, "round {round}");
         collect(content).await.unwrap();
         assert_eq!(content.cat_all(cid, u64::MAX).await.unwrap(), bytes, "round {round}");
