@@ -135,12 +135,12 @@ async fn a_master_does_not_believe_another_peer_that_it_was_removed() {
     let tasks = Tasks::new();
     let (peer, _) = gossip::unauthenticated_peer(&tasks).await;
     let mut inbound = peer.streams().accept(&[rpc::PROTOCOL], Class::Control, 1);
-    peer.peers().connect(master.addrs()[0].clone()).await.unwrap();
+    master.net.peers().add_address(peer.local_peer(), peer.peers().listen_addrs());
     let message = format!("{} was removed from the cluster", master.net.local_peer());
     let claim = ClusterError::Refused { kind: Kind::Denied, message };
     assert!(claim.is_member_removed());
     let claiming = async {
-        let mut stream = inbound.recv().await.unwrap().stream;
+        let mut stream = tokio::time::timeout(TIMEOUT, inbound.recv()).await.unwrap().unwrap().stream;
         frame::read::<_, rpc::Call>(&mut stream, 4096).await.unwrap();
         frame::write(&mut stream, &rpc::RpcResponse::Error(claim.to_wire())).await.unwrap();
         stream
