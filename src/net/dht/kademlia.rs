@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use super::{
     super::{address, error::NetError},
+    backoff::ServerBackoff,
     lookup::{Lookup, LookupStep, Params},
     position::{KadId, flipped, kad_id, key_near},
     provider_store::ProviderStore,
@@ -84,6 +85,7 @@ pub(in super::super) struct Kademlia<R> {
     pub(super) remote: R,
     pub(super) records: Arc<Records>,
     table: Mutex<RoutingTable>,
+    backoff: Mutex<ServerBackoff>,
     /// Notified when the table has a server after it had none.
     pub(super) joined: Notify,
 }
@@ -92,15 +94,30 @@ impl<R: Remote> Kademlia<R> {
     /// A DHT without servers; `diverse` limits how many of one IP network the routing table takes.
     pub(super) fn new(local: PeerId, remote: R, records: Arc<Records>, diverse: bool) -> Self {
         let table = Mutex::new(RoutingTable::new(&local, diverse));
-        Kademlia { local, remote, records, table, joined: Notify::new() }
+        Kademlia { local, remote, records, table, backoff: Mutex::default(), joined: Notify::new() }
     }
 
     pub(super) fn table(&self) -> MutexGuard<'_, RoutingTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn backoff(&self) -> MutexGuard<'_, ServerBackoff> {
+        self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that a server did not answer.
+    fn failed(&self, peer: PeerId) {
+        self.table().failed(&peer);
+        self.backoff().failed(peer, time::timer_now().into_std());
+        // When none answers, this node's own link is the likely cause.
+        if self.table().is_empty() {
+            *self.backoff() = ServerBackoff::default();
+        }
+    }
+
     /// Adds a server that answers to the routing table, if others can be told an address of it.
     pub(super) fn met(&self, peer: PeerId) {
+        self.backoff().answered(&peer);
         let addrs = self.remote.addresses_of(&peer);
         if addrs.is_empty() || peer == self.local {
             return;
@@ -191,7 +208,7 @@ impl<R: Remote> Kademlia<R> {
                 Err(NetError::Unsupported { .. }) => self.table().remove(&peer),
                 // This node's own state says nothing about the server.
                 Err(NetError::Stopped | NetError::Busy { .. } | NetError::Refused { .. }) => {}
-                Err(_) => self.table().failed(&peer),
+                Err(_) => self.failed(peer),
             }
             done
         })
@@ -215,11 +232,17 @@ impl<R: Remote> Kademlia<R> {
         mut on_answer: impl FnMut(PeerId, &Message) -> ControlFlow<()> + Send,
     ) -> Vec<PeerId> {
         let target = kad_id(&request.key);
-        let seeds = self.table().closest(&target, K).into_iter().chain(self.remote.connected());
+        let connected = self.remote.connected();
+        let seeds = self.table().closest(&target, K).into_iter().chain(connected.iter().copied());
+        let skips = |peer| self.backoff().skips(&peer, time::timer_now().into_std()) && !connected.contains(&peer);
         let mut lookup = Lookup::new(target, self.local, seeds, Params::default());
         let mut in_flight = FuturesUnordered::new();
         loop {
             match lookup.next() {
+                LookupStep::Query(peer) if skips(peer) => {
+                    lookup.failed(&peer);
+                    continue;
+                }
                 LookupStep::Query(peer) => {
                     in_flight.push(self.ask(peer, request.clone()));
                     continue;
@@ -241,7 +264,7 @@ impl<R: Remote> Kademlia<R> {
                     lookup.failed(&peer);
                 }
                 Some((peer, Reply::Slow(rest))) => {
-                    self.table().failed(&peer);
+                    self.failed(peer);
                     lookup.failed(&peer);
                     in_flight.push(rest.map(move |done| (peer, Reply::Done(done))).boxed());
                 }

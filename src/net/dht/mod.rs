@@ -1,11 +1,12 @@
 //! The Kademlia DHTs of a node: finding and announcing providers, finding peers, and value records.
 //!
 //! A node takes part in one DHT, or in the public one and that of the local network. `kademlia.rs` is one DHT, with
-//! `table.rs`, `lookup.rs` and `position.rs` as its sans-IO parts, `provide.rs` for announcements, `values.rs` for value
-//! records and `refresh.rs` for upkeep; `remote.rs` and `server.rs` connect it to the streams of this node. `wire.rs`
-//! encodes messages, `find_providers.rs` searches all DHTs, `provider_store.rs` and `value_store.rs` keep the records of
-//! others, and this file has the handle.
+//! `table.rs`, `lookup.rs`, `backoff.rs` and `position.rs` as its sans-IO parts, `provide.rs` for announcements,
+//! `values.rs` for value records and `refresh.rs` for upkeep; `remote.rs` and `server.rs` connect it to the streams of this
+//! node. `wire.rs` encodes messages, `find_providers.rs` searches all DHTs, `provider_store.rs` and `value_store.rs` keep
+//! the records of others, and this file has the handle.
 
+mod backoff;
 mod find_providers;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;

@@ -6,6 +6,7 @@ use std::{
         Arc, RwLock,
         atomic::{AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use futures::future::BoxFuture;
@@ -34,6 +35,8 @@ type Node = Arc<Kademlia<Link>>;
 struct Network {
     nodes: RwLock<HashMap<PeerId, Node>>,
     requests: AtomicUsize,
+    /// How long a request to a missing node takes to fail.
+    dial_timeout: RwLock<Duration>,
 }
 
 /// A node's link to the others.
@@ -47,7 +50,13 @@ impl Remote for Link {
     fn exchange(&self, peer: PeerId, messages: Vec<Message>) -> BoxFuture<'_, Result<Message, NetError>> {
         Box::pin(async move {
             self.network.requests.fetch_add(1, Ordering::Relaxed);
-            let node = self.network.node(&peer).ok_or(NetError::Closed { peer })?;
+            let Some(node) = self.network.node(&peer) else {
+                let limit = *self.network.dial_timeout.read().unwrap();
+                if !limit.is_zero() {
+                    tokio::time::sleep(limit).await;
+                }
+                return Err(NetError::Timeout { what: "dialling a peer", limit });
+            };
             // As after an identify message.
             node.met(self.local);
             let mut last = None;
@@ -189,6 +198,36 @@ async fn every_provided_key_is_found_among_three_hundred_nodes() {
 #[ignore = "takes long: 10,000 nodes"]
 async fn every_provided_key_is_found_among_ten_thousand_nodes() {
     every_key_is_found(10_000).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_vanished_server_that_others_name_delays_few_lookups_and_is_found_when_it_is_back() {
+    let network = Network::settled(5, &mut StdRng::seed_from_u64(3));
+    *network.dial_timeout.write().unwrap() = Duration::from_secs(10);
+    let peers = network.peers();
+    let (node, gone) = (network.node(&peers[0]).unwrap(), peers[1]);
+    let vanished = network.nodes.write().unwrap().remove(&gone).unwrap();
+    let mut delayed = 0;
+    for n in 0..600 {
+        let start = time::timer_now();
+        assert_eq!(node.closest(format!("key {n}").as_bytes()).await.len(), 3);
+        delayed += usize::from(time::timer_now() > start);
+        tokio::time::advance(Duration::from_secs(1)).await;
+    }
+    assert!(delayed < 20, "{delayed} of 600 lookups have waited for it");
+    network.nodes.write().unwrap().insert(gone, vanished);
+    tokio::time::advance(Duration::from_secs(60)).await;
+    assert!(node.closest(b"key").await.contains(&gone));
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_servers_are_asked_at_once_after_an_outage_of_the_own_link() {
+    let network = Network::settled(5, &mut StdRng::seed_from_u64(4));
+    let node = network.node(&network.peers()[0]).unwrap();
+    let all = std::mem::take(&mut *network.nodes.write().unwrap());
+    assert_eq!(node.closest(b"key").await, []);
+    *network.nodes.write().unwrap() = all;
+    assert_eq!(node.closest(b"key").await.len(), 4);
 }
 
 /// `KEYS=100000` is the size of the goal.
