@@ -15,7 +15,7 @@ use tokio::sync::{broadcast, mpsc, watch};
 
 use super::{
     RootPages,
-    provide::{MAX_QUEUED, ProvideQueue, REANNOUNCE},
+    provide::{MAX_ACTIVE, MAX_QUEUED, ProvideQueue, REANNOUNCE},
 };
 use crate::{
     base::{Cid, random, time},
@@ -29,6 +29,9 @@ const ROOT_PAGE: usize = 256;
 const LOOK: Duration = Duration::from_secs(10);
 /// Without new CIDs for this long, no add or pin is running.
 const QUIET: Duration = Duration::from_millis(50);
+/// At most [`MAX_ACTIVE`] announcements start within this time. A DHT of near servers would otherwise keep up with
+/// thousands of pins a second, and each would get a lookup of its own.
+const PACE: Duration = Duration::from_millis(250);
 /// New peers within this time cause one retry.
 const SETTLE: Duration = Duration::from_millis(300);
 /// New addresses of this node within this time cause one sweep.
@@ -141,6 +144,7 @@ pub(super) async fn announcer(
 ) {
     let mut queue = ProvideQueue::new();
     let mut active = FuturesUnordered::new();
+    let mut recent = FuturesUnordered::new();
     let mut sweep = Sweep::default();
     let mut announcing: Option<BoxFuture<'_, Vec<(Cid, bool)>>> = None;
     let mut resume = progress.load().await;
@@ -171,9 +175,11 @@ pub(super) async fn announcer(
         }
         // Without DHT peers only the local record is written, which can wait until no add or pin is running.
         while (quiet || !alone)
+            && (alone || recent.len() < MAX_ACTIVE)
             && let Some(cids) = queue.pop_together()
         {
             active.push(publish(publisher.clone(), cids));
+            recent.extend((!alone).then(|| tokio::time::sleep(PACE)));
         }
         progress.stat(|stat| (stat.queued, stat.sweeping) = (queue.len() as u64, sweep.after.is_some()));
         let due = queue.next_due().map(|at| at.saturating_duration_since(time::now()));
@@ -183,6 +189,7 @@ pub(super) async fn announcer(
                 progress.stat(|stat| stat.count(&results));
                 queue.done_together(results, time::now(), random::fraction());
             }
+            Some(()) = recent.next(), if !recent.is_empty() => {}
             // Received at once, so that add and pin never wait for failing announcements; without DHT peers the CIDs
             // after the first are received in a batch.
             Some(cid) = intake.recv(), if quiet || !alone => {
@@ -318,11 +325,50 @@ mod tests {
             assert_eq!(published.recv().await.unwrap(), cid(n).hash().to_bytes());
         }
         publisher.alone.store(false, Ordering::Relaxed);
-        for n in 20..40 {
+        for n in 20..20 + MAX_ACTIVE as u8 {
             announce.send(cid(n)).await.unwrap();
             let soon = tokio::time::timeout(QUIET / 50, published.recv()).await;
             assert_eq!(soon.expect("it is announced at once").unwrap(), cid(n).hash().to_bytes());
         }
+        tasks.stop();
+    }
+
+    /// Reports the number of keys in each announcement.
+    #[derive(Clone)]
+    struct CountingPublisher(mpsc::Sender<usize>);
+
+    impl ProviderPublisher for CountingPublisher {
+        fn is_alone(&self) -> bool {
+            false
+        }
+
+        async fn publish(&self, keys: Vec<Vec<u8>>) -> Result<Vec<usize>, NetError> {
+            self.0.send(keys.len()).await.unwrap();
+            Ok(vec![1; keys.len()])
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_steady_flow_of_cids_shares_its_announcements_in_a_fast_dht() {
+        const CIDS: usize = 2000;
+        let (sizes, mut published) = mpsc::channel(CIDS);
+        let (announce, intake) = mpsc::channel(64);
+        let (_events, events) = broadcast::channel(1);
+        let (_roots, roots) = watch::channel(None);
+        let tasks = Tasks::new();
+        tasks.spawn("announce", announcer(CountingPublisher(sizes), events, intake, roots, progress()));
+        for n in 0..CIDS {
+            let block = Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec()).unwrap();
+            announce.send(*block.cid()).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let (mut cids, mut announcements) = (0, 0);
+        while cids < CIDS {
+            let next = tokio::time::timeout(Duration::from_secs(1), published.recv()).await;
+            cids += next.expect("the rest is announced soon").unwrap();
+            announcements += 1;
+        }
+        assert!(announcements < CIDS / 10, "{announcements} announcements");
         tasks.stop();
     }
 

@@ -82,9 +82,7 @@ impl Remote for SwarmRemote {
 }
 
 async fn send(stream: &mut Stream, messages: &[Message]) -> io::Result<()> {
-    for message in messages {
-        wire::write(stream, message).await?;
-    }
+    wire::write(stream, messages).await?;
     stream.confirm().await
 }
 

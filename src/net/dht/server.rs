@@ -62,7 +62,7 @@ async fn answer(dht: Arc<Kademlia<SwarmRemote>>, inbound: Inbound, read_permits:
         match dht.answer(peer, &request) {
             Ok(None) => {}
             Ok(Some(answer)) => {
-                let written = tokio::time::timeout(WRITE_TIMEOUT, wire::write(&mut stream, &answer)).await;
+                let written = tokio::time::timeout(WRITE_TIMEOUT, wire::write(&mut stream, &[answer])).await;
                 if !matches!(written, Ok(Ok(()))) {
                     return;
                 }

@@ -68,9 +68,13 @@ pub(super) fn peers(list: &[Peer]) -> impl Iterator<Item = (PeerId, Vec<Multiadd
     })
 }
 
-/// Writes a message and flushes.
-pub(super) async fn write<W: AsyncWrite + Unpin>(io: &mut W, message: &Message) -> io::Result<()> {
-    io.write_all(&message.encode_length_delimited_to_vec()).await?;
+/// Writes messages in one piece and flushes.
+pub(super) async fn write<W: AsyncWrite + Unpin>(io: &mut W, messages: &[Message]) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    for message in messages {
+        message.encode_length_delimited(&mut bytes)?;
+    }
+    io.write_all(&bytes).await?;
     io.flush().await
 }
 
@@ -152,7 +156,7 @@ mod tests {
         message.provider_peers.push(peer(id, &addrs));
         message.provider_peers.push(Peer { id: Bytes::from_static(b"nonsense"), ..Peer::default() });
         let mut out = Cursor::new(Vec::new());
-        block_on(write(&mut out, &message)).unwrap();
+        block_on(write(&mut out, std::slice::from_ref(&message))).unwrap();
         let bytes = out.into_inner();
         let back = block_on(read(&mut &bytes[..], MAX_ANSWER_BYTES, &read_permits())).unwrap();
         assert_eq!(back, message);
