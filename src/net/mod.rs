@@ -29,6 +29,7 @@ mod rendezvous;
 mod resources;
 mod security;
 mod service;
+mod silence;
 mod streams;
 mod swarm;
 mod swarm_key;

@@ -7,6 +7,10 @@ use std::{
     collections::VecDeque,
     io, iter,
     pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll, Waker, ready},
 };
 
@@ -20,6 +24,9 @@ use libp2p::core::{
     upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade},
 };
 use yamux::{Config, Connection, ConnectionError, DEFAULT_CREDIT, Mode, Stream};
+
+use super::silence::Silence;
+use crate::base::time;
 
 /// The stream limit of a connection.
 const MAX_STREAMS: usize = 4032;
@@ -78,6 +85,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin> OutboundConnectionUpgrade<C> for Yamux {
 pub(super) struct Muxer<C> {
     connection: Connection<SplitFrames<C>>,
     inbound: VecDeque<Stream>,
+    silence: Silence,
     relayed: bool,
 }
 
@@ -88,7 +96,9 @@ impl<C: AsyncRead + AsyncWrite + Unpin> Muxer<C> {
             .set_max_num_streams(MAX_STREAMS)
             .set_max_connection_receive_window(Some(MAX_STREAMS * DEFAULT_CREDIT as usize + WINDOW_GROWTH))
             .set_split_send_size(SENT_BODY);
-        Muxer { connection: Connection::new(SplitFrames::new(socket), config, mode), inbound: VecDeque::new(), relayed }
+        let socket = SplitFrames::new(socket);
+        let silence = Silence::new(socket.received.clone());
+        Muxer { connection: Connection::new(socket, config, mode), inbound: VecDeque::new(), silence, relayed }
     }
 }
 
@@ -103,6 +113,9 @@ impl<C: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Muxer<C> {
     }
 
     fn poll_outbound(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<Substream, ConnectionError>> {
+        if self.silence.opening(time::timer_now()) {
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the peer has stopped answering").into()));
+        }
         self.connection.poll_new_outbound(cx).map_ok(|stream| Substream { stream, relayed: self.relayed })
     }
 
@@ -165,13 +178,15 @@ pub(super) struct SplitFrames<C> {
     /// The header of the current piece, and the bytes of its body that are still to be read.
     header: io::Cursor<[u8; HEADER_BYTES]>,
     body: usize,
+    /// Set whenever bytes arrive.
+    received: Arc<AtomicBool>,
 }
 
 impl<C> SplitFrames<C> {
     fn new(socket: C) -> Self {
         let mut header = io::Cursor::default();
         header.set_position(HEADER_BYTES as u64);
-        SplitFrames { socket, next: Default::default(), header, body: 0 }
+        SplitFrames { socket, next: Default::default(), header, body: 0, received: Arc::default() }
     }
 
     fn begin_piece(&mut self) {
@@ -200,9 +215,11 @@ impl<C: AsyncRead + Unpin> AsyncRead for SplitFrames<C> {
                 let most = this.body.min(out.len());
                 let count = ready!(socket.poll_read(cx, &mut out[..most]))?;
                 this.body -= count;
+                this.received.store(true, Ordering::Relaxed);
                 return Poll::Ready(Ok(count));
             } else if *arrived == HEADER_BYTES {
                 this.begin_piece();
+                this.received.store(true, Ordering::Relaxed);
             } else {
                 match ready!(socket.poll_read(cx, &mut next[*arrived..]))? {
                     0 if *arrived == 0 => return Poll::Ready(Ok(0)),
@@ -239,7 +256,7 @@ pub(crate) fn fuzz(data: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use futures::{AsyncReadExt, AsyncWriteExt, TryStreamExt, future::poll_fn, stream};
+    use futures::{AsyncReadExt, AsyncWriteExt, FutureExt, TryStreamExt, future::poll_fn, stream};
     use tokio_util::compat::TokioAsyncReadCompatExt;
 
     use super::*;
@@ -273,6 +290,26 @@ mod tests {
                 last = last_flag => assert_eq!(last, flag),
                 ended = poll_fn(|cx| Pin::new(&mut muxer).poll(cx)) => panic!("{ended:?}"),
             }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_ends_when_its_peer_is_silent_but_not_when_it_is_slow() {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let (mut muxer, mut far) = (Muxer::new(near.compat(), Mode::Client, false), far.compat());
+        let mut opens_streams = async || {
+            tokio::time::advance(std::time::Duration::from_secs(10)).await;
+            assert!(poll_fn(|cx| Pin::new(&mut muxer).poll(cx)).now_or_never().is_none());
+            // A burst counts once.
+            (0..8).all(|_| matches!(poll_fn(|cx| Pin::new(&mut muxer).poll_outbound(cx)).now_or_never(), Some(Ok(_))))
+        };
+        far.write_all(&frame(DATA, 0, 1000, &[])).await.unwrap();
+        for _ in 0..10 {
+            far.write_all(&[0]).await.unwrap();
+            assert!(opens_streams().await);
+        }
+        for alive in [true, true, true, false] {
+            assert_eq!(opens_streams().await, alive);
         }
     }
 

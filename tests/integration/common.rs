@@ -214,13 +214,18 @@ impl Drop for Daemon {
 }
 
 /// Polls until `ask` returns a value.
-pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + WAIT_LIMIT;
+pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
+    within(WAIT_LIMIT, what, ask)
+}
+
+/// As [`eventually`], with another time limit.
+pub fn within<T>(limit: Duration, what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + limit;
     loop {
         if let Some(answer) = ask() {
             return answer;
         }
-        assert!(Instant::now() < deadline, "waited {} s in vain: {what}", WAIT_LIMIT.as_secs());
+        assert!(Instant::now() < deadline, "waited {} s in vain: {what}", limit.as_secs());
         std::thread::sleep(Duration::from_millis(50));
     }
 }

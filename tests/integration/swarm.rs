@@ -1,10 +1,11 @@
-//! What an operator tells a daemon about its peers is kept: bootstrap peers and bans.
+//! A daemon's peers: it keeps bootstrap peers and bans, and drops connections that are dead.
 
 use std::process::Stdio;
 
 use ipfs_kit::base::PeerId;
+use rustix::process::Signal;
 
-use crate::common::{Daemon, Start, binary, eventually};
+use crate::common::{Daemon, Start, WAIT_LIMIT, binary, eventually, http, within};
 
 #[test]
 fn bootstrap_peers_that_are_added_at_the_same_time_are_all_kept_once() {
@@ -39,4 +40,21 @@ fn a_ban_survives_a_crash_and_still_ends_in_time() {
     daemon.json(&["connect", &pardoned.address()]);
     eventually("the short ban ends", || daemon.run(&["connect", &short.address()]).status.success().then_some(()));
     assert!(daemon.fails(&["connect", &long.address()]).contains("block list"));
+}
+
+#[test]
+#[ignore = "slow; .ci/run slow runs it"]
+fn an_idle_connection_to_a_frozen_peer_is_closed() {
+    let folder = tempfile::tempdir().unwrap();
+    let [daemon, frozen, awake] =
+        ["own", "frozen", "awake"].map(|name| Daemon::start(&folder.path().join(name), &Start::default()));
+    for peer in [&frozen, &awake] {
+        daemon.json(&["connect", &peer.address()]);
+    }
+    let connected = |peer: &Daemon| http(&daemon, "POST /api/v0/swarm/peers", &[], "").2.contains(&peer.peer);
+    assert!(connected(&frozen));
+    frozen.signal(Signal::STOP);
+    within(3 * WAIT_LIMIT, "the connection is closed", || (!connected(&frozen)).then_some(()));
+    assert!(connected(&awake));
+    frozen.kill();
 }
