@@ -208,6 +208,8 @@ impl<R: Remote> Kademlia<R> {
                 Err(NetError::Unsupported { .. }) => self.table().remove(&peer),
                 // This node's own state says nothing about the server.
                 Err(NetError::Stopped | NetError::Busy { .. } | NetError::Refused { .. }) => {}
+                // A reset stream costs no time, and the server may take the next.
+                Err(NetError::Closed { .. }) => self.table().failed(&peer),
                 Err(_) => self.failed(peer),
             }
             done
@@ -232,14 +234,12 @@ impl<R: Remote> Kademlia<R> {
         mut on_answer: impl FnMut(PeerId, &Message) -> ControlFlow<()> + Send,
     ) -> Vec<PeerId> {
         let target = kad_id(&request.key);
-        let connected = self.remote.connected();
-        let seeds = self.table().closest(&target, K).into_iter().chain(connected.iter().copied());
-        let skips = |peer| self.backoff().skips(&peer, time::timer_now().into_std()) && !connected.contains(&peer);
+        let seeds = self.table().closest(&target, K).into_iter().chain(self.remote.connected());
         let mut lookup = Lookup::new(target, self.local, seeds, Params::default());
         let mut in_flight = FuturesUnordered::new();
         loop {
             match lookup.next() {
-                LookupStep::Query(peer) if skips(peer) => {
+                LookupStep::Query(peer) if self.backoff().skips(&peer, time::timer_now().into_std()) => {
                     lookup.failed(&peer);
                     continue;
                 }

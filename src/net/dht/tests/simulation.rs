@@ -37,6 +37,8 @@ struct Network {
     requests: AtomicUsize,
     /// How long a request to a missing node takes to fail.
     dial_timeout: RwLock<Duration>,
+    /// Nodes to which all have a connection.
+    connected: RwLock<Vec<PeerId>>,
 }
 
 /// A node's link to the others.
@@ -82,7 +84,7 @@ impl Remote for Link {
     }
 
     fn connected(&self) -> Vec<PeerId> {
-        Vec::new()
+        self.network.connected.read().unwrap().clone()
     }
 }
 
@@ -207,6 +209,8 @@ async fn a_vanished_server_that_others_name_delays_few_lookups_and_is_found_when
     let peers = network.peers();
     let (node, gone) = (network.node(&peers[0]).unwrap(), peers[1]);
     let vanished = network.nodes.write().unwrap().remove(&gone).unwrap();
+    // Its connections do not end with it.
+    network.connected.write().unwrap().push(gone);
     let mut delayed = 0;
     for n in 0..600 {
         let start = time::timer_now();
