@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
-    base::{Cid, backoff::Backoff, random},
+    base::{Cid, Kind, backoff::Backoff, random},
     cluster::{
         ctx::Ctx,
         error::ClusterError,
@@ -109,10 +109,24 @@ pub async fn by_gossip(ctx: &Arc<Ctx>, signed: &SignedSpec, limit: Duration) -> 
     tokio::select! {
         accepted = ctx.receipts.wait(&id, |r| r.accepted) => Ok(Submitted { id, accepted }),
         failed = repeating => failed,
+        ended = membership_ended(ctx) => Err(ended),
         () = tokio::time::sleep(limit) => {
             Err(ClusterError::Timeout { what: format!("the accepted receipt of task {id}"), limit })
         }
     }
+}
+
+/// Waits until this membership has ended, after which no receipt arrives; returns the error for those that wait for one.
+async fn membership_ended(ctx: &Ctx) -> ClusterError {
+    ctx.tasks.stopped().await;
+    let (kind, message) = match ctx.next_role() {
+        Some(next) => (Kind::Offline, format!("this node is becoming a {}; try again when it is one", next.role)),
+        None if ctx.removed.is_cancelled() => {
+            (Kind::Denied, "this node is no longer a member of the cluster; join with a new token".to_owned())
+        }
+        None => return ClusterError::Stopped,
+    };
+    ClusterError::Refused { kind, message }
 }
 
 /// Submits by RPC to a master.
@@ -203,7 +217,7 @@ pub async fn outcome(
                     tokio::task::yield_now().await;
                 }
                 Ok(_) => return Err(unexpected(ctx.peer)),
-                Err(ClusterError::Refused { kind: crate::base::Kind::Timeout, .. } | ClusterError::Timeout { .. }) => {}
+                Err(ClusterError::Refused { kind: Kind::Timeout, .. } | ClusterError::Timeout { .. }) => {}
                 Err(e) => return Err(e),
             }
         }
@@ -213,6 +227,7 @@ pub async fn outcome(
         biased;
         outcome = ctx.receipts.wait(&task, |r| r.outcome) => Ok(outcome),
         failed = repeating => failed,
+        ended = membership_ended(ctx) => Err(ended),
         () = tokio::time::sleep(limit) => {
             Err(ClusterError::Timeout { what: format!("the end of task {task}"), limit })
         }

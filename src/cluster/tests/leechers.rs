@@ -44,11 +44,13 @@ async fn a_removed_leecher_is_told_so_and_can_join_again() {
     assert_eq!(error.kind(), Kind::Conflict, "{error}");
 
     first.cluster.remove_leecher(leecher.net.local_peer(), false).await.unwrap();
-    poll("it is told", async || {
+    let told = poll("it is told", async || {
         let _ = leecher.cluster.status().await;
         leecher.cluster.membership().is_none().then_some(())
-    })
-    .await;
+    });
+    // No receipt will come for a task that it publishes meanwhile.
+    let (published, ()) = tokio::join!(submit(&leecher, Via::Gossip, TIMEOUT), told);
+    assert_eq!(published.unwrap_err().kind(), Kind::Denied);
     submit(&other, Via::Direct, TIMEOUT).await.unwrap();
     poll("its files are gone", async || member_file::load(leecher.repo.dir()).unwrap().is_none().then_some(())).await;
 
