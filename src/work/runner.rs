@@ -97,6 +97,11 @@ impl TaskRunner {
         Self::new(content, Registry::builtin(), cores)
     }
 
+    /// Fails unless a handler of this kind is registered.
+    pub(crate) fn check_kind(&self, kind: &str) -> Result<(), WorkError> {
+        self.registry.get(kind).map(drop)
+    }
+
     /// Runs a task without a cluster; its result is held until [`TaskRunner::release_here`].
     pub(crate) async fn run_here(
         &self,

@@ -30,6 +30,18 @@ fn the_tasks_of_a_job_run_where_their_entries_are() {
 }
 
 #[test]
+fn a_job_on_one_machine_refuses_an_unknown_kind_before_its_first_task() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(&folder.path().join("repo"), &Start::default());
+    daemon.ok(&["files", "mkdir", "-p", "/all/one"]);
+    let over = String::from_utf8(daemon.ok(&["files", "stat", "--hash", "/all"])).unwrap();
+    for kinds in [&["hsah"][..], &["hash", "--then", "hsah"]] {
+        let said = daemon.fails(&[&["job", "run", "--over", over.trim(), "--parallel", "0"], kinds].concat());
+        assert!(said.contains("no handler for tasks of kind 'hsah'") && said.lines().count() == 1, "{said}");
+    }
+}
+
+#[test]
 fn a_job_says_what_its_tasks_wait_for() {
     let (cluster, folder) = (Cluster::start(1, 0), tempfile::tempdir().unwrap());
     let master = &cluster.masters[0];

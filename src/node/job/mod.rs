@@ -172,6 +172,12 @@ impl Node {
         if self.online()?.cluster.membership().is_none() && job.parallel != Some(0) {
             return Err(ClusterError::NotMember.into());
         }
+        if let (Some(0), Some(runner)) = (job.parallel, &self.inner.runner) {
+            let unknown = std::iter::once(&job.kind).chain(&job.then).find_map(|kind| runner.check_kind(kind).err());
+            if let Some(error) = unknown {
+                return Err(JobError::Invalid(error.to_string()));
+            }
+        }
         // Keeps the inputs of tasks and their results from garbage collection.
         let _adding = self.repo().blocks().adding();
         let mut over = self.resolve_text(&job.over).await?;
