@@ -12,6 +12,7 @@ pub(crate) mod fuzz;
 mod inbound;
 mod inbound_limits;
 pub mod message;
+mod patience;
 mod replies;
 pub mod server;
 pub mod service;

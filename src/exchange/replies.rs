@@ -14,11 +14,12 @@ use tokio::sync::mpsc;
 
 use super::{
     message::{PROTOCOLS, Reply, Version},
+    patience::{self, SILENCE_IN_NEED, Unwritten},
     server::ReplyJob,
     service::Inner,
 };
 use crate::{
-    base::{Cid, PeerId, time},
+    base::{Cid, PeerId},
     net::{Class, NetError, Stream},
 };
 
@@ -28,13 +29,6 @@ const READ_AHEAD: usize = 4;
 const READY: usize = 64;
 /// An idle stream is closed after this time.
 const IDLE: Duration = Duration::from_secs(60);
-/// Write timeout of a reply without any progress.
-const SILENCE: Duration = Duration::from_secs(30);
-/// The same while replies exceed their memory limit.
-const SILENCE_IN_NEED: Duration = Duration::from_secs(10);
-/// After this time a reply must have been written at `SLOWEST` bytes per second or more.
-const JUDGED_AFTER: Duration = Duration::from_secs(60);
-const SLOWEST: usize = 1000;
 
 /// A reply with its blocks, ready to be written.
 pub(super) struct ReadyReply {
@@ -200,36 +194,14 @@ async fn write_steadily(
     segments: &[Bytes],
     flush: bool,
 ) -> Result<(), NetError> {
-    let late = |limit| NetError::Timeout { what: "writing a reply", limit };
-    let (began, mut written) = (time::now(), 0);
-    for segment in segments {
-        let mut rest = &segment[..];
-        let mut silent = Duration::ZERO;
-        while !rest.is_empty() {
-            match tokio::time::timeout(SILENCE_IN_NEED, io.write(rest)).await {
-                Ok(Ok(count @ 1..)) => {
-                    (rest, written, silent) = (&rest[count..], written + count, Duration::ZERO);
-                    let taken = began.elapsed();
-                    if taken > JUDGED_AFTER && written < taken.as_secs() as usize * SLOWEST {
-                        return Err(late(taken));
-                    }
-                }
-                Ok(_) => return Err(NetError::Closed { peer }),
-                Err(_) => {
-                    silent += SILENCE_IN_NEED;
-                    if silent >= SILENCE || inner.server().is_crowded() {
-                        return Err(late(silent));
-                    }
-                }
-            }
-        }
-    }
-    let finish = async {
-        io.confirm().await?;
-        if flush { io.flush().await } else { Ok(()) }
+    let crowded = || inner.server().is_crowded();
+    let writing = async {
+        patience::write(io, segments, crowded).await?;
+        patience::step(io.confirm(), crowded).await?;
+        if flush { patience::step(io.flush(), crowded).await } else { Ok(()) }
     };
-    match tokio::time::timeout(SILENCE, finish).await {
-        Ok(flushed) => flushed.map_err(|_| NetError::Closed { peer }),
-        Err(_) => Err(late(SILENCE)),
-    }
+    writing.await.map_err(|unwritten| match unwritten {
+        Unwritten::Closed => NetError::Closed { peer },
+        Unwritten::Late(limit) => NetError::Timeout { what: "writing a reply", limit },
+    })
 }
