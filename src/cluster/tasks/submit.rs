@@ -116,7 +116,7 @@ pub async fn by_gossip(ctx: &Arc<Ctx>, signed: &SignedSpec, limit: Duration) -> 
     }
 }
 
-/// Waits until this membership has ended, after which no receipt arrives; returns the error for those that wait for one.
+/// Waits until this membership has ended, after which no receipt arrives; returns the reason as an error.
 async fn membership_ended(ctx: &Ctx) -> ClusterError {
     ctx.tasks.stopped().await;
     let (kind, message) = match ctx.next_role() {
@@ -200,7 +200,8 @@ pub async fn outcome(
         let mut round = 1;
         let alive = |s: &SignedSpec| s.spec.not_after_ms > ctx.log_ms() + 1_000;
         if let Some(signed) = published {
-            while alive(&signed) {
+            // No receipt arrives after this membership, but a master still answers, or says why not.
+            while alive(&signed) && !ctx.tasks.is_stopped() {
                 round += 1;
                 tokio::time::sleep(REPEAT.wait(round, random::fraction() / 4.0)).await;
                 publish(ctx, &signed).await?;
@@ -227,7 +228,6 @@ pub async fn outcome(
         biased;
         outcome = ctx.receipts.wait(&task, |r| r.outcome) => Ok(outcome),
         failed = repeating => failed,
-        ended = membership_ended(ctx) => Err(ended),
         () = tokio::time::sleep(limit) => {
             Err(ClusterError::Timeout { what: format!("the end of task {task}"), limit })
         }
