@@ -91,7 +91,7 @@ fn cid(sandbox: &Sandbox) -> String {
 fn progress_is_shown_on_a_terminal_and_not_in_a_pipe() {
     let sandbox = Sandbox::new();
     let seen = sandbox.seen(&["add", "large"]);
-    for word in ["added", "of 48.00 MiB", "MiB/s", " left"] {
+    for word in ["added", "of 48.00 MiB", "B/s", " left"] {
         assert!(seen.contains(word), "{word}: {seen:?}");
     }
     let cid = cid(&sandbox);
@@ -105,7 +105,12 @@ fn progress_is_shown_on_a_terminal_and_not_in_a_pipe() {
     ];
     for (args, word) in &verbs {
         let seen = sandbox.seen(args);
-        assert!(seen.contains(word) && seen.contains("iB"), "{args:?}: {seen:?}");
+        // A quick command ends before its line is drawn a second time; the last line in a pipe has all its bytes.
+        assert!(seen.contains(word) && seen.contains("B/s"), "{args:?}: {seen:?}");
+        let lines = String::from_utf8(sandbox.piped(&[args.as_slice(), &["--progress"]].concat()).stderr).unwrap();
+        let (done, _rate) = lines.lines().last().unwrap().split_once(',').unwrap();
+        let size = if args[0] == "dag" { "265.3 KiB" } else { "48.0 MiB" };
+        assert!(done.starts_with(&format!("{word} {size}")), "{args:?}: {lines}");
         let silent = sandbox.piped(args);
         assert!(silent.status.success() && silent.stderr.is_empty(), "{args:?}: {silent:?}");
         let quiet = sandbox.seen(&[args.as_slice(), &["--quiet"]].concat());
