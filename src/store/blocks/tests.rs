@@ -13,7 +13,7 @@ pub(super) struct Random(u64);
 
 impl Random {
     pub(super) fn new() -> Self {
-        let seed = random::u64();
+        let seed = std::env::var("SEED").map_or_else(|_| random::u64(), |seed| seed.parse().unwrap());
         println!("seed {seed}");
         Random(seed)
     }

@@ -110,15 +110,15 @@ async fn a_tombstone_is_kept_while_an_older_segment_holds_the_block() {
 }
 
 /// State after a crash during a compaction that removed the segments `order`: copies partly or fully written beside the
-/// old files, or some of the old files removed.
-fn crashed(random: &mut Random, before: &Path, after: &Path, order: &[u32]) -> tempfile::TempDir {
+/// old files, or some of the old files removed. `links` has the old files as they were when they were removed.
+fn crashed(random: &mut Random, before: &Path, links: &Path, after: &Path, order: &[u32]) -> tempfile::TempDir {
     let image = copy(after);
     let path = |dir: &Path, segment: u32| core::segment_path(dir, segment);
     // Segments created and compacted again in the same run were not copied.
     let first = order.iter().rposition(|n| !path(before, *n).exists()).map_or(0, |at| at + 1);
     let gone = first + random.below((order.len() - first) as u64 + 1) as usize;
     for &segment in &order[gone..] {
-        fs::copy(path(before, segment), path(image.path(), segment)).unwrap();
+        fs::copy(path(links, segment), path(image.path(), segment)).unwrap();
     }
     if gone > 0 {
         return image;
@@ -160,13 +160,18 @@ async fn interrupted_compaction_loses_no_blocks() {
             }
             blocks.sync().await.unwrap();
             let before = copy(dir.path());
+            // The active segment may get copies before it is compacted itself.
+            let links = tempfile::tempdir().unwrap();
+            for path in segments(dir.path()).keys() {
+                fs::hard_link(path, links.path().join(path.file_name().unwrap())).unwrap();
+            }
             // One segment at a time, or all.
             let least = 1 + random.below(80) as u8;
             let done = blocks.compact(least).await.unwrap();
             let after = copy(dir.path());
             same(&blocks, &model, "while open").await;
             for _ in 0..3 {
-                let image = crashed(&mut random, before.path(), after.path(), &done.segments);
+                let image = crashed(&mut random, before.path(), links.path(), after.path(), &done.segments);
                 let opened = open(image.path());
                 let what = format!("round {round}, {done:?}");
                 same(&opened, &model, &what).await;
