@@ -1,9 +1,17 @@
 //! Length-prefixed frames on a stream: a big-endian u32 length, then that many bytes of CBOR.
 
+use std::time::Duration;
+
 use futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Stream, StreamExt, io::BufReader};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::cbor::{self, CborError};
+
+/// The time for `bytes` on the slowest supported link, 32 KiB/s. Time limits for large frames add it: a repeated frame
+/// is as large as before, and would never arrive.
+pub(crate) fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / 32_768.0)
+}
 
 /// Why a frame could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -81,6 +89,14 @@ pub async fn read<R: AsyncRead + Unpin, T: DeserializeOwned>(
 
 /// Reads one frame's body; `None` if the stream ended before it.
 pub async fn read_bytes<R: AsyncRead + Unpin>(io: &mut R, limit: usize) -> Result<Option<Vec<u8>>, FrameError> {
+    match read_length(io, limit).await? {
+        Some(bytes) => read_body(io, bytes).await.map(Some),
+        None => Ok(None),
+    }
+}
+
+/// Reads the length of a frame, at most `limit`; `None` if the stream ended before it.
+pub(crate) async fn read_length<R: AsyncRead + Unpin>(io: &mut R, limit: usize) -> Result<Option<usize>, FrameError> {
     let mut head = [0u8; 4];
     let mut have = 0;
     while have < head.len() {
@@ -94,10 +110,15 @@ pub async fn read_bytes<R: AsyncRead + Unpin>(io: &mut R, limit: usize) -> Resul
     if bytes > limit {
         return Err(FrameError::TooLarge { bytes, limit });
     }
+    Ok(Some(bytes))
+}
+
+/// Reads a body of `bytes`, after [`read_length`].
+pub(crate) async fn read_body<R: AsyncRead + Unpin>(io: &mut R, bytes: usize) -> Result<Vec<u8>, FrameError> {
     // Grows with the received data, so that announcing a long frame does not allocate it.
     let mut out = Vec::with_capacity(bytes.min(64 * 1024));
     let n = io.take(bytes as u64).read_to_end(&mut out).await?;
-    if n < bytes { Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()) } else { Ok(Some(out)) }
+    if n < bytes { Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()) } else { Ok(out) }
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ use openraft::{
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
+use serde_bytes::ByteBuf;
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
@@ -55,7 +56,7 @@ pub(crate) struct NetworkFactory {
     pub authorise: Arc<dyn Authorise>,
     /// The last index of the log.
     pub appended: watch::Receiver<u64>,
-    /// Time limit for the response to an append, after which the stream is closed.
+    /// Time limit for the response to an append, after which the stream is closed. Entries add their transfer time.
     pub response_limit: Duration,
 }
 
@@ -87,6 +88,8 @@ struct Conn {
     writer: HalfStream<WriteHalf<BoxDuplex>, Result<(), FrameError>>,
     /// Outstanding responses to requests that timed out, as heartbeats often do.
     late: usize,
+    /// The bytes of entries in the largest request since all were answered.
+    largest: usize,
 }
 
 /// One half of a stream. A read or write in progress is kept, because it must not be cancelled within a frame.
@@ -97,13 +100,13 @@ enum HalfStream<T, R> {
 
 impl Conn {
     fn new(reader: ReadHalf<BoxDuplex>, writer: WriteHalf<BoxDuplex>) -> Self {
-        Conn { reader: HalfStream::Idle(reader), writer: HalfStream::Idle(writer), late: 0 }
+        Conn { reader: HalfStream::Idle(reader), writer: HalfStream::Idle(writer), late: 0, largest: 0 }
     }
 
     /// The halves, if no read, write or response is outstanding.
     fn into_clean(self) -> Option<(ReadHalf<BoxDuplex>, WriteHalf<BoxDuplex>)> {
         match self {
-            Conn { reader: HalfStream::Idle(reader), writer: HalfStream::Idle(writer), late: 0 } => {
+            Conn { reader: HalfStream::Idle(reader), writer: HalfStream::Idle(writer), late: 0, .. } => {
                 Some((reader, writer))
             }
             _ => None,
@@ -220,6 +223,7 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
                 writer: Some(conn.writer),
                 reader: Some(conn.reader),
                 late: conn.late,
+                largest: conn.largest,
                 waiting: VecDeque::new(),
                 response_limit,
                 closed: false,
@@ -277,6 +281,8 @@ struct AppendStream<'s, S> {
     late: usize,
     /// The last log id of each request without a response.
     waiting: VecDeque<Option<LogIdOf>>,
+    /// As [`Conn::largest`].
+    largest: usize,
     response_limit: Duration,
     /// Whether the stream has failed, so that the connection cannot be reused.
     closed: bool,
@@ -285,6 +291,11 @@ struct AppendStream<'s, S> {
 impl<S> AppendStream<'_, S> {
     fn is_full(&self) -> bool {
         self.late + self.waiting.len() >= PIPELINE
+    }
+
+    /// Time limit for writing a request, and for the next response. Either may wait for the largest outstanding request.
+    fn limit(&self) -> Duration {
+        self.response_limit + frame::transfer_time(self.largest)
     }
 }
 
@@ -318,10 +329,12 @@ where
             let Some(HalfStream::Idle(mut writer)) = self.writer.take() else {
                 return Poll::Ready(Err("the stream is broken".into()));
             };
+            let entries: Vec<ByteBuf> = request.entries.iter().map(|e| encode_entry(e).to_vec().into()).collect();
+            let earlier = if self.late == 0 && self.waiting.is_empty() { 0 } else { self.largest };
+            self.largest = earlier.max(entries.iter().map(|entry| entry.len()).sum());
             self.waiting.push_back(request.entries.last().map(|e| e.log_id).or(request.prev_log_id));
-            let response_limit = self.response_limit;
+            let response_limit = self.limit();
             self.writer = Some(HalfStream::Busy(Box::pin(async move {
-                let entries = request.entries.iter().map(|e| encode_entry(e).to_vec().into()).collect();
                 let ask = RaftRequest::Append(AppendRequest {
                     vote: request.vote,
                     prev: request.prev_log_id,
@@ -342,7 +355,7 @@ where
             let mut reading = match self.reader.take() {
                 Some(HalfStream::Busy(reading)) => reading,
                 Some(HalfStream::Idle(mut reader)) => {
-                    let response_limit = self.response_limit;
+                    let response_limit = self.limit();
                     async move {
                         let result = match timeout(response_limit, read_answer(&mut reader)).await {
                             Ok(result) => result.map_err(|e| e.to_string()),
@@ -424,7 +437,7 @@ impl<S> Drop for AppendStream<'_, S> {
             return;
         }
         if let (Some(reader), Some(writer)) = (self.reader.take(), self.writer.take()) {
-            *self.back = Some(Conn { reader, writer, late });
+            *self.back = Some(Conn { reader, writer, late, largest: self.largest });
         }
     }
 }

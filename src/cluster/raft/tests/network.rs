@@ -4,20 +4,22 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::{AsyncReadExt, StreamExt, future::BoxFuture};
 use openraft::{
+    EntryPayload,
     errors::RPCError,
     network::{RPCOption, RaftNetworkFactory, RaftNetworkV2},
     raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult},
+    testing::blank_ent,
 };
 use tokio::{io, sync::mpsc, time::timeout};
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
 use super::*;
 use crate::{
-    base::frame,
+    base::{frame, time},
     cluster::raft::{
         link::{BoxDuplex, InboundStream, Link, StreamKind},
         network::NetworkFactory,
-        types::{MasterNode, TypeConfig, VoteOf},
+        types::{EntryOf, LoggedEntry, MasterNode, TypeConfig, VoteOf},
         wire::{Hello, MAX_FRAME_BYTES, PIPELINE, RaftRequest, RaftResponse},
     },
 };
@@ -106,6 +108,46 @@ async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
     }
     assert!(beat(&mut client, soon).await.is_none());
     assert_eq!(link.opened.load(Ordering::SeqCst), 2);
+}
+
+/// Appends 1 MiB to a master that reads 16 KiB after each `pause`. Returns whether it succeeded, and its seconds.
+async fn append_slowly(pause: Duration) -> (bool, u64) {
+    let (far, mut streams) = mpsc::channel(1);
+    let mut factory = NetworkFactory {
+        node: node(1),
+        link: Arc::new(TestLink { opened: AtomicUsize::new(0), far }),
+        appended: tokio::sync::watch::channel(0).1,
+        authorise: Arc::new(masters(9, 1)),
+        response_limit: Duration::from_secs(1),
+    };
+    let mut client = factory.new_client(node(2).0, &MasterNode::from(info(2))).await;
+    let entries = (1..=16).map(|index| {
+        let payload = EntryPayload::Normal(LoggedEntry(vec![0; 64 << 10].into()));
+        EntryOf { payload, ..blank_ent::<TypeConfig>(1, 1, index) }
+    });
+    let request = AppendEntriesRequest { entries: entries.collect(), ..heartbeat() };
+    let following = async {
+        let (mut stream, mut received) = (streams.recv().await.unwrap(), 0);
+        while received < 1 << 20 {
+            tokio::time::sleep(pause).await;
+            received += stream.read(&mut [0; 16 << 10]).await.unwrap();
+        }
+        frame::write(&mut stream, &RaftResponse::Append(Ok(None))).await.unwrap();
+        std::future::pending().await
+    };
+    let began = time::timer_now();
+    let appended = tokio::select! {
+        appended = client.append_entries(request, RPCOption::new(Duration::from_millis(100))) => appended,
+        never = following => never,
+    };
+    (appended.is_ok(), (time::timer_now() - began).as_secs())
+}
+
+/// openraft repeats a failed append with the same entries, so a fixed limit would stall the master for good.
+#[tokio::test(start_paused = true)]
+async fn a_large_append_gets_the_time_that_a_slow_link_needs() {
+    assert_eq!(append_slowly(Duration::from_millis(250)).await, (true, 16));
+    assert_eq!(append_slowly(Duration::from_secs(3_600)).await, (false, 33));
 }
 
 /// A leader that wakes from a pause would take a response from before it as proof that it still leads, and read stale state.
