@@ -683,7 +683,7 @@ fn a_single_node_cluster_runs_tasks_and_reports_unknown_kinds() {
         assert!(parts.iter().all(|part| text.matches(part).count() == 2), "as a remark and in the error: {text}");
     };
     waits(&["rendering"], &["No worker is admitted", "ipfs-kit cluster token create --role worker"]);
-    waits(&["word-count", ABSENT], &["no member held the input", "ipfs-kit routing findprovs"]);
+    waits(&["word-count", ABSENT], &["did not hold the input", "ipfs-kit routing findprovs"]);
     let id = daemon.json(&["task", "submit", "rendering"])["id"].as_str().unwrap().to_owned();
     assert!(daemon.json(&["task", "status", &id])["waiting"].as_str().unwrap().contains("No worker is admitted"));
     let out = daemon.run(&["task", "status", &id]);

@@ -29,7 +29,7 @@ impl Leader {
             TaskState::Assigned if self.pending.was_held(task) == Some(false) => {
                 let (input, worker) = (record.spec.input?, record.worker?);
                 Some(format!(
-                    "no member held the input when {worker} took the task, so it looks for it in the network; \
+                    "{worker} did not hold the input when it took the task, so it fetches it from the network; \
                      'ipfs-kit routing findprovs {input}' shows who has it, 'ipfs-kit add' on a node that runs provides it"
                 ))
             }
