@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     base::{HasKind, Kind, Multiaddr, NodeId, PeerId, Role, Tasks, random},
-    net::Net,
+    net::{Net, is_loopback},
     store::Repo,
 };
 
@@ -179,11 +179,7 @@ impl Ctx {
     }
 
     fn describe_masters(&self) -> String {
-        let one = |m: &MasterInfo| match m.addrs.first() {
-            Some(addr) => format!("{addr}/p2p/{}", m.peer),
-            None => m.peer.to_string(),
-        };
-        let all: Vec<String> = self.masters().iter().map(one).collect();
+        let all: Vec<String> = self.masters().iter().map(describe).collect();
         if all.is_empty() { "none is known".into() } else { all.join(", ") }
     }
 
@@ -474,6 +470,14 @@ impl Ctx {
     }
 }
 
+/// A master's address for an operator, who is usually at another machine.
+fn describe(master: &MasterInfo) -> String {
+    match master.addrs.iter().min_by_key(|addr| is_loopback(addr)) {
+        Some(addr) => format!("{addr}/p2p/{}", master.peer),
+        None => master.peer.to_string(),
+    }
+}
+
 /// The reply to the only command; a refusal is an error.
 fn only(replies: Vec<Reply>) -> Result<Reply, ClusterError> {
     match replies.into_iter().next() {
@@ -497,5 +501,20 @@ fn is_final(e: &ClusterError) -> bool {
         | ClusterError::Timeout { .. }
         | ClusterError::Protocol { .. } => false,
         other => other.kind() != Kind::Offline,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_master_is_named_by_a_loopback_address_only_if_it_has_no_other() {
+        let (peer, loopback, other) = (PeerId::random(), "/ip4/127.0.0.1/tcp/4001", "/ip4/192.0.2.1/tcp/4001");
+        let named =
+            |addrs: &[&str]| describe(&MasterInfo { peer, addrs: addrs.iter().map(|a| a.parse().unwrap()).collect() });
+        assert_eq!(named(&[loopback, other]), format!("{other}/p2p/{peer}"));
+        assert_eq!(named(&[loopback]), format!("{loopback}/p2p/{peer}"));
+        assert_eq!(named(&[]), peer.to_string());
     }
 }

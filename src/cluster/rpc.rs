@@ -5,9 +5,10 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout_at;
 
 use crate::{
-    base::{Cid, Multiaddr, NodeId, PeerId, Role, frame},
+    base::{Cid, Multiaddr, NodeId, PeerId, Role, cbor, frame, time},
     net::{Class, Net, NetError, Stream},
 };
 
@@ -405,30 +406,35 @@ pub(super) async fn send_call(net: &Net, peer: PeerId, call: &Call) -> Result<St
     Ok(stream)
 }
 
-/// Calls a member and returns its response; [`RpcResponse::Error`] becomes an error.
+/// Calls a member and returns its response; [`RpcResponse::Error`] becomes an error. A response that has begun
+/// within `limit` gets the time that its size needs on a slow link.
 pub async fn call(net: &Net, peer: PeerId, call: &Call, limit: Duration) -> Result<RpcResponse, ClusterError> {
-    let asked = async {
-        let mut stream = match send_call(net, peer, call).await {
-            // A master of a build without levels is in a cluster at level 0.
-            Err(ClusterError::Net(e)) if call.ask.name() == "level" && matches!(*e, NetError::Unsupported { .. }) => {
-                return Ok(RpcResponse::Level(0));
-            }
-            asked => asked?,
-        };
-        read_answer(&mut stream, peer).await
+    let deadline = time::timer_now() + limit;
+    let late = |limit| ClusterError::Timeout { what: format!("an answer of {peer}"), limit };
+    let mut stream = match timeout_at(deadline, send_call(net, peer, call)).await.map_err(|_| late(limit))? {
+        // A master of a build without levels is in a cluster at level 0.
+        Err(ClusterError::Net(e)) if call.ask.name() == "level" && matches!(*e, NetError::Unsupported { .. }) => {
+            return Ok(RpcResponse::Level(0));
+        }
+        asked => asked?,
     };
-    match tokio::time::timeout(limit, asked).await {
-        Ok(answer) => answer,
-        Err(_) => Err(ClusterError::Timeout { what: format!("an answer of {peer}"), limit }),
-    }
+    let length = timeout_at(deadline, frame::read_length(&mut stream, MAX_ANSWER_BYTES));
+    let bytes = length.await.map_err(|_| late(limit))??.ok_or(NetError::Closed { peer })?;
+    let transfer = frame::transfer_time(bytes);
+    let body = timeout_at(deadline + transfer, frame::read_body(&mut stream, bytes));
+    let body = body.await.map_err(|_| late(limit + transfer))??;
+    into_result(cbor::from_slice(&body, MAX_ANSWER_BYTES).map_err(frame::FrameError::Cbor)?)
 }
 
 /// Reads one response.
 pub async fn read_answer(stream: &mut Stream, peer: PeerId) -> Result<RpcResponse, ClusterError> {
-    match frame::read(stream, MAX_ANSWER_BYTES).await? {
-        Some(RpcResponse::Error(e)) => Err(e.into()),
-        Some(answer) => Ok(answer),
-        None => Err(NetError::Closed { peer }.into()),
+    into_result(frame::read(stream, MAX_ANSWER_BYTES).await?.ok_or(NetError::Closed { peer })?)
+}
+
+fn into_result(response: RpcResponse) -> Result<RpcResponse, ClusterError> {
+    match response {
+        RpcResponse::Error(e) => Err(e.into()),
+        answer => Ok(answer),
     }
 }
 

@@ -39,8 +39,6 @@ const MAX_WAITS: (usize, usize) = (512, 2_048);
 const READ_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit for writing a response.
 const WRITE_LIMIT: Duration = Duration::from_secs(10);
-/// Time limit for a response of the leader, and for its read barrier.
-pub(super) const STATUS_LIMIT: Duration = Duration::from_secs(1);
 /// Time limit for a proposal.
 pub(super) const LOG_LIMIT: Duration = Duration::from_secs(6);
 /// The longest wait for an outcome, in milliseconds.
@@ -373,19 +371,24 @@ async fn propose(ctx: &Ctx, side: &MasterSide, requests: Vec<Request>) -> Result
     }
 }
 
+/// Time limit for a response of the leader, which takes up to three round trips, and for its read barrier.
+pub(super) fn status_limit(ctx: &Ctx) -> Duration {
+    Duration::from_millis(ctx.timing.unwrap_or_default().election_min_ms.max(1_000))
+}
+
 async fn status(ctx: &Arc<Ctx>, side: &MasterSide) -> Result<RpcResponse, ClusterError> {
+    let limit = status_limit(ctx);
     let raft = side.raft.watch().borrow().clone();
     if let (false, Some(leader)) = (raft.is_leader, raft.leader_info.as_ref()) {
         // Only the leader knows which members are suspect; without its response, use the applied state.
         if leader.peer != ctx.peer
-            && let Ok(answer @ RpcResponse::Status(_)) = ctx.call(leader.peer, RpcRequest::Status, STATUS_LIMIT).await
+            && let Ok(answer @ RpcResponse::Status(_)) = ctx.call(leader.peer, RpcRequest::Status, limit).await
         {
             return Ok(answer);
         }
     }
     // The read barrier proves that this master still leads.
-    let leads =
-        raft.is_leader && tokio::time::timeout(STATUS_LIMIT, side.raft.read_barrier()).await.is_ok_and(|r| r.is_ok());
+    let leads = raft.is_leader && tokio::time::timeout(limit, side.raft.read_barrier()).await.is_ok_and(|r| r.is_ok());
     let standing = side.health.borrow().clone();
     let known = ctx.masters();
     let members = side.raft.state().members().map_err(storage)?.into_iter().map(|m| {

@@ -104,7 +104,7 @@ fn is_local_v6(ip: Ipv6Addr) -> bool {
 }
 
 /// Whether the address is a loopback address.
-pub(super) fn is_loopback(address: &Multiaddr) -> bool {
+pub(crate) fn is_loopback(address: &Multiaddr) -> bool {
     match address.iter().next() {
         Some(Protocol::Ip4(ip)) => ip.is_loopback(),
         Some(Protocol::Ip6(ip)) => ip.is_loopback(),

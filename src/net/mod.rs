@@ -65,6 +65,7 @@ const MAX_PORTS: usize = 16;
 const LAN_DHT: &str = "/ipfs/lan/kad/1.0.0";
 const PUBLIC_DHT: &str = "/ipfs/kad/1.0.0";
 
+pub(crate) use address::is_loopback;
 pub use certificate::WebSocketCertificate;
 #[cfg(any(fuzzing, test))]
 pub(crate) use dht::fuzz::message as fuzz_dht;

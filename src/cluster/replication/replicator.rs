@@ -38,6 +38,8 @@ const MAX_REST: Duration = Duration::from_secs(2);
 const WAIT: Duration = Duration::from_secs(10);
 /// Time limit of a call beyond its wait.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
+/// Time limit for a page of pins, about 150 kB, also on a slow link.
+const PAGE_LIMIT: Duration = Duration::from_secs(10);
 /// Pause after a failed call.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Shortest and longest pause before a failed copy is tried again.
@@ -354,7 +356,7 @@ async fn read_pins(
     let (mut pins, mut scanned, mut after) = (BTreeMap::new(), 0, None);
     loop {
         let request = RpcRequest::Pins { group: Some(group), since, after };
-        let RpcResponse::Pins(page) = ctx.call_leader(request, CALL_LIMIT).await? else {
+        let RpcResponse::Pins(page) = ctx.call_leader(request, PAGE_LIMIT).await? else {
             return Err(unexpected(ctx.peer));
         };
         if page.applied < version {

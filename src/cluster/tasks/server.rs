@@ -5,14 +5,14 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::{broadcast::error::RecvError, oneshot};
 
 use crate::{
-    base::{Kind, Role, time},
+    base::{Kind, Role, cbor, time},
     cluster::{
         ctx::{Ctx, MasterSide},
         error::{ClusterError, storage},
         leader::LeaderMsg,
         model::{Certificate, Fence, ReceiptBody, SignedSpec, TaskId, TaskRecord, TaskSpec, TaskState},
         rpc::{RpcRequest, RpcResponse, unexpected},
-        rpc_server::{LOG_LIMIT, STATUS_LIMIT},
+        rpc_server::{LOG_LIMIT, status_limit},
         state::{Command, Event, Reply},
     },
 };
@@ -26,8 +26,9 @@ const WORKER_LIMIT: Duration = LEADER_LIMIT;
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
 /// How long a master waits for its own log before it asks the leader about an unknown task.
 const APPLY_WAIT: Duration = Duration::from_millis(250);
-/// Most tasks in one answer: with the largest parameters they take 3 MiB.
+/// Most tasks in one answer, and the size at which it ends early, so that it passes a slow link in time.
 const PAGE: usize = 256;
+const PAGE_BYTES: usize = 128 * 1024;
 
 /// Accepts a task; answers with the signed receipt.
 pub async fn submit(ctx: &Arc<Ctx>, from: &Certificate, signed: SignedSpec) -> Result<RpcResponse, ClusterError> {
@@ -92,7 +93,8 @@ pub async fn record(ctx: &Arc<Ctx>, side: &MasterSide, task: TaskId) -> Result<O
                     return own();
                 }
             } else if let Some(leader) = raft.leader_info.filter(|leader| leader.peer != ctx.peer)
-                && let Ok(RpcResponse::Task(record)) = ctx.call(leader.peer, RpcRequest::Task(task), STATUS_LIMIT).await
+                && let Ok(RpcResponse::Task(record)) =
+                    ctx.call(leader.peer, RpcRequest::Task(task), status_limit(ctx)).await
             {
                 return Ok(record.map(|record| *record));
             }
@@ -121,7 +123,7 @@ pub async fn waits(ctx: &Arc<Ctx>, side: &MasterSide, task: TaskId) -> Result<Rp
             return Ok(RpcResponse::Waits(waits));
         }
     } else if let Some(leader) = raft.leader_info.filter(|leader| leader.peer != ctx.peer) {
-        return ctx.call(leader.peer, RpcRequest::Waits(task), STATUS_LIMIT).await;
+        return ctx.call(leader.peer, RpcRequest::Waits(task), status_limit(ctx)).await;
     }
     Ok(RpcResponse::Waits(Some("the masters are electing a leader; a majority of them must run".into())))
 }
@@ -208,7 +210,15 @@ pub async fn changed(
 
 /// A page of the tasks in one state, in the order of their acceptance.
 pub fn page(side: &MasterSide, state: TaskState, after: Option<&TaskId>) -> Result<RpcResponse, ClusterError> {
-    Ok(RpcResponse::Tasks(side.raft.state().tasks(Some(state), after, PAGE).map_err(storage)?))
+    let (mut page, mut bytes) = (Vec::new(), 0);
+    for record in side.raft.state().tasks(Some(state), after, PAGE).map_err(storage)? {
+        bytes += cbor::to_vec(&record).len();
+        page.push(record);
+        if bytes >= PAGE_BYTES {
+            break;
+        }
+    }
+    Ok(RpcResponse::Tasks(page))
 }
 
 /// Cancels a task for its author or a master.

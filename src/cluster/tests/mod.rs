@@ -3,6 +3,7 @@
 mod clock_skew;
 mod direct_submission;
 mod disk_faults;
+mod distance;
 mod feature_level;
 mod gossip;
 mod leader_failure;

@@ -1,0 +1,105 @@
+//! Members that are far apart.
+
+use libp2p::multiaddr::Protocol;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{
+        TcpListener, TcpStream,
+        tcp::{OwnedReadHalf, OwnedWriteHalf},
+    },
+    sync::mpsc,
+};
+
+use super::*;
+
+/// The properties of a link, in each direction.
+#[derive(Default)]
+struct Path {
+    delay: Duration,
+    /// The time to send one byte.
+    per_byte: Duration,
+}
+
+/// An address that leads to `to` over `link`.
+async fn distant(to: &Node, link: watch::Receiver<Path>) -> Multiaddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("/ip4/127.0.0.1/tcp/{}", listener.local_addr().unwrap().port());
+    let port =
+        to.addrs().iter().flatten().find_map(|part| if let Protocol::Tcp(port) = part { Some(port) } else { None });
+    let tasks = to.tasks.clone();
+    to.tasks.spawn("proxy", async move {
+        while let Ok((near, _)) = listener.accept().await {
+            let far = TcpStream::connect(("127.0.0.1", port.unwrap())).await.unwrap();
+            let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+            tasks.spawn("there", pass_on(near_in, far_out, link.clone()));
+            tasks.spawn("back", pass_on(far_in, near_out, link.clone()));
+        }
+    });
+    address.parse().unwrap()
+}
+
+async fn pass_on(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: watch::Receiver<Path>) {
+    to.as_ref().set_nodelay(true).unwrap();
+    let (sent, mut in_flight) = mpsc::channel(1_024);
+    let link = &link;
+    let reading = async move {
+        let mut piece = vec![0; 16 * 1024];
+        while let Ok(count @ 1..) = from.read(&mut piece).await {
+            let due = time::timer_now() + link.borrow().delay;
+            sent.send((due, piece[..count].to_vec())).await.unwrap();
+        }
+    };
+    let writing = async {
+        while let Some((due, piece)) = in_flight.recv().await {
+            tokio::time::sleep_until(due).await;
+            let sending = link.borrow().per_byte * piece.len() as u32;
+            tokio::time::sleep(sending).await;
+            let _ = to.write_all(&piece).await;
+        }
+    };
+    tokio::join!(reading, writing);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_on_another_continent_names_the_leader() {
+    let (near, far, link) = (Node::start().await, Node::start().await, watch::Sender::new(Path::default()));
+    near.cluster.init_with(Timing::WAN).await.unwrap();
+    let token = near.cluster.token_create(Role::Master, TIMEOUT).await.unwrap();
+    far.cluster.join(vec![distant(&near, link.subscribe()).await], &token, Role::Master).await.unwrap();
+    for delay in [Duration::ZERO, Duration::from_millis(300)] {
+        link.send_modify(|link| link.delay = delay);
+        until(&far, "a leader", |status| status.leader == Some(near.net.local_peer())).await;
+    }
+    for node in [far, near] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn large_tasks_are_listed_over_a_slow_link() {
+    let (master, leecher) = (Node::with_kinds(&["noop"]).await, Node::start().await);
+    master.cluster.init().await.unwrap();
+    let mut submitted = Vec::new();
+    for _ in 0..100 {
+        let params = BTreeMap::from([("text".to_owned(), "x".repeat(3_000))]);
+        let task = master.cluster.submit("noop", None, params, Via::Direct, TIMEOUT).await.unwrap().id;
+        master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
+        submitted.push(task);
+    }
+    let link = watch::Sender::new(Path::default());
+    let token = master.cluster.token_create(Role::Leecher, TIMEOUT).await.unwrap();
+    leecher.cluster.join(vec![distant(&master, link.subscribe()).await], &token, Role::Leecher).await.unwrap();
+    // 33 kB/s
+    link.send_modify(|link| link.per_byte = Duration::from_micros(30));
+    let mut listed = Vec::new();
+    while listed.len() < submitted.len() {
+        let page = leecher.cluster.tasks(TaskState::Completed, listed.last().copied()).await.unwrap();
+        assert!(!page.is_empty());
+        listed.extend(page.iter().map(|record| record.id));
+    }
+    assert_eq!(listed, submitted);
+    for node in [leecher, master] {
+        node.stop().await;
+    }
+}
