@@ -371,7 +371,7 @@ async fn propose(ctx: &Ctx, side: &MasterSide, requests: Vec<Request>) -> Result
     }
 }
 
-/// Time limit for a response of the leader, which takes up to three round trips, and for its read barrier.
+/// Time limit for a response of the leader, which takes up to four round trips, and for its read barrier.
 pub(super) fn status_limit(ctx: &Ctx) -> Duration {
     Duration::from_millis(ctx.timing.unwrap_or_default().election_min_ms.max(1_000))
 }

@@ -7,6 +7,7 @@
 //! `state_machine.rs` and `network.rs` implement openraft's traits.
 
 mod error;
+mod heartbeats;
 mod identity;
 pub mod link;
 mod log;

@@ -172,7 +172,8 @@ impl NetworkClient {
                 }
             }
         };
-        timeout(option.soft_ttl(), work).await.unwrap_or_else(|_| Err(unreachable("no answer in time")))
+        // Opening the stream takes a round trip too, so the call needs all the time that openraft gives it.
+        timeout(option.hard_ttl(), work).await.unwrap_or_else(|_| Err(unreachable("no answer in time")))
     }
 
     async fn request_vote(&mut self, ask: RaftRequest, option: RPCOption) -> Rpc<VoteResponse<TypeConfig>> {

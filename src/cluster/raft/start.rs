@@ -18,7 +18,7 @@ use crate::{
 };
 
 use super::{
-    Inner, OpenRaft, Raft, identity,
+    Inner, OpenRaft, Raft, heartbeats, identity,
     link::Link,
     log::LogStore,
     log_marker,
@@ -59,7 +59,9 @@ fn unreadable(e: StateError) -> ClusterError {
 fn config(timing: Timing, snapshots: SnapshotPolicy) -> Result<Config, ClusterError> {
     let config = Config {
         cluster_name: NAME.into(),
-        heartbeat_interval: timing.heartbeat_ms,
+        // `heartbeats` sends them.
+        enable_heartbeat: false,
+        heartbeat_interval: heartbeats::response_limit_ms(timing),
         election_timeout_min: timing.election_min_ms,
         election_timeout_max: timing.election_max_ms,
         enable_pre_vote: Some(true),
@@ -177,6 +179,7 @@ async fn start_by(clock: Clock, disk: RaftFiles, settings: StartOptions, tasks: 
     elect_single_voter(node, &raft).await;
     let time = LogClock { clock, state: state.clone() };
     let proposer = Proposer::start(node, raft.clone(), last_ms, time.clone(), tasks);
+    heartbeats::start(raft.clone(), timing, tasks);
     let pulse = Arc::new(Pulse::default());
     Succession { node, raft: raft.clone(), link: link.clone(), timing }.start(pulse.clone(), tasks);
     let serving = tasks.child();

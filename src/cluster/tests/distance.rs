@@ -103,3 +103,25 @@ async fn large_tasks_are_listed_over_a_slow_link() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_heartbeat_counts_although_its_response_comes_after_the_interval() {
+    let (first, link) = (Node::start().await, watch::Sender::new(Path::default()));
+    // No election timeout passes, also on a busy machine.
+    first.cluster.init_with(Timing { election_min_ms: 30_000, election_max_ms: 60_000, ..Timing::LAN }).await.unwrap();
+    let others = [Node::start().await, Node::start().await];
+    for other in &others {
+        let token = first.cluster.token_create(Role::Master, TIMEOUT).await.unwrap();
+        other.cluster.join(vec![distant(&first, link.subscribe()).await], &token, Role::Master).await.unwrap();
+    }
+    until(&first, "three voters", |status| voters(status) == 3).await;
+    link.send_modify(|link| link.delay = Duration::from_millis(60));
+    // Only heartbeats confirm an idle leader.
+    for _ in 0..10 {
+        until(&first, "a confirmed leader", |status| status.leader == Some(first.net.local_peer())).await;
+    }
+    for node in others.into_iter().chain([first]) {
+        node.stop().await;
+    }
+}
