@@ -138,9 +138,9 @@ pub enum TokenCommand {
 /// The values of `--timing`.
 #[derive(ValueEnum, Debug, Clone, Copy)]
 pub enum TimingName {
-    /// Masters on one network
+    /// Masters up to 150 ms of round trip apart
     Lan,
-    /// Masters far apart
+    /// Masters up to 400 ms apart
     Wan,
 }
 

@@ -12,12 +12,13 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{
+    cluster::TimingName,
     output::{self, Context, Failure},
     reach::{self, Need},
     schema::json_help,
 };
 use crate::{
-    cluster::{Cluster, ClusterError, Recovery},
+    cluster::{Cluster, ClusterError, Recovery, Timing},
     store::Repo,
 };
 
@@ -38,11 +39,15 @@ Examples:
 Changes that only they had are gone. Then start the daemon, and let other masters join.
 
 Examples:
-  ipfs-kit cluster recover --confirm"))]
+  ipfs-kit cluster recover --confirm
+  ipfs-kit cluster recover --confirm --timing wan     masters are too far apart to keep a leader"))]
     Recover {
         /// Confirm that the other masters are lost for good
         #[arg(long)]
         confirm: bool,
+        /// Raft's timeouts from now on [default: unchanged]
+        #[arg(long, value_enum)]
+        timing: Option<TimingName>,
     },
     /// Make this node the first master of the cluster in a backup, after all masters were lost
     #[command(after_help = json_help::<RecoveryOutput>("The repo must be in no cluster, and no daemon may run on it. Workers find the new master when they are started with
@@ -77,14 +82,18 @@ struct RecoveryOutput {
 pub async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Failure> {
     match command {
         RecoveryCommand::Backup { file } => backup(&file, context).await,
-        RecoveryCommand::Recover { confirm: false } => {
+        RecoveryCommand::Recover { confirm: false, .. } => {
             let why =
                 "this ends the membership of all other masters; if they are lost for good, repeat it with --confirm";
             Err(Failure::new(why))
         }
-        RecoveryCommand::Recover { confirm: true } => {
+        RecoveryCommand::Recover { confirm: true, timing } => {
             let repo = open(context).await?;
-            let recovered = Cluster::recover(&repo).await;
+            let recovered = match timing {
+                None => Cluster::recover(&repo).await,
+                Some(TimingName::Lan) => Cluster::recover_with(&repo, Timing::LAN).await,
+                Some(TimingName::Wan) => Cluster::recover_with(&repo, Timing::WAN).await,
+            };
             finish(repo, recovered, context).await
         }
         RecoveryCommand::Restore { file } => {

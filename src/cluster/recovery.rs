@@ -83,6 +83,18 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError::NotMember`]; [`ClusterError::Refused`] for the repo of another role; errors of the disk.
     pub async fn recover(repo: &Repo) -> Result<Recovery, ClusterError> {
+        Cluster::recover_timed(repo, None).await
+    }
+
+    /// As [`Cluster::recover`], with other timers for this master and all that join it.
+    ///
+    /// # Errors
+    /// As [`Cluster::recover`].
+    pub async fn recover_with(repo: &Repo, timing: Timing) -> Result<Recovery, ClusterError> {
+        Cluster::recover_timed(repo, Some(timing)).await
+    }
+
+    async fn recover_timed(repo: &Repo, timing: Option<Timing>) -> Result<Recovery, ClusterError> {
         let file = member_file::load(repo.dir())?.ok_or(ClusterError::NotMember)?;
         let key = member_file::load_key(repo.dir())?.filter(|_| file.role == Role::Master);
         let Some(key) = key else {
@@ -93,7 +105,7 @@ impl Cluster {
         let known = file.masters.iter().find(|master| master.peer == repo.peer_id());
         let me = MasterInfo { peer: repo.peer_id(), addrs: known.map(|me| me.addrs.clone()).unwrap_or_default() };
         let renewed = raft::renew(repo, member(repo, &me), file.node).await?;
-        save(repo, &key, renewed, me, file.timing)
+        save(repo, &key, renewed, me, timing.or(file.timing))
     }
 
     /// Writes the cluster's state and key into a new file, from which [`Cluster::restore`] makes a master. On masters only.

@@ -52,7 +52,8 @@ fn alert(name: &'static str, peer: Option<PeerId>, message: String) -> Alert {
 pub fn problems(has_leader: bool, members: &[MemberStatus]) -> Vec<Alert> {
     let mut out = Vec::new();
     if !has_leader {
-        let message = "there is no leader: start the masters that are down, a majority of them has to run";
+        let message = "there is no leader: start the masters that are down, a majority of them has to run; masters \
+                       over 150 ms apart need '--timing wan', see 'ipfs-kit cluster recover --help'";
         out.push(alert("no-leader", None, message.into()));
     }
     for MemberStatus { peer, role, state, .. } in members {

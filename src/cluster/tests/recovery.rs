@@ -28,7 +28,7 @@ async fn one_of_three_masters_goes_on_and_the_others_are_no_members_any_more() {
     let recovered = Cluster::recover(&survivor).await.unwrap();
     assert_eq!((recovered.cluster, recovered.epoch, recovered.removed.len()), (cluster, 2, 2));
     // As after an interruption.
-    assert_eq!(Cluster::recover(&survivor).await.unwrap().epoch, 3);
+    assert_eq!(Cluster::recover_with(&survivor, Timing::WAN).await.unwrap().epoch, 3);
     survivor.close().await;
     drop(survivor);
     let first = Node::start_in(dir).await;
@@ -49,6 +49,7 @@ async fn one_of_three_masters_goes_on_and_the_others_are_no_members_any_more() {
         Node::joined(&first, Role::Master).await
     };
     until(&third, "three voters", |s| voters(s) == 3).await;
+    assert_eq!([&first, &second, &third].map(|master| master.cluster.raft().unwrap().timing()), [Timing::WAN; 3]);
     noop(&second).await;
     for node in [worker, third, second, first] {
         node.stop().await;
