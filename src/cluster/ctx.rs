@@ -41,7 +41,7 @@ const MAX_MASTERS: usize = 64;
 const ASK_LIMIT: Duration = Duration::from_secs(3);
 /// The tag that protects connections to masters.
 const CONNECTION: &str = "cluster master";
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// What a member has only as a master.
 pub struct MasterSide {

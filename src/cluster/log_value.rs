@@ -2,10 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::base::Kind;
+use crate::base::{HasKind, Kind, time};
 
 use super::{
-    ctx::Ctx,
+    ctx::{Ctx, RETRY_PAUSE},
     error::ClusterError,
     leechers,
     raft::State,
@@ -29,11 +29,18 @@ pub fn all(state: &State) -> Result<Vec<LogValue>, StateError> {
     Ok(rows.map(|(name, state::SettingRecord { value, revision })| (name, value, revision)).collect())
 }
 
-/// The same from the leader.
+/// The same from the leader; waits up to `limit` for the successor of one that has failed.
 pub async fn read(ctx: &Arc<Ctx>, limit: Duration) -> Result<Vec<LogValue>, ClusterError> {
-    match ctx.call_leader(RpcRequest::Settings, limit).await? {
-        RpcResponse::Settings(rows) => Ok(rows),
-        _ => Err(unexpected(ctx.peer)),
+    let deadline = time::timer_now() + limit;
+    loop {
+        match ctx.call_leader(RpcRequest::Settings, limit).await {
+            Ok(RpcResponse::Settings(rows)) => return Ok(rows),
+            Ok(RpcResponse::Elsewhere { .. }) if time::timer_now() < deadline => {}
+            Ok(_) => return Err(unexpected(ctx.peer)),
+            Err(e) if e.kind() == Kind::Offline && time::timer_now() < deadline => {}
+            Err(e) => return Err(e),
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 

@@ -146,3 +146,22 @@ async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_setting_is_changed_while_the_leader_is_replaced() {
+    let first = Node::start().await;
+    first.cluster.init().await.unwrap();
+    let others = [Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await];
+    let mut masters: Vec<Node> = others.into_iter().chain([first]).collect();
+    for master in &masters {
+        poll("three voters", async || (master.cluster.raft().unwrap().status().voters.len() == 3).then_some(())).await;
+    }
+    let leader =
+        poll("a leader", async || masters.iter().position(|m| m.cluster.raft().unwrap().status().is_leader)).await;
+    let dying = masters.remove(leader);
+    dying.tasks.stop();
+    masters[0].cluster.set_setting("pins.max_copies", "5").await.unwrap();
+    for node in masters.into_iter().chain([dying]) {
+        node.stop().await;
+    }
+}
