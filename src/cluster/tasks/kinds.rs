@@ -12,6 +12,9 @@ pub fn nearest<'a>(kind: &str, known: &'a [String]) -> Option<&'a str> {
 
 /// The message, with a suggestion and the known kinds.
 pub fn unknown(kind: &str, known: &[String]) -> String {
+    if known.iter().any(|other| other == kind) {
+        return format!("no member that runs tasks of kind '{kind}' is connected to the leader now");
+    }
     let meant = nearest(kind, known).map_or(".".into(), |near| format!("; did you mean '{near}'?"));
     let mut named = known.iter().take(MAX_NAMED).cloned().collect::<Vec<_>>().join(", ");
     if known.len() > MAX_NAMED {
@@ -39,6 +42,7 @@ mod tests {
         let text = unknown("rendering", &known);
         assert_eq!(text, "no member of this cluster runs tasks of kind 'rendering'. Known kinds: noop, word-count");
         assert!(unknown("noop", &[]).ends_with("Known kinds: none"));
+        assert_eq!(unknown("noop", &known), "no member that runs tasks of kind 'noop' is connected to the leader now");
         let many: Vec<String> = (0..1_000).map(|n| format!("kind-{n}")).collect();
         assert!(unknown("x", &many).len() < 400);
     }
