@@ -103,16 +103,11 @@ impl BlockSource {
         }
         // The pace counts from the request, or every round trip would lower the rate.
         let requested = time::now();
-        match tokio::time::timeout(self.timeout, session.get(cid)).await {
-            Ok(got) => {
-                let bytes = got?;
-                if let Some(pace) = &self.pace {
-                    pace.pass(bytes.len(), requested);
-                }
-                Ok(bytes)
-            }
-            Err(_) => Err(session.reason(cid, self.timeout).into()),
+        let bytes = session.get_within(cid, self.timeout).await?;
+        if let Some(pace) = &self.pace {
+            pace.pass(bytes.len(), requested);
         }
+        Ok(bytes)
     }
 
     /// Fetches a block if needed, protects it from running garbage collections, and returns its size in bytes.

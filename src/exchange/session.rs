@@ -72,11 +72,19 @@ impl Session {
         result
     }
 
-    /// As [`Session::get`], with a timeout; it ends with the error of [`Session::reason`].
+    /// As [`Session::get`], with a timeout; it ends with the error of [`Session::reason`]. The time counts from the last
+    /// progress, so a block may wait for its turn behind others on a slow link.
     pub async fn get_within(&self, cid: &Cid, timeout: Duration) -> Result<Bytes, ExchangeError> {
-        match tokio::time::timeout(timeout, self.get(cid)).await {
-            Ok(result) => result,
-            Err(_) => Err(self.reason(cid, timeout)),
+        let (mut getting, mut left) = (std::pin::pin!(self.get(cid)), timeout);
+        loop {
+            if let Ok(result) = tokio::time::timeout(left, &mut getting).await {
+                return result;
+            }
+            let progress = self.handle.inner.fetching().client.last_progress(self.handle.id, cid);
+            left = progress.map_or(Duration::ZERO, |at| timeout.saturating_sub(at.elapsed()));
+            if left.is_zero() {
+                return Err(self.reason(cid, timeout));
+            }
         }
     }
 

@@ -22,6 +22,7 @@ use crate::{
 
 mod fair;
 mod large;
+mod progress;
 mod providers;
 
 /// A timeout against hanging tests; it measures nothing.

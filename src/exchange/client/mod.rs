@@ -251,17 +251,6 @@ impl BitswapClient {
         }
     }
 
-    /// Schedules the sessions that were blocked by full windows, which may have room again.
-    fn schedule_blocked(&mut self, now: Instant) {
-        for _ in 0..self.blocked.len() {
-            let Some(id) = self.blocked.pop_front() else { return };
-            if let Some(session) = self.sessions.get_mut(&id) {
-                session.blocked = false;
-                self.schedule(id, now);
-            }
-        }
-    }
-
     /// Reports received bytes of a message.
     pub fn heard(&mut self, id: &PeerId, at: Instant) {
         if let Some(peer) = self.peers.get_mut(id) {
@@ -515,6 +504,7 @@ impl BitswapClient {
                 if let Some(session) = self.sessions.get_mut(id) {
                     session.wants.remove(cid);
                     session.got(peer_id, *size);
+                    session.last_block = Some(now);
                     touched.insert(*id);
                 }
             }

@@ -71,7 +71,7 @@ pub(super) struct PeerState {
     pub(super) charged: bool,
     /// Timeouts in a row.
     pub(super) timeouts: u32,
-    last_progress: Option<Instant>,
+    pub(super) last_progress: Option<Instant>,
     /// When the last bytes of a message were received; its blocks may still be unsaved.
     last_heard: Option<Instant>,
     /// Messages with blocks that are being received.
@@ -151,14 +151,20 @@ impl PeerState {
         self.connected && !self.unsupported && self.usable
     }
 
-    pub(super) fn has_room(&self, bytes: usize, limits: &ClientLimits) -> bool {
+    /// Whether it can get a request for `bytes`. While sessions compete, the size does not matter: small blocks would
+    /// take all room before a large one fits.
+    pub(super) fn has_room(&self, bytes: usize, contended: bool, limits: &ClientLimits) -> bool {
         let requests = match self.timeouts {
             _ if self.oversized_message.is_some() => 1,
             0 => limits.asks_per_peer,
             _ => PROBE_ASKS,
         };
-        let ahead = self.pace().map_or(usize::MAX, |pace| ((pace * AHEAD_SECONDS) as usize).max(2 * bytes));
-        self.requests.is_empty() || (self.inflight + bytes <= self.window.min(ahead) && self.requests.len() < requests)
+        let ahead = self.pace().map_or(usize::MAX, |pace| (pace * AHEAD_SECONDS) as usize);
+        let fits = match contended {
+            true => self.requests.len() < 2 || self.inflight < self.window.min(ahead),
+            false => self.inflight + bytes <= self.window.min(ahead.max(2 * bytes)),
+        };
+        self.requests.is_empty() || (fits && self.requests.len() < requests)
     }
 
     /// Whether it has never sent any part of a block.

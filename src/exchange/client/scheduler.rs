@@ -87,6 +87,29 @@ impl BitswapClient {
         self.search_peers(id, &stuck, now);
     }
 
+    /// Schedules the sessions that were blocked by full windows, which may have room again. They take turns: those that
+    /// get room now come last the next time.
+    pub(super) fn schedule_blocked(&mut self, now: Instant) {
+        let mut served = 0;
+        for _ in 0..self.blocked.len() {
+            let Some(id) = self.blocked.pop_front() else { return };
+            let Some(session) = self.sessions.get_mut(&id) else { continue };
+            let queued = session.queue.len();
+            session.blocked = false;
+            self.schedule(id, now);
+            match self.sessions.get(&id).filter(|session| session.blocked) {
+                Some(session) if session.queue.len() < queued => served += 1,
+                Some(_) => {
+                    // It goes before the served ones, which are at the end.
+                    let last = self.blocked.len() - 1;
+                    self.blocked.pop_back();
+                    self.blocked.insert(last - served, id);
+                }
+                None => {}
+            }
+        }
+    }
+
     /// The best peer for a want, among those that suit with their class.
     fn pick(&self, want: &Want, session: &SessionState, bytes: usize, suits: fn(&PeerState, u8) -> bool) -> Pick {
         let shared = want.sessions.iter().filter_map(|s| self.sessions.get(s)).flat_map(|s| &s.partners);
@@ -99,6 +122,7 @@ impl BitswapClient {
             .chain(partners.is_none().then_some(shared).into_iter().flatten().map(|p| p.peer));
         let mut best: Option<(u8, u8, f64, PeerId)> = None;
         let mut best_full = u8::MAX;
+        let contended = self.blocked.len() > usize::from(session.blocked);
         for id in candidates {
             let Some(peer) = self.peers.get(&id) else { continue };
             if !peer.reachable()
@@ -110,7 +134,7 @@ impl BitswapClient {
             if !suits(peer, class) {
                 continue;
             }
-            if !peer.has_room(bytes, &self.limits) {
+            if !peer.has_room(bytes, contended, &self.limits) {
                 best_full = best_full.min(class);
                 continue;
             }

@@ -55,10 +55,11 @@ pub(super) struct SessionState {
     pub(super) searches: u32,
     pub(super) providers: usize,
     asked: HashSet<PeerId>,
-    refused: HashSet<PeerId>,
+    pub(super) refused: HashSet<PeerId>,
     /// Moving average of the blocks' sizes, in bytes.
     size: f64,
     sized: bool,
+    pub(super) last_block: Option<Instant>,
     pub(super) bytes: u64,
     pub(super) duplicate_bytes: u64,
     /// Blocks that peers sent in messages over the limit, with the message's length.
@@ -87,6 +88,7 @@ impl SessionState {
             refused: HashSet::new(),
             size: 262_144.0,
             sized: false,
+            last_block: None,
             bytes: 0,
             duplicate_bytes: 0,
             too_large: Vec::new(),

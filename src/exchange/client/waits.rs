@@ -1,9 +1,9 @@
-//! Sans-IO: lists the blocks that sessions wait for, to show users why a request takes long.
+//! Sans-IO: what sessions wait for and whether it comes closer: for time limits, and to show users why a request takes long.
 
 use std::time::{Duration, Instant};
 
 use super::{BitswapClient, Report, SessionId};
-use crate::base::Cid;
+use crate::base::{Cid, PeerId};
 
 /// The wants of one waiting session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +34,16 @@ impl BitswapClient {
     /// The number of open sessions.
     pub(crate) fn open_sessions(&self) -> usize {
         self.sessions.len()
+    }
+
+    /// When a block last came closer: the session got another one, or a peer with which the block waits for its turn
+    /// answered a request. Peers that have refused or skipped requests do not count, since they may never send it.
+    pub(crate) fn last_progress(&self, id: SessionId, cid: &Cid) -> Option<Instant> {
+        let (session, want) = (self.sessions.get(&id)?, self.wants.get(cid)?);
+        let full = session.partners.iter().map(|partner| &partner.peer).filter(|_| session.blocked);
+        let willing = |id: &&PeerId| !session.refused.contains(id) && want.timeouts.iter().all(|(peer, _)| peer != *id);
+        let peers = want.requests.iter().chain(full).filter(willing).filter_map(|id| self.peers.get(id));
+        peers.filter_map(|peer| peer.last_progress).chain(session.last_block).max()
     }
 
     /// The sessions that wait for blocks, the longest waiting first, at most `limit`: those of one request, or all.

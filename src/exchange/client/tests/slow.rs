@@ -102,3 +102,38 @@ fn two_slow_providers_send_few_duplicates() {
     assert_eq!(sim.got.len(), 16);
     assert!(sim.from(1) > 0 && sim.late <= 2, "{} twice, {:?}", sim.late, sim.asked);
 }
+
+#[test]
+fn sessions_take_turns_at_a_peer() {
+    for rate in [10e3, 300e3, 100e6] {
+        let (mut sim, first) = slow(&[rate], 300);
+        sim.want_all(first, 0..100);
+        for blocks in [100..200, 200..300] {
+            let session = sim.client.open(cid(blocks.start));
+            sim.client.provider(session, sim.nodes[0].id, sim.now);
+            sim.want_all(session, blocks);
+        }
+        while sim.got.len() < 90 {
+            sim.run(Duration::from_secs_f64(f64::from(SIZE) / rate));
+        }
+        for blocks in [0..100, 100..200, 200..300] {
+            let got = blocks.clone().filter(|n| sim.got.iter().any(|(got, _)| *got == cid(*n))).count();
+            assert!(got >= 20, "{got} of the blocks {blocks:?} at {rate} bytes/s");
+        }
+    }
+}
+
+#[test]
+fn a_session_with_small_blocks_leaves_room_for_one_with_large_blocks() {
+    let (mut sim, small) = slow(&[1e9], 0);
+    let (peer, now) = (sim.nodes[0].id, sim.now);
+    sim.client.sessions.get_mut(&small).unwrap().got(peer, 16_384);
+    sim.want_all(small, 0..1_000);
+    let large = sim.client.open(cid(1_000));
+    sim.client.provider(large, peer, now);
+    sim.want_all(large, [1_000]);
+    for n in 0..20 {
+        sim.client.arrived(peer, &[(cid(n), 16_384)], now, now);
+    }
+    assert!(sim.client.peers[&peer].requests.contains_key(&cid(1_000)));
+}
