@@ -13,9 +13,8 @@ use super::{
     Entry, Metadata, MetadataError, Totals,
     signature::Verifier,
     sketch::{MAX_DIFFERENCE, ShortId, Sketch},
-    store::{MAX_CREDENTIAL_BYTES, Store},
+    store::{Locator, MAX_CREDENTIAL_BYTES, Store},
     sync::Members,
-    tables::long_list,
     wire::{Frame, MAX_FRAME_BYTES, MAX_WANTED, Message},
 };
 use crate::{
@@ -27,8 +26,6 @@ use crate::{
 const MAX_AHEAD_MS: u64 = 24 * 3_600_000;
 /// Bytes of a step of the comparison.
 const STEP_BYTES: u64 = 64 * 1024;
-/// Most differences that one comparison looks for; the next finds more.
-const MAX_DIFFERENCES: usize = 1_000_000;
 /// A member with this many fewer entries is far behind.
 const FAR_BEHIND: u64 = 1_000;
 
@@ -161,25 +158,10 @@ impl Replica {
         if !requested && count(&own).saturating_sub(count(&other)) > FAR_BEHIND {
             return Ok(0);
         }
-        let (have, need) = match self.few_differences(&sketch).await? {
-            Some(found) => found,
-            None => self.many_differences(&mut stream).await?,
+        let new = match self.few_differences(&sketch).await? {
+            Some(found) => self.exchange(&mut stream, found, &mut None).await?,
+            None => self.exchange_many(&mut stream).await?,
         };
-        if !have.is_empty() {
-            let numbers = self.metadata.on_own_thread(move |store| Ok(store.locator()?.numbers(&have))).await?;
-            self.send(&mut stream, numbers).await?;
-        }
-        let mut new = 0;
-        for part in need.chunks(MAX_WANTED) {
-            write(&mut stream, &Frame::Want(part.iter().cloned().map(ByteBuf::from).collect())).await?;
-            loop {
-                match read(&mut stream).await? {
-                    Frame::Entries(message) => new += self.take(message, None).await?.new,
-                    Frame::Done => break,
-                    _ => return Err(protocol("records were asked for")),
-                }
-            }
-        }
         let _ = stream.close().await;
         if new == 0 {
             in_vain.insert(peer, (own.digest, other.digest));
@@ -194,16 +176,14 @@ impl Replica {
         Ok(self.metadata.on_own_thread(move |store| store.sketch(salt)).await?.difference(&theirs))
     }
 
-    /// The same in several steps, which take more time and bytes, but find any number.
-    async fn many_differences(
-        &self,
-        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    ) -> Result<Differences, MetadataError> {
+    /// Finds any number of differences, in several steps, and exchanges them as they are found: on a slow link the ids alone
+    /// may take longer than a comparison may. Returns how many entries were new here.
+    async fn exchange_many(&self, stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<usize, MetadataError> {
         let ids = self.metadata.on_own_thread(|store| store.ids()).await?;
-        let (mut have, mut need) = (long_list(), long_list());
         let mut comparison = Negentropy::owned(ids, STEP_BYTES).map_err(protocol)?;
         let mut step = Some(comparison.initiate().map_err(protocol)?);
-        while let Some(bytes) = step.take().filter(|_| have.len() + need.len() < MAX_DIFFERENCES) {
+        let (mut found, mut locator, mut new) = (Differences::default(), None, 0);
+        while let Some(bytes) = step.take() {
             write(stream, &Frame::Compare(bytes.into())).await?;
             let Frame::Compare(answer) = read(stream).await? else { return Err(protocol("no step follows")) };
             // A step may sum all ids.
@@ -211,18 +191,54 @@ impl Replica {
                 let (mut own, mut others) = (Vec::new(), Vec::new());
                 let step = comparison.reconcile_with_ids(&answer, &mut own, &mut others).map_err(protocol)?;
                 let short = |id: Id| -> ShortId { std::array::from_fn(|at| id.as_bytes()[at]) };
-                have.extend(own.into_iter().map(short));
-                need.extend(others.into_iter().map(short));
-                Ok((comparison, step, have, need))
+                found.0.extend(own.into_iter().map(short));
+                found.1.extend(others.into_iter().map(short));
+                Ok((comparison, step, found))
             });
-            (comparison, step, have, need) = stepping.await?;
+            (comparison, step, found) = stepping.await?;
+            if step.is_none() || found.0.len() + found.1.len() >= MAX_WANTED {
+                new += self.exchange(stream, std::mem::take(&mut found), &mut locator).await?;
+            }
         }
-        Ok((have, need))
+        Ok(new)
     }
 
-    /// Sends the entries with these numbers.
-    async fn send(&self, stream: &mut (impl AsyncWrite + Unpin), numbers: Vec<u64>) -> Result<(), MetadataError> {
-        for part in numbers.chunks(MAX_WANTED) {
+    /// Sends the entries that only this node has, and gets the others; returns how many were new here.
+    async fn exchange(
+        &self,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        (have, need): Differences,
+        locator: &mut Option<Locator>,
+    ) -> Result<usize, MetadataError> {
+        if !have.is_empty() {
+            self.send(stream, &have, locator).await?;
+        }
+        let mut new = 0;
+        for part in need.chunks(MAX_WANTED) {
+            write(stream, &Frame::Want(part.iter().cloned().map(ByteBuf::from).collect())).await?;
+            loop {
+                match read(stream).await? {
+                    Frame::Entries(message) => new += self.take(message, None).await?.new,
+                    Frame::Done => break,
+                    _ => return Err(protocol("records were asked for")),
+                }
+            }
+        }
+        Ok(new)
+    }
+
+    /// Sends the entries with these ids. The `locator` is made once for each comparison.
+    async fn send(
+        &self,
+        stream: &mut (impl AsyncWrite + Unpin),
+        ids: &[impl AsRef<[u8]>],
+        locator: &mut Option<Locator>,
+    ) -> Result<(), MetadataError> {
+        let locator = match locator {
+            Some(locator) => locator,
+            none => none.insert(self.metadata.on_own_thread(Store::locator).await?),
+        };
+        for part in locator.numbers(ids).chunks(MAX_WANTED) {
             let part = part.to_vec();
             for message in self.messages(move |store| store.by_number(&part)).await? {
                 write(stream, &Frame::Entries(message)).await?;
@@ -277,11 +293,7 @@ impl Replica {
                     if ids.len() > MAX_WANTED || ids.iter().any(|id| !(16..=32).contains(&id.len())) {
                         return Err(protocol("wrong ids"));
                     }
-                    let locator = match &mut locator {
-                        Some(locator) => locator,
-                        none => none.insert(self.metadata.on_own_thread(Store::locator).await?),
-                    };
-                    self.send(&mut stream, locator.numbers(&ids)).await?;
+                    self.send(&mut stream, &ids, &mut locator).await?;
                     write(&mut stream, &Frame::Done).await?;
                 }
                 Frame::Hello { .. } | Frame::Sketch(_) | Frame::Done => return Err(protocol("an unexpected frame")),

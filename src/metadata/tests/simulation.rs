@@ -177,3 +177,18 @@ async fn a_member_that_is_far_behind_is_sent_only_what_it_asks_for() {
     assert_eq!(compare(&behind, &ahead, &mut InVain::new()).await, (true, true));
     assert_eq!(behind.metadata.totals().await.unwrap(), ahead.metadata.totals().await.unwrap());
 }
+
+#[tokio::test]
+async fn a_comparison_that_is_cut_off_has_brought_records() {
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [ahead, behind] = folders.each_ref().map(|folder| replica(new(folder)));
+    ahead.metadata.put((0..3_000).map(|n| (cid(&n.to_string()), None)).collect()).await.unwrap();
+    // Less than all ids and one message of records.
+    let ((near, far), bytes) = (tokio::io::duplex(64 * 1024), 140_000);
+    let (reader, writer) = tokio::io::split(near);
+    let near = tokio::io::join(tokio::io::AsyncReadExt::take(reader, bytes), writer);
+    let mut in_vain = InVain::new();
+    let calling = behind.compare(peer(&ahead), near.compat(), &mut in_vain, false);
+    tokio::try_join!(calling, ahead.answer(peer(&behind), far.compat(), || ())).unwrap_err();
+    assert!(behind.metadata.totals().await.unwrap().removed > 0);
+}
