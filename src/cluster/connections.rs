@@ -7,12 +7,15 @@ use std::{
     time::Duration,
 };
 
+use tokio::sync::oneshot;
+
 use crate::base::{Multiaddr, NodeId, PeerId, backoff::Backoff, random, time};
 
 use super::{
     ctx::Ctx,
     error::ClusterError,
     model::MasterInfo,
+    plan::health::LOST_MS,
     rpc::{RpcRequest, RpcResponse},
 };
 
@@ -190,13 +193,21 @@ impl Unreachable {
         *next_ms = now_ms + REDIAL.wait(*failures, jitter).as_millis() as u64;
     }
 
-    /// Sends a heartbeat to a master, unless it is backing off after a failure.
-    async fn send_heartbeat(&mut self, ctx: &Ctx, peer: PeerId) -> Option<Result<RpcResponse, ClusterError>> {
+    /// Sends a heartbeat to a master, unless it is backing off after a failure. One that takes too long goes on beside
+    /// the next ones: behind bulk data on a slow link, every call takes seconds.
+    async fn send_heartbeat(&mut self, ctx: &Arc<Ctx>, peer: PeerId) -> Option<Result<RpcResponse, ClusterError>> {
         // A new connection ends the backoff.
         if !ctx.net.peers().is_connected(&peer) && !self.may_try(&peer, boot_ms()) {
             return None;
         }
-        let answer = ctx.call(peer, hello(ctx), HEARTBEAT_LIMIT).await;
+        let (own, (respond, response)) = (ctx.clone(), oneshot::channel());
+        ctx.tasks.spawn("heartbeat", async move {
+            let _ = respond.send(own.call(peer, hello(&own), Duration::from_millis(LOST_MS)).await);
+        });
+        let answer = match tokio::time::timeout(HEARTBEAT_LIMIT, response).await {
+            Ok(answer) => answer.ok()?,
+            Err(_) => Err(ClusterError::Timeout { what: format!("an answer of {peer}"), limit: HEARTBEAT_LIMIT }),
+        };
         let reached = !matches!(answer, Err(ClusterError::Net(_) | ClusterError::Timeout { .. }));
         self.tried(peer, reached, boot_ms(), random::fraction());
         Some(answer)

@@ -125,3 +125,22 @@ async fn a_heartbeat_counts_although_its_response_comes_after_the_interval() {
         node.stop().await;
     }
 }
+
+/// Bulk data on a slow link delays calls in this way.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_master_whose_calls_take_seconds_is_alive() {
+    let (near, far, link) = (Node::start().await, Node::start().await, watch::Sender::new(Path::default()));
+    near.cluster.init().await.unwrap();
+    let token = near.cluster.token_create(Role::Master, TIMEOUT).await.unwrap();
+    far.cluster.join(vec![distant(&near, link.subscribe()).await], &token, Role::Master).await.unwrap();
+    let is =
+        |state: &'static str| move |status: &ClusterStatus| status.members.get(1).is_some_and(|m| m.state == state);
+    until(&near, "a second master", is("alive")).await;
+    link.send_modify(|link| link.delay = Duration::from_millis(1_600));
+    until(&near, "the silence before the first late heartbeat", is("suspect")).await;
+    until(&near, "a late heartbeat", is("alive")).await;
+    for node in [far, near] {
+        node.stop().await;
+    }
+}
