@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    base::{HasKind, Kind, Multiaddr, NodeId, PeerId, Role, Tasks, random},
+    base::{HasKind, Kind, Multiaddr, NodeId, PeerId, Role, Tasks, random, time},
     net::{Net, is_loopback},
     store::Repo,
 };
@@ -41,7 +41,9 @@ const MAX_MASTERS: usize = 64;
 const ASK_LIMIT: Duration = Duration::from_secs(3);
 /// The tag that protects connections to masters.
 const CONNECTION: &str = "cluster master";
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The least time that is worth another call to the leader.
+const LAST_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// What a member has only as a master.
 pub struct MasterSide {
@@ -412,6 +414,28 @@ impl Ctx {
             }
             RpcResponse::Elsewhere { .. } => Err(ClusterError::NoLeader { reason: "no leader is elected yet".into() }),
             response => Ok(response),
+        }
+    }
+
+    /// As [`Ctx::call_leader`], but waits for the successor of a leader that has failed. For idempotent requests.
+    pub async fn wait_for_leader(
+        self: &Arc<Self>,
+        request: RpcRequest,
+        limit: Duration,
+    ) -> Result<RpcResponse, ClusterError> {
+        let (deadline, mut left) = (time::timer_now() + limit, limit);
+        loop {
+            let error = match self.call_leader(request.clone(), left).await {
+                Ok(RpcResponse::Elsewhere { .. }) => ClusterError::NoLeader { reason: "the leader has changed".into() },
+                Err(error) if error.kind() == Kind::Offline => error,
+                response => return response,
+            };
+            tokio::time::sleep(RETRY_PAUSE).await;
+            left = deadline.saturating_duration_since(time::timer_now());
+            // A shorter attempt would hide this error behind a timeout.
+            if left < LAST_ATTEMPT {
+                return Err(error);
+            }
         }
     }
 

@@ -2,10 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::base::{HasKind, Kind, time};
+use crate::base::Kind;
 
 use super::{
-    ctx::{Ctx, RETRY_PAUSE},
+    ctx::Ctx,
     error::ClusterError,
     leechers,
     raft::State,
@@ -31,16 +31,9 @@ pub fn all(state: &State) -> Result<Vec<LogValue>, StateError> {
 
 /// The same from the leader; waits up to `limit` for the successor of one that has failed.
 pub async fn read(ctx: &Arc<Ctx>, limit: Duration) -> Result<Vec<LogValue>, ClusterError> {
-    let deadline = time::timer_now() + limit;
-    loop {
-        match ctx.call_leader(RpcRequest::Settings, limit).await {
-            Ok(RpcResponse::Settings(rows)) => return Ok(rows),
-            Ok(RpcResponse::Elsewhere { .. }) if time::timer_now() < deadline => {}
-            Ok(_) => return Err(unexpected(ctx.peer)),
-            Err(e) if e.kind() == Kind::Offline && time::timer_now() < deadline => {}
-            Err(e) => return Err(e),
-        }
-        tokio::time::sleep(RETRY_PAUSE).await;
+    match ctx.wait_for_leader(RpcRequest::Settings, limit).await? {
+        RpcResponse::Settings(rows) => Ok(rows),
+        _ => Err(unexpected(ctx.peer)),
     }
 }
 

@@ -39,7 +39,7 @@ impl Cluster {
     /// [`ClusterError::NoLeader`] when the leader cannot be reached.
     pub async fn resources(&self) -> Result<Vec<MemberResources>, ClusterError> {
         let ctx = self.ctx()?;
-        match ctx.call_leader(RpcRequest::Resources, LIMIT).await? {
+        match ctx.wait_for_leader(RpcRequest::Resources, LIMIT).await? {
             RpcResponse::Resources(members) => Ok(members),
             _ => Err(unexpected(ctx.peer)),
         }

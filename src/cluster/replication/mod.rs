@@ -87,7 +87,7 @@ impl Cluster {
     /// [`ClusterError::NoLeader`].
     pub async fn pin_status(&self, cid: Cid) -> Result<Option<PinStatus>, ClusterError> {
         let ctx = self.ctx()?;
-        match ctx.call_leader(RpcRequest::PinStatus(cid), CHANGE_LIMIT).await? {
+        match ctx.wait_for_leader(RpcRequest::PinStatus(cid), CHANGE_LIMIT).await? {
             RpcResponse::PinStatus(status) => Ok(status.map(|status| *status)),
             _ => Err(unexpected(ctx.peer)),
         }
@@ -99,7 +99,7 @@ impl Cluster {
     /// [`ClusterError::NoLeader`].
     pub async fn retry_pins(&self) -> Result<(), ClusterError> {
         let ctx = self.ctx()?;
-        match ctx.call_leader(RpcRequest::RetryPins, CHANGE_LIMIT).await? {
+        match ctx.wait_for_leader(RpcRequest::RetryPins, CHANGE_LIMIT).await? {
             RpcResponse::Done => Ok(()),
             _ => Err(unexpected(ctx.peer)),
         }

@@ -101,7 +101,7 @@ impl Cluster {
     /// As [`Cluster::task`].
     pub async fn explain_task(&self, task: TaskId) -> Result<TaskExplanation, ClusterError> {
         let ctx = self.ctx()?;
-        match ctx.call_leader(RpcRequest::Explain(task), LIMIT).await? {
+        match ctx.wait_for_leader(RpcRequest::Explain(task), LIMIT).await? {
             RpcResponse::Explanation(explanation) => Ok(*explanation),
             _ => Err(unexpected(ctx.peer)),
         }

@@ -148,7 +148,7 @@ async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_setting_is_changed_while_the_leader_is_replaced() {
+async fn commands_wait_while_the_leader_is_replaced() {
     let first = Node::start().await;
     first.cluster.init().await.unwrap();
     let others = [Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await];
@@ -160,7 +160,9 @@ async fn a_setting_is_changed_while_the_leader_is_replaced() {
         poll("a leader", async || masters.iter().position(|m| m.cluster.raft().unwrap().status().is_leader)).await;
     let dying = masters.remove(leader);
     dying.tasks.stop();
-    masters[0].cluster.set_setting("pins.max_copies", "5").await.unwrap();
+    let (cluster, cid) = (&masters[0].cluster, "bafkqaaa".parse().unwrap());
+    let (setting, resources) = (cluster.set_setting("pins.max_copies", "5"), cluster.resources());
+    tokio::try_join!(setting, resources, cluster.pin_status(cid), cluster.retry_pins()).unwrap();
     for node in masters.into_iter().chain([dying]) {
         node.stop().await;
     }
