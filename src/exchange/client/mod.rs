@@ -66,7 +66,8 @@ pub enum Verdict {
 #[derive(Debug)]
 struct Want {
     sessions: SmallVec<[SessionId; 1]>,
-    priority: i32,
+    /// Set with its first wantlist entry, so that peers answer in the order of the requests.
+    priority: Option<i32>,
     /// Peers with a pending request for the block.
     requests: SmallVec<[PeerId; 2]>,
     /// Peers that got a wantlist entry for it.
@@ -187,21 +188,17 @@ impl BitswapClient {
             }
             session.wants.insert(cid);
             session.queue.push_back(cid);
-            let priority = &mut self.next_priority;
-            let want = self.wants.entry(cid).or_insert_with(|| {
-                *priority = if *priority <= 1 { i32::MAX } else { *priority - 1 };
-                Want {
-                    sessions: SmallVec::new(),
-                    priority: *priority,
-                    requests: SmallVec::new(),
-                    sent_to: SmallVec::new(),
-                    have: SmallVec::new(),
-                    refused: SmallVec::new(),
-                    skipped: SmallVec::new(),
-                    timeouts: SmallVec::new(),
-                    oversized_at: SmallVec::new(),
-                    since: now,
-                }
+            let want = self.wants.entry(cid).or_insert_with(|| Want {
+                sessions: SmallVec::new(),
+                priority: None,
+                requests: SmallVec::new(),
+                sent_to: SmallVec::new(),
+                have: SmallVec::new(),
+                refused: SmallVec::new(),
+                skipped: SmallVec::new(),
+                timeouts: SmallVec::new(),
+                oversized_at: SmallVec::new(),
+                since: now,
             });
             want.sessions.push(id);
             // Peers that sent HAVE to another session are useful partners here too.
@@ -559,7 +556,11 @@ impl BitswapClient {
                 session.note_asked(peer_id);
             }
         }
-        let entry = WantlistEntry { cid, priority: want.priority, kind, cancel: false, send_dont_have: true };
+        let priority = *want.priority.get_or_insert_with(|| {
+            self.next_priority = if self.next_priority <= 1 { i32::MAX } else { self.next_priority - 1 };
+            self.next_priority
+        });
+        let entry = WantlistEntry { cid, priority, kind, cancel: false, send_dont_have: true };
         if self.peers.get_mut(&peer_id).is_some_and(|p| p.queue_entry(entry)) {
             self.actions.push_back(Action::Wake(peer_id));
         }

@@ -137,3 +137,17 @@ fn a_session_with_small_blocks_leaves_room_for_one_with_large_blocks() {
     }
     assert!(sim.client.peers[&peer].requests.contains_key(&cid(1_000)));
 }
+
+#[test]
+fn blocks_that_wait_for_room_do_not_outrank_a_request_that_was_sent_before() {
+    let (mut sim, large) = slow(&[1e9], 0);
+    let (peer, now) = (sim.nodes[0].id, sim.now);
+    sim.want_all(large, 0..100);
+    let other = sim.client.open(cid(100));
+    sim.client.want(other, cid(100), now);
+    let (earlier, _) = sim.client.drain(&peer, 512).unwrap();
+    sim.client.arrived(peer, &[(cid(0), SIZE)], now, now);
+    let (later, _) = sim.client.drain(&peer, 512).unwrap();
+    assert_eq!(earlier[0].cid, cid(100));
+    assert!(later[0].priority < earlier[0].priority, "{later:?} outranks {earlier:?}");
+}
