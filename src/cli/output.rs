@@ -339,10 +339,12 @@ pub fn bytes(n: u64) -> String {
     format!("{value:.1} {}", UNITS[unit])
 }
 
-/// Sends the log to standard error or to a file. The filter is `RUST_LOG` when that is set, else `filter`.
+/// Sends the log to standard error or to a file. The filter is `RUST_LOG` unless that is unset or empty, else `filter`.
 pub fn log(log: &Log, filter: &str) -> Result<(), Failure> {
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env()
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(filter));
+    let given = std::env::var("RUST_LOG").ok().filter(|given| !given.is_empty());
+    let filter = given
+        .and_then(|given| tracing_subscriber::EnvFilter::try_new(given).ok())
+        .unwrap_or_else(|| tracing_subscriber::EnvFilter::new(filter));
     let to = match &log.file {
         None => BoxMakeWriter::new(std::io::stderr),
         Some(path) => {

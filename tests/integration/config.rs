@@ -304,3 +304,13 @@ fn settings_that_are_set_at_the_same_time_are_all_kept() {
     let text = fs::read_to_string(&file).unwrap();
     assert!(settings.iter().all(|(_, value)| text.contains(value)), "{text}");
 }
+
+#[test]
+fn an_empty_rust_log_does_not_silence_the_log() {
+    let folder = tempfile::tempdir().unwrap();
+    let run =
+        |args: &[&str]| binary().env("RUST_LOG", "").arg("--repo").arg(folder.path()).args(args).output().unwrap();
+    assert!(run(&["init"]).status.success());
+    let log = String::from_utf8(run(&["id", "--verbose"]).stderr).unwrap();
+    assert!(log.contains("DEBUG"), "{log}");
+}
