@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::sync::oneshot;
 
 use crate::base::{Multiaddr, NodeId, PeerId, backoff::Backoff, random, time};
@@ -170,6 +171,12 @@ pub async fn meet(ctx: &Ctx, addrs: Vec<Multiaddr>) -> Result<(), ClusterError> 
         }
     }
     if ctx.master.is_some() { Ok(()) } else { Err(failure) }
+}
+
+/// Greets the known masters until one accepts it. A refusal may end the membership, see [`Ctx::note_removal`].
+pub async fn greet_masters(ctx: &Ctx) {
+    let calls = ctx.candidates(None).into_iter().map(|peer| ctx.call(peer, hello(ctx), HEARTBEAT_LIMIT));
+    calls.collect::<FuturesUnordered<_>>().any(|response| std::future::ready(response.is_ok())).await;
 }
 
 /// Unreachable masters: consecutive failures, and when the next heartbeat may be sent.

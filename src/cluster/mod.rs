@@ -88,7 +88,7 @@ pub struct Cluster {
 
 struct Inner {
     parts: Dependencies,
-    /// Held while founding or joining, so that only one membership begins.
+    /// Held while founding or joining, and after a removal, so that only one membership begins.
     beginning: tokio::sync::Mutex<()>,
     ctx: Mutex<Option<Arc<Ctx>>>,
     role: watch::Sender<Option<Role>>,
@@ -195,6 +195,8 @@ impl Cluster {
                 drop(ctx);
                 return self.join_again(masters, next).await;
             }
+            // A join has to wait until the files are deleted.
+            let _guard = self.inner.beginning.lock().await;
             self.end(&ctx).await;
             tracing::warn!(
                 cluster = %ctx.cluster,

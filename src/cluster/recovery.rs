@@ -168,6 +168,18 @@ impl Cluster {
         let ctx = self.ctx()?;
         connections::meet(&ctx, addrs).await
     }
+
+    /// Asks the masters whether this node was removed, and if so waits for its membership to end.
+    pub(crate) async fn was_removed(&self) -> bool {
+        let Ok(ctx) = self.ctx() else { return true };
+        connections::greet_masters(&ctx).await;
+        // A switch of roles begins with a removal too.
+        if !ctx.removed.is_cancelled() || ctx.next_role().is_some() {
+            return false;
+        }
+        drop(ctx);
+        self.watch_role().wait_for(Option::is_none).await.is_ok()
+    }
 }
 
 fn member(repo: &Repo, me: &MasterInfo) -> MemberInfo {

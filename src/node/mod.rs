@@ -129,12 +129,17 @@ impl Node {
         &self.inner.notices
     }
 
-    /// Joins a cluster; a member of the token's cluster keeps its role. Fails after ten seconds at the latest.
+    /// Joins a cluster; a member of the token's cluster keeps its role, unless it was removed while it was off. Fails
+    /// within ten seconds; a removed master takes ten more to end its old membership.
     pub async fn join(&self, join: &Join) -> Result<(), NodeError> {
         let cluster = &self.online()?.cluster;
         let token: Token = join.token.trim().parse().map_err(ClusterError::Token)?;
         if let Some(member) = cluster.membership() {
-            if member.cluster == token.cluster {
+            if member.cluster != token.cluster {
+                return Err(NodeError::OtherCluster { role: member.role, cluster: member.cluster.to_string() });
+            }
+            let met = if join.addresses.is_empty() { Ok(()) } else { cluster.meet(join.addresses.clone()).await };
+            if !cluster.was_removed().await {
                 match join.role.unwrap_or(token.role) {
                     asked if asked == member.role => tracing::info!(role = %asked, "already a member of this cluster"),
                     asked => tracing::warn!(
@@ -143,14 +148,11 @@ impl Node {
                         self.peer_id()
                     ),
                 }
-                if !join.addresses.is_empty()
-                    && let Err(error) = cluster.meet(join.addresses.clone()).await
-                {
+                if let Err(error) = met {
                     tracing::warn!(%error, "the addresses to join at lead to no member of this cluster");
                 }
                 return Ok(());
             }
-            return Err(NodeError::OtherCluster { role: member.role, cluster: member.cluster.to_string() });
         }
         let role = join.role.unwrap_or(token.role);
         cluster.join(join.addresses.clone(), &token, role).await?;

@@ -91,3 +91,23 @@ fn a_join_to_unresponsive_members_times_out() {
     }
     assert!(runtime.block_on(tasks.shutdown(Duration::from_secs(10))));
 }
+
+#[test]
+#[ignore = "slow; .ci/run slow runs it"]
+fn a_member_that_was_removed_while_it_was_off_joins_again_with_a_token() {
+    let folder = tempfile::tempdir().unwrap();
+    let first = founder(folder.path(), "again");
+    let address = first.address();
+    for role in ["worker", "master"] {
+        let (token, repo) = (token(&first, role), folder.path().join(role));
+        let start = Start { join: Some((&address, &token, role)), namespace: "again", ..Start::default() };
+        let member = Daemon::start(&repo, &start);
+        let peer = member.peer.clone();
+        member.stop();
+        first.json(&["cluster", "remove", &peer]);
+        let member = Daemon::start(&repo, &start);
+        let listed = first.json(&["cluster", "status"])["members"].clone();
+        assert!(listed.as_array().unwrap().iter().any(|member| member["peer"] == *peer), "no {role} in {listed}");
+        member.stop();
+    }
+}
