@@ -317,14 +317,13 @@ pub(super) async fn fetch_all(
     let mut coming = FuturesUnordered::new();
     let mut leaves = 0;
     // A wide window would pass a bandwidth limit in bursts.
-    let mut widens = !source.is_paced();
+    let widens = !source.is_paced();
     loop {
         let blocks = if widens { progress.blocks() } else { 0 };
         let window = (blocks * AHEAD_BYTES / progress.bytes().max(1)).min(4 * blocks) as usize;
         while coming.len() < window.clamp(CONCURRENT_FETCHES, MAX_FETCHES) {
             let Some((cid, base)) = open.pop() else { break };
-            let again = (coming.len() >= CONCURRENT_FETCHES).then(|| (cid, base.clone()));
-            let fetching = async move {
+            coming.push(async move {
                 let bytes = source.claim(&cid).await?;
                 let links = source.links(&cid).await?;
                 let before = match &base {
@@ -333,19 +332,10 @@ pub(super) async fn fetch_all(
                 };
                 progress.count(bytes);
                 Ok::<_, ContentError>((links, before))
-            };
-            coming.push(futures::FutureExt::map(fetching, move |found| (found, again)));
+            });
         }
         let Some(found) = coming.next().await else { return Ok(()) };
-        let (links, before) = match found {
-            // It may have timed out behind hundreds of blocks that were large after all.
-            (Err(_), Some(again)) => {
-                widens = false;
-                open.push(again);
-                continue;
-            }
-            (found, _) => found?,
-        };
+        let (links, before) = found?;
         let new = changed(links, before);
         let new: Vec<_> = new.into_iter().filter(|(cid, _)| seen.insert(cid)).collect();
         // Most links of a local DAG lead to leaves, which the index knows without a read.

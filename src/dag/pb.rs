@@ -102,6 +102,18 @@ pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
     Ok(cids)
 }
 
+/// The mean size of the chunks that a file's node links to, by its own account; `None` for other nodes.
+pub(crate) fn mean_chunk_bytes(bytes: &[u8]) -> Option<u32> {
+    let (mut links, mut total, mut named) = (0, 0u64, false);
+    let each = |link: RawLink| {
+        (links, total) = (links + 1, total.saturating_add(link.tsize.unwrap_or(0)));
+        named |= link.name.is_some_and(|name| !name.is_empty());
+    };
+    walk(bytes, each).ok()?;
+    // Larger children are inner nodes.
+    total.checked_div(links).filter(|mean| !named && *mean <= MAX_BLOCK_BYTES as u64).map(|mean| mean as u32)
+}
+
 /// An encoded link, in which absent fields differ from empty ones.
 pub(super) struct RawLink<'a> {
     pub cid: Cid,

@@ -23,7 +23,7 @@ use super::{
     service::Inner,
 };
 use crate::{
-    base::{Block, BlockError, Cid, PeerId, time},
+    base::{Block, BlockError, Cid, Codec, PeerId, time},
     dag,
     net::{Inbound, Stream},
     store::StoreError,
@@ -310,6 +310,12 @@ async fn take_blocks(inner: &Arc<Inner>, peer: PeerId, hashed: Vec<Hashed>, at: 
             inner.fetching().storing.remove(cid.hash());
             continue;
         };
+        if !new.links.is_empty()
+            && Codec::from(cid.codec()) == Codec::DagPb
+            && let Some(bytes) = dag::pb::mean_chunk_bytes(new.block.data())
+        {
+            inner.fetching().client.expect_children(&cid, bytes);
+        }
         data.push((cid, new.block.data().clone()));
         blocks.push(new);
     }

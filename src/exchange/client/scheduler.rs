@@ -110,6 +110,16 @@ impl BitswapClient {
         }
     }
 
+    /// A wanted block links to blocks of this size. Taken to be as small as their parent, they would all be requested at
+    /// once, and on a slow link later requests would wait behind them for minutes.
+    pub(crate) fn expect_children(&mut self, parent: &Cid, bytes: u32) {
+        for id in self.wants.get(parent).iter().flat_map(|want| &want.sessions) {
+            if let Some(session) = self.sessions.get_mut(id) {
+                session.next_bytes = bytes;
+            }
+        }
+    }
+
     /// The best peer for a want, among those that suit with their class.
     fn pick(&self, want: &Want, session: &SessionState, bytes: usize, suits: fn(&PeerState, u8) -> bool) -> Pick {
         let shared = want.sessions.iter().filter_map(|s| self.sessions.get(s)).flat_map(|s| &s.partners);

@@ -59,6 +59,8 @@ pub(super) struct SessionState {
     /// Moving average of the blocks' sizes, in bytes.
     size: f64,
     sized: bool,
+    /// The size of the blocks that the one being stored links to, if it tells.
+    pub(super) next_bytes: u32,
     pub(super) last_block: Option<Instant>,
     pub(super) bytes: u64,
     pub(super) duplicate_bytes: u64,
@@ -88,6 +90,7 @@ impl SessionState {
             refused: HashSet::new(),
             size: 262_144.0,
             sized: false,
+            next_bytes: 0,
             last_block: None,
             bytes: 0,
             duplicate_bytes: 0,
@@ -104,6 +107,7 @@ impl SessionState {
     pub(super) fn got(&mut self, peer: PeerId, bytes: u32) {
         let sample = f64::from(bytes);
         self.size = if self.sized { self.size + 0.2 * (sample - self.size) } else { sample.max(4096.0) };
+        self.size = self.size.max(f64::from(std::mem::take(&mut self.next_bytes)));
         self.sized = true;
         self.bytes += u64::from(bytes);
         self.add_partner(peer);

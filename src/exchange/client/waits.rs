@@ -42,8 +42,12 @@ impl BitswapClient {
         let (session, want) = (self.sessions.get(&id)?, self.wants.get(cid)?);
         let full = session.partners.iter().map(|partner| &partner.peer).filter(|_| session.blocked);
         let willing = |id: &&PeerId| !session.refused.contains(id) && want.timeouts.iter().all(|(peer, _)| peer != *id);
-        let peers = want.requests.iter().chain(full).filter(willing).filter_map(|id| self.peers.get(id));
-        peers.filter_map(|peer| peer.last_progress).chain(session.last_block).max()
+        // The response to a want-have comes after those to older requests.
+        let is_behind = |id: &&PeerId| {
+            self.peers.get(id).is_some_and(|peer| peer.requests.values().any(|request| request.at < want.since))
+        };
+        let peers = want.requests.iter().chain(full).chain(want.sent_to.iter().filter(is_behind)).filter(willing);
+        peers.filter_map(|id| self.peers.get(id)?.last_progress).chain(session.last_block).max()
     }
 
     /// The sessions that wait for blocks, the longest waiting first, at most `limit`: those of one request, or all.

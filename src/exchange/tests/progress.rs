@@ -1,7 +1,10 @@
-//! Time limits of fetches that take long, but make progress.
+//! Fetches on slow links: their time limits, and how much they request at once.
 
 use super::*;
-use crate::net::RateLimits;
+use crate::{
+    dag::pb::{PbLink, PbNode},
+    net::RateLimits,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -21,4 +24,20 @@ async fn blocks_that_wait_for_their_turn_do_not_time_out_and_missing_ones_do() {
         soon("the fetches", futures::future::join(fetching, node.exchange.fetch(missing.cid(), TIMEOUT))).await;
     assert_eq!(fetched.unwrap().len(), want.len());
     assert!(matches!(absent, Err(ExchangeError::NotFound { .. })), "{absent:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_chunks_of_a_file_are_expected_to_be_as_large_as_its_root_says() {
+    let (holder, node) = (Node::new().await, Node::new().await);
+    meet(&node.net, &holder.net).await;
+    // The size of a folder's entry includes its children.
+    for (name, is_large) in [("", true), ("entry", false)] {
+        let link = |block: &Block| PbLink { cid: *block.cid(), name: name.into(), tsize: 250_000 };
+        let bytes = PbNode { links: blocks(3, 8).iter().map(link).collect(), data: None }.encode();
+        let root = Block::new(Codec::DagPb, Hash::Sha2_256, bytes).unwrap();
+        holder.hold(std::slice::from_ref(&root)).await;
+        let session = node.exchange.session(root.cid());
+        soon("the root", session.get(root.cid())).await.unwrap();
+        assert_eq!(session.block_bytes() >= 250_000, is_large, "{name}");
+    }
 }

@@ -151,3 +151,22 @@ fn blocks_that_wait_for_room_do_not_outrank_a_request_that_was_sent_before() {
     assert_eq!(earlier[0].cid, cid(100));
     assert!(later[0].priority < earlier[0].priority, "{later:?} outranks {earlier:?}");
 }
+
+#[test]
+fn a_block_comes_closer_while_it_waits_behind_others_and_not_after_a_refusal() {
+    let (mut sim, large) = slow(&[1e9], 0);
+    let (peer, start) = (sim.nodes[0].id, sim.now);
+    sim.want_all(large, 0..100);
+    let [probing, blocked] = [100, 101].map(|n| sim.client.open(cid(n)));
+    sim.client.provider(blocked, peer, start);
+    sim.client.want(probing, cid(100), start + ms(1));
+    sim.client.want(blocked, cid(101), start + ms(1));
+    let progress =
+        |sim: &Sim| [(large, 99), (probing, 100), (blocked, 101)].map(|(id, n)| sim.client.last_progress(id, &cid(n)));
+    assert_eq!(progress(&sim), [None; 3]);
+    let later = start + ms(10);
+    sim.client.arrived(peer, &[(cid(0), SIZE)], later, later);
+    assert_eq!(progress(&sim), [Some(later); 3]);
+    sim.client.presence(peer, &cid(100), false, later);
+    assert_eq!(progress(&sim), [Some(later), None, Some(later)]);
+}
