@@ -316,6 +316,8 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
             context.show(&output, || lines().collect::<Vec<_>>().join("\n"))
         }
         MetaCommand::Sync => {
+            // The reply arrives only when all records have.
+            let client = client.clone().with_timeout(context.timeout_or(None));
             let output: MetaSynced = client.post_json("/api/v1/meta/sync", &json!({})).await?;
             context
                 .show(&output, || format!("{} new records, by comparing with {} members", output.new, output.members))

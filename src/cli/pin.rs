@@ -254,7 +254,9 @@ async fn update(from: &str, to: &str, unpin: bool, context: &Context) -> Result<
 async fn verify(paths: &[String], context: &Context) -> Result<(), Failure> {
     paths.iter().try_for_each(|path| DagPath::parse(path).map(drop))?;
     let node = reach::node(context, Need::Repo).await?;
-    let mut lines = node.client().pin_verify(paths, context.common.verbose).await?;
+    // Complete pins have no lines.
+    let client = node.client().clone().with_timeout(context.timeout_or(None));
+    let mut lines = client.pin_verify(paths, context.common.verbose).await?;
     let mut listing = Listing::new(context);
     let mut broken = 0;
     // Pins that were checked before an error are printed, too.

@@ -1,5 +1,7 @@
 //! IPLD nodes of any codec: path resolution, `dag get`, `dag put` and `dag stat`.
 
+use std::time::Duration;
+
 use futures::{Stream, StreamExt, stream::FuturesUnordered};
 
 use super::{
@@ -9,7 +11,7 @@ use super::{
     read::find,
 };
 use crate::{
-    base::{Block, Cid, Codec, Hash, LinkedBlock},
+    base::{Block, Cid, Codec, Hash, LinkedBlock, time},
     dag::{
         self, DagError, DagPath,
         codec::{self, Ipld},
@@ -21,8 +23,8 @@ use crate::{
 
 /// Concurrent block requests of `dag stat`.
 const CONCURRENT_FETCHES: usize = 64;
-/// Blocks between two progress reports.
-const REPORT_EVERY: u64 = 4096;
+/// The time between two progress reports, which also keep a client's time limit from expiring.
+const REPORT_EVERY: Duration = Duration::from_millis(200);
 
 /// The result of path resolution.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,7 +95,7 @@ impl Content {
             let mut stats = DagStats::default();
             // Roots may share blocks; a single root visits each block once anyway.
             let mut all = (roots.len() > 1).then(CidSet::default);
-            let mut count = 0u64;
+            let mut reported = time::now();
             for root in roots {
                 let source = content.source(root);
                 stats.roots.push(DagStat { cid: root, bytes: 0, blocks: 0 });
@@ -118,8 +120,8 @@ impl Content {
                     check_pending_links(open.len() + links.len())?;
                     // Pushed in reverse, as the stack returns the last link first.
                     open.extend(links.into_iter().rev().filter(|cid| seen.insert(cid)));
-                    count += 1;
-                    if count.is_multiple_of(REPORT_EVERY) {
+                    if reported.elapsed() >= REPORT_EVERY {
+                        reported = time::now();
                         sender.send(Ok(stats.clone())).await.map_err(stream_closed)?;
                     }
                 }

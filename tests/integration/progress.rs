@@ -2,7 +2,8 @@
 
 use std::{
     fs,
-    io::Read,
+    io::{BufRead, BufReader, Read},
+    net::TcpListener,
     os::fd::OwnedFd,
     path::{Path, PathBuf},
     process::{Output, Stdio},
@@ -248,4 +249,35 @@ fn waiting_commands_report_the_queried_peers() {
     assert_eq!(waits()["waits"], json!([]));
     daemon.stop();
     other.stop();
+}
+
+#[test]
+#[ignore = "slow; .ci/run slow runs it"]
+fn dag_stat_outlasts_its_timeout_while_blocks_arrive() {
+    let folder = tempfile::tempdir().unwrap();
+    let (settings, file) = (folder.path().join("settings.yaml"), folder.path().join("file"));
+    // The file takes eight seconds.
+    fs::write(&settings, "network: {upload: 2MiB}").unwrap();
+    fs::write(&file, (0..4u32 << 20).flat_map(u32::to_be_bytes).collect::<Vec<u8>>()).unwrap();
+    let start = Start { namespace: "outlasts", ..Start::default() };
+    let limited = Start { extra: vec!["--config", settings.to_str().unwrap()], ..start.clone() };
+    let holder = Daemon::start(&folder.path().join("holder"), &limited);
+    let reader = Daemon::start(&folder.path().join("reader"), &start);
+    let cid = holder.json(&["add", file.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    reader.json(&["connect", &holder.address()]);
+    assert_eq!(reader.json(&["dag", "stat", &cid, "--timeout", "3s"])["unique_blocks"], 65);
+}
+
+#[test]
+fn commands_that_work_in_silence_have_no_time_limit_by_default() {
+    for command in [["pin", "verify"], ["repo", "gc"], ["meta", "sync"]] {
+        let api = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = api.local_addr().unwrap().to_string();
+        let mut child = binary().args(["--api-url", &address]).args(command).stderr(Stdio::null()).spawn().unwrap();
+        let mut request = String::new();
+        BufReader::new(api.accept().unwrap().0).read_line(&mut request).unwrap();
+        drop(api);
+        child.wait().unwrap();
+        assert!(request.contains("timeout=0"), "{request}");
+    }
 }

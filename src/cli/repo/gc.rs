@@ -43,7 +43,9 @@ impl Item for RemovedBlock {
 
 pub async fn run(args: GcArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    let mut lines = node.client().repo_gc(args.stream_errors, args.silent).await?;
+    // No line comes before all pins are walked.
+    let client = node.client().clone().with_timeout(context.timeout_or(None));
+    let mut lines = client.repo_gc(args.stream_errors, args.silent).await?;
     let mut listing = Listing::new(context);
     let outcome = loop {
         let GcLine { key, error } = match lines.next().await {
