@@ -255,7 +255,8 @@ async fn verify(paths: &[String], context: &Context) -> Result<(), Failure> {
     paths.iter().try_for_each(|path| DagPath::parse(path).map(drop))?;
     let node = reach::node(context, Need::Repo).await?;
     // Complete pins have no lines.
-    let client = node.client().clone().with_timeout(context.timeout_or(None));
+    let client = node.client().clone();
+    let client = if context.common.timeout.is_some() { client } else { client.with_node_timeout() };
     let mut lines = client.pin_verify(paths, context.common.verbose).await?;
     let mut listing = Listing::new(context);
     let mut broken = 0;

@@ -264,3 +264,15 @@ async fn an_interrupted_pin_resumes() {
     assert_eq!(reader.ok(&["cat", &cid]), std::fs::read(&file).unwrap());
     assert_eq!(reader.ok(&["pin", "verify", "--verbose"]), format!("{cid} ok\n").into_bytes());
 }
+
+#[test]
+fn verifying_a_path_through_a_missing_block_ends_by_the_nodes_time_limit() {
+    let folder = tempfile::tempdir().unwrap();
+    let settings = folder.path().join("settings.yaml");
+    std::fs::write(&settings, "timeouts: {api: 300ms}").unwrap();
+    let start =
+        Start { namespace: "verifying", extra: vec!["--config", settings.to_str().unwrap()], ..Start::default() };
+    let daemon = Daemon::start(&folder.path().join("repo"), &start);
+    let error = daemon.fails(&["pin", "verify", "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG/a"]);
+    assert!(error.contains("was not found"), "{error}");
+}

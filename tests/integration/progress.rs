@@ -278,6 +278,6 @@ fn commands_that_work_in_silence_have_no_time_limit_by_default() {
         BufReader::new(api.accept().unwrap().0).read_line(&mut request).unwrap();
         drop(api);
         child.wait().unwrap();
-        assert!(request.contains("timeout=0"), "{request}");
+        assert!(request.contains(&command.join("/")) && !request.contains("timeout=60000ms"), "{request}");
     }
 }

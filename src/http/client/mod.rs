@@ -60,6 +60,11 @@ impl Client {
         self
     }
 
+    /// The same client, which waits for replies without a limit, while the node keeps its own for missing blocks.
+    pub(crate) fn with_node_timeout(self) -> Self {
+        Client { limit: None, no_limit: false, ..self }
+    }
+
     /// The same client, whose requests never use the network.
     pub fn offline(mut self) -> Self {
         self.every.push(("offline", "true".into()));
