@@ -11,18 +11,20 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     base::{HasKind, Kind, Multiaddr, NodeId, PeerId, Role, Tasks, random, time},
-    net::{Net, is_loopback},
+    net::{HUB, Net, is_loopback},
     store::Repo,
 };
 
 use super::{
     clock::Clock,
     error::ClusterError,
+    introduction::MAX_MET,
     leader::LeaderMsg,
     member_file::{self, MemberFile, NextRole},
     metrics::ClusterMetrics,
     model::{Certificate, ClusterId, ClusterKey, MasterInfo},
     options::DataPlane,
+    peer_limits::PeerLimits,
     plan::{alerts::Alert, health::MemberHealth},
     raft::{ProposeError, Raft, RaftStatus, Timing},
     replication::progress::Progress,
@@ -39,8 +41,6 @@ use super::{
 const MAX_MASTERS: usize = 64;
 /// Time limit of a call to one master, after which the next one is called.
 const ASK_LIMIT: Duration = Duration::from_secs(3);
-/// The tag that protects connections to masters.
-const CONNECTION: &str = "cluster master";
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The least time that is worth another call to the leader.
 const LAST_ATTEMPT: Duration = Duration::from_secs(1);
@@ -129,6 +129,8 @@ pub struct Ctx {
     pub stopping: CancellationToken,
     /// Cancelled when it has returned its tasks to the leader.
     pub tasks_returned: CancellationToken,
+    /// Limits the connections that this member makes because another has asked for an introduction.
+    pub(super) meetings: Arc<PeerLimits>,
     pipelines: Pipelines,
     file: Mutex<MemberFile>,
     leader: Mutex<Option<PeerId>>,
@@ -164,6 +166,7 @@ impl Ctx {
             switching: CancellationToken::new(),
             stopping: CancellationToken::new(),
             tasks_returned: CancellationToken::new(),
+            meetings: PeerLimits::new(MAX_MET.0, MAX_MET.1),
             pipelines: Pipelines::default(),
             file: Mutex::new(file),
             leader: Mutex::new(None),
@@ -299,14 +302,14 @@ impl Ctx {
         for info in &masters {
             self.protect_connection(info);
         }
-        gone.iter().for_each(|peer| self.net.peers().unprotect(*peer, CONNECTION));
+        gone.iter().for_each(|peer| self.net.peers().unprotect(*peer, HUB));
         self.masters_changed.send_modify(|n| *n += 1);
     }
 
     fn protect_connection(&self, info: &MasterInfo) {
         if info.peer != self.peer {
             self.net.peers().add_address(info.peer, info.addrs.clone());
-            self.net.peers().protect(info.peer, CONNECTION);
+            self.net.peers().protect(info.peer, HUB);
         }
     }
 

@@ -45,6 +45,7 @@ pub fn messages(data: &[u8]) {
         _ => drop(check_round_trip::<Entry>(bytes)),
     }
     check_round_trip::<super::rpc_pipeline::Opening>(bytes);
+    check_round_trip::<super::relay::Opening>(bytes);
     let _ = cbor::from_slice::<(u64, super::rpc::RpcRequest)>(bytes, LIMIT);
     let _ = cbor::from_slice::<(u64, super::rpc::RpcResponse)>(bytes, LIMIT);
 }

@@ -42,6 +42,7 @@ pub struct ClusterMetrics {
     calls: Family<[Pair; 1], Counter>,
     outcomes: Family<[Pair; 1], Counter>,
     running: Gauge,
+    relayed: Gauge,
     alerts: Family<[Pair; 1], Gauge>,
 }
 
@@ -55,6 +56,7 @@ impl ClusterMetrics {
         let outcomes = counts.outcomes.clone();
         registry.register("cluster_outcomes", "Outcomes that workers told this leader, by verdict", outcomes);
         registry.register("cluster_attempts", "Attempts at tasks that run here now", counts.running.clone());
+        registry.register("cluster_relayed", "Connections between members that pass here now", counts.relayed.clone());
         let alerts = counts.alerts.clone();
         registry.register("cluster_alerts", "Open alerts by name, on the leader", alerts);
         counts
@@ -83,6 +85,11 @@ impl ClusterMetrics {
     /// The number of attempts that run here.
     pub fn attempts(&self) -> u32 {
         u32::try_from(self.running.get()).unwrap_or_default()
+    }
+
+    /// Counts a relayed connection that begins, 1, or ends, -1.
+    pub fn relayed(&self, change: i64) {
+        self.relayed.inc_by(change);
     }
 
     /// Sets the open alerts.

@@ -24,6 +24,7 @@ mod discovery;
 pub mod error;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
+mod introduction;
 mod join;
 mod leader;
 mod leechers;
@@ -37,6 +38,7 @@ mod peer_limits;
 pub mod plan;
 pub mod raft;
 mod recovery;
+mod relay;
 pub mod replication;
 mod resources;
 pub mod rpc;

@@ -193,6 +193,20 @@ pub enum RpcRequest {
     },
     /// To the leader: the caller stops and has closed its session; its attempts are to run elsewhere.
     Stopping,
+    /// To a master: the caller cannot dial this member.
+    Introduce {
+        /// The member.
+        peer: PeerId,
+        /// The caller's addresses.
+        addrs: Vec<Multiaddr>,
+    },
+    /// From a master: a member wants a connection to the called one.
+    Meet {
+        /// That member.
+        peer: PeerId,
+        /// Its addresses.
+        addrs: Vec<Multiaddr>,
+    },
 }
 
 impl RpcRequest {
@@ -222,6 +236,8 @@ impl RpcRequest {
             | RpcRequest::TaskChange { .. }
             | RpcRequest::Run { .. }
             | RpcRequest::Stopping
+            | RpcRequest::Introduce { .. }
+            | RpcRequest::Meet { .. }
             | RpcRequest::Output { .. } => &[PROTOCOL_1_1],
             _ => &[PROTOCOL],
         }
@@ -259,6 +275,8 @@ impl RpcRequest {
             RpcRequest::Output { .. } => "output",
             RpcRequest::Run { .. } => "run",
             RpcRequest::Stopping => "stopping",
+            RpcRequest::Introduce { .. } => "introduce",
+            RpcRequest::Meet { .. } => "meet",
         }
     }
 
@@ -394,6 +412,13 @@ pub enum RpcResponse {
     Output(Box<TaskOutput>),
     /// The request failed.
     Error(WireError),
+    /// Answers [`RpcRequest::Introduce`] and [`RpcRequest::Meet`].
+    Introduced {
+        /// That of the member which the caller wants to reach.
+        certificate: Box<Certificate>,
+        /// Its addresses.
+        addrs: Vec<Multiaddr>,
+    },
 }
 
 /// Opens a stream to a member and sends the call.

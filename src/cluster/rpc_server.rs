@@ -12,6 +12,7 @@ use crate::{
 use super::{
     ctx::{Ctx, MasterSide},
     error::{ClusterError, storage},
+    introduction,
     leader::LeaderMsg,
     leechers, log_value, manage,
     model::{Certificate, MasterInfo, MemberInfo, MemberState, Subject, cert::CERTIFICATE_MS, token::TokenProof},
@@ -212,13 +213,8 @@ async fn admit(ctx: &Ctx, member: MemberInfo, token_id: [u8; 16]) -> Result<crat
     }
 }
 
-/// Answers a member whose certificate was verified; `level` is the highest feature level its build supports.
-pub async fn answer(
-    ctx: &Arc<Ctx>,
-    from: &Certificate,
-    level: u32,
-    ask: RpcRequest,
-) -> Result<RpcResponse, ClusterError> {
+/// Fails, on a master, for the certificate of a removed member.
+pub(super) async fn refuse_removed(ctx: &Arc<Ctx>, from: &Certificate) -> Result<(), ClusterError> {
     let removed = match (&ctx.master, from.node) {
         (Some(side), Some(node)) => side.raft.state().was_removed(&from.peer, node).map_err(storage)?,
         (Some(side), None) => leechers::is_removed(ctx, side, from).await?,
@@ -228,6 +224,17 @@ pub async fn answer(
         let message = format!("{} was removed from the cluster", from.peer);
         return Err(ClusterError::Refused { kind: Kind::Denied, message });
     }
+    Ok(())
+}
+
+/// Answers a member whose certificate was verified; `level` is the highest feature level its build supports.
+pub async fn answer(
+    ctx: &Arc<Ctx>,
+    from: &Certificate,
+    level: u32,
+    ask: RpcRequest,
+) -> Result<RpcResponse, ClusterError> {
+    refuse_removed(ctx, from).await?;
     let ask = match ask {
         RpcRequest::SwitchRole { role, token } => {
             from.require(Role::Master)?;
@@ -240,6 +247,7 @@ pub async fn answer(
         {
             return Ok(tasks::own_output(ctx, task, fence, offset, wait_ms.min(MAX_WAIT_MS)).await);
         }
+        RpcRequest::Meet { peer, addrs } => return introduction::meet(ctx, from, peer, addrs),
         ask => ask,
     };
     let Some(side) = &ctx.master else { return Ok(redirect(ctx)) };
@@ -285,7 +293,8 @@ pub async fn answer(
             }
             manage::transfer_leader(ctx, to).await.map(|()| RpcResponse::Done)
         }
-        RpcRequest::SwitchRole { .. } => Err(unexpected(from.peer)),
+        RpcRequest::SwitchRole { .. } | RpcRequest::Meet { .. } => Err(unexpected(from.peer)),
+        RpcRequest::Introduce { peer, addrs } => introduction::introduce(ctx, from, peer, addrs).await,
         RpcRequest::ChangePins { cids, add, pool } => {
             replication::server::change_pins(ctx, from, cids, add, pool).await
         }

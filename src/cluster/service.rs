@@ -16,13 +16,13 @@ use super::{
     ctx::{Ctx, MasterSide},
     discovery,
     error::ClusterError,
-    leader,
+    introduction, leader,
     member_file::{self, MemberFile},
     metrics::ClusterMetrics,
     model::{ClusterKey, MasterInfo, MemberInfo, Subject},
     options::DataPlane,
     raft::{self, CertifiedMasters, NetLink, Raft, RaftOptions, SnapshotPolicy, Timing},
-    replication, rpc_server, session,
+    relay, replication, rpc_server, session,
     settings::members::{self, MemberValues},
     state::{Command, FIRST_EPOCH, FOUNDER},
     tasks::intake,
@@ -94,6 +94,7 @@ pub(super) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
         tasks.spawn("changes of tasks", super::tasks::server::follow_log(ctx.clone()));
         tasks.spawn("pipelined rpc server", super::rpc_pipeline::serve(ctx.clone()));
         tasks.spawn("sessions", session::server::run(ctx.clone()));
+        tasks.spawn("relay server", relay::serve(ctx.clone()));
         tasks.spawn("clock server", clock::serve(ctx.clone(), asked));
         tasks.spawn("masters' addresses", connections::save_addresses(ctx.clone()));
         if let Err(e) = found_log(&ctx).await {
@@ -105,6 +106,7 @@ pub(super) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
     } else {
         tasks.spawn("membership refresh", connections::refresh(ctx.clone()));
         tasks.spawn("search for masters", discovery::look(ctx.clone()));
+        tasks.spawn("introductions", introduction::run(ctx.clone()));
     }
     tasks.spawn("the cluster's settings", members::follow(ctx.clone()));
     // Masters run tasks while no worker is available.

@@ -503,7 +503,7 @@ async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
                     } else {
                         let peers = inner.net.peers().clone();
                         dials.push(async move {
-                            (candidate.peer, peers.connect_peer(candidate.peer, candidate.addrs).await)
+                            (candidate.peer, peers.reach(candidate.peer, candidate.addrs).await)
                         });
                     }
                 }

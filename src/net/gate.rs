@@ -111,7 +111,12 @@ impl Transport for Gate {
         // Only dials back ask for a new port: of the AutoNAT server, and to a relayed peer.
         let purpose = Purpose { trusted: self.book.is_trusted(&address), autonat: opts.port_use == PortUse::New };
         check(&self.book, &address, purpose)?;
-        if opts.role == Endpoint::Dialer && !(self.reuse_port && address::is_public(&address)) {
+        // An introduced peer dials this node's listen port at the same time. Over TCP both would begin the same handshake.
+        let reuse = match self.book.is_introduced(&address) {
+            true => !address::is_tcp(&address),
+            false => self.reuse_port && address::is_public(&address),
+        };
+        if opts.role == Endpoint::Dialer && !reuse {
             // Reusing the listen port would fail for a second connection to the same address.
             opts.port_use = PortUse::New;
         }

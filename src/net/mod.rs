@@ -38,6 +38,7 @@ mod tests;
 mod tls_buffers;
 mod tls_client;
 mod transport;
+mod tunnels;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -51,6 +52,7 @@ use self::{
     filters::Filters,
     peers::{AddressBook, Dialer, SavedPeers, SwarmState},
     service::Service,
+    tunnels::Tunnels,
 };
 use crate::base::{PeerId, Tasks};
 
@@ -64,6 +66,10 @@ const MAX_PORTS: usize = 16;
 /// The protocol names of the DHTs of the local network and of the public IPFS network.
 const LAN_DHT: &str = "/ipfs/lan/kad/1.0.0";
 const PUBLIC_DHT: &str = "/ipfs/kad/1.0.0";
+
+/// The tag of [`Peers::protect`] for hubs: peers that all nodes of a group reach, as a cluster's masters. They get every
+/// provider record and are asked in every search, because the closest servers of a key may be out of reach for some nodes.
+pub(crate) const HUB: &str = "hub";
 
 pub(crate) use address::is_loopback;
 pub use certificate::WebSocketCertificate;
@@ -161,7 +167,9 @@ impl Net {
         let origins = (book.clone(), state.clone());
         let (kept, pending_writes, saved_peers) =
             load_records(local, limits.remote_records, records.clone(), origins).await?;
-        let swarm = swarm::build(&options, &connectivity, book.clone(), behaviour, &mut registry, tasks)?;
+        let tunnels = Tunnels::default();
+        let swarm =
+            swarm::build(&options, &connectivity, book.clone(), tunnels.clone(), behaviour, &mut registry, tasks)?;
         // The public DHT beside that of the local network, unless the node has one of its own.
         let is_private = options.kad_protocol != LAN_DHT;
         let names = match profile {
@@ -209,6 +217,8 @@ impl Net {
             streams: streams.clone(),
             protocols: service::protocols(),
             is_public: profile.is_public(),
+            unreached: Arc::default(),
+            tunnels,
         };
         let dht = Dht::new(&dhts, peers.clone(), tasks.clone());
         for (at, (_, scope)) in names.iter().enumerate() {

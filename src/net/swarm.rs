@@ -18,6 +18,7 @@ use super::{
     options::{Connectivity, NetOptions, Profile},
     peers::AddressBook,
     pings, streams, transport,
+    tunnels::Tunnels,
 };
 use crate::base::{PeerId, Tasks};
 
@@ -64,6 +65,7 @@ pub(super) fn build(
     options: &NetOptions,
     connectivity: &Connectivity,
     book: Arc<AddressBook>,
+    tunnels: Tunnels,
     streams: streams::Behaviour,
     registry: &mut Registry,
     tasks: &Tasks,
@@ -81,7 +83,7 @@ pub(super) fn build(
         .with_agent_version(options.agent_version.clone())
         .with_push_listen_addr_updates(true)
         .with_cache_size(0);
-    let (transport, relay_client) = transport::build(options, connectivity, book)?;
+    let (transport, relay_client) = transport::build(options, connectivity, book, tunnels)?;
     let profile = connectivity.profile;
     let serves = matches!(profile, Profile::Public | Profile::Server);
     let behaviour = Behaviour {

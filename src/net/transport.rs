@@ -1,4 +1,4 @@
-//! The transports: TCP, QUIC and WebSocket with DNS names, and circuits through relays. With a swarm key TCP only.
+//! The transports: TCP, QUIC and WebSocket with DNS names, circuits through relays, and tunnels. With a swarm key TCP only.
 
 use std::sync::Arc;
 
@@ -22,6 +22,7 @@ use super::{
     peers::AddressBook,
     security::{Security, Socket},
     streams::RawStreams,
+    tunnels::Tunnels,
 };
 use crate::base::PeerId;
 
@@ -32,6 +33,7 @@ pub(super) fn build(
     options: &NetOptions,
     connectivity: &Connectivity,
     book: Arc<AddressBook>,
+    tunnels: Tunnels,
 ) -> Result<(Connections, Option<relay::client::Behaviour>), NetError> {
     let security = Security::new(&options.keypair)?;
     let inner = match &connectivity.swarm_key {
@@ -61,6 +63,7 @@ pub(super) fn build(
         client = Some(behaviour);
         inner = encrypted(circuits, &security).or_transport(inner).map(|either, _| either.into_inner()).boxed();
     }
+    let inner = encrypted(tunnels, &security).or_transport(inner).map(|either, _| either.into_inner()).boxed();
     let gate = Gate::new(inner, book, connectivity.profile, options.limits.pending_connections);
     Ok((TransportTimeout::new(gate, options.limits.dial_timeout).boxed(), client))
 }

@@ -6,6 +6,7 @@ mod disk_faults;
 mod distance;
 mod feature_level;
 mod gossip;
+mod introductions;
 mod leader_failure;
 mod leechers;
 mod malformed_streams;
@@ -192,11 +193,20 @@ impl Node {
     }
 
     async fn start_with(clock: Clock, dir: Arc<tempfile::TempDir>, data: CountingDataPlane) -> Node {
+        Node::start_at(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()], clock, dir, data).await
+    }
+
+    async fn start_at(
+        listen: Vec<Multiaddr>,
+        clock: Clock,
+        dir: Arc<tempfile::TempDir>,
+        data: CountingDataPlane,
+    ) -> Node {
         let path = dir.path().to_owned();
         let opening = crate::base::spawn_blocking(move || Repo::open(&path, StoreOptions::default()));
         let repo = opening.await.unwrap().unwrap();
         let tasks = Tasks::new();
-        let net = NetOptions::new(repo.keypair().clone());
+        let net = NetOptions { listen, ..NetOptions::new(repo.keypair().clone()) };
         let net = Net::start(net, Arc::new(MemoryDhtStore::default()), &tasks).await.unwrap();
         let data = Arc::new(data);
         let options = ClusterOptions { repo: repo.clone(), net: net.clone(), data: data.clone(), timing: Timing::LAN };

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, future::join_all};
+use futures::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -105,7 +105,16 @@ async fn search<R: Remote>(dht: &Kademlia<R>, key: &[u8], found: &FoundProviders
         let on_answer = |from, answer: &wire::Message| {
             wire::peers(&answer.provider_peers).try_for_each(|(peer, addrs)| on_provider(peer, addrs, from))
         };
-        dht.lookup(wire::request(MessageType::GetProviders, key), on_answer).await;
+        let request = wire::request(MessageType::GetProviders, key);
+        let asked = dht.lookup(request.clone(), on_answer).await;
+        let hubs = dht.remote.hubs().into_iter().filter(|hub| !asked.contains(hub));
+        let answers = hubs.map(|hub| dht.exchange(hub, vec![request.clone()]).map(move |answer| (hub, answer)));
+        let mut answers: FuturesUnordered<_> = answers.collect();
+        while let Some((hub, answer)) = answers.next().await {
+            if answer.is_ok_and(|answer| on_answer(hub, &answer).is_break()) {
+                return;
+            }
+        }
     };
     let find_peer = ReceiverStream::new(to_look_up)
         .map(|(peer, from)| async move {

@@ -43,6 +43,8 @@ pub(super) trait Remote: Send + Sync + 'static {
     fn admitted(&self, addrs: Vec<Multiaddr>) -> Vec<Multiaddr>;
     /// The connected servers of this DHT.
     fn connected(&self) -> Vec<PeerId>;
+    /// Those of them that are [hubs](crate::net::HUB).
+    fn hubs(&self) -> Vec<PeerId>;
 }
 
 /// The records that this node keeps, for all its DHTs.

@@ -27,11 +27,17 @@ struct Region {
     servers: BTreeMap<KadId, PeerId>,
 }
 
+fn with_hubs(mut servers: Vec<PeerId>, hubs: &[PeerId]) -> Vec<PeerId> {
+    servers.retain(|server| !hubs.contains(server));
+    servers.extend(hubs);
+    servers
+}
+
 impl<R: Remote> Kademlia<R> {
     /// Announces this node as a provider of a key. Returns how many servers have stored the record.
     pub(super) async fn provide(&self, key: &[u8]) -> usize {
-        let closest = self.closest(key).await;
-        let announced = closest.into_iter().map(|server| self.announce(server, vec![key]));
+        let servers = with_hubs(self.closest(key).await, &self.remote.hubs());
+        let announced = servers.into_iter().map(|server| self.announce(server, vec![key]));
         stream::iter(announced).buffer_unordered(MAX_SERVERS).filter(|stored| std::future::ready(*stored)).count().await
     }
 
@@ -64,11 +70,12 @@ impl<R: Remote> Kademlia<R> {
         keys: &[Vec<u8>],
     ) -> HashMap<usize, usize> {
         let mut by_server: HashMap<PeerId, Vec<usize>> = HashMap::new();
+        let hubs = self.remote.hubs();
         for (position, at) in positions {
             let mut closest: Vec<_> =
                 region.servers.iter().map(|(server, peer)| (distance(position, server), *peer)).collect();
             closest.sort_unstable_by_key(|(distance, _)| *distance);
-            for (_, server) in closest.into_iter().take(K) {
+            for server in with_hubs(closest.into_iter().take(K).map(|(_, server)| server).collect(), &hubs) {
                 by_server.entry(server).or_default().push(*at);
             }
         }

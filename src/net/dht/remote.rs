@@ -7,6 +7,7 @@ use tokio::sync::Semaphore;
 
 use super::{
     super::{
+        HUB,
         address::{self, Scope},
         error::NetError,
         peers::{AddressBook, AddressSource, SwarmState},
@@ -78,6 +79,12 @@ impl Remote for SwarmRemote {
 
     fn connected(&self) -> Vec<PeerId> {
         self.state.speaking(self.protocol)
+    }
+
+    fn hubs(&self) -> Vec<PeerId> {
+        let mut hubs = self.streams.tagged(HUB);
+        hubs.retain(|hub| self.state.speaks(hub, self.protocol));
+        hubs
     }
 }
 

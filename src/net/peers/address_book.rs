@@ -61,7 +61,8 @@ struct Inner {
     /// Peers by their best source: claimed, proven, trusted. Each group has its own limit, so that unverified peers
     /// evict each other only.
     groups: [LruCache<PeerId, Vec<Entry>>; 3],
-    trusted: LruCache<Multiaddr, ()>,
+    /// The addresses that may be dialled in any profile; true for those of an introduction.
+    trusted: LruCache<Multiaddr, bool>,
     own: Vec<Multiaddr>,
 }
 
@@ -158,7 +159,17 @@ impl AddressBook {
 
     /// Allows dialling an address whose peer id is unknown.
     pub(in super::super) fn trust(&self, address: &Multiaddr) {
-        self.inner().trusted.put(address::split(address).0, ());
+        self.inner().trusted.get_or_insert(address::split(address).0, || false);
+    }
+
+    /// Allows dialling an address of an introduced peer.
+    pub(super) fn trust_introduced(&self, address: &Multiaddr) {
+        self.inner().trusted.put(address::split(address).0, true);
+    }
+
+    /// Whether an introduction gave the address.
+    pub(in super::super) fn is_introduced(&self, address: &Multiaddr) -> bool {
+        self.inner().trusted.peek(&address::split(address).0) == Some(&true)
     }
 
     /// Adds addresses of a peer.

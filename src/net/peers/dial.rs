@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use libp2p::core::Endpoint;
 use tokio::sync::{broadcast, mpsc, oneshot};
 
 use super::{
@@ -15,7 +16,7 @@ use super::{
 use crate::base::{Multiaddr, PeerId};
 
 /// The head start of each.
-const HEAD_START: Duration = Duration::from_millis(500);
+pub(super) const HEAD_START: Duration = Duration::from_millis(500);
 /// How long to wait for the identify message of a new connection.
 const IDENTIFY_WAIT: Duration = Duration::from_secs(1);
 /// The most addresses dialled of one peer.
@@ -30,6 +31,8 @@ pub(in super::super) struct DialRequest {
     pub(in super::super) addrs: Vec<Multiaddr>,
     /// Dial even if connected.
     pub(in super::super) another: bool,
+    /// This node's part in the handshake.
+    pub(in super::super) role: Endpoint,
     /// The peer that answered.
     pub(in super::super) reply: oneshot::Sender<Result<PeerId, NetError>>,
 }
@@ -116,6 +119,20 @@ impl Dialer {
         }
     }
 
+    /// Has the swarm dial all addresses at once.
+    pub(super) async fn request(
+        &self,
+        peer: Option<PeerId>,
+        addrs: Vec<Multiaddr>,
+        another: bool,
+        role: Endpoint,
+    ) -> Result<PeerId, NetError> {
+        let (reply, answer) = oneshot::channel();
+        let request = DialRequest { peer, addrs, another, role, reply };
+        self.commands.send(Command::Dial(request)).await.map_err(|_| NetError::Stopped)?;
+        answer.await.map_err(|_| NetError::Stopped)?
+    }
+
     async fn try_each(
         &self,
         peer: Option<PeerId>,
@@ -123,10 +140,7 @@ impl Dialer {
         another: bool,
     ) -> Result<PeerId, NetError> {
         loop {
-            let (reply, answer) = oneshot::channel();
-            let request = DialRequest { peer, addrs: addrs.clone(), another, reply };
-            self.commands.send(Command::Dial(request)).await.map_err(|_| NetError::Stopped)?;
-            match answer.await.map_err(|_| NetError::Stopped)? {
+            match self.request(peer, addrs.clone(), another, Endpoint::Dialer).await {
                 // libp2p aborts a whole dial when one address answers with another peer id.
                 Err(NetError::WrongPeer { expected, obtained, address }) => {
                     let (wrong, _) = address::split(&address);

@@ -76,7 +76,7 @@ impl Driver {
 
     /// Starts a dial.
     pub(in super::super) fn dial(&mut self, swarm: &mut NetSwarm, request: DialRequest) {
-        let DialRequest { peer, addrs, another, reply } = request;
+        let DialRequest { peer, addrs, another, role, reply } = request;
         if let Some(peer) = peer
             && !another
             && swarm.is_connected(&peer)
@@ -86,7 +86,10 @@ impl Driver {
         }
         let options = match (peer, addrs.first()) {
             (Some(peer), None) => DialOpts::peer_id(peer).condition(PeerCondition::Always).build(),
-            (Some(peer), Some(_)) => DialOpts::peer_id(peer).addresses(addrs).condition(PeerCondition::Always).build(),
+            (Some(peer), Some(_)) => {
+                let options = DialOpts::peer_id(peer).addresses(addrs).condition(PeerCondition::Always);
+                if role.is_listener() { options.override_role() } else { options }.build()
+            }
             (None, Some(address)) => DialOpts::unknown_peer_id().address(address.clone()).build(),
             (None, None) => {
                 let reason = "no address was given".into();

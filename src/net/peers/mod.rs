@@ -2,11 +2,13 @@
 //!
 //! `address_book.rs` stores addresses, `dial.rs` sends dial requests, `driver.rs` runs in the swarm task, `state.rs` is
 //! the state it shares, this file has the handle. `saved_peers.rs` selects the peers to dial again after an outage or a
-//! restart, `reconnect.rs` dials them. `refusal.rs` notices peers whose process has ended.
+//! restart, `reconnect.rs` dials them. `refusal.rs` notices peers whose process has ended, `introduction.rs`
+//! connects those that cannot be dialled.
 
 mod address_book;
 mod dial;
 mod driver;
+mod introduction;
 mod reconnect;
 mod refusal;
 mod saved_peers;
@@ -14,7 +16,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::sync::{broadcast, watch};
 
@@ -25,7 +27,9 @@ pub(super) use self::{
     saved_peers::{PREFIX, SavedPeers},
     state::SwarmState,
 };
-use super::{address, error::NetError, filters::AddressFilter, reachability::Reachability, streams::Streams};
+use super::{
+    address, error::NetError, filters::AddressFilter, reachability::Reachability, streams::Streams, tunnels::Tunnels,
+};
 use crate::base::{Multiaddr, PeerId};
 
 /// Which side dialled a connection.
@@ -77,6 +81,8 @@ pub struct Peers {
     pub(super) protocols: Vec<String>,
     /// Whether the node takes part in the public network.
     pub(super) is_public: bool,
+    pub(super) unreached: Arc<introduction::Reports>,
+    pub(super) tunnels: Tunnels,
 }
 
 impl Peers {

@@ -9,7 +9,7 @@ use libp2p::{
 };
 
 use super::{
-    super::{DhtStore, StoreChange, swarm::NetSwarm},
+    super::{DhtStore, StoreChange, address::is_tunnel, swarm::NetSwarm},
     address_book::AddressSource,
     driver::Driver,
     saved_peers::{MAX_PEERS, PREFIX, SavedPeers},
@@ -100,7 +100,7 @@ impl Driver {
         if !serves {
             let change = self.saved_peers.forget(&peer);
             self.write(change);
-        } else if let Some(address) = self.state.dialled(&peer) {
+        } else if let Some(address) = self.state.dialled(&peer).filter(|address| !is_tunnel(address)) {
             let trusted = self.book.is_trusted(&address);
             let changes = self.saved_peers.record_success(peer, (address, trusted), time::unix_ms(), time::now());
             self.write(changes);

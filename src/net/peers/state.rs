@@ -136,6 +136,13 @@ impl SwarmState {
         connections.any(|(_, address, _)| address::is_relayed(address) || address::ip(address).is_none())
     }
 
+    /// The remote address of the latest direct connection to the peer.
+    pub(super) fn seen_at(&self, peer: &PeerId) -> Option<Multiaddr> {
+        let inner = self.inner();
+        let mut addrs = inner.connected.get(peer)?.connections.iter().map(|(_, address, _)| address);
+        addrs.rfind(|address| !address::is_relayed(address)).cloned()
+    }
+
     /// The IP address of the peer on its oldest connection.
     pub(in super::super) fn ip(&self, peer: &PeerId) -> Option<IpAddr> {
         address::ip(&self.inner().connected.get(peer)?.connections.first()?.1)
@@ -146,6 +153,14 @@ impl SwarmState {
         let inner = self.inner();
         let speaks = |connected: &ConnectedPeer| connected.protocols.iter().any(|name| name == protocol);
         inner.connected.iter().filter(|(_, connected)| speaks(connected)).map(|(peer, _)| *peer).collect()
+    }
+
+    /// Whether the peer is one of [`SwarmState::speaking`].
+    pub(in super::super) fn speaks(&self, peer: &PeerId, protocol: &str) -> bool {
+        self.inner()
+            .connected
+            .get(peer)
+            .is_some_and(|connected| connected.protocols.iter().any(|name| name == protocol))
     }
 
     pub(super) fn connected(&self) -> Vec<PeerInfo> {

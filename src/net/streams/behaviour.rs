@@ -74,7 +74,7 @@ impl Behaviour {
 
     fn handler(&mut self, id: ConnectionId, peer: PeerId, remote: &Multiaddr, relayed: bool) -> Handler {
         let (tx, rx) = mpsc::channel(OPEN_QUEUE);
-        let conn = Arc::new(Connection::new(tx, address::ip(remote), relayed));
+        let conn = Arc::new(Connection::new(tx, remote, relayed));
         self.fresh.insert(id, conn.clone());
         Handler::new(peer, id, conn, rx, self.shared.clone())
     }

@@ -139,7 +139,7 @@ impl Streams {
         let mut last = NetError::Closed { peer };
         for _ in 0..MAX_ATTEMPTS {
             let mut conn = self.connection(peer, class).await?;
-            if conn.relayed && self.becomes_direct(&peer, &conn).await {
+            if conn.relayed && !conn.tunnel && self.becomes_direct(&peer, &conn).await {
                 conn = self.connection(peer, class).await?;
             }
             match self.open_at(peer, &conn, protocols, class).await {
@@ -339,6 +339,12 @@ impl Streams {
             self.set_keep_alive(&peer, false);
         }
         last
+    }
+
+    /// The peers that are protected with this tag.
+    pub(super) fn tagged(&self, tag: &str) -> Vec<PeerId> {
+        let tags = self.protected.tags.lock().unwrap_or_else(PoisonError::into_inner);
+        tags.iter().filter(|(_, tags)| tags.contains(tag)).map(|(peer, _)| *peer).collect()
     }
 
     fn set_keep_alive(&self, peer: &PeerId, keep: bool) {

@@ -18,7 +18,10 @@ use super::{
     rate::{Rates, StreamRate},
     table::ConnectionTable,
 };
-use crate::base::{PeerId, time};
+use crate::{
+    base::{Multiaddr, PeerId, time},
+    net::address,
+};
 
 /// The command queue of one connection handler.
 pub(super) const OPEN_QUEUE: usize = 256;
@@ -58,6 +61,8 @@ pub(super) struct Connection {
     pub(super) from: Option<IpAddr>,
     /// It runs through a relay, which limits its time and bytes.
     pub(super) relayed: bool,
+    /// It is a [tunnel](crate::net::tunnels): hole punching has been tried before.
+    pub(super) tunnel: bool,
     /// It was selected by `trim.rs` and is closing.
     pub(super) closing: AtomicBool,
     /// When it was opened, and when a stream on it last opened or closed, in milliseconds since boot.
@@ -66,15 +71,16 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(requests: mpsc::Sender<HandlerCommand>, from: Option<IpAddr>, relayed: bool) -> Self {
+    pub(super) fn new(requests: mpsc::Sender<HandlerCommand>, remote: &Multiaddr, relayed: bool) -> Self {
         let now = now_ms();
         Connection {
             requests,
             keep_alive: AtomicBool::new(false),
             inbound: AtomicUsize::new(0),
             outbound: AtomicUsize::new(0),
-            from,
+            from: address::ip(remote),
             relayed,
+            tunnel: address::is_tunnel(remote),
             closing: AtomicBool::new(false),
             opened_ms: now,
             used_ms: AtomicU64::new(now),

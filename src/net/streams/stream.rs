@@ -38,6 +38,11 @@ impl Stream {
         Stream { io, _guard: guard, rate, proposed: None }
     }
 
+    /// Exempts the stream from the limits of bandwidth.
+    pub(in crate::net) fn without_rate(self) -> Self {
+        Stream { rate: None, ..self }
+    }
+
     /// Lets the connection close as idle while this stream is open.
     pub fn ignore_for_keep_alive(&mut self) {
         self.io.ignore_for_keep_alive();

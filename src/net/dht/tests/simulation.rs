@@ -39,6 +39,7 @@ struct Network {
     dial_timeout: RwLock<Duration>,
     /// Nodes to which all have a connection.
     connected: RwLock<Vec<PeerId>>,
+    hubs: RwLock<Vec<PeerId>>,
 }
 
 /// A node's link to the others.
@@ -85,6 +86,10 @@ impl Remote for Link {
 
     fn connected(&self) -> Vec<PeerId> {
         self.network.connected.read().unwrap().clone()
+    }
+
+    fn hubs(&self) -> Vec<PeerId> {
+        self.network.hubs.read().unwrap().clone()
     }
 }
 
@@ -180,6 +185,25 @@ async fn every_key_is_found(size: usize) {
     network.churn(0.2, &provider.local, rng).await;
     for key in one.iter().chain(&many) {
         assert!(finds(&network.any(rng), key, provider.local).await, "in a network of {size}");
+    }
+}
+
+#[tokio::test]
+async fn keys_are_found_between_two_networks_that_share_only_a_hub() {
+    let rng = &mut StdRng::seed_from_u64(1);
+    let (here, there) = (Network::settled(60, rng), Network::settled(60, rng));
+    let (provider, reader, hub) = (here.any(rng), there.any(rng), Arc::new(Network::default()).add(rng));
+    for network in [&here, &there] {
+        network.nodes.write().unwrap().insert(hub.local, hub.clone());
+        network.hubs.write().unwrap().push(hub.local);
+    }
+    let (one, many) = (keys(5, rng), keys(20, rng));
+    for key in &one {
+        provider.provide(key).await;
+    }
+    provider.provide_all(&many).await;
+    for key in one.iter().chain(&many) {
+        assert!(finds(&reader, key, provider.local).await);
     }
 }
 

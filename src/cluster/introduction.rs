@@ -1,0 +1,131 @@
+//! Connects two members of which neither can simply dial the other: both are connected to the masters.
+//!
+//! A master tells each the other's addresses, and both dial. That suffices if one has a public address, and between most
+//! NATs. Otherwise the master passes the connection on, see [`relay`](super::relay).
+
+use std::{sync::Arc, time::Duration};
+
+use futures::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::{
+    ctx::Ctx,
+    error::ClusterError,
+    model::Certificate,
+    relay,
+    rpc::{MAX_ADDRS, RpcRequest, RpcResponse, unexpected},
+    rpc_server,
+};
+use crate::base::{Kind, Multiaddr, PeerId, Role};
+
+/// Concurrent introductions that this member has asked for.
+const MAX_ASKED: usize = 32;
+/// Those that others have asked for: one other member, and all.
+pub(super) const MAX_MET: (usize, usize) = (2, 128);
+/// Time limit of a master's call to a member; the call to the master has twice as long.
+const CALL_LIMIT: Duration = Duration::from_secs(4);
+/// How long both dial before they use the relay. QUIC repeats a packet that a router has dropped after a second.
+const DIRECT: Duration = Duration::from_millis(2_500);
+
+/// Asks the masters for an introduction to every provider that this member cannot dial.
+pub async fn run(ctx: Arc<Ctx>) {
+    let unreached = ReceiverStream::new(ctx.net.peers().unreached());
+    let ctx = &ctx;
+    unreached
+        .for_each_concurrent(MAX_ASKED, |unreached| async move {
+            ask(ctx, unreached.peer).await;
+            drop(unreached);
+        })
+        .await;
+}
+
+async fn ask(ctx: &Ctx, peer: PeerId) {
+    let mut masters: Vec<PeerId> = ctx.masters().iter().map(|master| master.peer).collect();
+    // A relay ends idle connections, which sessions and Raft need.
+    if masters.contains(&peer) {
+        return;
+    }
+    masters.retain(|master| ctx.net.peers().is_connected(master));
+    // Spreads relayed traffic over the masters.
+    let first = usize::from(peer.to_bytes().last().copied().unwrap_or(0)) % masters.len().max(1);
+    masters.rotate_left(first);
+    for master in masters {
+        let introduced = async {
+            let request = RpcRequest::Introduce { peer, addrs: ctx.own_addrs() };
+            match ctx.call(master, request, 2 * CALL_LIMIT).await? {
+                RpcResponse::Introduced { addrs, .. } => connect(ctx, master, peer, addrs, true).await,
+                _ => Err(unexpected(master)),
+            }
+        };
+        match introduced.await {
+            Ok(()) => return,
+            Err(error) => tracing::debug!(%peer, %master, %error, "an introduction has failed"),
+        }
+    }
+}
+
+/// What both members do after an introduction; `asked` is true for the one that has asked for it.
+async fn connect(
+    ctx: &Ctx,
+    master: PeerId,
+    peer: PeerId,
+    addrs: Vec<Multiaddr>,
+    asked: bool,
+) -> Result<(), ClusterError> {
+    let peers = ctx.net.peers();
+    let relayed = async {
+        // The other member's dial may succeed after this one has failed.
+        let dial = tokio::time::timeout(DIRECT, peers.dial_introduced(peer, addrs));
+        let (dialled, ()) = tokio::join!(dial, tokio::time::sleep(DIRECT));
+        tracing::debug!(%peer, %master, ?dialled, "no direct connection to a member; using the master's relay");
+        relay::connect(ctx, master, peer, asked).await
+    };
+    tokio::select! {
+        biased;
+        () = peers.until_connected(peer) => Ok(()),
+        connected = relayed => connected,
+    }
+}
+
+/// On a master: introduces the caller and `peer` to each other.
+pub(super) async fn introduce(
+    ctx: &Arc<Ctx>,
+    from: &Certificate,
+    peer: PeerId,
+    mut addrs: Vec<Multiaddr>,
+) -> Result<RpcResponse, ClusterError> {
+    let peers = ctx.net.peers();
+    let met = async {
+        addrs.truncate(MAX_ADDRS);
+        let request = RpcRequest::Meet { peer: from.peer, addrs: peers.addresses_for(&peer, &from.peer, &addrs)? };
+        let response = ctx.call_member(peer, request, CALL_LIMIT).await.ok()?;
+        let RpcResponse::Introduced { certificate, mut addrs } = response else { return None };
+        // The caller dials these addresses in any profile, so a stranger must not choose them.
+        certificate.verify_shown_by(peer, &ctx.cluster, ctx.clock.now_ms()).ok()?;
+        rpc_server::refuse_removed(ctx, &certificate).await.ok()?;
+        addrs.truncate(MAX_ADDRS);
+        Some(RpcResponse::Introduced { certificate, addrs: peers.addresses_for(&from.peer, &peer, &addrs)? })
+    };
+    // The peer's own error is not passed on: the caller would believe a master that says that it was removed.
+    let message = format!("{peer} does not answer here as a member");
+    met.await.ok_or(ClusterError::Refused { kind: Kind::NotFound, message })
+}
+
+/// On the member that a master has called: starts to connect to `peer`.
+pub(super) fn meet(
+    ctx: &Arc<Ctx>,
+    from: &Certificate,
+    peer: PeerId,
+    addrs: Vec<Multiaddr>,
+) -> Result<RpcResponse, ClusterError> {
+    from.require(Role::Master)?;
+    let permit = ctx.meetings.try_acquire(peer, false).ok_or(ClusterError::Busy { what: "introductions" })?;
+    let (own, master) = (ctx.clone(), from.peer);
+    ctx.tasks.spawn("introduction", async move {
+        if let Err(error) = connect(&own, master, peer, addrs, false).await {
+            tracing::debug!(%peer, %master, %error, "an introduced member was not reached");
+        }
+        drop(permit);
+    });
+    Ok(RpcResponse::Introduced { certificate: Box::new(ctx.certificate()), addrs: ctx.own_addrs() })
+}

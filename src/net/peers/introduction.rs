@@ -1,0 +1,205 @@
+//! Connects to peers that cannot simply be dialled, with the help of a peer that both are connected to.
+//!
+//! [`Peers::reach`] reports such a peer as [`Unreached`]. The layer that knows a helper, which is the cluster, then calls
+//! [`Peers::dial_introduced`] on both nodes, and [`Peers::connect_through`] if that fails.
+
+use std::{
+    collections::HashMap,
+    pin::pin,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use libp2p::{core::Endpoint, multiaddr::Protocol};
+use tokio::sync::{broadcast::error::RecvError, mpsc};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{
+    super::{address, error::NetError, streams::Stream},
+    Peers,
+    dial::HEAD_START,
+};
+use crate::base::{Multiaddr, PeerId, time};
+
+/// The queue of [`Unreached`] peers.
+const QUEUE: usize = 64;
+/// A peer is reported at most once in this time: many searches may name one that is gone.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// A peer that a dial has not reached. Those who want it wait until this is dropped.
+pub(crate) struct Unreached {
+    pub(crate) peer: PeerId,
+    _done: DropGuard,
+}
+
+/// The receiver of [`Unreached`] peers, and the reports of the last [`PAUSE`] or still in progress.
+#[derive(Default)]
+pub(in super::super) struct Reports(Mutex<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    queue: Option<mpsc::Sender<Unreached>>,
+    recent: HashMap<PeerId, (Instant, CancellationToken)>,
+}
+
+impl Reports {
+    fn inner(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reports the peer. The token is cancelled when the receiver is done; `None` without a receiver that has room.
+    fn report(&self, peer: PeerId) -> Option<CancellationToken> {
+        let (mut inner, now) = (self.inner(), time::now());
+        inner.recent.retain(|_, (at, done)| now < *at + PAUSE || !done.is_cancelled());
+        if let Some((_, done)) = inner.recent.get(&peer) {
+            return Some(done.clone());
+        }
+        let done = CancellationToken::new();
+        inner.queue.as_ref()?.try_send(Unreached { peer, _done: done.clone().drop_guard() }).ok()?;
+        inner.recent.insert(peer, (now, done.clone()));
+        Some(done)
+    }
+}
+
+/// The addresses of a peer that another one is told. `seen` and `recipient` are the remote addresses of their connections.
+fn told(announced: &[Multiaddr], seen: &Multiaddr, recipient: &Multiaddr) -> Vec<Multiaddr> {
+    let mut addrs = announced.to_vec();
+    // Behind a NAT. Most keep the port, and a QUIC connection may show the one that was chosen instead.
+    if let Some(ip) = address::ip(seen).filter(|ip| !announced.iter().any(|own| address::ip(own) == Some(*ip))) {
+        let inner = announced.iter().filter(|own| address::is_private(own) && address::is_ipv6(own) == ip.is_ipv6());
+        let outer = inner.filter_map(|own| own.replace(0, |_| Some(ip.into())));
+        for guess in outer.chain((!address::is_tcp(seen)).then(|| seen.clone())) {
+            if !addrs.contains(&guess) {
+                addrs.insert(0, guess);
+            }
+        }
+    }
+    let same_host = address::is_loopback(seen) && address::is_loopback(recipient);
+    let same_network = !address::is_public(recipient) || address::ip(recipient) == address::ip(seen);
+    addrs.retain(|own| !address::is_relayed(own));
+    addrs.retain(|own| if address::is_loopback(own) { same_host } else { same_network || address::is_public(own) });
+    address::fitting(addrs)
+}
+
+impl Peers {
+    /// The peers that [`Peers::reach`] does not reach by itself, from now on. It replaces the former receiver.
+    pub(crate) fn unreached(&self) -> mpsc::Receiver<Unreached> {
+        let (queue, receiver) = mpsc::channel(QUEUE);
+        self.unreached.inner().queue = Some(queue);
+        receiver
+    }
+
+    /// As [`Peers::connect_peer`]; when the dial fails or is slow, an introduction may connect the peer instead.
+    pub(crate) async fn reach(&self, peer: PeerId, addrs: Vec<Multiaddr>) -> Result<(), NetError> {
+        let mut dial = pin!(self.connect_peer(peer, addrs));
+        let early = match tokio::time::timeout(HEAD_START, &mut dial).await {
+            Ok(done @ (Ok(()) | Err(NetError::OwnAddress | NetError::Refused { .. }))) => return done,
+            early => early.ok(),
+        };
+        let Some(introduced) = self.unreached.report(peer) else {
+            return if let Some(failed) = early { failed } else { dial.await };
+        };
+        let both = async {
+            let dialled = if let Some(failed) = early { failed } else { dial.await };
+            introduced.cancelled().await;
+            dialled
+        };
+        tokio::select! {
+            biased;
+            () = self.until_connected(peer) => Ok(()),
+            dialled = both => dialled,
+        }
+    }
+
+    /// Returns when there is a connection to the peer.
+    pub(crate) async fn until_connected(&self, peer: PeerId) {
+        let mut events = self.subscribe();
+        while !self.is_connected(&peer) {
+            if let Err(RecvError::Closed) = events.recv().await {
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// The addresses at which `recipient` may reach `peer`, which has announced some. `None` unless both are connected.
+    pub(crate) fn addresses_for(
+        &self,
+        recipient: &PeerId,
+        peer: &PeerId,
+        announced: &[Multiaddr],
+    ) -> Option<Vec<Multiaddr>> {
+        let state = &self.dialer.state;
+        Some(told(announced, &state.seen_at(peer)?, &state.seen_at(recipient)?))
+    }
+
+    /// Dials addresses that the cluster gave, in any profile. When the peer dials this node at the same time, QUIC passes
+    /// the routers of both.
+    pub(crate) async fn dial_introduced(&self, peer: PeerId, addrs: Vec<Multiaddr>) -> Result<(), NetError> {
+        let mut addrs = address::fitting(addrs);
+        addrs.retain(|address| address::is_supported(address) && !address::is_relayed(address));
+        addrs.iter().for_each(|address| self.dialer.book.trust_introduced(address));
+        self.dialer.dial(Some(peer), addrs, false).await.map(drop)
+    }
+
+    /// Connects to `peer` inside a stream to `relay`. The peer does the same, with the opposite `dials`.
+    pub(crate) async fn connect_through(
+        &self,
+        relay: PeerId,
+        peer: PeerId,
+        stream: Stream,
+        dials: bool,
+    ) -> Result<(), NetError> {
+        let tunnel = Multiaddr::empty().with(Protocol::P2p(relay)).with(Protocol::P2pCircuit);
+        let full = tunnel.clone().with(Protocol::P2p(peer));
+        self.dialer.book.trust(&tunnel);
+        // The streams inside it count towards the limits of bandwidth.
+        self.tunnels.insert(full.clone(), stream.without_rate());
+        let role = if dials { Endpoint::Dialer } else { Endpoint::Listener };
+        let connected = self.dialer.request(Some(peer), vec![tunnel], true, role).await;
+        // The swarm may have refused the dial before the transport saw it.
+        self.tunnels.take(&full);
+        connected.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn told_to(recipient: &str, seen: &str, announced: &[&str]) -> Vec<String> {
+        let at = |text: &str| text.parse::<Multiaddr>().unwrap();
+        let announced: Vec<_> = announced.iter().map(|text| at(text)).collect();
+        told(&announced, &at(seen), &at(recipient)).iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn a_peer_behind_a_nat_is_introduced_by_its_outer_address() {
+        let [host, tcp, quic] = ["/ip4/127.0.0.1/tcp/1", "/ip4/10.0.0.2/tcp/1", "/ip4/10.0.0.2/udp/1/quic-v1"];
+        let [outer_tcp, outer_quic] = ["/ip4/198.51.100.1/tcp/1", "/ip4/198.51.100.1/udp/1/quic-v1"];
+        let (own, far, seen) = ([host, tcp, quic], "/ip4/203.0.113.1/tcp/7", "/ip4/198.51.100.1/tcp/9");
+        assert_eq!(told_to(far, seen, &own), [outer_quic, outer_tcp]);
+        assert_eq!(told_to("/ip4/198.51.100.1/tcp/8", seen, &own), [outer_quic, outer_tcp, tcp, quic]);
+        let mapped = "/ip4/198.51.100.1/udp/9/quic-v1";
+        assert_eq!(told_to(far, mapped, &own), [mapped, outer_quic, outer_tcp]);
+    }
+
+    #[test]
+    fn an_introduction_names_no_address_outside_its_scope() {
+        let own @ [host, private, public] = ["/ip4/127.0.0.1/tcp/1", "/ip4/10.0.0.2/tcp/1", "/ip4/198.51.100.1/tcp/1"];
+        assert_eq!(told_to("/ip4/127.0.0.1/tcp/7", "/ip4/127.0.0.1/tcp/9", &own), [host, private, public]);
+        assert_eq!(told_to("/ip4/10.0.0.3/tcp/7", "/ip4/127.0.0.1/tcp/9", &own), [private, public]);
+        assert_eq!(told_to("/ip4/203.0.113.1/tcp/7", "/ip4/10.0.0.2/tcp/9", &own), [public]);
+    }
+
+    #[test]
+    fn a_peer_is_reported_once_for_all_who_want_it() {
+        let (reports, peer, (queue, mut receiver)) = (Reports::default(), PeerId::random(), mpsc::channel(2));
+        assert!(reports.report(peer).is_none());
+        reports.inner().queue = Some(queue);
+        let waiting = [reports.report(peer).unwrap(), reports.report(peer).unwrap()];
+        let unreached = receiver.try_recv().unwrap();
+        assert!(receiver.try_recv().is_err() && !waiting.iter().any(CancellationToken::is_cancelled));
+        drop(unreached);
+        assert!(waiting.iter().all(CancellationToken::is_cancelled));
+    }
+}

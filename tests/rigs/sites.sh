@@ -1,0 +1,41 @@
+#!/bin/bash
+# A cluster whose members are in different networks, with default settings, in network namespaces: a public master, public workers, and
+# members behind routers. Content passes between any two of them. Run as root.
+. "$(dirname "$0")/internet.sh"
+declare -A ID_OF
+
+join() { # MACHINE ROLE
+  local token
+  token=$(on master "ipfs-kit cluster token create --role $2") &&
+    run_daemon "$1" "ipfs-kit daemon --join 11.18.0.1:4001 --token $token" &&
+    ID_OF[$1]=$(on "$1" "ipfs-kit id --format json" | jq -r .id)
+}
+found() {
+  public master 0 && public one 1 && public two 2 && home flat 3 port && home office 4 port && home mobile 5 symmetric &&
+    run_daemon master "ipfs-kit daemon" && on master "ipfs-kit cluster init" &&
+    join one worker && join two worker && join flat leecher && join office leecher && join mobile leecher
+}
+add() { make_file "$SCRATCH/$1/file" 2000000 "$RANDOM" && on "$1" "ipfs-kit add --quiet file"; }
+
+copied() { [ "$(on master "ipfs-kit cluster pin status $1" | grep -c ' pinned')" = 2 ]; }
+fetches() { # READER PROVIDER WAY
+  local cid address way=direct
+  cid=$(add "$2") && on "$1" "ipfs-kit cat $cid --timeout 20s" | cmp - "$SCRATCH/$2/file" || return 1
+  address=$(on "$1" "ipfs-kit peers" | grep "${ID_OF[$2]}") && echo "$address"
+  case $address in *p2p-circuit*) way=relayed ;; esac
+  [ "$way" = "$3" ]
+}
+pin() { local cid; cid=$(add one) && on one "ipfs-kit cluster pin add $cid" && within 20 copied "$cid"; }
+task() {
+  local cid id
+  cid=$(add mobile) && id=$(on mobile "ipfs-kit task submit hash $cid --wait --timeout 20s --format json" | jq -r .id) &&
+    on mobile "ipfs-kit task result $id --timeout 20s" | grep "$(sha256sum <"$SCRATCH/mobile/file" | cut -d' ' -f1)"
+}
+
+check "five members join a public master" found
+check "a pin is copied between two public workers" pin
+check "a public worker runs a task on a file behind a router" task
+check "a member behind a router reads from a public one" fetches flat two direct
+check "members behind two routers connect directly" fetches flat office direct
+check "a symmetric router leaves only the master's relay" fetches office mobile relayed
+verdict "sites"
