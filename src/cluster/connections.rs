@@ -230,6 +230,7 @@ pub async fn heartbeats(ctx: Arc<Ctx>) {
     let (mut leader_hint, mut unreachable, mut removed): (Option<PeerId>, Unreachable, bool) = Default::default();
     loop {
         beat.tick().await;
+        ctx.masters().iter().for_each(|master| ctx.learn_own_addr(&master.peer));
         // A master whose Raft has stopped must not count as alive.
         if status.borrow().is_leader || status.borrow().stopped.is_some() {
             continue;

@@ -24,6 +24,7 @@ use super::{
     metrics::ClusterMetrics,
     model::{Certificate, ClusterId, ClusterKey, MasterInfo},
     options::DataPlane,
+    own_addresses::OuterAddresses,
     peer_limits::PeerLimits,
     plan::{alerts::Alert, health::MemberHealth},
     raft::{ProposeError, Raft, RaftStatus, Timing},
@@ -132,6 +133,7 @@ pub struct Ctx {
     /// Limits the connections that this member makes because another has asked for an introduction.
     pub(super) meetings: Arc<PeerLimits>,
     pipelines: Pipelines,
+    outer: Mutex<OuterAddresses>,
     file: Mutex<MemberFile>,
     leader: Mutex<Option<PeerId>>,
     masters_changed: watch::Sender<u64>,
@@ -168,6 +170,7 @@ impl Ctx {
             tasks_returned: CancellationToken::new(),
             meetings: PeerLimits::new(MAX_MET.0, MAX_MET.1),
             pipelines: Pipelines::default(),
+            outer: Mutex::default(),
             file: Mutex::new(file),
             leader: Mutex::new(None),
             masters_changed: watch::Sender::new(0),
@@ -265,9 +268,14 @@ impl Ctx {
 
     /// The addresses that this node announces.
     pub fn own_addrs(&self) -> Vec<Multiaddr> {
-        let mut addrs = self.net.peers().announce_addrs();
-        addrs.truncate(MAX_ADDRS);
-        addrs
+        lock(&self.outer).with(self.net.peers().announce_addrs())
+    }
+
+    /// On masters: adds the address at which a master or worker sees this node to [`Ctx::own_addrs`].
+    pub fn learn_own_addr(&self, member: &PeerId) {
+        if let Some(seen) = self.net.peers().observed_by(member) {
+            lock(&self.outer).add(seen, &self.net.peers().announce_addrs());
+        }
     }
 
     /// The known masters.

@@ -34,6 +34,7 @@ mod member_file;
 mod metrics;
 pub mod model;
 pub mod options;
+mod own_addresses;
 mod peer_limits;
 pub mod plan;
 pub mod raft;

@@ -347,6 +347,9 @@ async fn hello(
     storage_id: [u8; 16],
 ) -> Result<RpcResponse, ClusterError> {
     addrs.truncate(MAX_ADDRS);
+    if from.role == Role::Worker {
+        ctx.learn_own_addr(&from.peer);
+    }
     let leads = side.raft.watch().borrow().is_leader;
     if let (Role::Master, Some(node)) = (from.role, from.node) {
         if !leads {

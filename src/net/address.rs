@@ -141,6 +141,22 @@ pub(super) fn is_private(address: &Multiaddr) -> bool {
     ip(address).is_some_and(|ip| !ip.is_loopback()) && is_local_or_named(address)
 }
 
+/// The addresses of a node behind a NAT that has the address `outer`: its private ones, with the same ports. None if the
+/// node has that address itself.
+pub(crate) fn translated(own: &[Multiaddr], outer: IpAddr) -> Vec<Multiaddr> {
+    let mut addrs = Vec::new();
+    if outer.is_loopback() || own.iter().any(|own| ip(own) == Some(outer)) {
+        return addrs;
+    }
+    let inner = own.iter().filter(|own| is_private(own) && !is_relayed(own) && is_ipv6(own) == outer.is_ipv6());
+    for address in inner.filter_map(|own| own.replace(0, |_| Some(outer.into()))) {
+        if !addrs.contains(&address) {
+            addrs.push(address);
+        }
+    }
+    addrs
+}
+
 /// Limits of one peer's addresses in a message, in number and in bytes with `/p2p/…`: twenty providers and the twenty
 /// closest peers then fit into a DHT response that every implementation reads.
 const MAX_TOLD: usize = 16;

@@ -71,7 +71,7 @@ const PUBLIC_DHT: &str = "/ipfs/kad/1.0.0";
 /// provider record and are asked in every search, because the closest servers of a key may be out of reach for some nodes.
 pub(crate) const HUB: &str = "hub";
 
-pub(crate) use address::is_loopback;
+pub(crate) use address::{is_loopback, translated};
 pub use certificate::WebSocketCertificate;
 #[cfg(any(fuzzing, test))]
 pub(crate) use dht::fuzz::message as fuzz_dht;

@@ -1,6 +1,6 @@
 #!/bin/bash
-# A cluster whose members are in different networks, with default settings, in network namespaces: a public master, public workers, and
-# members behind routers. Content passes between any two of them. Run as root.
+# A cluster whose members are in different networks, with default settings, in network namespaces: masters behind the NAT of a cloud,
+# public workers, and leechers behind routers. Content passes between any two of them. Run as root.
 . "$(dirname "$0")/internet.sh"
 declare -A ID_OF
 
@@ -11,7 +11,7 @@ join() { # MACHINE ROLE
     ID_OF[$1]=$(on "$1" "ipfs-kit id --format json" | jq -r .id)
 }
 found() {
-  public master 0 && public one 1 && public two 2 && home flat 3 port && home office 4 port && home mobile 5 symmetric &&
+  home master 0 cone && public one 1 && public two 2 && home flat 3 port && home office 4 port && home mobile 5 symmetric &&
     run_daemon master "ipfs-kit daemon" && on master "ipfs-kit cluster init" &&
     join one worker && join two worker && join flat leecher && join office leecher && join mobile leecher
 }
@@ -32,10 +32,18 @@ task() {
     on mobile "ipfs-kit task result $id --timeout 20s" | grep "$(sha256sum <"$SCRATCH/mobile/file" | cut -d' ' -f1)"
 }
 
-check "five members join a public master" found
+voters() { on one "ipfs-kit cluster status --format json" | jq -e '[.members[] | select(.voter)] | length == 3'; }
+connected() { on "$1" "ipfs-kit peers" | grep "${ID_OF[$2]}"; }
+replaced() {
+  home second 6 cone && home third 7 cone && join second master && join third master && within 20 voters &&
+    within 20 connected second third && stop master && on one "ipfs-kit task submit noop --wait --timeout 30s"
+}
+
+check "five members join a master" found
 check "a pin is copied between two public workers" pin
 check "a public worker runs a task on a file behind a router" task
 check "a member behind a router reads from a public one" fetches flat two direct
 check "members behind two routers connect directly" fetches flat office direct
 check "a symmetric router leaves only the master's relay" fetches office mobile relayed
+check "two more masters behind NATs go on without the first" replaced
 verdict "sites"

@@ -1,5 +1,6 @@
 //! Opens and closes the cluster's alerts, in the log file, the metrics and `cluster alerts`.
 
+use crate::base::{PeerId, Role};
 use crate::cluster::{
     model::{Member, MemberState},
     plan::{
@@ -66,13 +67,14 @@ impl Leader {
         }
     }
 
-    fn problems(&self, now: u64) -> Result<Vec<Alert>, StateError> {
+    fn problems(&mut self, now: u64) -> Result<Vec<Alert>, StateError> {
         let members = self.raft.state().members()?;
+        let silent = |member: &Member| {
+            Some(member.node) != self.ctx.node && self.health.standing(member.node, now) != MemberHealth::Alive
+        };
         let status = |member: &Member| {
-            let own = Some(member.node) == self.ctx.node;
-            let silent = !own && self.health.standing(member.node, now) != MemberHealth::Alive;
             let state = match member.state {
-                MemberState::Alive if silent => "suspect".into(),
+                MemberState::Alive if silent(member) => "suspect".into(),
                 state => state.to_string(),
             };
             let (peer, node, role) = (member.peer, member.node, member.role);
@@ -81,18 +83,24 @@ impl Leader {
         let mut out = problems(true, &members.iter().map(status).collect::<Vec<_>>());
         let Some(side) = &self.ctx.master else { return Ok(out) };
         out.extend(side.progress.resources(&members, now).iter().filter_map(low_disk));
+        let running = members.iter().filter(|member| member.role == Role::Master && !silent(member));
+        let running: Vec<PeerId> = running.map(|master| master.peer).collect();
+        let mut unreached = Vec::new();
         for member in &members {
             let takeovers = self.sessions.get(&member.node).and_then(|session| session.takeovers.recent(now));
             if takeovers >= Some(MAX_TAKEOVERS) {
                 out.push(duplicated(member.peer));
             }
             let report = side.progress.reported(member.node, now);
+            let missed = |master: &&PeerId| report.as_ref().is_some_and(|report| report.unreached.contains(master));
+            unreached.extend(running.iter().filter(missed).map(|master| (*master, member.peer)));
             if let Some((count, (_, reason))) =
                 report.as_ref().and_then(|report| Some((report.failed.len(), report.failed.first()?)))
             {
                 out.push(failed_copies(member.peer, count, reason));
             }
         }
+        out.extend(self.unreached.update(unreached, now));
         let groups = side.progress.groups().borrow().clone();
         if groups.used {
             let drained = members.iter().filter(|member| member.state == MemberState::Draining);

@@ -15,7 +15,7 @@ use crate::{
         ctx::Ctx,
         model::{Fence, MasterInfo, MemberState, ReceiptBody, SignedSpec, TaskId, TaskSpec, TaskState},
         plan::{
-            alerts::Alerts,
+            alerts::{Alerts, UnreachedMasters},
             health::{FailureDetector, HealthChange},
             lease::Leases,
             prefetch::{PREFETCHES, Prefetch, RETURNED},
@@ -136,6 +136,8 @@ pub(super) struct Leader {
     pub alerts: Alerts,
     /// When problems were last looked for.
     pub alerts_ms: u64,
+    /// The masters that members report no connection to.
+    pub unreached: UnreachedMasters,
     pub confirmed_ms: Option<u64>,
     pub confirming: bool,
     pub ready: bool,
@@ -176,6 +178,7 @@ impl Leader {
             prefetch: Prefetch::default(),
             alerts: Alerts::default(),
             alerts_ms: 0,
+            unreached: UnreachedMasters::default(),
             confirmed_ms: None,
             confirming: false,
             ready: false,

@@ -27,7 +27,7 @@ pub struct Alert {
 }
 
 /// The names of all alerts.
-pub const NAMES: [&str; 9] = [
+pub const NAMES: [&str; 10] = [
     "no-leader",
     "member-lost",
     "member-silent",
@@ -37,12 +37,15 @@ pub const NAMES: [&str; 9] = [
     "draining",
     "few-holders",
     "member-duplicated",
+    "master-unreachable",
 ];
 /// Those that [`problems`] does not find.
 pub const OF_THE_LEADER: &[&str] = NAMES.split_at(4).1;
 /// A disk is nearly full with less than this share free, and less than these bytes.
 const LOW_PERCENT: u64 = 5;
 const LOW_BYTES: u64 = 10 << 30;
+/// Longer than a member takes to dial a master that has started again, and to report that.
+const UNREACHED_MS: u64 = 45_000;
 
 fn alert(name: &'static str, peer: Option<PeerId>, message: String) -> Alert {
     Alert { name: name.into(), peer, message, since_ms: 0 }
@@ -80,6 +83,27 @@ pub(in crate::cluster) fn duplicated(peer: PeerId) -> Alert {
         "two daemons seem to run as {peer}, as after a machine was cloned with its repo: stop one, and let it join with a new repo"
     );
     alert("member-duplicated", Some(peer), message)
+}
+
+/// Since when members have no connection to masters that the leader hears from, by master and member.
+#[derive(Debug, Default)]
+pub(in crate::cluster) struct UnreachedMasters(BTreeMap<(PeerId, PeerId), u64>);
+
+impl UnreachedMasters {
+    /// Takes the pairs of master and member of this moment; returns one problem for each master that stays unreached.
+    pub(in crate::cluster) fn update(&mut self, pairs: Vec<(PeerId, PeerId)>, now_ms: u64) -> Vec<Alert> {
+        self.0 = pairs.into_iter().map(|pair| (pair, self.0.get(&pair).copied().unwrap_or(now_ms))).collect();
+        let lasting = self.0.iter().filter(|(_, since_ms)| now_ms.saturating_sub(**since_ms) >= UNREACHED_MS);
+        let by_master: BTreeMap<PeerId, PeerId> = lasting.map(|(pair, _)| *pair).collect();
+        let problem = |(master, member)| {
+            let message = format!(
+                "the master {master} runs, but {member} cannot connect to it, which matters when the leader changes: open \
+                 that master's swarm port to all members, and name a forwarded port in its setting swarm.announce"
+            );
+            alert("master-unreachable", Some(master), message)
+        };
+        by_master.into_iter().map(problem).collect()
+    }
 }
 
 /// The problem of a member that cannot copy pins.
@@ -174,6 +198,19 @@ mod tests {
         );
         let alert = low_disk(&member(4, 100, Some(-(1 << 30)))).unwrap();
         assert!(alert.message.contains("4096 MiB left, and is full in about 4 hours"), "{}", alert.message);
+    }
+
+    #[test]
+    fn a_master_is_unreachable_when_one_member_misses_it_for_long() {
+        let ([master, first, second], mut unreached) =
+            ([(); 3].map(|()| PeerId::random()), UnreachedMasters::default());
+        assert_eq!(unreached.update(vec![(master, first)], 0), []);
+        assert_eq!(unreached.update(vec![(master, second)], UNREACHED_MS), []);
+        let both = vec![(master, first), (master, second)];
+        let [alert] = &unreached.update(both.clone(), 2 * UNREACHED_MS)[..] else { panic!("not one alert") };
+        assert!(alert.peer == Some(master) && alert.message.contains(&second.to_string()), "{alert:?}");
+        assert_eq!(unreached.update(both, 3 * UNREACHED_MS).len(), 1);
+        assert_eq!(unreached.update(Vec::new(), 3 * UNREACHED_MS), []);
     }
 
     #[test]

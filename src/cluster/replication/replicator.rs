@@ -13,7 +13,6 @@ use crate::{
     cluster::{
         ClusterError,
         ctx::Ctx,
-        plan::resources::Resources,
         resources,
         rpc::{RpcRequest, RpcResponse, unexpected},
         state::PinId,
@@ -142,7 +141,7 @@ impl Replicas {
             failed,
             open,
             orphans: self.orphans.clone(),
-            resources: Resources::default(),
+            ..ReplicaReport::default()
         }
     }
 
@@ -287,7 +286,9 @@ fn ask(ctx: &Arc<Ctx>, report: ReplicaReport) -> BoxFuture<'static, Result<HeldG
     let ctx = ctx.clone();
     Box::pin(async move {
         let resources = resources::measure(ctx.repo.dir(), ctx.metrics.attempts());
-        let report = ReplicaReport { resources, ..report };
+        let mut unreached = ctx.candidates(None);
+        unreached.retain(|master| !ctx.net.peers().is_connected(master));
+        let report = ReplicaReport { resources, unreached, ..report };
         let request = RpcRequest::Replicas { report: Box::new(report), wait_ms: WAIT.as_millis() as u32 };
         match ctx.call_leader(request, WAIT + CALL_LIMIT).await? {
             RpcResponse::Replicas(held) => Ok(held),

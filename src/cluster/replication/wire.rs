@@ -45,6 +45,9 @@ pub struct ReplicaReport {
     pub orphans: BTreeSet<Group>,
     /// What the member's machine has left.
     pub resources: Resources,
+    /// The masters that it is not connected to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreached: Vec<PeerId>,
 }
 
 /// The groups that a member has to hold.

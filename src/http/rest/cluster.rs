@@ -110,7 +110,7 @@ pub struct AlertsReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct AlertReply {
-    /// What kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `two-masters`, `copies-failed`, `disk-low`, `draining` or `few-holders`
+    /// What kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `master-unreachable`, `two-masters`, `copies-failed`, `disk-low`, `draining` or `few-holders`
     pub name: String,
     /// Peer ID of the member that has it; null when it is the cluster's
     pub peer: Option<String>,

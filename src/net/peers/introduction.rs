@@ -63,17 +63,12 @@ impl Reports {
 
 /// The addresses of a peer that another one is told. `seen` and `recipient` are the remote addresses of their connections.
 fn told(announced: &[Multiaddr], seen: &Multiaddr, recipient: &Multiaddr) -> Vec<Multiaddr> {
-    let mut addrs = announced.to_vec();
-    // Behind a NAT. Most keep the port, and a QUIC connection may show the one that was chosen instead.
-    if let Some(ip) = address::ip(seen).filter(|ip| !announced.iter().any(|own| address::ip(own) == Some(*ip))) {
-        let inner = announced.iter().filter(|own| address::is_private(own) && address::is_ipv6(own) == ip.is_ipv6());
-        let outer = inner.filter_map(|own| own.replace(0, |_| Some(ip.into())));
-        for guess in outer.chain((!address::is_tcp(seen)).then(|| seen.clone())) {
-            if !addrs.contains(&guess) {
-                addrs.insert(0, guess);
-            }
-        }
+    let mut addrs = address::ip(seen).map(|outer| address::translated(announced, outer)).unwrap_or_default();
+    // Most NATs keep the port; a QUIC connection may show the one that was chosen instead.
+    if !addrs.is_empty() && !address::is_tcp(seen) && !addrs.contains(seen) {
+        addrs.push(seen.clone());
     }
+    addrs.extend_from_slice(announced);
     let same_host = address::is_loopback(seen) && address::is_loopback(recipient);
     let same_network = !address::is_public(recipient) || address::ip(recipient) == address::ip(seen);
     addrs.retain(|own| !address::is_relayed(own));
@@ -177,10 +172,10 @@ mod tests {
         let [host, tcp, quic] = ["/ip4/127.0.0.1/tcp/1", "/ip4/10.0.0.2/tcp/1", "/ip4/10.0.0.2/udp/1/quic-v1"];
         let [outer_tcp, outer_quic] = ["/ip4/198.51.100.1/tcp/1", "/ip4/198.51.100.1/udp/1/quic-v1"];
         let (own, far, seen) = ([host, tcp, quic], "/ip4/203.0.113.1/tcp/7", "/ip4/198.51.100.1/tcp/9");
-        assert_eq!(told_to(far, seen, &own), [outer_quic, outer_tcp]);
-        assert_eq!(told_to("/ip4/198.51.100.1/tcp/8", seen, &own), [outer_quic, outer_tcp, tcp, quic]);
+        assert_eq!(told_to(far, seen, &own), [outer_tcp, outer_quic]);
+        assert_eq!(told_to("/ip4/198.51.100.1/tcp/8", seen, &own), [outer_tcp, outer_quic, tcp, quic]);
         let mapped = "/ip4/198.51.100.1/udp/9/quic-v1";
-        assert_eq!(told_to(far, mapped, &own), [mapped, outer_quic, outer_tcp]);
+        assert_eq!(told_to(far, mapped, &own), [outer_tcp, outer_quic, mapped]);
     }
 
     #[test]

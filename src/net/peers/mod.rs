@@ -16,7 +16,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-use std::{sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use tokio::sync::{broadcast, watch};
 
@@ -166,6 +166,11 @@ impl Peers {
     /// The addresses sent to other peers: those to announce, then the listen addresses, without `/p2p/…`.
     pub fn announce_addrs(&self) -> Vec<Multiaddr> {
         self.dialer.state.announce_addrs()
+    }
+
+    /// The IP address at which a connected peer says that it sees this node.
+    pub(crate) fn observed_by(&self, peer: &PeerId) -> Option<IpAddr> {
+        self.dialer.state.observed_by(peer)
     }
 
     /// Changes when others reach this node at another address than before: provider records then name an old one.

@@ -32,6 +32,8 @@ struct ConnectedPeer {
     agent_version: Option<String>,
     protocols: Vec<String>,
     identified: bool,
+    /// The IP address at which it sees this node.
+    observed: Option<IpAddr>,
 }
 
 /// Commands without a reply, for callers that cannot wait. Bounded: only the last command about each peer is kept.
@@ -143,6 +145,10 @@ impl SwarmState {
         addrs.rfind(|address| !address::is_relayed(address)).cloned()
     }
 
+    pub(super) fn observed_by(&self, peer: &PeerId) -> Option<IpAddr> {
+        self.inner().connected.get(peer)?.observed
+    }
+
     /// The IP address of the peer on its oldest connection.
     pub(in super::super) fn ip(&self, peer: &PeerId) -> Option<IpAddr> {
         address::ip(&self.inner().connected.get(peer)?.connections.first()?.1)
@@ -221,6 +227,9 @@ impl SwarmState {
             connected.agent_version = Some(info.agent_version.chars().take(MAX_TEXT).collect());
             connected.protocols = protocols;
             connected.identified = true;
+            if !address::is_relayed(&info.observed_addr) {
+                connected.observed = address::ip(&info.observed_addr).or(connected.observed);
+            }
         }
         self.emit(PeerEvent::Identified(peer));
     }
