@@ -400,7 +400,11 @@ async fn status(ctx: &Arc<Ctx>, side: &MasterSide) -> Result<RpcResponse, Cluste
         }
     }
     // The read barrier proves that this master still leads.
-    let leads = raft.is_leader && tokio::time::timeout(limit, side.raft.read_barrier()).await.is_ok_and(|r| r.is_ok());
+    let barrier = async {
+        raft.is_leader && tokio::time::timeout(limit, side.raft.read_barrier()).await.is_ok_and(|r| r.is_ok())
+    };
+    // Three voters promise that one may fail, which holds only after the change that adds them has ended.
+    let (leads, _) = tokio::join!(barrier, tokio::time::timeout(limit, side.raft.settled()));
     let standing = side.health.borrow().clone();
     let known = ctx.masters();
     let members = side.raft.state().members().map_err(storage)?.into_iter().map(|m| {

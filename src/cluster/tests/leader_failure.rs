@@ -152,10 +152,8 @@ async fn commands_wait_while_the_leader_is_replaced() {
     let first = Node::start().await;
     first.cluster.init().await.unwrap();
     let others = [Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await];
+    until(&first, "three voters", |s| voters(s) == 3).await;
     let mut masters: Vec<Node> = others.into_iter().chain([first]).collect();
-    for master in &masters {
-        poll("three voters", async || (master.cluster.raft().unwrap().status().voters.len() == 3).then_some(())).await;
-    }
     let leader =
         poll("a leader", async || masters.iter().position(|m| m.cluster.raft().unwrap().status().is_leader)).await;
     let dying = masters.remove(leader);
@@ -164,6 +162,22 @@ async fn commands_wait_while_the_leader_is_replaced() {
     let (setting, resources) = (cluster.set_setting("pins.max_copies", "5"), cluster.resources());
     tokio::try_join!(setting, resources, cluster.pin_status(cid), cluster.retry_pins()).unwrap();
     for node in masters.into_iter().chain([dying]) {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn masters_survive_the_first_as_soon_as_the_status_counts_three_voters() {
+    let first = Node::start().await;
+    first.cluster.init().await.unwrap();
+    let second = Node::joined(&first, Role::Master).await;
+    let third = Node::joined(&first, Role::Master).await;
+    // Raft lists them from the joint configuration on, which still needs the vote of the first.
+    first.cluster.raft().unwrap().watch().wait_for(|status| status.voters.len() == 3).await.unwrap();
+    assert_eq!(voters(&first.cluster.status().await.unwrap()), 3);
+    first.tasks.stop();
+    until(&second, "another leader", |s| s.leader.is_some_and(|leader| leader != first.net.local_peer())).await;
+    for node in [third, second, first] {
         node.stop().await;
     }
 }
