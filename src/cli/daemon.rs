@@ -134,7 +134,9 @@ fn join_from_settings(config: &Config) -> Result<Join, Failure> {
 fn filter(level: &str) -> String {
     match level {
         "error" => "error".to_owned(),
-        level => format!("{level},libp2p=warn,libp2p_autonat=error,libp2p_gossipsub=error,openraft=error,sled=warn"),
+        level => format!(
+            "{level},libp2p=warn,libp2p_autonat=error,libp2p_gossipsub=error,openraft=error,quinn_udp=error,sled=warn"
+        ),
     }
 }
 
