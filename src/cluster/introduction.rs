@@ -1,22 +1,22 @@
 //! Connects two members of which neither can simply dial the other: both are connected to the masters.
 //!
 //! A master tells each the other's addresses, and both dial. That suffices if one has a public address, and between most
-//! NATs. Otherwise the master passes the connection on, see [`relay`](super::relay).
+//! NATs. Otherwise the master passes the connection on, see [`relay`].
 
 use std::{sync::Arc, time::Duration};
 
-use futures::StreamExt;
+use futures::{StreamExt, future::join_all};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
     ctx::Ctx,
     error::ClusterError,
-    model::Certificate,
+    model::{Certificate, MemberState},
     relay,
     rpc::{MAX_ADDRS, RpcRequest, RpcResponse, unexpected},
     rpc_server,
 };
-use crate::base::{Kind, Multiaddr, PeerId, Role};
+use crate::base::{Kind, Multiaddr, PeerId, Role, random};
 
 /// Concurrent introductions that this member has asked for.
 const MAX_ASKED: usize = 32;
@@ -26,6 +26,10 @@ pub(super) const MAX_MET: (usize, usize) = (2, 128);
 const CALL_LIMIT: Duration = Duration::from_secs(4);
 /// How long both dial before they use the relay. QUIC repeats a packet that a router has dropped after a second.
 const DIRECT: Duration = Duration::from_millis(2_500);
+/// The workers that one round of [`widen`] connects to.
+const WIDEN_BY: usize = 16;
+/// The pause after a round: at least, and for each member, since all of them may read the list of all.
+const WIDEN_PAUSE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(200));
 
 /// Asks the masters for an introduction to every provider that this member cannot dial.
 pub async fn run(ctx: Arc<Ctx>) {
@@ -37,6 +41,26 @@ pub async fn run(ctx: Arc<Ctx>) {
             drop(unreached);
         })
         .await;
+}
+
+/// Connects to further workers while content is not found. Only roots are announced, so a file in a folder has no provider
+/// record; in one network its holder is found because all workers are connected.
+pub async fn widen(ctx: Arc<Ctx>) {
+    let peers = ctx.net.peers();
+    loop {
+        peers.more_wanted().await;
+        let Ok(RpcResponse::Status(status)) = ctx.call_any_master(RpcRequest::Status, 2 * CALL_LIMIT).await else {
+            tokio::time::sleep(CALL_LIMIT).await;
+            continue;
+        };
+        let pause = WIDEN_PAUSE.0.max(WIDEN_PAUSE.1 * status.members.len() as u32);
+        let mut workers = status.members;
+        workers.retain(|member| member.role == Role::Worker && member.state != MemberState::Lost.to_string());
+        workers.retain(|worker| worker.peer != ctx.peer && !peers.is_connected(&worker.peer));
+        workers.sort_by_cached_key(|_| random::u64());
+        join_all(workers.into_iter().take(WIDEN_BY).map(|worker| peers.reach(worker.peer, worker.addresses))).await;
+        tokio::time::sleep(pause).await;
+    }
 }
 
 async fn ask(ctx: &Ctx, peer: PeerId) {

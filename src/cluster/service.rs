@@ -107,6 +107,7 @@ pub(super) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
         tasks.spawn("membership refresh", connections::refresh(ctx.clone()));
         tasks.spawn("search for masters", discovery::look(ctx.clone()));
         tasks.spawn("introductions", introduction::run(ctx.clone()));
+        tasks.spawn("connections to workers", introduction::widen(ctx.clone()));
     }
     tasks.spawn("the cluster's settings", members::follow(ctx.clone()));
     // Masters run tasks while no worker is available.

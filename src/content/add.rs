@@ -9,7 +9,7 @@ use tokio_util::io::ReaderStream;
 
 use super::{AddEvent, AddEventFilter, AddOptions, Added, Content, ContentError};
 use crate::{
-    base::{Cid, LinkedBlock},
+    base::{Cid, LinkedBlock, PeerId},
     dag::{
         Chunking, ImportParams, Layout,
         chunk::Chunker,
@@ -228,6 +228,13 @@ impl Content {
         }
         self.announce(root).await;
         Ok(())
+    }
+
+    /// Names a peer that may have `root`, in case it has to be fetched.
+    pub(crate) fn hint(&self, root: &Cid, peer: PeerId) {
+        if let Some(routing) = &self.routing {
+            routing.hint_unless_connected(root, peer);
+        }
     }
 
     /// Announces a root to the routing system, if there is one.

@@ -480,6 +480,9 @@ async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
             return;
         }
     }
+    if inner.fetching().client.report(session).searches > 1 {
+        inner.net.peers().want_more();
+    }
     let mut candidates = inner.routing.find(&cid);
     let mut dials = FuturesUnordered::new();
     let mut open = true;

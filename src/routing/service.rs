@@ -163,6 +163,13 @@ impl Routing {
         self.inner.hints.lock().unwrap_or_else(PoisonError::into_inner).add(cid, peer, addrs, time::now());
     }
 
+    /// As [`Routing::hint`] for a guess: a connected peer is asked like any other.
+    pub(crate) fn hint_unless_connected(&self, cid: &Cid, peer: PeerId) {
+        if peer != self.inner.net.local_peer() && !self.inner.net.peers().is_connected(&peer) {
+            self.hint(cid, peer, Vec::new());
+        }
+    }
+
     /// Records an observation of a peer.
     pub fn note(&self, peer: PeerId, observation: Observation) {
         self.inner.reputation.note(peer, observation);

@@ -136,6 +136,10 @@ impl TaskRunner {
         // The result must not depend on the scheduling.
         spec.params.retain(|name, _| name != NEAR && name != BULK);
         let handler = self.registry.get(&spec.kind)?;
+        // The author may have it without announcing it, as a part of a folder.
+        if let Some(input) = &spec.input {
+            self.content.hint(input, spec.author);
+        }
         // Protects its input and output from garbage collection while it runs.
         let _adding = self.content.repo().blocks().adding();
         let context = TaskContext {

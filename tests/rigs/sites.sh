@@ -26,12 +26,18 @@ fetches() { # READER PROVIDER WAY
   [ "$way" = "$3" ]
 }
 pin() { local cid; cid=$(add one) && on one "ipfs-kit cluster pin add $cid" && within 20 copied "$cid"; }
+# A file in a folder, which has no provider record; prints the folder's CID.
+add_inside() { mkdir "$SCRATCH/$1/folder" && make_file "$SCRATCH/$1/folder/part" 1000 "$RANDOM" && on "$1" "ipfs-kit add -rQ folder"; }
 task() {
   local cid id
-  cid=$(add mobile) && id=$(on mobile "ipfs-kit task submit hash $cid --wait --timeout 20s --format json" | jq -r .id) &&
-    on mobile "ipfs-kit task result $id --timeout 20s" | grep "$(sha256sum <"$SCRATCH/mobile/file" | cut -d' ' -f1)"
+  cid=$(add_inside mobile) && id=$(on mobile "ipfs-kit task submit hash $cid/part --wait --timeout 20s --format json" | jq -r .id) &&
+    on mobile "ipfs-kit task result $id --timeout 20s" | grep "$(sha256sum <"$SCRATCH/mobile/folder/part" | cut -d' ' -f1)"
 }
-
+part() {
+  local cid
+  add_inside one && cid=$(on one "ipfs-kit add --only-hash --quiet folder/part") &&
+    on office "ipfs-kit cat $cid --timeout 20s" | cmp - "$SCRATCH/one/folder/part"
+}
 voters() { on one "ipfs-kit cluster status --format json" | jq -e '[.members[] | select(.voter)] | length == 3'; }
 connected() { on "$1" "ipfs-kit peers" | grep "${ID_OF[$2]}"; }
 replaced() {
@@ -43,6 +49,7 @@ check "five members join a master" found
 check "a pin is copied between two public workers" pin
 check "a public worker runs a task on a file behind a router" task
 check "a member behind a router reads from a public one" fetches flat two direct
+check "another finds a file that no provider record names" part
 check "members behind two routers connect directly" fetches flat office direct
 check "a symmetric router leaves only the master's relay" fetches office mobile relayed
 check "two more masters behind NATs go on without the first" replaced

@@ -11,7 +11,7 @@ use std::{
 };
 
 use libp2p::{core::Endpoint, multiaddr::Protocol};
-use tokio::sync::{broadcast::error::RecvError, mpsc};
+use tokio::sync::{Notify, broadcast::error::RecvError, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
@@ -34,7 +34,11 @@ pub(crate) struct Unreached {
 
 /// The receiver of [`Unreached`] peers, and the reports of the last [`PAUSE`] or still in progress.
 #[derive(Default)]
-pub(in super::super) struct Reports(Mutex<Inner>);
+pub(in super::super) struct Reports {
+    inner: Mutex<Inner>,
+    /// Notified by [`Peers::want_more`].
+    more: Notify,
+}
 
 #[derive(Default)]
 struct Inner {
@@ -44,7 +48,7 @@ struct Inner {
 
 impl Reports {
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reports the peer. The token is cancelled when the receiver is done; `None` without a receiver that has room.
@@ -104,6 +108,16 @@ impl Peers {
             () = self.until_connected(peer) => Ok(()),
             dialled = both => dialled,
         }
+    }
+
+    /// Reports that neither the connected peers nor the DHT have led to some content.
+    pub(crate) fn want_more(&self) {
+        self.unreached.more.notify_one();
+    }
+
+    /// Returns after the next [`Peers::want_more`], or one since the last call.
+    pub(crate) async fn more_wanted(&self) {
+        self.unreached.more.notified().await;
     }
 
     /// Returns when there is a connection to the peer.
