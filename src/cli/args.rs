@@ -7,7 +7,7 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 
-use super::{Command, flat_names};
+use super::{Command, flat_names, schema};
 use crate::{
     base::Role,
     config::{duration, settings::FILE_VARIABLE},
@@ -47,6 +47,10 @@ impl Cli {
     /// Reads a command line, or prints the error and exits. Every flag accepts `=true` and `=false`, which `--help`
     /// does not mention.
     pub fn read(words: &[OsString]) -> Cli {
+        if let Ok(cli) = schema::without_help(|| Cli::try_parse_from(words)) {
+            return cli;
+        }
+        // Again, because the error may be a request for help.
         let strict_error = match Cli::try_parse_from(words) {
             Ok(cli) => return cli,
             Err(error) => error,

@@ -1,12 +1,17 @@
 //! The JSON keys of a command's output type, as its `--help` and `docs/json.md` list them. The test below writes that page.
 
-use std::fmt::Write;
+use std::{cell::Cell, fmt::Write};
 
 use schemars::{JsonSchema, generate::SchemaSettings};
 use serde_json::Value;
 
 /// Most characters of a line in `--help`; clap breaks longer ones without their indentation.
 const WIDTH: usize = 108;
+
+thread_local! {
+    /// Whether [`json_help`] lists the keys.
+    static LISTS_KEYS: Cell<bool> = const { Cell::new(true) };
+}
 
 /// A JSON key: its path, the types of its values, and its description.
 struct Key {
@@ -18,9 +23,21 @@ struct Key {
 /// The end of a command's `--help`: the JSON keys of its output type `T`, described by the doc comments of its fields, then
 /// `text` with examples.
 pub fn json_help<T: JsonSchema>(text: &str) -> String {
+    if !LISTS_KEYS.get() {
+        return String::new();
+    }
     let schema = SchemaSettings::default().for_serialize().with(|settings| settings.inline_subschemas = true);
     let keys = listed(&schema.into_generator().into_root_schema_for::<T>().to_value());
     format!("JSON:\n{keys}\n{text}")
+}
+
+/// Runs `parse` with [`json_help`] turned off. clap builds the help of all commands before it parses, and their schemas
+/// take longer than a short command.
+pub fn without_help<T>(parse: impl FnOnce() -> T) -> T {
+    LISTS_KEYS.set(false);
+    let parsed = parse();
+    LISTS_KEYS.set(true);
+    parsed
 }
 
 fn listed(schema: &Value) -> String {
