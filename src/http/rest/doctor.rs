@@ -97,7 +97,8 @@ fn to_forward(listen: &[Multiaddr]) -> String {
 fn reached(found: &Reachability, listen: &[Multiaddr]) -> Finding {
     let about = "reachability";
     if !found.is_public {
-        let text = "This node stays in the local network (network.profile is local): only peers there reach it.";
+        let text = "This node stays in the local network (network.profile is local): only peers there reach it, and the \
+                    members of a cluster that it belongs to.";
         return finding(about, text, None);
     }
     if let Some(address) = found.reachable.first() {
