@@ -9,15 +9,34 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 RELEASE=7db4378
 TARGET=${CARGO_TARGET_DIR:-$PWD/target}
 HOME_OF_OLD=$TARGET/released
+SOURCE=$HOME_OF_OLD/source
+
+# formats LOCKFILE: the crates that decide what is sent and stored, with their versions.
+formats() { grep -A1 -E '^name = "(libp2p.*|openraft.*|ciborium|redb|sled)"' "$1" | grep -v '^--' | paste - - | sort; }
+
+# Gives the release today's list of dependencies, so that cargo selects the same features and compiles none of them again.
+# That includes its build script's: the protobuf types come from proto/generate instead.
+share_dependencies() {
+  CARGO_TARGET_DIR=$TARGET/ci-tools/proto cargo run -q --locked --manifest-path proto/generate/Cargo.toml -- "$SOURCE/proto"
+  for types in "$SOURCE"/proto/*.rs; do mv "$types" "$SOURCE/proto/ipfs_kit.${types##*/}"; done
+  echo 'fn main() { println!("cargo:rustc-env=OUT_DIR={}/proto", env!("CARGO_MANIFEST_DIR")); }' >"$SOURCE/build.rs"
+  { git show "$RELEASE:Cargo.toml" | sed '/^\[dependencies\]/,$d'
+    sed -n '/^\[dependencies\]/,$ { s/"identify",/"kad", &/; p }' Cargo.toml; } >"$SOURCE/Cargo.toml"
+  cp Cargo.lock "$SOURCE/"
+  (cd "$SOURCE" && cargo update -q --workspace)
+}
+
 if [ -z "${IPFS_KIT_RELEASED:-}" ]; then
   IPFS_KIT_RELEASED=$HOME_OF_OLD/target/debug/ipfs-kit
-  if [ ! -x "$IPFS_KIT_RELEASED" ] || [ ! -d "$HOME_OF_OLD/source" ]; then
+  if [ ! -x "$IPFS_KIT_RELEASED" ] || [ ! -d "$SOURCE" ]; then
     git cat-file -e "$RELEASE^{commit}" 2>/dev/null || {
       echo "LOUD  today's build was NOT tried with the first release: commit $RELEASE is not in this clone (is it shallow?)"; exit 77; }
     began=$SECONDS
     rm -rf "$HOME_OF_OLD"
-    mkdir -p "$HOME_OF_OLD/source" "$HOME_OF_OLD/target/debug"
-    git archive "$RELEASE" | tar -x -C "$HOME_OF_OLD/source"
+    mkdir -p "$SOURCE" "$HOME_OF_OLD/target/debug"
+    git archive "$RELEASE" | tar -x -C "$SOURCE"
+    # After an upgrade of one of these crates, the release is built with its own.
+    [ -n "$(comm -23 <(formats "$SOURCE/Cargo.lock") <(formats Cargo.lock))" ] || share_dependencies
     # Copies all artifacts but those of this crate. Cargo replaces libraries and never writes into them, so hard links are safe.
     if [ -d "$TARGET/debug/.fingerprint" ]; then
       (cd "$TARGET/debug"
@@ -27,7 +46,7 @@ if [ -z "${IPFS_KIT_RELEASED:-}" ]; then
           xargs -0 cp -al --parents -t "$HOME_OF_OLD/target/debug")
     fi
     # Built as a test and without debug information, as its dependencies were; this builds the binary too.
-    (cd "$HOME_OF_OLD/source" &&
+    (cd "$SOURCE" &&
       CARGO_TARGET_DIR=$HOME_OF_OLD/target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 cargo test --locked --no-run --test architecture)
     echo "building $RELEASE took $((SECONDS - began)) s"
   fi
