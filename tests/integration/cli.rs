@@ -431,7 +431,7 @@ fn cramped(repo: &Path, kib: u32, args: &[&str]) -> Output {
     let mut shell = std::process::Command::new("sh");
     // With SIGXFSZ trapped, writes fail as on a full disk instead of ending the process.
     shell.arg("-c").arg(format!("trap '' XFSZ; ulimit -f {}; exec \"$@\"", kib * 2)).arg("sh");
-    shell.arg(env!("CARGO_BIN_EXE_ipfs-kit")).arg("--repo").arg(repo).args(args);
+    shell.arg(crate::common::binary_path()).arg("--repo").arg(repo).args(args);
     shell.env_remove("IPFS_KIT_PATH").env_remove("IPFS_KIT_API_URL").output().unwrap()
 }
 

@@ -16,9 +16,14 @@ use serde_json::Value;
 /// The limit of a single wait. Reaching it means a bug, not a slow machine.
 pub const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
-/// The built binary, without environment variables that would change its settings.
+/// The path of the binary under test: `IPFS_KIT_TESTED`, or the one built with the tests.
+pub fn binary_path() -> String {
+    std::env::var("IPFS_KIT_TESTED").unwrap_or_else(|_| env!("CARGO_BIN_EXE_ipfs-kit").to_owned())
+}
+
+/// The binary under test, without environment variables that would change its settings.
 pub fn binary() -> Command {
-    program(env!("CARGO_BIN_EXE_ipfs-kit"))
+    program(&binary_path())
 }
 
 /// The binary of another build, with the same environment.

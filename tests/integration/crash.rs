@@ -131,13 +131,13 @@ fn check(daemon: &Daemon, acknowledged: &Acknowledged) {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn killing_a_daemon_loses_nothing_acknowledged() {
     killed_while_writing(false);
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn killing_a_daemon_during_gc_loses_nothing_pinned() {
     killed_while_writing(true);
 }
@@ -226,7 +226,7 @@ fn submit(apis: &[String], client: u64, accepted: &Mutex<BTreeSet<String>>, stop
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn killing_masters_loses_no_accepted_task_and_no_term() {
     let mut random = Random::new();
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -308,7 +308,7 @@ fn stall_syncs(daemon: &Daemon, file: &Path) -> Result<Child, String> {
 /// With a slow disk, the leader's followers store entries that it has only in memory. After a kill and an immediate
 /// restart, it must not reuse their log indexes.
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_leader_killed_during_a_log_sync_reuses_no_log_index() {
     let folder = tempfile::tempdir().unwrap();
     let plain = Start { namespace: "stalled-syncs", ..Start::default() };

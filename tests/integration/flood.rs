@@ -24,7 +24,7 @@ fn peak(daemon: &Daemon) -> u64 {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn ten_thousand_connections_neither_fill_the_memory_nor_stop_a_fetch() {
     let folder = tempfile::tempdir().unwrap();
     let start = Start { namespace: "flood", ..Start::default() };

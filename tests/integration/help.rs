@@ -239,7 +239,7 @@ impl World {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("IPFS_KIT_")) {
             shell.env_remove(name);
         }
-        let bin = Path::new(env!("CARGO_BIN_EXE_ipfs-kit")).parent().unwrap().to_owned();
+        let bin = Path::new(&crate::common::binary_path()).parent().unwrap().to_owned();
         let path = std::env::join_paths(
             std::iter::once(bin).chain(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())),
         );
@@ -319,7 +319,7 @@ fn copied(from: &Path, to: &Path) {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn every_command_has_examples_that_do_what_they_say() {
     let pages = pages();
     let without: Vec<_> =

@@ -43,7 +43,7 @@ fn refused(command: &str, words: &[String]) -> Option<String> {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn commands_take_the_flags_they_took() {
     let released = released();
     assert!(refused("cat", &["--recursive".into()]).is_some(), "an unknown flag is noticed");

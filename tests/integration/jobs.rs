@@ -57,7 +57,7 @@ fn a_job_says_what_its_tasks_wait_for() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_job_outlives_its_leader_and_a_worker() {
     const TASKS: usize = 600;
     let (mut cluster, folder) = (Cluster::start(3, 2), tempfile::tempdir().unwrap());

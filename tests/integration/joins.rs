@@ -46,7 +46,7 @@ fn nodes_join_by_every_form_of_address() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_join_to_unresponsive_members_times_out() {
     let folder = tempfile::tempdir().unwrap();
     let first = founder(folder.path(), "mute");
@@ -93,7 +93,7 @@ fn a_join_to_unresponsive_members_times_out() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_member_that_was_removed_while_it_was_off_joins_again_with_a_token() {
     let folder = tempfile::tempdir().unwrap();
     let first = founder(folder.path(), "again");

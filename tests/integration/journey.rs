@@ -46,7 +46,7 @@ fn folder_of_text(at: &Path, seed: u64) {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn tasks_fail_over_and_killed_members_return() {
     let mut cluster = Cluster::start(3, 2);
     let texts = tempfile::tempdir().unwrap();
@@ -148,7 +148,7 @@ fn tasks_run_on_workers_that_store_their_input() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn tasks_of_a_stopped_worker_are_reassigned() {
     let cluster = Cluster::start(1, 2);
     let stopped = &cluster.workers[0];
@@ -188,7 +188,7 @@ fn counter(daemon: &Daemon, name: &str) -> u64 {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_late_outcome_of_a_stopped_worker_is_refused() {
     let cluster = Cluster::start(1, 2);
     let (master, texts) = (&cluster.masters[0], tempfile::tempdir().unwrap());
@@ -416,7 +416,7 @@ fn daemons(folder: &Path) -> Vec<Pid> {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn an_interrupted_demo_leaves_no_process_and_no_directory() {
     // SIGTERM during a step, and SIGINT at the final prompt.
     for (signal, moment, code) in [(Signal::TERM, "4. ", 1), (Signal::INT, "The cluster lives until Ctrl-C", 0)] {
@@ -454,7 +454,7 @@ fn an_interrupted_demo_leaves_no_process_and_no_directory() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn the_demo_ends_well_and_leaves_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let input = tempfile::tempdir().unwrap();
@@ -480,7 +480,7 @@ fn the_demo_ends_well_and_leaves_nothing() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_failing_demo_names_the_step_and_cleans_up() {
     let folder = tempfile::tempdir().unwrap();
     let input = tempfile::tempdir().unwrap();
@@ -496,7 +496,7 @@ fn a_failing_demo_names_the_step_and_cleans_up() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn killing_the_demo_stops_its_daemons() {
     // During their start, and while all run.
     for (moment, processes_then) in [("2. ", 1), ("4. ", 5)] {
@@ -516,7 +516,7 @@ fn killing_the_demo_stops_its_daemons() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_demo_with_a_hanging_daemon_times_out_and_cleans_up() {
     let folder = tempfile::tempdir().unwrap();
     let mut demo = binary();

@@ -92,7 +92,7 @@ fn check(mut history: Vec<Operation>) {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn killed_and_paused_masters_keep_one_history() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut cluster = Cluster::start(3, 0);

@@ -82,7 +82,7 @@ fn an_import_keeps_the_last_line_about_a_cid_and_an_export_is_content() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn five_members_agree_after_three_were_killed_while_they_wrote() {
     let (mut cluster, folder) = (crate::common::Cluster::start(1, 3), tempfile::tempdir().unwrap());
     let (file, mut acknowledged) = (folder.path().join("records.jsonl"), Vec::new());

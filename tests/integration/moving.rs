@@ -394,7 +394,7 @@ const FIRST_PINS: [&str; 3] = [
 
 /// The first opening migrates the repo to the current layout. A kill at any time during it loses no content.
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn an_interrupted_migration_loses_nothing() {
     let (dir, mut random) = (tempfile::tempdir().unwrap(), Random::new());
     let unpacked = |name: &str| {

@@ -88,7 +88,7 @@ fn cid(sandbox: &Sandbox) -> String {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn progress_is_shown_on_a_terminal_and_not_in_a_pipe() {
     let sandbox = Sandbox::new();
     let seen = sandbox.seen(&["add", "large"]);
@@ -252,7 +252,7 @@ fn waiting_commands_report_the_queried_peers() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn dag_stat_outlasts_its_timeout_while_blocks_arrive() {
     let folder = tempfile::tempdir().unwrap();
     let (settings, file) = (folder.path().join("settings.yaml"), folder.path().join("file"));

@@ -22,7 +22,7 @@ fn two_copies(at: &Daemon, cid: &str, without: Option<&str>) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_lost_workers_copies_are_made_elsewhere_and_serve_content() {
     let mut cluster = Cluster::start(1, 4);
     let folder = tempfile::tempdir().unwrap();
@@ -154,7 +154,7 @@ fn a_member_that_leaves_keeps_its_copies_as_pins_of_its_own() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_pin_has_the_copies_that_its_flags_ask_for() {
     let mut cluster = Cluster::start(1, 3);
     let restart = |member: &mut Daemon, meanwhile: &dyn Fn()| {

@@ -175,7 +175,7 @@ fn flip(file: &Path, at: usize, bit: u8, after: &[u8]) {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
     let place = tempfile::tempdir().unwrap();
     let (repo, file) = (place.path().join("repo"), place.path().join("file"));

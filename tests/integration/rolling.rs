@@ -31,7 +31,7 @@ async fn client(api: String, done: Arc<AtomicUsize>, stop: Arc<AtomicBool>) -> D
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_rolling_restart_fails_no_request() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut cluster = Cluster::start(3, 2);

@@ -43,7 +43,7 @@ fn a_ban_survives_a_crash_and_still_ends_in_time() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn an_idle_connection_to_a_frozen_peer_is_closed() {
     let folder = tempfile::tempdir().unwrap();
     let [daemon, frozen, awake] =
