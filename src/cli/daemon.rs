@@ -135,7 +135,7 @@ fn filter(level: &str) -> String {
     match level {
         "error" => "error".to_owned(),
         level => format!(
-            "{level},libp2p=warn,libp2p_autonat=error,libp2p_gossipsub=error,openraft=error,quinn_udp=error,sled=warn"
+            "{level},libp2p=warn,libp2p_autonat=error,libp2p_gossipsub=error,openraft=error,quinn_proto=error,quinn_udp=error,sled=warn"
         ),
     }
 }
