@@ -43,6 +43,11 @@ impl Watcher {
                 self.failures = 0;
                 alerts
             }
+            // There is a leader, but its build has no alerts.
+            Err(ClusterError::Outdated { .. }) => {
+                self.failures = 0;
+                Vec::new()
+            }
             _ => {
                 self.failures = self.failures.saturating_add(1);
                 let no_leader = problems(self.failures != MAX_FAILURES, &[]);

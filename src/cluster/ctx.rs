@@ -388,13 +388,18 @@ impl Ctx {
         let tried = Mutex::new("no master is known".to_owned());
         let asking = async {
             loop {
-                for peer in self.candidates(None) {
+                let (candidates, mut outdated) = (self.candidates(None), Vec::new());
+                for &peer in &candidates {
                     match self.call(peer, ask.clone(), patience).await {
                         Ok(RpcResponse::Elsewhere { leader, masters }) => {
                             self.update_masters(masters);
                             self.set_leader(leader);
                         }
                         Ok(answer) => return Ok(answer),
+                        Err(e @ ClusterError::Outdated { .. }) => {
+                            outdated.push(peer);
+                            *lock(&tried) = e.to_string();
+                        }
                         Err(e) if is_final(&e) => return Err(e),
                         Err(e) => {
                             if self.leader() == Some(peer) {
@@ -403,6 +408,11 @@ impl Ctx {
                             *lock(&tried) = e.to_string();
                         }
                     }
+                }
+                // Waiting does not help against a leader that does not know the request.
+                let all = outdated.len() == candidates.len();
+                if let Some(peer) = outdated.into_iter().find(|peer| all || self.leader() == Some(*peer)) {
+                    return Err(ClusterError::Outdated { peer });
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
             }

@@ -108,6 +108,12 @@ pub enum ClusterError {
         /// The highest level that this build supports.
         supported: u32,
     },
+    /// A master's build does not know the request.
+    #[error("the master {peer} runs an earlier ipfs-kit, which cannot do this; upgrade the masters first")]
+    Outdated {
+        /// The master.
+        peer: PeerId,
+    },
     /// A queue is full.
     #[error("the cluster is busy ({what}); try again later")]
     Busy {
@@ -172,7 +178,10 @@ pub(super) fn storage(e: impl HasKind) -> ClusterError {
 impl HasKind for ClusterError {
     fn kind(&self) -> Kind {
         match self {
-            ClusterError::NotMember | ClusterError::NeedsMaster { .. } | ClusterError::Level { .. } => Kind::Invalid,
+            ClusterError::NotMember
+            | ClusterError::NeedsMaster { .. }
+            | ClusterError::Level { .. }
+            | ClusterError::Outdated { .. } => Kind::Invalid,
             ClusterError::AlreadyMember { .. } | ClusterError::Identity { .. } => Kind::Conflict,
             ClusterError::NoLeader { .. } | ClusterError::JoinFailed { .. } | ClusterError::Stopped => Kind::Offline,
             ClusterError::Token(e) => e.kind(),

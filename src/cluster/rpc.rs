@@ -423,7 +423,15 @@ pub enum RpcResponse {
 
 /// Opens a stream to a member and sends the call.
 pub(super) async fn send_call(net: &Net, peer: PeerId, call: &Call) -> Result<Stream, ClusterError> {
-    let (protocol, mut stream) = net.streams().open(peer, call.ask.protocols(), Class::Control).await?;
+    let (streams, protocols) = (net.streams(), call.ask.protocols());
+    let (protocol, mut stream) = match streams.open(peer, protocols, Class::Control).await {
+        Err(NetError::Unsupported { .. }) if !protocols.contains(&PROTOCOL) => {
+            // A daemon that is starting, or is no member, speaks neither version.
+            Box::pin(streams.open(peer, &[PROTOCOL], Class::Control)).await?;
+            return Err(ClusterError::Outdated { peer });
+        }
+        opened => opened?,
+    };
     match protocol {
         PROTOCOL_1_1 => frame::write(&mut stream, &CallWithLevel { level: FEATURE_LEVEL, call }).await?,
         _ => frame::write(&mut stream, call).await?,
@@ -438,7 +446,7 @@ pub async fn call(net: &Net, peer: PeerId, call: &Call, limit: Duration) -> Resu
     let late = |limit| ClusterError::Timeout { what: format!("an answer of {peer}"), limit };
     let mut stream = match timeout_at(deadline, send_call(net, peer, call)).await.map_err(|_| late(limit))? {
         // A master of a build without levels is in a cluster at level 0.
-        Err(ClusterError::Net(e)) if call.ask.name() == "level" && matches!(*e, NetError::Unsupported { .. }) => {
+        Err(ClusterError::Outdated { .. }) if matches!(call.ask, RpcRequest::Level) => {
             return Ok(RpcResponse::Level(0));
         }
         asked => asked?,

@@ -160,6 +160,15 @@ struct Mixed {
 }
 
 impl Mixed {
+    /// `None` without the old binary.
+    fn new() -> Option<Mixed> {
+        let Ok(released) = std::env::var("IPFS_KIT_RELEASED") else {
+            loudly("SKIPPED: members of two builds together; tests/rigs/released.sh runs them");
+            return None;
+        };
+        Some(Mixed { dir: tempfile::tempdir().unwrap(), released, swarm: RefCell::default() })
+    }
+
     /// Starts a node of the old or the current build; it joins with `join` unless it is a member.
     fn start(&self, name: &str, old: bool, join: Option<(&Daemon, &str)>) -> Daemon {
         self.try_start(name, old, join).unwrap_or_else(|said| panic!("{name} did not start: {said}"))
@@ -216,10 +225,7 @@ fn stop(daemon: &mut Daemon) {
 
 #[test]
 fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
-    let Ok(released) = std::env::var("IPFS_KIT_RELEASED") else {
-        return loudly("SKIPPED: masters of two builds together; tests/rigs/released.sh runs them");
-    };
-    let mixed = Mixed { dir: tempfile::tempdir().unwrap(), released, swarm: RefCell::default() };
+    let Some(mixed) = Mixed::new() else { return };
     // A current master joins the cluster of an old one, and admits another old one.
     let first = mixed.start("a", true, None);
     first.json(&["cluster", "init"]);
@@ -267,4 +273,48 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
     masters[2].2 = mixed.start("c", false, None);
     masters[0].2.status_when("all vote again", voters(3));
     work(&masters[2].2);
+}
+
+#[test]
+fn a_cluster_of_two_builds_names_the_master_that_is_too_old_for_a_command() {
+    let Some(mixed) = Mixed::new() else { return };
+    let master = mixed.start("master", true, None);
+    master.json(&["cluster", "init"]);
+    for role in ["worker", "leecher"] {
+        let member = mixed.start(role, false, Some((&master, role)));
+        // The default limit of one call is 10 s: the status must not wait for alerts that this master does not have.
+        assert_eq!(member.json(&["cluster", "status", "--timeout", "8s"])["healthy"], true);
+        for command in [&["task", "list"][..], &["cluster", "alerts"], &["cluster", "config", "show"]] {
+            let said = member.fails(command);
+            assert!(said.contains(&format!("the master {} runs an earlier", master.peer)), "{said}");
+            assert!(!said.contains("no leader"), "{said}");
+        }
+    }
+}
+
+#[test]
+fn a_cluster_of_two_builds_keeps_no_copies_on_old_workers() {
+    let Some(mixed) = Mixed::new() else { return };
+    let master = mixed.start("master", false, None);
+    master.json(&["cluster", "init"]);
+    let old = ["old-1", "old-2"].map(|name| mixed.start(name, true, Some((&master, "worker"))));
+    let added = |n: u8| {
+        let file = mixed.dir.path().join("file");
+        std::fs::write(&file, [n]).unwrap();
+        master.json(&["add", "--cluster", file.to_str().unwrap()])["cid"].as_str().unwrap().to_owned()
+    };
+    let cids: Vec<String> = (0..8).map(added).collect();
+    let held_by = |holder: &Daemon| {
+        for cid in &cids {
+            eventually("the only member that can has a copy", || {
+                let status = master.json(&["cluster", "pin", "status", cid]);
+                let mut copies = status["copies"].as_array()?.iter();
+                copies.any(|copy| copy["peer"] == holder.peer.as_str() && copy["state"] == "pinned").then_some(())
+            });
+        }
+    };
+    held_by(&master);
+    held_by(&mixed.start("new", false, Some((&master, "worker"))));
+    let to_upgrade = format!("the worker {} runs an earlier", old[0].peer);
+    master.status_when("it names the workers to upgrade", |s| s["warnings"].to_string().contains(&to_upgrade));
 }

@@ -4,7 +4,7 @@ use crate::base::{PeerId, Role};
 use crate::cluster::{
     model::{Member, MemberState},
     plan::{
-        alerts::{Alert, draining, duplicated, failed_copies, few_holders, low_disk, problems},
+        alerts::{Alert, draining, duplicated, failed_copies, few_holders, low_disk, outdated, problems},
         health::MemberHealth,
         placement::Fitness,
     },
@@ -105,6 +105,7 @@ impl Leader {
         if groups.used {
             let drained = members.iter().filter(|member| member.state == MemberState::Draining);
             out.extend(drained.filter_map(|member| draining(member.peer, groups.of(member.node).groups.len())));
+            out.extend(members.iter().filter(|member| self.is_outdated(member)).map(|member| outdated(member.peer)));
             let (copies, fitness) = self.fitness_of_members(now)?;
             let min = groups.pools().iter().map(|pool| pool.copies(copies).min).fold(copies.min, usize::max);
             out.extend(few_holders(fitness.values().filter(|is| **is != Fitness::Leaving).count(), min));

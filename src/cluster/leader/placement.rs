@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::{
     base::{HasKind, NodeId, Role, cbor},
     cluster::{
-        model::{Member, MemberState},
+        model::{Member, MemberState, needs::FEATURE},
         plan::{
             health::MemberHealth,
             placement::{Copies, Fitness, next_holders},
@@ -69,13 +69,21 @@ impl Leader {
         });
     }
 
+    /// Whether a member's last session was one of version 0.1.0, which announces no features and never copies a pin.
+    pub(super) fn is_outdated(&self, member: &Member) -> bool {
+        self.kinds.get(&member.node).is_some_and(|kinds| !kinds.iter().any(|kind| kind.starts_with(FEATURE)))
+    }
+
     /// How many copies are wanted, and which members can hold them.
     pub(super) fn fitness_of_members(&self, now: u64) -> Result<(Copies, BTreeMap<NodeId, Fitness>), StateError> {
         let state = self.raft.state();
         let ((copies, delay_ms), now_ms) = (settings::placement(state)?, self.raft.now_ms());
         let members = state.members()?;
-        let workers = members.iter().any(|member| member.role == Role::Worker);
+        let workers = members.iter().any(|member| member.role == Role::Worker && !self.is_outdated(member));
         let of = |member: &Member| {
+            if self.is_outdated(member) {
+                return (member.node, Fitness::Leaving);
+            }
             let own = self.ctx.node == Some(member.node);
             let health = if own { MemberHealth::Alive } else { self.health.standing(member.node, now) };
             (member.node, fitness(member, health, workers, delay_ms, now_ms))

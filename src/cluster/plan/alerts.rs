@@ -27,7 +27,7 @@ pub struct Alert {
 }
 
 /// The names of all alerts.
-pub const NAMES: [&str; 10] = [
+pub const NAMES: [&str; 11] = [
     "no-leader",
     "member-lost",
     "member-silent",
@@ -38,6 +38,7 @@ pub const NAMES: [&str; 10] = [
     "few-holders",
     "member-duplicated",
     "master-unreachable",
+    "member-outdated",
 ];
 /// Those that [`problems`] does not find.
 pub const OF_THE_LEADER: &[&str] = NAMES.split_at(4).1;
@@ -83,6 +84,12 @@ pub(in crate::cluster) fn duplicated(peer: PeerId) -> Alert {
         "two daemons seem to run as {peer}, as after a machine was cloned with its repo: stop one, and let it join with a new repo"
     );
     alert("member-duplicated", Some(peer), message)
+}
+
+/// The problem of a worker whose build cannot copy pins.
+pub(in crate::cluster) fn outdated(peer: PeerId) -> Alert {
+    let message = format!("the worker {peer} runs an earlier ipfs-kit, which keeps no copies of pins: upgrade it");
+    alert("member-outdated", Some(peer), message)
 }
 
 /// Since when members have no connection to masters that the leader hears from, by master and member.

@@ -110,7 +110,7 @@ pub struct AlertsReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct AlertReply {
-    /// What kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `master-unreachable`, `two-masters`, `copies-failed`, `disk-low`, `draining` or `few-holders`
+    /// What kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `copies-failed`, `disk-low`, `draining` or `few-holders`
     pub name: String,
     /// Peer ID of the member that has it; null when it is the cluster's
     pub peer: Option<String>,
@@ -265,8 +265,10 @@ pub async fn status(State(node): State<Node>) -> Reply<ClusterReply> {
     let feature_level = cluster.feature_level().await?;
     let mut found = problems(status.leader.is_some(), &status.members);
     // The leader knows of further ones. Masters of earlier versions have no alerts.
-    let alerts = cluster.alerts().await.unwrap_or_default().into_iter();
-    found.extend(alerts.filter(|alert| OF_THE_LEADER.contains(&alert.name.as_str())));
+    if status.leader.is_some() {
+        let alerts = cluster.alerts().await.unwrap_or_default().into_iter();
+        found.extend(alerts.filter(|alert| OF_THE_LEADER.contains(&alert.name.as_str())));
+    }
     let warnings: Vec<String> = found.into_iter().map(|alert| alert.message).chain(cluster.warnings()?).collect();
     let status = status_reply(status);
     let healthy = warnings.is_empty();
