@@ -30,8 +30,10 @@ const HALF_LIFE_MS: f64 = 24.0 * 3_600_000.0;
 const PRIOR: f64 = 2.0;
 /// Most evidence, in observations, so that a long good record cannot hide a new failure.
 const MAX_EVIDENCE: f64 = 200.0;
-/// Weight of the newest sample in the moving averages.
+/// Weight of the newest sample in the moving average of the latency.
 const ALPHA: f64 = 0.25;
+/// The rate is that of about so many seconds of delivering.
+const RATE_WINDOW_S: f64 = 5.0;
 /// Unrequested bytes that never lead to a ban.
 const UNASKED_FREE: f64 = 4.0 * 1024.0 * 1024.0;
 /// Encoded size of a record at most, in bytes.
@@ -81,6 +83,9 @@ struct Record {
     first_byte_ms: f64,
     bytes_per_s: f64,
     samples: f64,
+    /// The seconds of delivering that `bytes_per_s` stands for.
+    #[serde(default)]
+    rate_s: f64,
     /// Decayed bytes delivered and unrequested bytes.
     delivered: f64,
     unasked: f64,
@@ -181,14 +186,14 @@ impl Record {
 
     fn sample(&mut self, bytes: u64, first_byte: Duration, whole: Duration) {
         let first_ms = first_byte.as_secs_f64() * 1e3;
-        let rate = bytes as f64 / whole.as_secs_f64().max(1e-4);
         if self.samples < 0.5 {
-            self.first_byte_ms = first_ms;
-            self.bytes_per_s = rate;
-        } else {
-            self.first_byte_ms += ALPHA * (first_ms - self.first_byte_ms);
-            self.bytes_per_s += ALPHA * (rate - self.bytes_per_s);
+            (self.first_byte_ms, self.rate_s) = (first_ms, 0.0);
         }
+        self.first_byte_ms += ALPHA * (first_ms - self.first_byte_ms);
+        // Weighted by time: messages that arrive together would each count as very fast.
+        let seconds = self.rate_s + whole.as_secs_f64().max(1e-6);
+        self.bytes_per_s = (self.bytes_per_s * self.rate_s + bytes as f64) / seconds;
+        self.rate_s = seconds.min(RATE_WINDOW_S);
         self.samples = (self.samples + 1.0).min(MAX_EVIDENCE);
         self.delivered += bytes as f64;
     }
@@ -227,9 +232,8 @@ impl Record {
     }
 
     fn is_sane(&self) -> bool {
-        [self.good, self.bad, self.first_byte_ms, self.bytes_per_s, self.samples, self.delivered, self.unasked]
-            .iter()
-            .all(|v| (0.0..=MAX_NUMBER).contains(v))
+        let speed = [self.first_byte_ms, self.bytes_per_s, self.samples, self.rate_s];
+        [self.good, self.bad, self.delivered, self.unasked].iter().chain(&speed).all(|v| (0.0..=MAX_NUMBER).contains(v))
     }
 }
 
@@ -409,6 +413,17 @@ mod tests {
         assert!(table.score(&bad_peer, T0).value < NEUTRAL);
         assert_eq!(table.scores(T0).first().map(|s| s.0), Some(peer));
         assert!(table.has_delivered(&peer, T0) && !table.has_delivered(&bad_peer, T0));
+    }
+
+    #[test]
+    fn the_rate_of_bursts_is_their_bytes_over_their_time() {
+        let (peer, mut table) = (PeerId::random(), ReputationTable::new());
+        // Ten messages of 100 kB every 100 ms.
+        for took in [100_000, 0, 0, 0, 0, 0, 0, 0, 0, 0].repeat(100).into_iter().map(Duration::from_micros) {
+            table.note(peer, Observation::Delivered { bytes: 100_000, first_byte: took, whole: took }, T0, 0.0);
+        }
+        let rate = table.score(&peer, T0).bytes_per_second.unwrap();
+        assert!((9.5e6..10.5e6).contains(&rate), "{rate}");
     }
 
     #[test]
