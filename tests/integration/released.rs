@@ -280,6 +280,10 @@ fn a_cluster_of_two_builds_names_the_master_that_is_too_old_for_a_command() {
     let Some(mixed) = Mixed::new() else { return };
     let master = mixed.start("master", true, None);
     master.json(&["cluster", "init"]);
+    // Today's command line, after the binary was replaced.
+    for command in [&["doctor"][..], &["task", "list"]] {
+        assert!(master.fails(command).contains("the daemon may be of an earlier build"));
+    }
     for role in ["worker", "leecher"] {
         let member = mixed.start(role, false, Some((&master, role)));
         // The default limit of one call is 10 s: the status must not wait for alerts that this master does not have.

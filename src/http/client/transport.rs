@@ -144,7 +144,14 @@ impl Transport {
         }
         let text = reply.collect(ERROR_LIMIT_BYTES).await?;
         Err(match serde_json::from_slice::<ErrorBody>(&text) {
-            Ok(body) => ClientError::Refused { kind: body.kind.unwrap_or(Kind::Bug), message: body.message },
+            Ok(ErrorBody { kind, mut message, .. }) => {
+                // The daemon does not know this client's route or method.
+                if message.starts_with("404 - ") || message.starts_with("405 - ") {
+                    message +=
+                        "; the daemon may be of an earlier build than this command: start it again with this one";
+                }
+                ClientError::Refused { kind: kind.unwrap_or(Kind::Bug), message }
+            }
             Err(_) => {
                 let shown: String = String::from_utf8_lossy(&text).chars().take(300).collect();
                 ClientError::Malformed { reason: format!("{}: {}", response.0, shown.trim()) }
