@@ -1,6 +1,6 @@
 //! A daemon's peers: it keeps bootstrap peers and bans, and drops connections that are dead.
 
-use std::process::Stdio;
+use std::{io::Read, net::TcpStream, process::Stdio};
 
 use ipfs_kit::base::PeerId;
 use rustix::process::Signal;
@@ -57,4 +57,24 @@ fn an_idle_connection_to_a_frozen_peer_is_closed() {
     within(3 * WAIT_LIMIT, "the connection is closed", || (!connected(&frozen)).then_some(()));
     assert!(connected(&awake));
     frozen.kill();
+}
+
+#[test]
+fn a_daemon_warns_once_that_its_connection_limit_keeps_peers_out() {
+    let folder = tempfile::tempdir().unwrap();
+    let (log, settings) = (folder.path().join("log"), folder.path().join("settings.yaml"));
+    std::fs::write(&settings, format!("swarm:\n  pending_connections: 1\nlogging:\n  file: {}\n", log.display()))
+        .unwrap();
+    let start = Start { extra: vec!["--config", settings.to_str().unwrap()], ..Start::default() };
+    let daemon = Daemon::start(&folder.path().join("repo"), &start);
+    let port: u16 = daemon.swarm[0].split('/').nth(4).unwrap().parse().unwrap();
+    let connect = || TcpStream::connect(("127.0.0.1", port)).unwrap();
+    let _silent = connect();
+    for _ in 0..5 {
+        // The read ends when the daemon has refused the connection.
+        let _ = connect().read_to_end(&mut Vec::new());
+    }
+    daemon.stop();
+    let log = std::fs::read_to_string(log).unwrap();
+    assert_eq!(log.lines().filter(|line| line.contains("swarm.pending_connections")).count(), 1, "{log}");
 }

@@ -6,7 +6,7 @@ use libp2p::{
     core::{ConnectedPoint, transport::TransportError},
     identify, ping,
     swarm::{
-        ConnectionError, ConnectionId, DialError, SwarmEvent,
+        ConnectionError, ConnectionId, DialError, ListenError, SwarmEvent,
         dial_opts::{DialOpts, PeerCondition},
     },
 };
@@ -24,6 +24,7 @@ use super::{
     Direction,
     address_book::{AddressBook, AddressSource},
     dial::DialRequest,
+    refusals::Refusals,
     saved_peers::SavedPeers,
     state::SwarmState,
 };
@@ -42,6 +43,7 @@ pub(in super::super) struct Driver {
     pub(in super::super) state: Arc<SwarmState>,
     dials: HashMap<ConnectionId, (Option<PeerId>, Reply)>,
     missed: HashMap<ConnectionId, u32>,
+    refusals: Refusals,
     pub(in super::super) saved_peers: SavedPeers,
     /// Peers whose addresses were probed, to decide whether to save them.
     pub(super) probed: LruCache<PeerId, ()>,
@@ -59,12 +61,13 @@ impl Driver {
         pending_writes: Arc<PendingWrites>,
         protocol: String,
     ) -> Self {
-        let (dials, missed) = Default::default();
+        let (dials, missed, refusals) = Default::default();
         let driver = Driver {
             book,
             state,
             dials,
             missed,
+            refusals,
             saved_peers,
             probed: LruCache::new(PROBED_PEERS),
             pending_writes,
@@ -167,6 +170,9 @@ impl Driver {
                 if let Some((peer, reply)) = self.dials.remove(connection_id) {
                     let _ = reply.send(Err(dial_error(peer, error)));
                 }
+            }
+            SwarmEvent::IncomingConnectionError { send_back_addr, error: ListenError::Denied { cause }, .. } => {
+                self.refusals.note(send_back_addr, cause);
             }
             SwarmEvent::NewListenAddr { address, .. } => {
                 self.state.add_listen_addr(address::split(address).0);

@@ -11,6 +11,7 @@ mod driver;
 mod introduction;
 mod reconnect;
 mod refusal;
+mod refusals;
 mod saved_peers;
 mod state;
 #[cfg(test)]

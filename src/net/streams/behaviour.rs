@@ -21,6 +21,11 @@ use super::{
 };
 use crate::base::{Multiaddr, PeerId, time};
 
+/// Why an inbound connection is denied at the limit per address.
+#[derive(Debug, thiserror::Error)]
+#[error("its IP address has all the connections that it may have")]
+pub(in crate::net) struct CrowdedAddress;
+
 /// The `NetworkBehaviour` of raw streams; streams themselves bypass it.
 #[derive(Debug)]
 pub(crate) struct Behaviour {
@@ -92,7 +97,7 @@ impl NetworkBehaviour for Behaviour {
         remote: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
         if !self.protected.has(&peer) && self.is_crowded(remote) {
-            return Err(ConnectionDenied::new("its IP address is at the limit of swarm.connections_per_address"));
+            return Err(ConnectionDenied::new(CrowdedAddress));
         }
         Ok(self.handler(id, peer, remote, address::is_relayed(local)))
     }

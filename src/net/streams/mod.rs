@@ -27,7 +27,10 @@ use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot};
 
 pub use self::rate::RateLimits;
 pub use self::stream::{Class, Inbound, Stream};
-pub(super) use self::{behaviour::Behaviour, proposal::RawStreams};
+pub(super) use self::{
+    behaviour::{Behaviour, CrowdedAddress},
+    proposal::RawStreams,
+};
 use self::{
     shared::{AcceptedProtocol, Connection, HandlerCommand, OpenError, SharedState, StreamGuard},
     table::Pick,
