@@ -59,10 +59,12 @@ pub fn next_holders(
     let there = next.iter().filter(|node| is(node, Fitness::Fit)).count();
     let away = next.iter().filter(|node| is(node, Fitness::Away)).count();
     let present = if there < copies.min { there } else { there + away };
+    // While fewer members are fit than the target, a silent holder is not one too many.
+    let too_many = present > target && target == copies.target;
     if present < target {
         let spare: Vec<NodeId> = fit.into_iter().filter(|node| !next.contains(node)).take(target - present).collect();
         next.extend(spare);
-    } else if let Some(dropped) = surplus(group, &next, members, present > target) {
+    } else if let Some(dropped) = surplus(group, &next, members, too_many) {
         // Only when enough others have everything.
         let others = next.iter().filter(|node| **node != dropped && is(node, Fitness::Fit) && complete(**node)).count();
         if others >= target.max(copies.min).max(1) {
@@ -172,6 +174,13 @@ mod tests {
         assert_eq!(next_holders(7, &[first], &last, |_| true, COPIES), [first]);
     }
 
+    #[test]
+    fn a_silent_holder_stays_when_no_member_can_replace_it() {
+        let two = BTreeMap::from([(NodeId(1), Fitness::Fit), (NodeId(2), Fitness::Away)]);
+        let holders = [NodeId(1), NodeId(2)];
+        assert!((0..=255).all(|group| next_holders(group, &holders, &two, |_| true, COPIES) == holders));
+    }
+
     proptest! {
         #[test]
         fn no_step_gives_up_a_needed_copy(
@@ -191,7 +200,8 @@ mod tests {
             prop_assert!(dropped.len() <= 1);
             if !dropped.is_empty() {
                 let safe = next.iter().filter(|node| members[node] == Fitness::Fit && bit(done, **node)).count();
-                prop_assert!(safe >= min);
+                let needed = if members[dropped[0]] == Fitness::Leaving { min } else { copies.target };
+                prop_assert!(safe >= needed);
             }
             settled(group, next, &members, copies);
         }
