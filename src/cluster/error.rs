@@ -108,10 +108,10 @@ pub enum ClusterError {
         /// The highest level that this build supports.
         supported: u32,
     },
-    /// A master's build does not know the request.
-    #[error("the master {peer} runs an earlier ipfs-kit, which cannot do this; upgrade the masters first")]
+    /// A member's build does not know the request.
+    #[error("the member {peer} runs an earlier ipfs-kit, which cannot do this; upgrade it first")]
     Outdated {
-        /// The master.
+        /// The member.
         peer: PeerId,
     },
     /// A queue is full.

@@ -290,7 +290,7 @@ fn a_cluster_of_two_builds_names_the_master_that_is_too_old_for_a_command() {
         assert_eq!(member.json(&["cluster", "status", "--timeout", "8s"])["healthy"], true);
         for command in [&["task", "list"][..], &["cluster", "alerts"], &["cluster", "config", "show"]] {
             let said = member.fails(command);
-            assert!(said.contains(&format!("the master {} runs an earlier", master.peer)), "{said}");
+            assert!(said.contains(&format!("the member {} runs an earlier", master.peer)), "{said}");
             assert!(!said.contains("no leader"), "{said}");
         }
     }
@@ -302,6 +302,9 @@ fn a_cluster_of_two_builds_keeps_no_copies_on_old_workers() {
     let master = mixed.start("master", false, None);
     master.json(&["cluster", "init"]);
     let old = ["old-1", "old-2"].map(|name| mixed.start(name, true, Some((&master, "worker"))));
+    let task = master.json(&["task", "submit", "noop", "--wait"]);
+    let said = master.fails(&["task", "logs", task["id"].as_str().unwrap()]);
+    assert!(said.trim_end().ends_with("upgrade it first"), "{said}");
     let added = |n: u8| {
         let file = mixed.dir.path().join("file");
         std::fs::write(&file, [n]).unwrap();

@@ -287,6 +287,7 @@ pub async fn output(
         let request = RpcRequest::Output { task, fence: Some(last), offset, wait_ms };
         match ctx.call_member(worker, request, WORKER_LIMIT + wait).await {
             Ok(read) => read,
+            Err(error @ ClusterError::Outdated { .. }) => return Err(error),
             // A caller that waits goes on until the worker is back, or until the next attempt.
             Err(_) if running && wait_ms > 0 => {
                 tokio::time::sleep(wait.saturating_sub(began.elapsed())).await;
