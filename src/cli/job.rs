@@ -32,8 +32,8 @@ enum JobCommand {
     /// Run a kind of task over the entries of a folder, and put the results into one folder
     #[command(after_help = json_help::<JobOutput>(
         "Each task gets a folder with some of the entries as its input. If --over is a text file instead, each task gets some of its lines,
-in a file called 'list'. The files of all results are merged into one folder, which is pinned; a result that is a file is called
-result-N there. Two different files of the same name are an error.
+in a file called 'list'. The files of all results are merged into one folder, which is pinned; a result that is a file gets
+the name of its task's only entry (see --chunk), or else result-N. Two different files of the same name are an error.
 The exit code is 1 if a task has failed; the results of the others are there all the same.
 With --timeout the job is cancelled when no task has ended for that long.
 

@@ -41,6 +41,14 @@ impl Chunk {
         }
     }
 
+    /// The name of its result, if that is a file: that of its only entry, or else `result-NUMBER`.
+    pub fn result_name(&self, number: usize) -> Vec<u8> {
+        match self {
+            Chunk::Entries(entries) if entries.len() == 1 => entries[0].name.clone(),
+            _ => format!("result-{number}").into(),
+        }
+    }
+
     /// Its entries in the folder of a task; lines are stored as a file.
     pub async fn entries(&self, node: &Node) -> Result<Vec<DirEntry>, ContentError> {
         match self {

@@ -144,7 +144,9 @@ impl<'a> Stage<'a> {
             self.run_and_fetch(input, largest).await?
         };
         let error = match result {
-            Ok(Some(result)) => Box::pin(self.merge(number, result)).await.err().map(|e| e.to_string()),
+            Ok(Some(result)) => {
+                Box::pin(self.merge(chunk.result_name(number), result)).await.err().map(|e| e.to_string())
+            }
             result => result.err(),
         };
         Ok(error.map(|error| FailedTask { id: id.map(|id| id.to_string()), error, entries: chunk.names() }))
@@ -224,11 +226,11 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Merges a stored result: the entries of a folder, or a file.
-    async fn merge(&self, number: usize, result: Cid) -> Result<(), JobError> {
-        let entries = match self.node.link(&format!("result-{number}"), result).await? {
+    /// Merges a stored result: the entries of a folder, or a file under `name`.
+    async fn merge(&self, name: Vec<u8>, result: Cid) -> Result<(), JobError> {
+        let entries = match self.node.link("", result).await? {
             (_, true) => self.node.content().directory_links(result).await?,
-            (file, false) => vec![file],
+            (file, false) => vec![DirEntry { name, ..file }],
         };
         self.results.lock().await.add(self.node, entries).await
     }

@@ -91,3 +91,22 @@ async fn a_node_that_stops_cancels_the_tasks_of_its_jobs() {
     assert_eq!(node.online().unwrap().cluster.task(task).await.unwrap().state, TaskState::Cancelled);
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_result_of_one_entry_has_its_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+    let node = builder.start().await.unwrap();
+    let mut entries = Vec::new();
+    for name in ["a", "b", "c"] {
+        let file = node.content().add_bytes(name, AddOptions::default()).await.unwrap().cid;
+        entries.push(node.link(name, file).await.unwrap().0);
+    }
+    let (over, _) = node.content().put_directory(&entries, &node.config().import).await.unwrap();
+    let mut job = Job::new("word-count", over);
+    (job.parallel, job.chunk) = (Some(0), std::num::NonZeroUsize::new(2));
+    let output = node.run_job(&job, &watch::channel(JobProgress::default()).0).await.unwrap();
+    let results = node.content().directory_links(output.cid.parse().unwrap()).await.unwrap();
+    assert_eq!(results.iter().map(|entry| &entry.name[..]).collect::<Vec<_>>(), [&b"c"[..], b"result-0"]);
+    node.stop().await;
+}
