@@ -59,15 +59,14 @@ pub fn next_holders(
     let there = next.iter().filter(|node| is(node, Fitness::Fit)).count();
     let away = next.iter().filter(|node| is(node, Fitness::Away)).count();
     let present = if there < copies.min { there } else { there + away };
-    // While fewer members are fit than the target, a silent holder is not one too many.
-    let too_many = present > target && target == copies.target;
     if present < target {
         let spare: Vec<NodeId> = fit.into_iter().filter(|node| !next.contains(node)).take(target - present).collect();
         next.extend(spare);
-    } else if let Some(dropped) = surplus(group, &next, members, too_many) {
-        // Only when enough others have everything.
+    } else if let Some(dropped) = surplus(group, &next, members, present > target) {
+        // Only when enough others have everything. Silent members may come back, so they do not lower that number.
+        let able = members.values().filter(|is| matches!(is, Fitness::Fit | Fitness::Away)).take(copies.target).count();
         let others = next.iter().filter(|node| **node != dropped && is(node, Fitness::Fit) && complete(**node)).count();
-        if others >= target.max(copies.min).max(1) {
+        if others >= able.max(copies.min).max(1) {
             next.retain(|node| *node != dropped);
         }
     } else if next.len() < copies.max && next.iter().all(|node| is(node, Fitness::Fit) && complete(*node)) {
@@ -175,6 +174,18 @@ mod tests {
     }
 
     #[test]
+    fn a_drained_holder_waits_for_a_silent_member_to_take_its_copy() {
+        let [fit, drained, silent] = [1, 2, 3].map(NodeId);
+        let mut three = BTreeMap::from([(fit, Fitness::Fit), (drained, Fitness::Leaving), (silent, Fitness::Away)]);
+        assert_eq!(settled(7, vec![fit, drained], &three, COPIES), [fit, drained]);
+        three.insert(silent, Fitness::Fit);
+        assert_eq!(settled(7, vec![fit, drained], &three, COPIES), [fit, silent]);
+        // With no member to wait for, the drain ends.
+        three.insert(silent, Fitness::Leaving);
+        assert_eq!(settled(7, vec![fit, drained], &three, COPIES), [fit]);
+    }
+
+    #[test]
     fn a_silent_holder_stays_when_no_member_can_replace_it() {
         let two = BTreeMap::from([(NodeId(1), Fitness::Fit), (NodeId(2), Fitness::Away)]);
         let holders = [NodeId(1), NodeId(2)];
@@ -200,8 +211,8 @@ mod tests {
             prop_assert!(dropped.len() <= 1);
             if !dropped.is_empty() {
                 let safe = next.iter().filter(|node| members[node] == Fitness::Fit && bit(done, **node)).count();
-                let needed = if members[dropped[0]] == Fitness::Leaving { min } else { copies.target };
-                prop_assert!(safe >= needed);
+                let able = members.values().filter(|is| matches!(is, Fitness::Fit | Fitness::Away)).count();
+                prop_assert!(safe >= min.max(able.min(copies.target)));
             }
             settled(group, next, &members, copies);
         }
