@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::{
     output::{Context, Failure},
+    part_file::{PRIVATE, PartFile, folder_of},
     schema::json_help,
 };
 use crate::config::{
@@ -312,24 +313,13 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
     Ok(())
 }
 
-fn folder_of(file: &Path) -> &Path {
-    file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
 /// Writes a temporary file, syncs it and renames it, so that readers see the old file or the new one. Without
 /// `replace`, an existing file is an error.
 fn write_atomically(path: &Path, text: &str, replace: bool) -> std::io::Result<()> {
-    let folder = folder_of(path);
-    let mut new = tempfile::Builder::new().prefix(".config-").tempfile_in(folder)?;
-    new.write_all(text.as_bytes())?;
+    let new = PartFile::new(path, PRIVATE)?;
+    new.file().write_all(text.as_bytes())?;
     if let Ok(old) = std::fs::metadata(path) {
-        new.as_file().set_permissions(old.permissions())?;
+        new.file().set_permissions(old.permissions())?;
     }
-    new.as_file().sync_all()?;
-    if replace {
-        new.persist(path)?
-    } else {
-        new.persist_noclobber(path)?
-    };
-    std::fs::File::open(folder)?.sync_all()
+    new.commit(replace)
 }

@@ -4,7 +4,7 @@ use std::{
     collections::HashSet,
     fs,
     io::{self, Write},
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 
 use clap::Args;
@@ -15,6 +15,7 @@ use serde::Serialize;
 use super::{
     daemon::Stop,
     output::{Context, Failure, bytes},
+    part_file::{PartFile, SHARED},
     pin::paths_or_stdin,
     progress::{Progress, ProgressArg, expected},
     reach::{self, Need},
@@ -202,46 +203,22 @@ async fn get(
         return Ok(written(got.bytes, Some(got.files + got.symlinks)));
     }
     let compression = args.compress.then(|| args.compression_level.unwrap_or(DEFAULT_LEVEL));
+    let failed = |e| ClientError::file(&out, &e);
+    if out.is_dir() {
+        let reason = "there is a folder with this name; choose another path with -o";
+        return Err(failed(io::Error::new(io::ErrorKind::IsADirectory, reason)));
+    }
     let mut reply = client.get_archive(&item.path, Archive { tar: args.archive, compression }).await?;
-    let mut part = PartFile::new(&out).map_err(|e| ClientError::file(&out, &e))?;
+    let part = PartFile::new(&out, SHARED).map_err(failed)?;
     let mut size = 0;
     while let Some(piece) = reply.next().await? {
-        part.file.write_all(&piece).map_err(|e| ClientError::file(&out, &e))?;
+        part.file().write_all(&piece).map_err(failed)?;
         size += piece.len() as u64;
         progress(size);
     }
-    part.persist(&out).map_err(|e| ClientError::file(&out, &e))?;
+    part.rename().map_err(failed)?;
     Ok(written(size, None))
 }
 
 /// The default gzip level.
 const DEFAULT_LEVEL: u32 = 6;
-
-/// A temporary file beside its destination.
-struct PartFile {
-    file: tempfile::NamedTempFile,
-}
-
-impl PartFile {
-    fn new(out: &Path) -> io::Result<Self> {
-        let folder = out.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let mut builder = tempfile::Builder::new();
-        let builder = builder.prefix(".ipfs-kit-").suffix(".part");
-        Ok(PartFile { file: builder.permissions(permissions()).tempfile_in(folder)? })
-    }
-
-    fn persist(self, out: &Path) -> io::Result<()> {
-        if out.is_dir() {
-            return Err(io::Error::new(
-                io::ErrorKind::IsADirectory,
-                "there is a folder with this name; choose another path with -o",
-            ));
-        }
-        self.file.persist(out).map(drop).map_err(|e| e.error)
-    }
-}
-
-/// The permissions of a new file, before the umask.
-fn permissions() -> fs::Permissions {
-    std::os::unix::fs::PermissionsExt::from_mode(0o666)
-}

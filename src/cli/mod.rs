@@ -39,6 +39,7 @@ mod meta_dates;
 mod meta_parquet;
 mod meta_table;
 mod output;
+mod part_file;
 mod peers;
 mod pin;
 mod ping;

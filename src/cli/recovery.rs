@@ -1,9 +1,7 @@
 //! The subcommands of `cluster` for the loss of masters: `backup`, `recover` and `restore`.
 
 use std::{
-    fs::File,
     io::Write,
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
 
@@ -14,6 +12,7 @@ use serde::Serialize;
 use super::{
     cluster::TimingName,
     output::{self, Context, Failure},
+    part_file::{PRIVATE, PartFile},
     reach::{self, Need},
     schema::json_help,
 };
@@ -107,14 +106,19 @@ pub async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Fail
 async fn backup(file: &Path, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let failed = |e: std::io::Error| Failure::new(format!("{}: {e}", file.display()));
-    let mut reply = node.client().get_bytes("/api/v1/cluster/backup").await?;
-    let mut out = File::options().write(true).create_new(true).mode(0o600).open(file).map_err(failed)?;
+    if file.exists() {
+        return Err(Failure::new(format!("{} exists; choose another name", file.display())));
+    }
+    let part = PartFile::new(file, PRIVATE).map_err(failed)?;
+    // The master writes a snapshot before it sends the first byte.
+    let client = node.client().clone().with_timeout(context.timeout_or(None));
+    let mut reply = client.get_bytes("/api/v1/cluster/backup").await?;
     let mut size = 0;
     while let Some(piece) = reply.next().await? {
-        out.write_all(&piece).map_err(failed)?;
+        part.file().write_all(&piece).map_err(failed)?;
         size += piece.len() as u64;
     }
-    out.sync_all().map_err(failed)?;
+    part.commit(false).map_err(failed)?;
     let output = BackupOutput { file: file.display().to_string(), size };
     context.show(&output, || format!("{}: {}", output.file, output::bytes(output.size)))
 }

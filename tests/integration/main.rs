@@ -3,6 +3,7 @@
 //! Tests run beside each other in one process: environment, current folder and limits are set for child processes only.
 
 mod architecture;
+mod backup;
 mod cli;
 mod common;
 mod config;
