@@ -545,12 +545,15 @@ impl Inner {
             return false;
         }
         let mut fetching = self.fetching();
-        if candidate.source != CandidateSource::Connected {
-            fetching.client.provider_found(session);
-        }
         let found = fetching.found.entry(session).or_default();
         if found.len() < FOUND && !found.contains(candidate) {
+            let provides =
+                |known: &Candidate| known.peer == candidate.peer && known.source != CandidateSource::Connected;
+            let new = provides(candidate) && !found.iter().any(provides);
             found.push(candidate.clone());
+            if new {
+                fetching.client.provider_found(session);
+            }
         }
         true
     }

@@ -61,3 +61,22 @@ async fn bad_providers_hardly_delay_a_fetch_from_good_ones() {
     // Twice the time is the goal, measured apart; on a busy machine a test needs room.
     assert!(among < alone * 4 + Duration::from_secs(5), "{alone:?} from good ones alone, {among:?} among bad ones");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_provider_that_several_searches_find_counts_once() {
+    let (empty, node) = (Node::new().await, Node::new().await);
+    meet(&node.net, &empty.net).await;
+    let cid = *blocks(1, 100)[0].cid();
+    node.routing.hint(&cid, empty.net.local_peer(), Vec::new());
+    let session = node.exchange.session(&cid);
+    let searched = soon("the third search", async {
+        let mut look = tokio::time::interval(Duration::from_millis(20));
+        while session.report().searches < 3 {
+            look.tick().await;
+        }
+    });
+    tokio::select! {
+        got = session.get(&cid) => panic!("no peer has the block: {got:?}"),
+        () = searched => assert_eq!(session.report().providers, 1),
+    }
+}
