@@ -398,15 +398,24 @@ impl Cluster {
         }
     }
 
-    /// The open alerts, the oldest first, as the leader knows them.
+    /// The open alerts, the oldest first, as the leader knows them; waits for an election in progress.
     ///
     /// # Errors
     /// As [`Cluster::status`].
     pub async fn alerts(&self) -> Result<Vec<Alert>, ClusterError> {
         let ctx = self.ctx()?;
-        match ctx.call_leader(rpc::RpcRequest::Alerts, REQUEST_TIMEOUT).await? {
+        match ctx.wait_for_leader(rpc::RpcRequest::Alerts, REQUEST_TIMEOUT).await? {
             rpc::RpcResponse::Alerts(alerts) => Ok(alerts),
             _ => Err(rpc::unexpected(ctx.peer)),
+        }
+    }
+
+    /// As [`Cluster::alerts`], without waiting for an election; none if the leader does not answer.
+    pub(crate) async fn alerts_at_once(&self) -> Vec<Alert> {
+        let Ok(ctx) = self.ctx() else { return Vec::new() };
+        match ctx.call_leader(rpc::RpcRequest::Alerts, REQUEST_TIMEOUT).await {
+            Ok(rpc::RpcResponse::Alerts(alerts)) => alerts,
+            _ => Vec::new(),
         }
     }
 

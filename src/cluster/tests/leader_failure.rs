@@ -160,7 +160,7 @@ async fn commands_wait_while_the_leader_is_replaced() {
     dying.tasks.stop();
     let (cluster, cid) = (&masters[0].cluster, "bafkqaaa".parse().unwrap());
     let (setting, resources) = (cluster.set_setting("pins.max_copies", "5"), cluster.resources());
-    tokio::try_join!(setting, resources, cluster.pin_status(cid), cluster.retry_pins()).unwrap();
+    tokio::try_join!(setting, resources, cluster.alerts(), cluster.pin_status(cid), cluster.retry_pins()).unwrap();
     for node in masters.into_iter().chain([dying]) {
         node.stop().await;
     }

@@ -266,7 +266,7 @@ pub async fn status(State(node): State<Node>) -> Reply<ClusterReply> {
     let mut found = problems(status.leader.is_some(), &status.members);
     // The leader knows of further ones. Masters of earlier versions have no alerts.
     if status.leader.is_some() {
-        let alerts = cluster.alerts().await.unwrap_or_default().into_iter();
+        let alerts = cluster.alerts_at_once().await.into_iter();
         found.extend(alerts.filter(|alert| OF_THE_LEADER.contains(&alert.name.as_str())));
     }
     let warnings: Vec<String> = found.into_iter().map(|alert| alert.message).chain(cluster.warnings()?).collect();
