@@ -138,73 +138,57 @@ impl NodeBuilder {
         let (tasks, metadata) = (Tasks::new(), Metadata::new(repo.clone()));
         let storage = watch::Sender::new(config.storage.clone());
         storage_limit::apply(&config.storage, &repo)?;
-        if self.offline {
-            let content = with_block_timeout(Content::new(repo.clone(), None, None), &config);
-            let (online, notices, connectivity) = (None, Vec::new(), self.connectivity);
-            let runner = None;
-            let inner = Inner {
-                config,
-                repo,
-                content,
-                metadata,
-                tasks,
-                online,
-                notices,
-                connectivity,
-                bootstrap_turn: Default::default(),
-                jobs: Default::default(),
-                storage,
-                runner,
-            };
-            return Ok(Node { inner: Arc::new(inner) });
-        }
-        match assemble(&config, &self.connectivity, (self.handlers, self.labels), &repo, &tasks).await {
-            Ok((content, online, notices, runner)) => {
-                if self.mdns {
-                    online.net.peers().start_mdns();
-                }
-                storage_limit::start(&content, storage.subscribe(), &tasks);
-                if let Some(own) = self.own_settings {
-                    let (repo, net, rates) = (repo.clone(), online.net.clone(), self.connectivity.rates);
-                    let adopter = Adopter { repo, net, storage: storage.clone(), rates, own };
-                    tasks.spawn("the cluster's settings", adopter.run(online.cluster.clone()));
-                }
-                let (net, cluster) = (online.net.clone(), online.cluster.clone());
-                let sharing = super::metadata::share(metadata.clone(), net, cluster, self.space);
-                tasks.spawn("metadata", sharing);
-                let join = config.join.clone().filter(|_| !self.join_later);
-                let (leftovers, runner) = (runner.clone(), Some(runner));
-                tasks.spawn("old results", async move { leftovers.release_old().await });
-                let (online, connectivity) = (Some(online), self.connectivity);
-                let inner = Inner {
-                    config,
-                    repo,
-                    content,
-                    metadata,
-                    tasks,
-                    online,
-                    notices,
-                    connectivity,
-                    bootstrap_turn: Default::default(),
-                    jobs: Default::default(),
-                    storage,
-                    runner,
-                };
-                let node = Node { inner: Arc::new(inner) };
-                if let Some(join) = join
-                    && let Err(error) = node.join(&join).await
-                {
-                    node.stop().await;
+        let (content, online, notices, runner) = if self.offline {
+            (with_block_timeout(Content::new(repo.clone(), None, None), &config), None, Vec::new(), None)
+        } else {
+            let assembled = assemble(&config, &self.connectivity, (self.handlers, self.labels), &repo, &tasks).await;
+            let (content, online, notices, runner) = match assembled {
+                Ok(services) => services,
+                Err(error) => {
+                    tasks.shutdown(super::STOP_LIMIT).await;
+                    repo.close().await;
                     return Err(error);
                 }
-                Ok(node)
+            };
+            if self.mdns {
+                online.net.peers().start_mdns();
             }
-            Err(error) => {
-                tasks.shutdown(super::STOP_LIMIT).await;
-                repo.close().await;
-                Err(error)
+            storage_limit::start(&content, storage.subscribe(), &tasks);
+            if let Some(own) = self.own_settings {
+                let (repo, net, rates) = (repo.clone(), online.net.clone(), self.connectivity.rates);
+                let adopter = Adopter { repo, net, storage: storage.clone(), rates, own };
+                tasks.spawn("the cluster's settings", adopter.run(online.cluster.clone()));
             }
+            let (net, cluster) = (online.net.clone(), online.cluster.clone());
+            let sharing = super::metadata::share(metadata.clone(), net, cluster, self.space);
+            tasks.spawn("metadata", sharing);
+            let leftovers = runner.clone();
+            tasks.spawn("old results", async move { leftovers.release_old().await });
+            (content, Some(online), notices, Some(runner))
+        };
+        let join = config.join.clone().filter(|_| !self.offline && !self.join_later);
+        let inner = Inner {
+            config,
+            repo,
+            content,
+            metadata,
+            tasks,
+            online,
+            notices,
+            connectivity: self.connectivity,
+            bootstrap_turn: Default::default(),
+            jobs: Default::default(),
+            storage,
+            runner,
+        };
+        let node = Node { inner: Arc::new(inner) };
+        if let Some(join) = join
+            && let Err(error) = node.join(&join).await
+        {
+            node.stop().await;
+            return Err(error);
         }
+        Ok(node)
     }
 }
 

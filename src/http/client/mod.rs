@@ -61,6 +61,7 @@ impl Client {
     }
 
     /// The same client, which waits for replies without a limit, while the node keeps its own for missing blocks.
+    #[cfg(not(fuzzing))]
     pub(crate) fn with_node_timeout(self) -> Self {
         Client { limit: None, no_limit: false, ..self }
     }
