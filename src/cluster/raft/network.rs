@@ -48,6 +48,10 @@ use super::{
 
 pub(crate) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
+/// The pause after a failed dial for appends. openraft repeats them at once: its backoff delays only the requests of an
+/// open stream.
+const REDIAL_PAUSE: Duration = Duration::from_millis(50);
+
 /// Creates a [`NetworkClient`] for each other master.
 #[derive(Clone)]
 pub(crate) struct NetworkFactory {
@@ -214,6 +218,9 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
                 Some(conn) => conn,
                 None => {
                     let dialled = timeout(response_limit, self.dial()).await;
+                    if matches!(dialled, Ok(Err(_))) {
+                        tokio::time::sleep(REDIAL_PAUSE).await;
+                    }
                     let (reader, writer) = dialled.unwrap_or_else(|_| Err(unreachable("no connection in time")))?;
                     Conn::new(reader, writer)
                 }

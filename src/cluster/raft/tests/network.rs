@@ -36,7 +36,7 @@ impl Link for TestLink {
         let to = self.far.clone();
         Box::pin(async move {
             let (near, far) = io::duplex(64 * 1024);
-            to.send(Box::new(far.compat())).await.unwrap();
+            to.send(Box::new(far.compat())).await.map_err(|_| "refused")?;
             Ok(Box::new(near.compat()) as BoxDuplex)
         })
     }
@@ -108,6 +108,24 @@ async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
     }
     assert!(beat(&mut client, soon).await.is_none());
     assert_eq!(link.opened.load(Ordering::SeqCst), 2);
+}
+
+/// openraft repeats a failed append at once, and waits for its backoff only when the requests are read.
+#[tokio::test(start_paused = true)]
+async fn a_master_that_refuses_connections_is_not_dialled_without_a_pause() {
+    let mut factory = NetworkFactory {
+        node: node(1),
+        link: Arc::new(TestLink { opened: AtomicUsize::new(0), far: mpsc::channel(1).0 }),
+        appended: tokio::sync::watch::channel(0).1,
+        authorise: Arc::new(masters(9, 1)),
+        response_limit: PATIENCE,
+    };
+    let mut client = factory.new_client(node(2).0, &MasterNode::from(info(2))).await;
+    let began = time::timer_now();
+    for _ in 0..20 {
+        assert!(matches!(beat(&mut client, PATIENCE).await, Some(Err(RPCError::Unreachable(_)))));
+    }
+    assert_eq!((time::timer_now() - began).as_secs(), 1);
 }
 
 /// Appends 1 MiB to a master that reads 16 KiB after each `pause`. Returns whether it succeeded, and its seconds.
