@@ -349,7 +349,7 @@ impl Leader {
 
     /// Queries holders and chooses workers for the queued tasks, then proposes the assignments.
     pub fn assign_pending(&mut self) {
-        if !self.ready || self.pending.queue.is_empty() || self.sessions.is_empty() {
+        if !self.ready || self.pending.queue.is_empty() || self.sessions.is_empty() || !self.raft.has_majority() {
             return;
         }
         let (now, log_ms) = (boot_ms(), self.raft.now_ms());

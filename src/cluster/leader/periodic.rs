@@ -37,22 +37,29 @@ impl Leader {
         }
         let now = boot_ms();
         self.health.tick(now);
-        self.expire(now);
         self.prefetch.expire(now);
+        if self.raft.has_majority() {
+            self.propose_due(now);
+        }
+        self.watch_alerts(now);
+        self.count_tasks(now);
+        if self.pending.runs_dry() || now.saturating_sub(self.last_refill_ms) >= REFILL.as_millis() as u64 {
+            self.refill();
+        }
+        self.publish_health(now);
+    }
+
+    /// Proposes the changes that are due. Those that fail are due again at the next tick.
+    fn propose_due(&mut self, now: u64) {
+        self.expire(now);
         self.log_health(now);
         self.update_membership();
         self.raise_feature_level(now);
         self.find_evictable(now);
         self.place_pins(now);
-        self.watch_alerts(now);
-        self.count_tasks(now);
         if !self.forgetting && now.saturating_sub(self.last_forget_ms) >= FORGET_MS {
             self.forget(now);
         }
-        if self.pending.runs_dry() || now.saturating_sub(self.last_refill_ms) >= REFILL.as_millis() as u64 {
-            self.refill();
-        }
-        self.publish_health(now);
     }
 
     /// Ends the attempts of a member that stops, without waiting for their leases.
@@ -192,12 +199,51 @@ mod tests {
     use crate::{
         base::{PeerId, Role},
         cluster::{
+            Via,
+            leader::{LeaderMsg, NewSession},
             model::{MemberInfo, MemberState},
             plan::health::LOST_MS,
+            raft::ProposeError,
             state::{Reply, command::MAX_ENTRY_REQUESTS},
-            tests::Node,
+            tests::{Node, poll},
         },
     };
+
+    /// Its proposals fail at once, so it would repeat them, and their log lines, without end.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_leader_without_a_majority_proposes_nothing() {
+        let master = Node::start().await;
+        master.cluster.init().await.unwrap();
+        let (raft, ctx) = (master.cluster.raft().unwrap(), master.cluster.ctx().unwrap());
+        let others = [Node::joined(&master, Role::Master).await, Node::joined(&master, Role::Master).await];
+        poll("three voters", async || (raft.status().voters.len() == 3 && !raft.group().joint).then_some(())).await;
+        let submitted = master.cluster.submit("rare", None, [].into(), Via::Direct, Duration::from_secs(60));
+        submitted.await.unwrap();
+        for other in others {
+            other.stop().await;
+        }
+        poll("proposals are refused", async || {
+            let proposal = raft.propose(vec![Request::once(Command::Expire { leases: vec![], tasks: vec![] })]);
+            let refused = tokio::time::timeout(TICK, proposal).await;
+            matches!(refused, Ok(Err(ProposeError::NotLeader { .. }))).then_some(())
+        })
+        .await;
+
+        let mut leader = Leader::new(ctx, tokio::sync::mpsc::channel(1).0);
+        let ((down, _up), node) = (tokio::sync::mpsc::channel(64), NodeId::new(1, 98));
+        let (peer, role, kinds) = (PeerId::random(), Role::Worker, vec!["rare".into()]);
+        let session = NewSession { id: 1, node, peer, role, kinds, capacity: 1, running: Vec::new(), down };
+        leader.health.watch(node, false, boot_ms());
+        leader.handle_message(LeaderMsg::Session(Box::new(session)));
+        leader.ready = true;
+        leader.reload();
+        leader.health.watch(NodeId::new(1, 99), false, boot_ms().saturating_sub(LOST_MS));
+        leader.tick();
+        leader.assign_pending();
+        assert_eq!((leader.logging_health, leader.pending.in_flight().count()), (false, 0));
+        drop(leader);
+        master.stop().await;
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn more_lost_members_than_one_entry_holds_are_all_logged() {

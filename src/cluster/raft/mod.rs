@@ -39,7 +39,7 @@ use std::{
 };
 
 use openraft::{
-    ChangeMembers, ReadPolicy,
+    ChangeMembers, Instant as _, ReadPolicy,
     async_runtime::WatchReceiver,
     errors::{ClientWriteError, InitializeError, LinearizableReadError, RaftError},
     raft::Precondition,
@@ -160,6 +160,15 @@ impl Raft {
     /// Watches [`RaftStatus::is_leader`] alone: the whole status changes several times with each entry.
     pub(in crate::cluster) fn watch_leads(&self) -> watch::Receiver<bool> {
         self.inner.leads.clone()
+    }
+
+    /// Whether this master leads and a majority has answered it within the leader's lease. Otherwise proposals fail at once.
+    pub(in crate::cluster) fn has_majority(&self) -> bool {
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let lease = Duration::from_millis(self.inner.timing.election_max_ms);
+        metrics.membership_config.voter_ids().eq([self.inner.node.0])
+            || metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < lease)
     }
 
     /// The last index that is applied here. The one in [`Raft::status`] may be behind the events.

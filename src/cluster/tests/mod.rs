@@ -224,7 +224,7 @@ impl Node {
         self._dir.clone()
     }
 
-    async fn joined(master: &Node, role: Role) -> Node {
+    pub(super) async fn joined(master: &Node, role: Role) -> Node {
         Node::start().await.join(master, role).await
     }
 
@@ -236,7 +236,7 @@ impl Node {
 }
 
 /// Repeats `ask` until it returns a value.
-async fn poll<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
+pub(super) async fn poll<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     let mut pause = tokio::time::interval(Duration::from_millis(50));
     let asking = async {
         loop {
