@@ -11,6 +11,7 @@ use tokio::{
 };
 
 use super::{
+    open_files,
     output::{self, Context, Failure},
     schema::json_help,
     throw_away::ThrowAway,
@@ -152,6 +153,7 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
             .map_err(|e| Failure::new(format!("logging.file: {}: {e}", folder.display())))?;
     }
     output::log(&log, &filter(&log.level))?;
+    open_files::raise_limit(&config);
     context.settings()?.notes().iter().for_each(|note| context.note(note));
     if let (Some(role), None, Ok(None)) = (config.role, &config.join, Cluster::role_on_disk(&config.repo)) {
         let how = "join one with --join ADDR --token TOKEN";

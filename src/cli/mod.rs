@@ -38,6 +38,7 @@ mod meta_dates;
 #[cfg(feature = "parquet")]
 mod meta_parquet;
 mod meta_table;
+mod open_files;
 mod output;
 mod part_file;
 mod peers;

@@ -49,6 +49,8 @@ pub struct Start<'a> {
     pub extra: Vec<&'a str>,
     /// The binary of another build; empty = the built one.
     pub program: &'a str,
+    /// Arguments of the shell's `ulimit`; empty = the limits of the tests.
+    pub ulimit: &'a str,
 }
 
 /// A running daemon; killed when dropped.
@@ -73,7 +75,11 @@ impl Daemon {
 
     /// Starts a daemon; returns its output when it ends before being ready.
     pub fn try_start(repo: &Path, start: &Start) -> Result<Daemon, String> {
-        let mut command = if start.program.is_empty() { binary() } else { program(start.program) };
+        let path = if start.program.is_empty() { binary_path() } else { start.program.to_owned() };
+        let mut command = program(if start.ulimit.is_empty() { &path } else { "sh" });
+        if !start.ulimit.is_empty() {
+            command.args(["-c", &format!(r#"ulimit {} && exec "$0" "$@""#, start.ulimit), &path]);
+        }
         command.arg("--repo").arg(repo).arg("daemon");
         let swarm = if start.swarm.is_empty() { "/ip4/127.0.0.1/tcp/0" } else { start.swarm };
         command.args(["--api", "127.0.0.1:0", "--swarm", swarm]);

@@ -1,6 +1,10 @@
 //! A daemon's peers: it keeps bootstrap peers and bans, and drops connections that are dead.
 
-use std::{io::Read, net::TcpStream, process::Stdio};
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    process::Stdio,
+};
 
 use ipfs_kit::base::PeerId;
 use rustix::process::Signal;
@@ -77,4 +81,42 @@ fn a_daemon_warns_once_that_its_connection_limit_keeps_peers_out() {
     daemon.stop();
     let log = std::fs::read_to_string(log).unwrap();
     assert_eq!(log.lines().filter(|line| line.contains("swarm.pending_connections")).count(), 1, "{log}");
+}
+
+/// systemd and login shells allow 1,024 files at first, which the default number of connections alone would use up.
+#[test]
+fn a_daemon_has_more_connections_than_its_soft_limit_of_open_files() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(folder.path(), &Start { ulimit: "-Sn 64", ..Start::default() });
+    let port: u16 = daemon.swarm[0].split('/').nth(4).unwrap().parse().unwrap();
+    let header = b"\x13/multistream/1.0.0\n";
+    let greet = |_| {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
+        stream.write_all(header).unwrap();
+        stream.read_exact(&mut [0; 20]).unwrap();
+        stream
+    };
+    let streams: Vec<TcpStream> = (0..100).map(greet).collect();
+    // The first ones have not had to end to make room for the last.
+    streams[0].set_nonblocking(true).unwrap();
+    assert_eq!(streams[0].peek(&mut [0]).map_err(|e| e.kind()), Err(std::io::ErrorKind::WouldBlock));
+}
+
+#[test]
+#[ignore = "waits for the time limit of a handshake"]
+fn a_daemon_without_enough_open_files_names_the_remedy_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let (log, settings) = (folder.path().join("log"), folder.path().join("settings.yaml"));
+    std::fs::write(&settings, format!("logging:\n  file: {}\n", log.display())).unwrap();
+    let start = Start { extra: vec!["--config", settings.to_str().unwrap()], ulimit: "-n 64", ..Start::default() };
+    let daemon = Daemon::start(&folder.path().join("repo"), &start);
+    let port: u16 = daemon.swarm[0].split('/').nth(4).unwrap().parse().unwrap();
+    let mut silent: Vec<_> = (0..100).map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap()).collect();
+    let _ = silent[0].read_to_end(&mut Vec::new());
+    drop(silent);
+    daemon.stop();
+    let log = std::fs::read_to_string(log).unwrap();
+    let lines = |text: &str| log.lines().filter(|line| line.contains(text)).count();
+    assert_eq!((lines("only 64 files"), lines("failed to accept"), lines("LimitNOFILE")), (1, 1, 2), "{log}");
 }

@@ -1,6 +1,9 @@
-//! Warns when a connection limit turns a peer away. The peer itself only sees its connection end.
+//! Warns when a limit of this node or of its system turns a peer away. The peer itself only sees its connection end.
 
-use std::time::{Duration, Instant};
+use std::{
+    io,
+    time::{Duration, Instant},
+};
 
 use libp2p::{connection_limits::Exceeded, swarm::ConnectionDenied};
 
@@ -10,19 +13,26 @@ use crate::base::{Multiaddr, time};
 /// The least time between two warnings: others decide how many connections there are to refuse.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
-/// When the last warning was logged.
+/// When the last warning of each kind was logged.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    warned: Option<Instant>,
+    denied: Option<Instant>,
+    accept_failed: Option<Instant>,
+}
+
+/// Whether a warning may be logged now; if so, it counts as logged.
+fn is_due(warned: &mut Option<Instant>) -> bool {
+    let now = time::now();
+    let due = warned.is_none_or(|warned| now.saturating_duration_since(warned) >= WARNING_INTERVAL);
+    if due {
+        *warned = Some(now);
+    }
+    due
 }
 
 impl Refusals {
     /// Takes a denied inbound connection. Bans and filters are no reason to warn.
     pub(super) fn note(&mut self, from: &Multiaddr, cause: &ConnectionDenied) {
-        let now = time::now();
-        if self.warned.is_some_and(|warned| now.saturating_duration_since(warned) < WARNING_INTERVAL) {
-            return;
-        }
         let (reason, settings) = match (cause.downcast_ref::<Exceeded>(), cause.downcast_ref::<CrowdedAddress>()) {
             (Some(limit), _) => {
                 (limit.to_string(), "swarm.connections, swarm.pending_connections or swarm.connections_per_peer")
@@ -30,7 +40,18 @@ impl Refusals {
             (_, Some(crowded)) => (crowded.to_string(), "swarm.connections_per_address"),
             (None, None) => return,
         };
-        self.warned = Some(now);
-        tracing::warn!(%from, "a connection was refused ({reason}); if wanted peers stay out, raise {settings}");
+        if is_due(&mut self.denied) {
+            tracing::warn!(%from, "a connection was refused ({reason}); if wanted peers stay out, raise {settings}");
+        }
+    }
+
+    /// Takes the error of a listener, which tries again ten times a second.
+    pub(super) fn note_accept_failed(&mut self, error: &io::Error) {
+        if is_due(&mut self.accept_failed) {
+            tracing::warn!(
+                "a listener failed to accept a connection: {error}; if too many files are open, lower swarm.connections \
+                 or raise their limit ('ulimit -n', LimitNOFILE in systemd)"
+            );
+        }
     }
 }

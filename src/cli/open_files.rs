@@ -1,0 +1,26 @@
+//! Raises the daemon's limit of open files. The usual soft limit of 1,024 is less than its connections alone may need.
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::config::Config;
+
+/// Enough for the highest `swarm.connections`, which a cluster can set while the daemon runs. Not the hard limit, which may be a
+/// billion: the programs of tasks inherit it, and some close every possible descriptor.
+const WANTED: u64 = 128 * 1024;
+/// Descriptors for the repo, the API's clients and tasks.
+const RESERVE: u64 = 512;
+
+/// Raises the soft limit as far as the hard one allows; warns if that is too low for the settings.
+pub fn raise_limit(config: &Config) {
+    let Rlimit { current: Some(soft), maximum } = getrlimit(Resource::Nofile) else { return };
+    let wanted = maximum.map_or(WANTED, |hard| hard.min(WANTED));
+    let raised = soft < wanted && setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }).is_ok();
+    let limit = if raised { wanted } else { soft };
+    let needed = u64::from(config.limits.connections) + RESERVE;
+    if limit < needed {
+        tracing::warn!(
+            "this process may open only {limit} files, but can need {needed}; lower swarm.connections or raise the limit \
+             ('ulimit -n', LimitNOFILE in systemd)"
+        );
+    }
+}
