@@ -233,7 +233,14 @@ impl Content {
     /// Names a peer that may have `root`, in case it has to be fetched.
     pub(crate) fn hint(&self, root: &Cid, peer: PeerId) {
         if let Some(routing) = &self.routing {
-            routing.hint_unless_connected(root, peer);
+            routing.hint(root, peer, Vec::new());
+        }
+    }
+
+    /// As [`Content::announce`], within seconds: for one of many copies of content that others provide already.
+    pub(crate) async fn announce_later(&self, root: &Cid) {
+        if let Some(routing) = &self.routing {
+            routing.provide_later(root).await;
         }
     }
 

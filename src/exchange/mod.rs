@@ -14,6 +14,7 @@ mod inbound_limits;
 pub mod message;
 mod patience;
 mod replies;
+mod search;
 pub mod server;
 pub mod service;
 pub mod session;

@@ -7,7 +7,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 
 use super::{
@@ -17,6 +16,7 @@ use super::{
     inbound_limits::InboundLimits,
     message::{PROTOCOLS, Version},
     replies,
+    search::search,
     server::{BitswapServer, ServerLimits},
     stat::{Counters, Ledger},
     waiters::{Outcome, RemovedWaiters, Waiters},
@@ -25,7 +25,7 @@ use super::{
 use crate::{
     base::{Cid, PeerId, Tasks, cid::Multihash, time},
     net::{Class, Net, NetError, PeerEvent, Stream},
-    routing::{Candidate, CandidateSource, Observation, Routing},
+    routing::{Candidate, Routing},
     store::Blocks,
 };
 
@@ -33,17 +33,8 @@ use crate::{
 const INBOUND: usize = 256;
 /// Tasks that assemble replies.
 const REPLY_WORKERS: usize = 4;
-/// Concurrent dials of one provider search.
-const DIALS: usize = 8;
-/// With more sessions than this, connected peers get this head start on a provider search, which costs more than a small
-/// block.
-const HEAD_START: (usize, Duration) = (8, Duration::from_millis(50));
-/// Most provider candidates stored per session, for [`Session::found`].
-const FOUND: usize = 64;
 /// Longest interval between checks of timeouts while blocks are wanted.
 const TICK: Duration = Duration::from_millis(20);
-/// How often a provider search checks that its session still wants blocks.
-const WANTED_EVERY: Duration = Duration::from_millis(250);
 /// How often the client gets new scores of peers while blocks are wanted.
 const RATE_EVERY: Duration = Duration::from_secs(1);
 
@@ -81,7 +72,7 @@ pub(super) struct Fetching {
     waiters: Waiters,
     /// Received blocks that are being stored; the storing task delivers them.
     pub(super) storing: HashSet<Multihash>,
-    found: HashMap<SessionId, Vec<Candidate>>,
+    pub(super) found: HashMap<SessionId, Vec<Candidate>>,
 }
 
 impl Exchange {
@@ -125,6 +116,12 @@ impl Exchange {
     /// dropped.
     pub fn session(&self, root: &Cid) -> Session {
         let id = self.inner.fetching().client.open(*root);
+        // Before the first want, which would go to all connected peers otherwise.
+        for (peer, _) in self.inner.routing.hints(root) {
+            if self.inner.net.peers().is_connected(&peer) && self.inner.routing.usable(&peer) {
+                self.inner.with_client(|client, now| client.provider(id, peer, now));
+            }
+        }
         Session::new(self.inner.clone(), id)
     }
 
@@ -364,7 +361,7 @@ impl Inner {
         self.act(actions);
     }
 
-    fn joined(self: &Arc<Self>, peer: PeerId) {
+    pub(super) fn joined(self: &Arc<Self>, peer: PeerId) {
         let (score, usable) = self.rating(&peer);
         self.with_client(|client, now| client.connected(peer, score, usable, now));
     }
@@ -469,92 +466,5 @@ async fn run_clock(inner: Arc<Inner>) {
                 });
             }
         }
-    }
-}
-
-/// Searches providers for a session and connects to them; ends early when the session wants no more blocks.
-async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
-    if inner.fetching().client.open_sessions() > HEAD_START.0 {
-        tokio::time::sleep(HEAD_START.1).await;
-        if !inner.is_waiting(session) {
-            return;
-        }
-    }
-    if inner.fetching().client.report(session).searches > 1 {
-        inner.net.peers().want_more();
-    }
-    let mut candidates = inner.routing.find(&cid);
-    let mut dials = FuturesUnordered::new();
-    let mut open = true;
-    let mut look = tokio::time::interval(WANTED_EVERY);
-    while open || !dials.is_empty() {
-        tokio::select! {
-            _ = look.tick() => if !inner.is_waiting(session) {
-                return;
-            },
-            candidate = candidates.recv(), if open && dials.len() < DIALS => match candidate {
-                Some(candidate) => {
-                    if !inner.take_candidate(session, &candidate) {
-                        return;
-                    }
-                    // A peer that only delivered other blocks before gets a want-have like the rest.
-                    if candidate.source == CandidateSource::Connected {
-                        continue;
-                    }
-                    if inner.net.peers().is_connected(&candidate.peer) {
-                        inner.with_client(|client, now| client.provider(session, candidate.peer, now));
-                    } else {
-                        let peers = inner.net.peers().clone();
-                        dials.push(async move {
-                            (candidate.peer, peers.reach(candidate.peer, candidate.addrs).await)
-                        });
-                    }
-                }
-                None => open = false,
-            },
-            Some((peer, dialled)) = dials.next(), if !dials.is_empty() => match dialled {
-                Ok(()) => {
-                    // The connection's event may not have been processed yet.
-                    inner.joined(peer);
-                    inner.with_client(|client, now| client.provider(session, peer, now));
-                }
-                Err(error) => {
-                    tracing::debug!(%peer, %error, "a provider could not be reached");
-                    inner.routing.note(peer, Observation::DialFailed);
-                }
-            },
-        }
-    }
-    inner.with_client(|client, now| client.search_done(session, now));
-}
-
-impl Inner {
-    /// Whether the session wants blocks; if not, its search is marked as done.
-    fn is_waiting(&self, session: SessionId) -> bool {
-        let mut fetching = self.fetching();
-        let waiting = fetching.client.is_waiting(session);
-        if !waiting {
-            fetching.client.search_done(session, time::now());
-        }
-        waiting
-    }
-
-    /// Records a provider candidate; false when the session wants no more blocks.
-    fn take_candidate(&self, session: SessionId, candidate: &Candidate) -> bool {
-        if !self.is_waiting(session) {
-            return false;
-        }
-        let mut fetching = self.fetching();
-        let found = fetching.found.entry(session).or_default();
-        if found.len() < FOUND && !found.contains(candidate) {
-            let provides =
-                |known: &Candidate| known.peer == candidate.peer && known.source != CandidateSource::Connected;
-            let new = provides(candidate) && !found.iter().any(provides);
-            found.push(candidate.clone());
-            if new {
-                fetching.client.provider_found(session);
-            }
-        }
-        true
     }
 }

@@ -32,6 +32,8 @@ const QUIET: Duration = Duration::from_millis(50);
 /// At most [`MAX_ACTIVE`] announcements start within this time. A DHT of near servers would otherwise keep up with
 /// thousands of pins a second, and each would get a lookup of its own.
 const PACE: Duration = Duration::from_millis(250);
+/// The pause between two bursts of [`forward_in_bursts`].
+const BURST_PAUSE: Duration = Duration::from_secs(2);
 /// New peers within this time cause one retry.
 const SETTLE: Duration = Duration::from_millis(300);
 /// New addresses of this node within this time cause one sweep.
@@ -121,6 +123,19 @@ async fn publish(publisher: impl ProviderPublisher, cids: Vec<Cid>) -> Vec<(Cid,
         }
     };
     cids.into_iter().zip(stored).map(|(cid, stored)| (cid, stored > 0)).collect()
+}
+
+/// Forwards the first CID at once, and then those that have come during each pause, so that they are announced together.
+pub(super) async fn forward_in_bursts(mut from: mpsc::Receiver<Cid>, to: mpsc::Sender<Cid>) {
+    let mut burst = Vec::new();
+    while from.recv_many(&mut burst, MAX_QUEUED).await > 0 {
+        for cid in burst.drain(..) {
+            if to.send(cid).await.is_err() {
+                return;
+            }
+        }
+        tokio::time::sleep(BURST_PAUSE).await;
+    }
 }
 
 /// The announcement of all roots, in pages.
@@ -329,6 +344,23 @@ mod tests {
             announce.send(cid(n)).await.unwrap();
             let soon = tokio::time::timeout(QUIET / 50, published.recv()).await;
             assert_eq!(soon.expect("it is announced at once").unwrap(), cid(n).hash().to_bytes());
+        }
+        tasks.stop();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_of_many_copies_is_announced_at_once_and_the_others_in_a_burst() {
+        let cid = |n: u8| *Block::new(Codec::Raw, Hash::Sha2_256, vec![n]).unwrap().cid();
+        let ((later, from), (to, mut forwarded), tasks) = (mpsc::channel(64), mpsc::channel(64), Tasks::new());
+        tasks.spawn("forward", forward_in_bursts(from, to));
+        let began = time::timer_now();
+        later.send(cid(0)).await.unwrap();
+        assert_eq!((forwarded.recv().await, time::timer_now()), (Some(cid(0)), began));
+        for n in 1..10 {
+            later.send(cid(n)).await.unwrap();
+        }
+        for n in 1..10 {
+            assert_eq!((forwarded.recv().await, time::timer_now()), (Some(cid(n)), began + BURST_PAUSE));
         }
         tasks.stop();
     }

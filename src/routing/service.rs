@@ -5,13 +5,13 @@ use std::{
     time::Duration,
 };
 
-use futures::future::BoxFuture;
+use futures::{FutureExt, future::BoxFuture};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 pub use super::announcer::ProvideStat;
 use super::{
     Observation, Score, all_blocks,
-    announcer::{Progress, announcer},
+    announcer::{Progress, announcer, forward_in_bursts},
     find::{CandidateFilter, Hints},
     reputation_store::ReputationStore,
 };
@@ -75,6 +75,7 @@ struct Inner {
     hints: Mutex<Hints>,
     searches: Arc<Semaphore>,
     announce: mpsc::Sender<Cid>,
+    announce_later: mpsc::Sender<Cid>,
     roots: watch::Sender<Option<RootPages>>,
     provide_stat: Arc<Mutex<ProvideStat>>,
     tasks: Tasks,
@@ -86,6 +87,8 @@ impl Routing {
         let reputation = ReputationStore::open(soft.clone());
         reputation.save_in_background(tasks);
         let (announce, intake) = mpsc::channel(INTAKE);
+        let (announce_later, later) = mpsc::channel(INTAKE);
+        tasks.spawn("announce later", forward_in_bursts(later, announce.clone()));
         let (roots, roots_seen) = watch::channel(None);
         let events = net.peers().subscribe();
         let provide_stat = Arc::new(Mutex::new(ProvideStat::default()));
@@ -98,6 +101,7 @@ impl Routing {
             hints: Mutex::new(Hints::new()),
             searches: Arc::new(Semaphore::new(SEARCHES)),
             announce,
+            announce_later,
             roots,
             provide_stat,
             tasks: tasks.clone(),
@@ -111,23 +115,28 @@ impl Routing {
     /// returned once, banned ones never, those in backoff last. The channel closes when the search ends; dropping it
     /// ends the search.
     pub fn find(&self, cid: &Cid) -> mpsc::Receiver<Candidate> {
+        self.find_gated(cid, std::future::ready(true).boxed())
+    }
+
+    /// As [`Routing::find`]; the DHT is searched after `gate`, and only if that returns true.
+    pub(crate) fn find_gated(&self, cid: &Cid, gate: BoxFuture<'static, bool>) -> mpsc::Receiver<Candidate> {
         let (out, candidates) = mpsc::channel(CANDIDATES);
         let (routing, cid) = (self.clone(), *cid);
         self.inner.tasks.spawn("find", async move {
             let closed = out.clone();
             tokio::select! {
                 () = closed.closed() => {}
-                () = routing.search(cid, out) => {}
+                () = routing.search(cid, gate, out) => {}
             }
         });
         candidates
     }
 
-    async fn search(&self, cid: Cid, out: mpsc::Sender<Candidate>) {
+    async fn search(&self, cid: Cid, gate: BoxFuture<'static, bool>, out: mpsc::Sender<Candidate>) {
         let inner = &self.inner;
         let mut filter = CandidateFilter::new(inner.net.local_peer());
-        let hints = inner.hints.lock().unwrap_or_else(PoisonError::into_inner).get(&cid, time::now());
-        let hinted = hints.into_iter().map(|(peer, addrs)| Candidate { peer, addrs, source: CandidateSource::Hint });
+        let hinted =
+            self.hints(&cid).into_iter().map(|(peer, addrs)| Candidate { peer, addrs, source: CandidateSource::Hint });
         let connected = inner.net.peers().connected().into_iter().map(|p| p.peer);
         let proven = inner.reputation.deliverers(connected).into_iter().take(CONNECTED);
         let proven = proven.map(|peer| Candidate { peer, addrs: Vec::new(), source: CandidateSource::Connected });
@@ -138,6 +147,9 @@ impl Routing {
             {
                 return;
             }
+        }
+        if !gate.await {
+            return;
         }
         let Ok(_permit) = inner.searches.acquire().await else { return };
         let mut records = inner.dht.find_providers(&cid.hash().to_bytes(), DHT_PROVIDERS).await;
@@ -163,11 +175,11 @@ impl Routing {
         self.inner.hints.lock().unwrap_or_else(PoisonError::into_inner).add(cid, peer, addrs, time::now());
     }
 
-    /// As [`Routing::hint`] for a guess: a connected peer is asked like any other.
-    pub(crate) fn hint_unless_connected(&self, cid: &Cid, peer: PeerId) {
-        if peer != self.inner.net.local_peer() && !self.inner.net.peers().is_connected(&peer) {
-            self.hint(cid, peer, Vec::new());
-        }
+    /// The other peers that were hinted for `cid`, with their addresses.
+    pub(crate) fn hints(&self, cid: &Cid) -> Vec<(PeerId, Vec<Multiaddr>)> {
+        let mut hints = self.inner.hints.lock().unwrap_or_else(PoisonError::into_inner).get(cid, time::now());
+        hints.retain(|(peer, _)| *peer != self.inner.net.local_peer());
+        hints
     }
 
     /// Records an observation of a peer.
@@ -235,6 +247,13 @@ impl Routing {
     pub async fn provide(&self, cid: &Cid) {
         // It fails only while the node is stopping.
         let _ = self.inner.announce.send(*cid).await;
+    }
+
+    /// As [`Routing::provide`], but a record may wait for others to share its lookup.
+    pub(crate) async fn provide_later(&self, cid: &Cid) {
+        if self.inner.announce_later.try_send(*cid).is_err() {
+            self.provide(cid).await;
+        }
     }
 
     /// Sets the list of roots; they are announced now and every twelve hours.

@@ -62,9 +62,7 @@ impl TaskContext {
 
     /// Adds one file as the output; when this returns it is durable and held for this attempt.
     pub async fn output(&self, bytes: impl Into<Bytes>) -> Result<TaskResult, WorkError> {
-        let options = AddOptions { pin: false, hold: Some(self.owner.clone()), ..AddOptions::default() };
-        let added = self.content.add_bytes(bytes, options).await?;
-        Ok(TaskResult { cid: Some(added.cid), bytes: added.size })
+        self.output_stream(futures::stream::iter([Ok(bytes.into())])).await
     }
 
     /// As [`TaskContext::output`], for a file that need not fit into memory.
@@ -73,7 +71,8 @@ impl TaskContext {
         pieces: impl Stream<Item = io::Result<Bytes>> + Send,
     ) -> Result<TaskResult, WorkError> {
         let options = AddOptions { pin: false, hold: Some(self.owner.clone()), ..AddOptions::default() };
-        let added = self.content.add_stream(pieces, options).await?;
+        // Offline, because the runner announces the result.
+        let added = self.content.offline().add_stream(pieces, options).await?;
         Ok(TaskResult { cid: Some(added.cid), bytes: added.size })
     }
 }

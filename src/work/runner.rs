@@ -23,7 +23,7 @@ use crate::{
         TaskSpec,
         model::{
             needs::{FEATURE, Feature},
-            spec::{BULK, NEAR},
+            spec::{BULK, IN_JOB, NEAR},
         },
         settings::ClusterKey,
     },
@@ -133,6 +133,7 @@ impl TaskRunner {
 
     async fn attempt(&self, assignment: Assignment, owner: &str) -> Result<TaskResult, WorkError> {
         let Assignment { task, fence, mut spec, cancel } = assignment;
+        let announce = spec.params.remove(IN_JOB).is_none();
         // The result must not depend on the scheduling.
         spec.params.retain(|name, _| name != NEAR && name != BULK);
         let handler = self.registry.get(&spec.kind)?;
@@ -166,6 +167,10 @@ impl TaskRunner {
             repo.blocks().sync().await.map_err(crate::content::ContentError::from)?;
             repo.pins().hold(owner, cid).await.map_err(crate::content::ContentError::from)?;
             self.content.protect(*cid).await?;
+            // Now, so that the record is there when the author gets the outcome.
+            if announce {
+                self.content.announce(cid).await;
+            }
         }
         Ok(result)
     }
@@ -265,7 +270,6 @@ impl DataPlane for TaskRunner {
                     tracing::warn!(%task, %error, "the hold on an accepted output could not be moved to the cluster");
                     return;
                 }
-                runner.content.announce(&cid).await;
             }
             runner.release(&attempt_owner(&task, &fence)).await;
         })
@@ -296,7 +300,7 @@ impl DataPlane for TaskRunner {
             let _permit = if has_links { dags.acquire().await.ok() } else { None };
             content.fetch(&cid).await.map_err(|error| error.to_string())?;
             content.repo().pins().hold(&owner, &cid).await.map_err(|error| error.to_string())?;
-            content.announce(&cid).await;
+            content.announce_later(&cid).await;
             Ok(())
         })
     }

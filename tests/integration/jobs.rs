@@ -110,3 +110,24 @@ fn a_task_runs_again_when_its_result_is_lost_with_its_worker() {
     assert_eq!(job, master.json(&[&run[..], &["--parallel", "0"]].concat()));
     assert_eq!(completed().len(), 2);
 }
+
+/// An announcement takes some forty requests in a large cluster, and a job's author knows where its results are.
+#[test]
+fn the_results_of_a_job_are_not_announced_but_can_be_read() {
+    let (cluster, folder) = (Cluster::start(1, 1), tempfile::tempdir().unwrap());
+    let (master, worker) = (&cluster.masters[0], &cluster.workers[0]);
+    for number in 0..5 {
+        fs::write(folder.path().join(number.to_string()), format!("file {number}")).unwrap();
+    }
+    let over = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    assert_eq!(master.json(&["job", "run", "hash", "--over", &over, "--chunk", "1"])["tasks"], 5);
+    let task = master.json(&["task", "list", "--state", "completed"])["tasks"][0]["id"].as_str().unwrap().to_owned();
+    assert_eq!(cluster.leecher.ok(&["task", "result", &task]).len(), 64 + "  0\n".len());
+
+    master.ok(&["task", "submit", "hash", &over, "--wait"]);
+    let announced = eventually("the task's result is announced", || {
+        let stat = worker.json(&["provide", "stat"]);
+        stat["announced"].as_u64().filter(|announced| *announced > 0 && stat["queued"] == 0)
+    });
+    assert_eq!(announced, 1);
+}

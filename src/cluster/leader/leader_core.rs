@@ -13,7 +13,7 @@ use crate::{
     cluster::{
         SUSPENDED,
         ctx::Ctx,
-        model::{Fence, MasterInfo, MemberState, ReceiptBody, SignedSpec, TaskId, TaskSpec, TaskState},
+        model::{Fence, MasterInfo, MemberState, ReceiptBody, SignedSpec, TaskId, TaskSpec, TaskState, spec::IN_JOB},
         plan::{
             alerts::{Alerts, UnreachedMasters},
             health::{FailureDetector, HealthChange},
@@ -523,8 +523,9 @@ impl Leader {
                             let prefetches = self.sessions.get(&node).is_some_and(|session| session.runs(PREFETCHES));
                             self.prefetch.completed(node, &record.spec.kind, prefetches, boot_ms());
                         }
-                        // Submitters by RPC ask for the outcome by RPC.
-                        if self.submitted_via.remove(&id) != Some(Via::Direct) {
+                        // Submitters by RPC ask for the outcome by RPC. Of an earlier leader's tasks only jobs are known to.
+                        let in_job = record.spec.params.contains_key(IN_JOB);
+                        if self.submitted_via.remove(&id).map_or(!in_job, |via| via != Via::Direct) {
                             self.receipt(ReceiptBody::of(&record));
                         }
                     }

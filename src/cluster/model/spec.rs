@@ -33,6 +33,10 @@ pub const NEAR: &str = "ipfs-kit.near";
 /// The parameter of a task that is one of many, for which throughput counts and not latency. Its value is empty.
 pub const BULK: &str = "ipfs-kit.bulk";
 
+/// The parameter of a job's task. Its author asks a master for the outcome and the worker for the result, so neither is
+/// published. Its value is empty.
+pub(crate) const IN_JOB: &str = "ipfs-kit.job";
+
 /// A task to run. Its hash is the task's id, so a spec that arrives twice is one task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -389,6 +389,20 @@ fn a_stalling_provider_delays_no_fetch_and_ranks_last_in_the_next() {
 }
 
 #[test]
+fn only_peers_that_have_delivered_are_waited_for_before_a_search() {
+    let mut sim = Sim::new(&[Behavior::Honest], 1);
+    let first = sim.client.open(cid(0));
+    sim.want_all(first, 0..1);
+    assert!(!sim.client.may_deliver(first), "an unknown peer may never answer");
+    sim.run(ms(100));
+    let second = sim.client.open(cid(1));
+    sim.want_all(second, 1..2);
+    assert!(sim.client.may_deliver(second));
+    sim.run(ms(100));
+    assert!(sim.client.is_waiting(second) && !sim.client.may_deliver(second), "it has refused the block");
+}
+
+#[test]
 fn a_late_block_is_hedged_after_the_peers_own_p95_not_after_a_timeout() {
     let mut sim = Sim::new(&[Behavior::Honest; 2], 100);
     sim.nodes[1].delay = ms(8);

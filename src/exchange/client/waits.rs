@@ -36,6 +36,16 @@ impl BitswapClient {
         self.sessions.len()
     }
 
+    /// Whether a peer may still deliver a block of the session: one that has a request for it, or one that has delivered
+    /// before and has not refused it. Unknown peers do not count, since many never answer a want-have.
+    pub(crate) fn may_deliver(&self, id: SessionId) -> bool {
+        let is_proven = |id: &PeerId| self.peers.get(id).is_some_and(|peer| !peer.is_unproven());
+        let wanted = self.sessions.get(&id).into_iter().flat_map(|session| &session.wants);
+        wanted.filter_map(|cid| self.wants.get(cid)).any(|want| {
+            !want.requests.is_empty() || want.sent_to.iter().any(|id| !want.refused.contains(id) && is_proven(id))
+        })
+    }
+
     /// When a block last came closer: the session got another one, or a peer with which the block waits for its turn
     /// answered a request. Peers that have refused or skipped requests do not count, since they may never send it.
     pub(crate) fn last_progress(&self, id: SessionId, cid: &Cid) -> Option<Instant> {

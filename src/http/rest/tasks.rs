@@ -286,8 +286,16 @@ pub async fn status(State(node): State<Node>, params: Params) -> Result<axum::Js
         None => cluster.task(id).await?,
         Some(after) => cluster.task_change(id, after, event_limit(&params)?).await?,
     };
+    hint_result(&node, &record);
     let waiting = if record.state.is_final() { None } else { cluster.task_waits(record.id).await? };
     Ok(axum::Json(TaskReport { waiting, ..record.into() }))
+}
+
+/// Makes a fetch of the task's result ask its worker first.
+fn hint_result(node: &Node, task: &TaskRecord) {
+    if let (Some(result), Some(worker)) = (&task.result, task.worker) {
+        node.content().hint(result, worker);
+    }
 }
 
 /// A page of the tasks in one state, in several or in all.
@@ -389,6 +397,7 @@ pub async fn result(State(node): State<Node>, params: Params) -> Result<Response
     let task = node.online()?.cluster.task(id(&params)?).await?;
     let missing = || HttpError::new(Kind::NotFound, format!("task {} has no result: it is {}", task.id, task.state));
     let cid = task.result.filter(|_| task.state == TaskState::Completed).ok_or_else(missing)?;
+    hint_result(&node, &task);
     let content = node.content().with_timeout(params.timeout()?.unwrap_or(RECEIPT_LIMIT));
     let bytes = Box::pin(content.cat(cid, None).map_err(HttpError::from));
     reply::stream(StreamType::Bytes, params.trailers, bytes).await

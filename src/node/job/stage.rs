@@ -20,7 +20,7 @@ use crate::{
         Cluster, ClusterError, MemberStatus, ReceiptBody, TaskId, TaskState, Via,
         model::{
             MemberState,
-            spec::{BULK, NEAR},
+            spec::{BULK, IN_JOB, NEAR},
         },
     },
     dag::read::DirEntry,
@@ -171,6 +171,7 @@ impl<'a> Stage<'a> {
 
     async fn run_in_cluster(&self, input: Cid, near: Option<Cid>) -> Result<(Option<TaskId>, Ended), JobError> {
         let (cluster, mut params) = (&self.node.online()?.cluster, self.job.params.clone());
+        params.insert(IN_JOB.into(), String::new());
         if let Some(near) = near {
             params.entry(NEAR.into()).or_insert_with(|| near.to_string());
         }

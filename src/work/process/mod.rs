@@ -203,7 +203,8 @@ fn printable(text: &str) -> String {
 async fn add_output(folder: &Folder, context: &TaskContext) -> Result<TaskResult, WorkError> {
     let options = AddOptions { pin: false, hidden: true, hold: Some(context.owner.clone()), ..AddOptions::default() };
     let path = folder.output();
-    let added = context.content.add_path(&path, true, options).boxed().await?;
+    // Offline, because the runner announces the result.
+    let added = context.content.offline().add_path(&path, true, options).boxed().await?;
     Ok(TaskResult { cid: Some(added.cid), bytes: added.size })
 }
 

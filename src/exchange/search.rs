@@ -1,0 +1,127 @@
+//! The provider search of a session: takes candidates from routing, connects to them, and adds them to the session.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+
+use super::{client::SessionId, service::Inner};
+use crate::{
+    base::{Cid, time},
+    routing::{Candidate, CandidateSource, Observation},
+};
+
+/// Concurrent dials of one provider search.
+const DIALS: usize = 8;
+/// With more sessions than this, connected peers get a head start on a search.
+const MANY_SESSIONS: usize = 8;
+/// A head start is checked at this interval, at most this often.
+const HEAD_START: (Duration, u32) = (Duration::from_millis(50), 20);
+/// Most provider candidates stored per session, for [`Session::found`](super::Session::found).
+const FOUND: usize = 64;
+/// How often a provider search checks that its session still wants blocks.
+const WANTED_EVERY: Duration = Duration::from_millis(250);
+
+/// Searches providers for a session and connects to them; ends early when the session wants no more blocks.
+pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
+    let repeated = inner.fetching().client.report(session).searches > 1;
+    let many = inner.fetching().client.open_sessions() > MANY_SESSIONS;
+    let mut candidates = if repeated {
+        inner.net.peers().want_more();
+        inner.routing.find(&cid)
+    } else if !inner.routing.hints(&cid).is_empty() {
+        inner.routing.find_gated(&cid, head_start(inner.clone(), session).boxed())
+    } else if !many || head_start(inner.clone(), session).await {
+        inner.routing.find(&cid)
+    } else {
+        return inner.with_client(|client, now| client.search_done(session, now));
+    };
+    let mut dials = FuturesUnordered::new();
+    let mut open = true;
+    let mut look = tokio::time::interval(WANTED_EVERY);
+    while open || !dials.is_empty() {
+        tokio::select! {
+            _ = look.tick() => if !inner.is_waiting(session) {
+                return;
+            },
+            candidate = candidates.recv(), if open && dials.len() < DIALS => match candidate {
+                Some(candidate) => {
+                    if !inner.take_candidate(session, &candidate) {
+                        return;
+                    }
+                    // A peer that only delivered other blocks before gets a want-have like the rest.
+                    if candidate.source == CandidateSource::Connected {
+                        continue;
+                    }
+                    if inner.net.peers().is_connected(&candidate.peer) {
+                        inner.with_client(|client, now| client.provider(session, candidate.peer, now));
+                    } else {
+                        let peers = inner.net.peers().clone();
+                        dials.push(async move {
+                            (candidate.peer, peers.reach(candidate.peer, candidate.addrs).await)
+                        });
+                    }
+                }
+                None => open = false,
+            },
+            Some((peer, dialled)) = dials.next(), if !dials.is_empty() => match dialled {
+                Ok(()) => {
+                    // The connection's event may not have been processed yet.
+                    inner.joined(peer);
+                    inner.with_client(|client, now| client.provider(session, peer, now));
+                }
+                Err(error) => {
+                    tracing::debug!(%peer, %error, "a provider could not be reached");
+                    inner.routing.note(peer, Observation::DialFailed);
+                }
+            },
+        }
+    }
+    inner.with_client(|client, now| client.search_done(session, now));
+}
+
+/// Waits while a peer that was asked may still deliver; returns whether the session wants blocks then. A lookup in the DHT
+/// asks twenty servers, which costs many times as much as a small block.
+async fn head_start(inner: Arc<Inner>, session: SessionId) -> bool {
+    for _ in 0..HEAD_START.1 {
+        tokio::time::sleep(HEAD_START.0).await;
+        let fetching = inner.fetching();
+        if !fetching.client.is_waiting(session) {
+            return false;
+        }
+        if !fetching.client.may_deliver(session) {
+            break;
+        }
+    }
+    true
+}
+
+impl Inner {
+    /// Whether the session wants blocks; if not, its search is marked as done.
+    fn is_waiting(&self, session: SessionId) -> bool {
+        let mut fetching = self.fetching();
+        let waiting = fetching.client.is_waiting(session);
+        if !waiting {
+            fetching.client.search_done(session, time::now());
+        }
+        waiting
+    }
+
+    /// Records a provider candidate; false when the session wants no more blocks.
+    fn take_candidate(&self, session: SessionId, candidate: &Candidate) -> bool {
+        if !self.is_waiting(session) {
+            return false;
+        }
+        let mut fetching = self.fetching();
+        let found = fetching.found.entry(session).or_default();
+        if found.len() < FOUND && !found.contains(candidate) {
+            let provides =
+                |known: &Candidate| known.peer == candidate.peer && known.source != CandidateSource::Connected;
+            let new = provides(candidate) && !found.iter().any(provides);
+            found.push(candidate.clone());
+            if new {
+                fetching.client.provider_found(session);
+            }
+        }
+        true
+    }
+}
