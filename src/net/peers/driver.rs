@@ -200,7 +200,7 @@ impl Driver {
                 }
                 self.book.set_own(self.state.listen_addrs());
             }
-            SwarmEvent::ListenerError { error, .. } => self.refusals.note_accept_failed(&error),
+            SwarmEvent::ListenerError { error, .. } => self.refusals.note_accept_failed(error),
             _ => {}
         }
     }
