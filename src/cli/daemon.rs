@@ -134,9 +134,9 @@ fn join_from_settings(config: &Config) -> Result<Join, Failure> {
 /// The log filter, with fewer messages of libraries.
 fn filter(level: &str) -> String {
     match level {
-        "error" => "error".to_owned(),
+        "error" => "error,yamux=off".to_owned(),
         level => format!(
-            "{level},libp2p=warn,libp2p_autonat=error,libp2p_gossipsub=error,openraft=error,quinn_proto=error,quinn_udp=error,sled=warn"
+            "{level},libp2p=warn,libp2p_autonat=error,libp2p_gossipsub=error,openraft=error,quinn_proto=error,quinn_udp=error,sled=warn,yamux=off"
         ),
     }
 }
@@ -320,4 +320,21 @@ fn ignores_hangup() -> bool {
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
     ignored & 1 << (SignalKind::hangup().as_raw_value() - 1) != 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// yamux has a warning for a peer that goes away, and an error for each that breaks its protocol.
+    #[test]
+    fn peers_cannot_fill_the_log_through_the_multiplexer() {
+        for level in ["error", "warn", "info"] {
+            let log = tracing_subscriber::fmt().with_env_filter(filter(level)).finish();
+            tracing::subscriber::with_default(log, || {
+                assert!(tracing::enabled!(target: "ipfs_kit::net", tracing::Level::ERROR));
+                assert!(!tracing::enabled!(target: "yamux::connection", tracing::Level::ERROR), "{level}");
+            });
+        }
+    }
 }
