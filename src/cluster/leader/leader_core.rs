@@ -248,7 +248,7 @@ impl Leader {
     fn read_state(&mut self) -> Result<(), StateError> {
         let now = boot_ms();
         let state = self.raft.state().clone();
-        self.submitted_via.clear();
+        self.submitted_via.retain(|task, _| state.task(task).is_ok_and(|r| r.is_none_or(|r| !r.state.is_final())));
         self.deadlines.clear();
         // Attempts whose end was missed must not count as load for ever.
         self.leases = Leases::default();

@@ -46,3 +46,47 @@ async fn publish(ctx: Arc<Ctx>, mut queue: mpsc::Receiver<ReceiptBody>) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::BTreeMap, time::Duration};
+
+    use crate::cluster::{
+        Via,
+        leader::leader_core::Leader,
+        model::{TaskState, spec::IN_JOB},
+        state::{Command, Event},
+        tests::Node,
+    };
+
+    /// Every member verifies a receipt on the topic, and submitters by RPC do not read it.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn after_a_reload_only_tasks_that_may_have_been_gossiped_get_receipts() {
+        const LIMIT: Duration = Duration::from_secs(60);
+        let master = Node::start().await;
+        master.cluster.init().await.unwrap();
+        let ctx = master.cluster.ctx().unwrap();
+        let (bodies, mut receipts) = tokio::sync::mpsc::channel(1);
+        let mut leader = Leader::new(ctx.clone(), bodies);
+        leader.ready = true;
+        // `None` is a task that an earlier leader has accepted.
+        let cases = [(Some(Via::Direct), false, false), (Some(Via::Gossip), true, true)];
+        for (via, in_job, gossiped) in cases.into_iter().chain([(None, true, false), (None, false, true)]) {
+            // It stays pending.
+            let mut params = BTreeMap::from([("ipfs-kit.needs".to_owned(), "absent".to_owned())]);
+            params.extend(in_job.then(|| (IN_JOB.to_owned(), String::new())));
+            let id = master.cluster.submit("noop", None, params, Via::Direct, LIMIT).await.unwrap().id;
+            leader.submitted_via.extend(via.map(|via| (id, via)));
+            leader.reload();
+            ctx.propose_one(Command::Cancel { task: id }, LIMIT).await.unwrap();
+            leader.handle_event(Event::TaskEnded { id, state: TaskState::Cancelled, attempt: None });
+            assert_eq!(receipts.try_recv().is_ok(), gossiped, "{via:?}, in a job: {in_job}");
+
+            leader.submitted_via.insert(id, Via::Direct);
+            leader.reload();
+            assert!(leader.submitted_via.is_empty(), "a task whose end was missed is forgotten");
+        }
+        drop(leader);
+        master.stop().await;
+    }
+}
