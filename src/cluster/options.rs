@@ -4,7 +4,11 @@ use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use tokio_util::sync::CancellationToken;
 
-use crate::{base::Cid, net::Net, store::Repo};
+use crate::{
+    base::{Cid, PeerId},
+    net::Net,
+    store::Repo,
+};
 
 use super::{
     model::{Fence, Outcome, TaskId, TaskSpec},
@@ -78,6 +82,11 @@ pub trait DataPlane: Send + Sync + 'static {
     fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), String>> {
         let _ = (owner, cid);
         Box::pin(async { Err("this node stores no content".into()) })
+    }
+
+    /// Names a member that has `cid`, before [`DataPlane::keep`] is called for it.
+    fn hint(&self, cid: Cid, holder: PeerId) {
+        let _ = (cid, holder);
     }
 
     /// Sets how many bytes a second [`DataPlane::keep`] may fetch in all; 0 is no limit.

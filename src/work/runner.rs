@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Registry, TaskContext, TaskResult, WorkError, process, suspension::Suspensions};
 use crate::{
-    base::{Cid, pace::Pace, time},
+    base::{Cid, PeerId, pace::Pace, time},
     cluster::{
         Assignment, BoxFuture, ClusterId, DataPlane, Fence, Outcome, SUSPENDED, TaskId, TaskOutcome, TaskOutput,
         TaskSpec,
@@ -285,6 +285,10 @@ impl DataPlane for TaskRunner {
 
     fn output(&self, task: TaskId, fence: Fence, offset: u64, wait: Duration) -> BoxFuture<'static, TaskOutput> {
         Box::pin(process::printed(self.content.repo().dir().to_owned(), task, fence, offset, wait))
+    }
+
+    fn hint(&self, cid: Cid, holder: PeerId) {
+        self.content.hint(&cid, holder);
     }
 
     fn set_copy_rate(&self, rate: u64) {

@@ -9,7 +9,7 @@ use std::{
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 
 use crate::{
-    base::{Cid, random, time},
+    base::{Cid, PeerId, random, time},
     cluster::{
         ClusterError,
         ctx::Ctx,
@@ -66,10 +66,18 @@ fn pin_of(owner: &str) -> Option<PinId> {
     Some(PinId(bytes.try_into().ok()?))
 }
 
+/// The content of a pin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Root {
+    cid: Cid,
+    /// The worker that has made it, if it is a result. Those of jobs are not announced.
+    source: Option<PeerId>,
+}
+
 /// A pin that is not copied yet.
 #[derive(Debug)]
 struct Missing {
-    cid: Cid,
+    root: Root,
     failures: u32,
     reason: Option<String>,
     /// When it may be tried, in milliseconds since boot.
@@ -92,8 +100,8 @@ struct Replicas {
 }
 
 impl Replicas {
-    fn add(&mut self, pin: PinId, cid: Cid) {
-        let new = Missing { cid, failures: 0, reason: None, next_ms: 0, running: false, unpinned: false };
+    fn add(&mut self, pin: PinId, root: Root) {
+        let new = Missing { root, failures: 0, reason: None, next_ms: 0, running: false, unpinned: false };
         if !self.missing.contains_key(&pin) {
             self.queue.insert((new.next_ms, pin));
         }
@@ -146,13 +154,13 @@ impl Replicas {
     }
 
     /// The next copies to make, while `running` are being made.
-    fn due(&mut self, running: usize, now_ms: u64) -> Vec<(PinId, Cid)> {
+    fn due(&mut self, running: usize, now_ms: u64) -> Vec<(PinId, Root)> {
         let due = self.queue.extract_if(..=(now_ms, PinId([u8::MAX; 32])), |_| true);
         let mut out = Vec::new();
         for (_, pin) in due.take(PARALLEL.saturating_sub(running)) {
             let Some(missing) = self.missing.get_mut(&pin) else { continue };
             missing.running = true;
-            out.push((pin, missing.cid));
+            out.push((pin, missing.root));
         }
         out
     }
@@ -202,7 +210,10 @@ pub async fn run(ctx: Arc<Ctx>) {
     // Blocks may have been lost while the daemon was stopped.
     let mut auditing = audit::now(&ctx, OWNERS);
     loop {
-        for (pin, cid) in replicas.due(copying.len(), now_ms()) {
+        for (pin, Root { cid, source }) in replicas.due(copying.len(), now_ms()) {
+            if let Some(source) = source {
+                ctx.data.hint(cid, source);
+            }
             let kept = ctx.data.keep(owner(&pin), cid);
             copying.push(Box::pin(async move { (pin, kept.await) }));
         }
@@ -258,7 +269,7 @@ async fn copy_again(ctx: &Ctx, replicas: &mut Replicas, incomplete: Vec<(String,
         if let Some(pin) = pin_of(&owner)
             && !ctx.data.kept(owner).await.is_empty()
         {
-            replicas.add(pin, cid);
+            replicas.add(pin, Root { cid, source: None });
             copies += 1;
         }
     }
@@ -341,8 +352,8 @@ async fn read_group(ctx: &Arc<Ctx>, replicas: &mut Replicas, of: Group, version:
             ctx.data.drop_copy(owner(pin)).await;
         }
     }
-    for (pin, cid) in pins.into_iter().filter(|(pin, _)| !known.contains(pin)) {
-        replicas.add(pin, cid);
+    for (pin, root) in pins.into_iter().filter(|(pin, _)| !known.contains(pin)) {
+        replicas.add(pin, root);
     }
     Ok(())
 }
@@ -353,7 +364,7 @@ async fn read_pins(
     group: Group,
     since: u64,
     version: u64,
-) -> Result<(BTreeMap<PinId, Cid>, usize), ClusterError> {
+) -> Result<(BTreeMap<PinId, Root>, usize), ClusterError> {
     let (mut pins, mut scanned, mut after) = (BTreeMap::new(), 0, None);
     loop {
         let request = RpcRequest::Pins { group: Some(group), since, after };
@@ -363,7 +374,8 @@ async fn read_pins(
         if page.applied < version {
             return Err(ClusterError::Busy { what: "a master that has yet to apply the newest pins" });
         }
-        pins.extend(page.pins);
+        let sources = BTreeMap::from_iter(page.sources);
+        pins.extend(page.pins.into_iter().map(|(pin, cid)| (pin, Root { cid, source: sources.get(&pin).copied() })));
         scanned += page.scanned as usize;
         after = page.next;
         if after.is_none() {
@@ -376,16 +388,19 @@ async fn read_pins(
 mod tests {
     use super::*;
 
+    fn root() -> Root {
+        Root { cid: Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(b"x").unwrap()), source: None }
+    }
+
     #[test]
     fn failed_copies_are_tried_again_ever_later() {
-        let cid = Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(b"x").unwrap());
         let (pin, mut replicas) = (PinId([7; 32]), Replicas::default());
         assert_eq!(pin_of(&owner(&pin)), Some(pin));
         assert!(owner(&pin).starts_with(&group_prefix(Group::of(&pin))));
-        replicas.add(pin, cid);
+        replicas.add(pin, root());
         let mut now = 0;
         for (nth, pause) in [5_000, 10_000, 20_000].into_iter().enumerate() {
-            assert_eq!(replicas.due(0, now), [(pin, cid)]);
+            assert_eq!(replicas.due(0, now), [(pin, root())]);
             assert!(replicas.due(0, now).is_empty(), "it is running");
             replicas.done(&pin, Err("no provider".into()), now, 0.0);
             assert_eq!(replicas.next_try(now), Duration::from_millis(pause), "failure {nth}");
@@ -407,15 +422,14 @@ mod tests {
 
     #[test]
     fn a_pin_that_is_removed_and_added_while_it_is_copied_keeps_its_copy() {
-        let cid = Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(b"x").unwrap());
         let (pin, mut replicas) = (PinId([7; 32]), Replicas::default());
         for (again, dropped) in [(false, true), (true, false)] {
-            replicas.add(pin, cid);
+            replicas.add(pin, root());
             assert_eq!(replicas.due(0, 0).len(), 1);
             replicas.remove(&pin);
             assert_eq!((replicas.report(), replicas.missing_in(Group::of(&pin)).len()), (ReplicaReport::default(), 0));
             if again {
-                replicas.add(pin, cid);
+                replicas.add(pin, root());
             }
             assert!(replicas.due(0, 0).is_empty(), "one copy at a time");
             assert_eq!(replicas.done(&pin, Ok(()), 0, 0.0), dropped);

@@ -115,6 +115,11 @@ pub fn pins(side: &MasterSide, of: Option<Group>, since: u64, after: Option<PinI
         page.scanned += 1;
         if pin.index > since {
             page.pins.push((id, pin.cid));
+            if let (Some(_), Some(node)) = (pin.task, pin.holders.first()) {
+                let gone = [MemberState::Lost, MemberState::Removed];
+                let worker = state.member(*node).map_err(storage)?.filter(|member| !gone.contains(&member.state));
+                page.sources.extend(worker.map(|member| (id, member.peer)));
+            }
         }
     }
     Ok(page)

@@ -68,6 +68,9 @@ pub struct HeldGroups {
 pub struct PinsPage {
     /// Ids and roots.
     pub pins: Vec<(PinId, Cid)>,
+    /// Of those that are results of tasks, the workers that have made them, unless they are lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sources: Vec<(PinId, PeerId)>,
     /// How many pins were looked at, unchanged ones too.
     pub scanned: u32,
     /// Where the next page begins; `None` at the end.

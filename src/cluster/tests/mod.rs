@@ -37,7 +37,7 @@ use super::{
     *,
 };
 use crate::{
-    base::{HasKind, Kind, frame, random, time},
+    base::{HasKind, Kind, PeerId, frame, random, time},
     net::{Class, MemoryDhtStore, Net, NetOptions},
     store::{Repo, StoreOptions},
 };
@@ -57,6 +57,8 @@ struct CountingDataPlane {
     copies: Mutex<BTreeMap<String, Cid>>,
     /// The copies that have lost blocks, until they are made again.
     incomplete: Mutex<BTreeMap<String, Cid>>,
+    /// The last hint for each CID.
+    hints: Mutex<BTreeMap<Cid, PeerId>>,
     /// Whether copies fail.
     broken: AtomicBool,
     left: AtomicUsize,
@@ -74,6 +76,7 @@ impl Default for CountingDataPlane {
             stall_after: AtomicUsize::new(usize::MAX),
             copies: Mutex::default(),
             incomplete: Mutex::default(),
+            hints: Mutex::default(),
             broken: AtomicBool::new(false),
             left,
         }
@@ -136,6 +139,10 @@ impl DataPlane for CountingDataPlane {
             self.copies.lock().unwrap().insert(owner, cid);
         }
         Box::pin(async move { if broken { Err("no provider".into()) } else { Ok(()) } })
+    }
+
+    fn hint(&self, cid: Cid, holder: PeerId) {
+        self.hints.lock().unwrap().insert(cid, holder);
     }
 
     fn drop_copy(&self, owner: String) -> BoxFuture<'static, ()> {

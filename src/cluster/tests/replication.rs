@@ -302,3 +302,20 @@ async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
         node.stop().await;
     }
 }
+
+/// The results of a job are not announced, and not all members of a large cluster are connected.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_copies_a_result_is_told_which_worker_has_it() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    master.cluster.set_setting("tasks.copy_results", "1").await.unwrap();
+    let maker = Node::with_kinds(&["echo"]).await.join(&master, Role::Worker).await;
+    let copier = Node::joined(&master, Role::Worker).await;
+    master.cluster.pin_add(vec![cid(1)]).await.unwrap();
+    master.cluster.submit("echo", Some(cid(2)), BTreeMap::new(), Via::Gossip, TIMEOUT).await.unwrap();
+    poll("both are copied", async || (holds(&copier, &cid(1)) && holds(&copier, &cid(2))).then_some(())).await;
+    assert_eq!(*copier.data.hints.lock().unwrap(), BTreeMap::from([(cid(2), maker.net.local_peer())]));
+    for node in [copier, maker, master] {
+        node.stop().await;
+    }
+}
