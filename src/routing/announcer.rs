@@ -99,6 +99,9 @@ pub(super) trait ProviderPublisher: Clone + Send + Sync + 'static {
     /// Whether no DHT peer is known.
     fn is_alone(&self) -> bool;
 
+    /// The size of the routing table.
+    fn servers(&self) -> usize;
+
     /// Publishes this node as provider of multihashes; returns how many peers stored each record.
     fn publish(&self, keys: Vec<Vec<u8>>) -> impl Future<Output = Result<Vec<usize>, NetError>> + Send;
 }
@@ -106,6 +109,10 @@ pub(super) trait ProviderPublisher: Clone + Send + Sync + 'static {
 impl ProviderPublisher for Dht {
     fn is_alone(&self) -> bool {
         Dht::is_alone(self)
+    }
+
+    fn servers(&self) -> usize {
+        self.routing_table_size()
     }
 
     async fn publish(&self, keys: Vec<Vec<u8>>) -> Result<Vec<usize>, NetError> {
@@ -191,7 +198,7 @@ pub(super) async fn announcer(
         // Without DHT peers only the local record is written, which can wait until no add or pin is running.
         while (quiet || !alone)
             && (alone || recent.len() < MAX_ACTIVE)
-            && let Some(cids) = queue.pop_together()
+            && let Some(cids) = queue.pop_together(publisher.servers())
         {
             active.push(publish(publisher.clone(), cids));
             recent.extend((!alone).then(|| tokio::time::sleep(PACE)));
@@ -209,6 +216,10 @@ pub(super) async fn announcer(
             // after the first are received in a batch.
             Some(cid) = intake.recv(), if quiet || !alone => {
                 owed |= !queue.push(cid);
+                // A burst stays together.
+                while !alone && let Ok(cid) = intake.try_recv() {
+                    owed |= !queue.push(cid);
+                }
                 quiet = false;
             }
             () = tokio::time::sleep(QUIET), if !quiet => {
@@ -308,6 +319,10 @@ mod tests {
     }
 
     impl ProviderPublisher for MockPublisher {
+        fn servers(&self) -> usize {
+            200
+        }
+
         fn is_alone(&self) -> bool {
             self.alone.load(Ordering::Relaxed)
         }
@@ -370,6 +385,10 @@ mod tests {
     struct CountingPublisher(mpsc::Sender<usize>);
 
     impl ProviderPublisher for CountingPublisher {
+        fn servers(&self) -> usize {
+            40
+        }
+
         fn is_alone(&self) -> bool {
             false
         }
@@ -404,10 +423,29 @@ mod tests {
         tasks.stop();
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_burst_of_cids_is_one_announcement_in_a_small_dht() {
+        let (sizes, mut published) = mpsc::channel(64);
+        let (announce, intake) = mpsc::channel(64);
+        let (_events, events) = broadcast::channel(1);
+        let (_roots, roots) = watch::channel(None);
+        for n in 0..10 {
+            announce.try_send(*Block::new(Codec::Raw, Hash::Sha2_256, vec![n]).unwrap().cid()).unwrap();
+        }
+        let tasks = Tasks::new();
+        tasks.spawn("announce", announcer(CountingPublisher(sizes), events, intake, roots, progress()));
+        assert_eq!(published.recv().await, Some(10));
+        tasks.stop();
+    }
+
     #[derive(Clone)]
     struct SlowPublisher(mpsc::Sender<Vec<u8>>);
 
     impl ProviderPublisher for SlowPublisher {
+        fn servers(&self) -> usize {
+            200
+        }
+
         fn is_alone(&self) -> bool {
             false
         }

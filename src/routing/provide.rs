@@ -14,8 +14,10 @@ pub const REANNOUNCE: Duration = Duration::from_secs(12 * 3600);
 /// Most concurrent announcements.
 pub const MAX_ACTIVE: usize = 8;
 
-/// So many CIDs are announced together, which saves most of their lookups.
-const MIN_TOGETHER: usize = 32;
+/// The CIDs of one region of the DHT share its lookups, but a region takes more lookups than one CID. So CIDs are announced
+/// together from one for this many servers in the routing table, and always from [`ALWAYS_TOGETHER`].
+const SERVERS_PER_CID: usize = 5;
+const ALWAYS_TOGETHER: usize = 32;
 
 const BACKOFF: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(300) };
 /// After this many failures in a row a CID is left to the next reprovide.
@@ -87,12 +89,12 @@ impl ProvideQueue {
         Some(cid)
     }
 
-    /// The next CIDs to announce together: one, or all that are ready when they are many. Their results go to
-    /// [`ProvideQueue::done_together`].
-    pub fn pop_together(&mut self) -> Option<Vec<Cid>> {
+    /// The next CIDs to announce together: one, or all that are ready when they are many for a routing table of so many
+    /// `servers`. Their results go to [`ProvideQueue::done_together`].
+    pub fn pop_together(&mut self, servers: usize) -> Option<Vec<Cid>> {
         let first = self.pop()?;
         let mut all = vec![first];
-        if self.ready.len() + 1 >= MIN_TOGETHER {
+        if self.ready.len() + 1 >= ALWAYS_TOGETHER.min(servers / SERVERS_PER_CID) {
             all.extend(self.ready.drain(..));
         }
         Some(all)
@@ -167,15 +169,16 @@ mod tests {
     #[test]
     fn many_keys_are_announced_together() {
         let (mut q, now) = (ProvideQueue::new(), time::now());
-        (0..MIN_TOGETHER as u32 - 1).for_each(|n| assert!(q.push(cid(n))));
-        assert_eq!(q.pop_together().unwrap().len(), 1);
+        (0..ALWAYS_TOGETHER as u32 - 1).for_each(|n| assert!(q.push(cid(n))));
+        assert_eq!(q.pop_together(200).unwrap().len(), 1);
         (100..1000).for_each(|n| assert!(q.push(cid(n))));
-        let all = q.pop_together().unwrap();
-        assert_eq!(all.len(), MIN_TOGETHER - 2 + 900);
+        let all = q.pop_together(200).unwrap();
+        assert_eq!(all.len(), ALWAYS_TOGETHER - 2 + 900);
         q.done_together(all.into_iter().enumerate().map(|(n, cid)| (cid, n > 2)).collect(), now, 0.0);
         assert_eq!((q.len(), q.active), (4, 1));
         q.hurry();
-        assert_eq!(q.pop_together().unwrap().len(), 1);
+        assert_eq!(q.pop_together(200).unwrap().len(), 1);
+        assert_eq!(q.pop_together(10).unwrap().len(), 2, "a small DHT is one region");
     }
 
     #[test]
