@@ -14,8 +14,10 @@ use crate::{
 const DIALS: usize = 8;
 /// With more sessions than this, connected peers get a head start on a search.
 const MANY_SESSIONS: usize = 8;
-/// A head start is checked at this interval, at most this often.
-const HEAD_START: (Duration, u32) = (Duration::from_millis(50), 20);
+/// A head start lasts this long; and up to the second time while the first block waits behind others that do arrive.
+const HEAD_START: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+/// A head start is checked at this interval.
+const HEAD_START_STEP: Duration = Duration::from_millis(50);
 /// Most provider candidates stored per session, for [`Session::found`](super::Session::found).
 const FOUND: usize = 64;
 /// How often a provider search checks that its session still wants blocks.
@@ -82,17 +84,18 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
 /// Waits while a peer that was asked may still deliver; returns whether the session wants blocks then. A lookup in the DHT
 /// asks twenty servers, which costs many times as much as a small block.
 async fn head_start(inner: Arc<Inner>, session: SessionId) -> bool {
-    for _ in 0..HEAD_START.1 {
-        tokio::time::sleep(HEAD_START.0).await;
-        let fetching = inner.fetching();
-        if !fetching.client.is_waiting(session) {
+    let began = time::now();
+    loop {
+        tokio::time::sleep(HEAD_START_STEP).await;
+        let client = &inner.fetching().client;
+        if !client.is_waiting(session) {
             return false;
         }
-        if !fetching.client.may_deliver(session) {
-            break;
+        let since = client.first_block_progress(session).map_or(began, |at| at.max(began));
+        if !client.may_deliver(session) || time::now() >= (since + HEAD_START.0).min(began + HEAD_START.1) {
+            return true;
         }
     }
-    true
 }
 
 impl Inner {

@@ -519,3 +519,22 @@ fn a_new_peer_gets_pending_wants_at_once() {
     sim.run(ms(30));
     assert_eq!(sim.from(1), 1);
 }
+
+#[test]
+fn a_session_that_waits_for_its_turn_at_a_provider_needs_no_search_yet() {
+    let mut sim = Sim::new(&[Behavior::Honest], 200);
+    sim.nodes[0].rate = 10e6;
+    let mut open = |n| {
+        let session = sim.client.open(cid(n));
+        sim.client.provider(session, sim.nodes[0].id, sim.now);
+        sim.want_all(session, n..n + 1);
+        session
+    };
+    let sessions: Vec<_> = (0..200).map(&mut open).collect();
+    let (first, last) = (sessions[0], sessions[199]);
+    assert!(sim.client.may_deliver(last), "it is behind the provider's window");
+    assert_eq!(sim.client.first_block_progress(last), None);
+    sim.run(ms(1_000));
+    assert!(sim.client.is_waiting(last) && sim.client.first_block_progress(last) > Some(sim.start + ms(900)));
+    assert_eq!(sim.client.first_block_progress(first), None);
+}

@@ -36,14 +36,22 @@ impl BitswapClient {
         self.sessions.len()
     }
 
-    /// Whether a peer may still deliver a block of the session: one that has a request for it, or one that has delivered
-    /// before and has not refused it. Unknown peers do not count, since many never answer a want-have.
+    /// Whether a peer may still deliver a block of the session: one that has a request for it or gets it when its window
+    /// has room, or one that has delivered before and has not refused it. Unknown peers do not count, since many never
+    /// answer a want-have.
     pub(crate) fn may_deliver(&self, id: SessionId) -> bool {
         let is_proven = |id: &PeerId| self.peers.get(id).is_some_and(|peer| !peer.is_unproven());
-        let wanted = self.sessions.get(&id).into_iter().flat_map(|session| &session.wants);
-        wanted.filter_map(|cid| self.wants.get(cid)).any(|want| {
-            !want.requests.is_empty() || want.sent_to.iter().any(|id| !want.refused.contains(id) && is_proven(id))
-        })
+        let Some(session) = self.sessions.get(&id) else { return false };
+        session.blocked
+            || session.wants.iter().filter_map(|cid| self.wants.get(cid)).any(|want| {
+                !want.requests.is_empty() || want.sent_to.iter().any(|id| !want.refused.contains(id) && is_proven(id))
+            })
+    }
+
+    /// When the session's first block last came closer; `None` once it has a block.
+    pub(crate) fn first_block_progress(&self, id: SessionId) -> Option<Instant> {
+        let session = self.sessions.get(&id).filter(|session| session.last_block.is_none())?;
+        session.wants.iter().filter_map(|cid| self.last_progress(id, cid)).max()
     }
 
     /// When a block last came closer: the session got another one, or a peer with which the block waits for its turn
