@@ -84,7 +84,7 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { Err("this node stores no content".into()) })
     }
 
-    /// Names a member that has `cid`, before [`DataPlane::keep`] is called for it.
+    /// Names a member that probably has `cid`, before [`DataPlane::keep`] is called for it.
     fn hint(&self, cid: Cid, holder: PeerId) {
         let _ = (cid, holder);
     }

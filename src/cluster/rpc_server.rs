@@ -258,6 +258,7 @@ pub async fn answer(
         RpcRequest::Run { spec, wait_ms } => tasks::run(ctx, side, from, *spec, wait_ms.min(MAX_WAIT_MS)).await,
         RpcRequest::Propose(requests) => {
             from.require(Role::Master)?;
+            replication::server::note_forwarded(side, from.peer, &requests);
             propose(ctx, side, requests).await
         }
         RpcRequest::Status => status(ctx, side).await,
@@ -299,7 +300,7 @@ pub async fn answer(
             replication::server::change_pins(ctx, from, cids, add, pool).await
         }
         RpcRequest::Pins { group, since, after } => {
-            replication::server::pins(side, group, since, after).map(RpcResponse::Pins)
+            replication::server::pins(ctx, side, group, since, after).map(RpcResponse::Pins)
         }
         RpcRequest::Replicas { .. }
         | RpcRequest::PinStatus(_)
@@ -329,7 +330,7 @@ pub async fn answer(
         RpcRequest::Explain(task) => tasks::explain(side, task).await,
         RpcRequest::Replicas { report, wait_ms } => replication::server::replicas(side, from, *report, wait_ms).await,
         RpcRequest::PinStatus(cid) => replication::server::pin_status(side, cid),
-        RpcRequest::CopiesElsewhere(node) => replication::server::check_copies_elsewhere(side, node),
+        RpcRequest::CopiesElsewhere(node) => replication::server::check_copies_elsewhere(ctx, side, node),
         RpcRequest::Stopping => tasks::stopping(side, from).await,
         RpcRequest::RetryPins => {
             side.progress.retry();

@@ -4,11 +4,13 @@
 //! [`replicator`] runs on every member that can hold copies: it asks the leader for its groups, reads their pins, fetches
 //! the content and reports what is missing, which includes the damaged copies that `audit` finds. [`progress`] collects the
 //! reports, from which the leader decides the next holders (`leader/placement.rs`) of the [`groups`]. [`group`] defines groups
-//! and pools, [`superseded`] moves pins between pools, [`server`] answers the calls of members; [`Cluster`]'s methods are below.
+//! and pools, [`superseded`] moves pins between pools, `origins` says where new content is, [`server`] answers the calls of
+//! members; [`Cluster`]'s methods are below.
 
 mod audit;
 pub mod group;
 pub(super) mod groups;
+mod origins;
 pub(super) mod progress;
 pub(super) mod replicator;
 pub(super) mod server;

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use tokio::sync::watch;
@@ -22,6 +22,7 @@ use crate::{
 use super::{
     group::Group,
     groups::Groups,
+    origins::Origins,
     wire::{GroupVersion, MAX_FAILED, ReplicaReport},
 };
 
@@ -46,12 +47,17 @@ pub struct Progress {
     /// Each member's last report, with its time since boot.
     reports: Mutex<HashMap<NodeId, (u64, Arc<ReplicaReport>)>>,
     disks: Mutex<HashMap<NodeId, DiskHistory>>,
+    origins: Mutex<Origins>,
 }
 
 impl Progress {
     /// Watches the groups.
     pub fn groups(&self) -> watch::Receiver<Groups> {
         self.groups.subscribe()
+    }
+
+    pub(super) fn origins(&self) -> MutexGuard<'_, Origins> {
+        self.origins.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Has all members try failed copies again.

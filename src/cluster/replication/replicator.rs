@@ -70,7 +70,7 @@ fn pin_of(owner: &str) -> Option<PinId> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Root {
     cid: Cid,
-    /// The worker that has made it, if it is a result. Those of jobs are not announced.
+    /// The member to ask first. The DHT knows neither the results of jobs nor the files inside a folder.
     source: Option<PeerId>,
 }
 

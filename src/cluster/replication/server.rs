@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
-    base::{Cid, Kind, NodeId, Role, time},
+    base::{Cid, Kind, NodeId, PeerId, Role, time},
     cluster::{
         ClusterError,
         ctx::{Ctx, MasterSide},
@@ -12,7 +12,7 @@ use crate::{
         plan::{health::MemberHealth, placement::GROUPS},
         rpc::RpcResponse,
         settings,
-        state::{Command, PinChange, PinId, Reply, command::MAX_PIN_CHANGES},
+        state::{Command, PinChange, PinId, Reply, Request, command::MAX_PIN_CHANGES},
     },
 };
 
@@ -49,6 +49,7 @@ pub async fn change_pins(
     cids.dedup();
     if add {
         check_room(side, pool.checked()?)?;
+        side.progress.origins().adding(from.peer, side.raft.applied());
         let put = |cid: &Cid| PinChange::Put { id: pool.pin_id(cid), cid: *cid, holders: Vec::new() };
         log(ctx, cids.iter().map(put).collect()).await?;
         return Ok(RpcResponse::Done);
@@ -71,6 +72,13 @@ pub async fn change_pins(
         log(ctx, part.to_vec()).await?;
     }
     Ok(RpcResponse::Done)
+}
+
+/// Takes a master that forwards changes of pins for the origin of their content.
+pub fn note_forwarded(side: &MasterSide, from: PeerId, requests: &[Request]) {
+    if requests.iter().any(|request| matches!(request.command, Command::PinBatch { .. })) {
+        side.progress.origins().adding(from, side.raft.applied());
+    }
 }
 
 /// Logs changes in the order of their keys, in which the table takes them fastest.
@@ -97,7 +105,13 @@ fn check_room(side: &MasterSide, pool: Pool) -> Result<(), ClusterError> {
 }
 
 /// A page of the pins of a group, with the results of tasks if they are copied; or of all pins, each CID once.
-pub fn pins(side: &MasterSide, of: Option<Group>, since: u64, after: Option<PinId>) -> Result<PinsPage, ClusterError> {
+pub fn pins(
+    ctx: &Ctx,
+    side: &MasterSide,
+    of: Option<Group>,
+    since: u64,
+    after: Option<PinId>,
+) -> Result<PinsPage, ClusterError> {
     let (state, applied) = (side.raft.state(), side.raft.applied());
     let rows = match of.map(Group::bounds) {
         Some((before, last)) => state.pins_between(&after.unwrap_or(before), &last, PAGE),
@@ -115,14 +129,21 @@ pub fn pins(side: &MasterSide, of: Option<Group>, since: u64, after: Option<PinI
         page.scanned += 1;
         if pin.index > since {
             page.pins.push((id, pin.cid));
-            if let (Some(_), Some(node)) = (pin.task, pin.holders.first()) {
-                let gone = [MemberState::Lost, MemberState::Removed];
-                let worker = state.member(*node).map_err(storage)?.filter(|member| !gone.contains(&member.state));
-                page.sources.extend(worker.map(|member| (id, member.peer)));
+            if of.is_some() {
+                page.sources.extend(source(ctx, side, &pin)?.map(|peer| (id, peer)));
             }
         }
     }
     Ok(page)
+}
+
+/// The member to ask first for a pin's content: the worker of a result, or the member that has added the pin; if it is up.
+fn source(ctx: &Ctx, side: &MasterSide, pin: &PinRecord) -> Result<Option<PeerId>, ClusterError> {
+    let peer = match pin.holders.first() {
+        Some(node) => side.raft.state().member(*node).map_err(storage)?.map(|member| member.peer),
+        None => side.progress.origins().of(pin, time::unix_ms()),
+    };
+    Ok(peer.filter(|peer| *peer == ctx.peer || ctx.net.peers().is_connected(peer)))
 }
 
 /// Takes a member's report and answers with its groups, as soon as they differ from those it has read.
@@ -196,7 +217,7 @@ async fn confirm_release(
 }
 
 /// Refuses if the member may have the only copy of a pin, on the leader. A lost member cannot pass its copies on.
-pub fn check_copies_elsewhere(side: &MasterSide, node: NodeId) -> Result<RpcResponse, ClusterError> {
+pub fn check_copies_elsewhere(ctx: &Ctx, side: &MasterSide, node: NodeId) -> Result<RpcResponse, ClusterError> {
     let member = side.raft.state().member(node).map_err(storage)?;
     let Some(member) = member.filter(|member| matches!(member.state, MemberState::Alive | MemberState::Draining))
     else {
@@ -218,7 +239,7 @@ pub fn check_copies_elsewhere(side: &MasterSide, node: NodeId) -> Result<RpcResp
         };
         let mut after = None;
         loop {
-            let page = pins(side, Some(of), 0, after)?;
+            let page = pins(ctx, side, Some(of), 0, after)?;
             if let Some((_, cid)) = page.pins.iter().find(|(id, _)| !is_safe(id)) {
                 let message = format!(
                     "{peer} has the only copy of {cid}; let another worker take its copies ('ipfs-kit cluster drain \

@@ -68,7 +68,7 @@ pub struct HeldGroups {
 pub struct PinsPage {
     /// Ids and roots.
     pub pins: Vec<(PinId, Cid)>,
-    /// Of those that are results of tasks, the workers that have made them, unless they are lost.
+    /// For some pins of a group, the member to ask first: the worker of a result, or the member that has added the pin.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<(PinId, PeerId)>,
     /// How many pins were looked at, unchanged ones too.

@@ -303,19 +303,25 @@ async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
     }
 }
 
-/// The results of a job are not announced, and not all members of a large cluster are connected.
+/// The DHT knows neither the results of jobs nor the files inside a folder, and not all members are connected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_copies_a_result_is_told_which_worker_has_it() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
-    master.cluster.set_setting("tasks.copy_results", "1").await.unwrap();
-    let maker = Node::with_kinds(&["echo"]).await.join(&master, Role::Worker).await;
-    let copier = Node::joined(&master, Role::Worker).await;
-    master.cluster.pin_add(vec![cid(1)]).await.unwrap();
-    master.cluster.submit("echo", Some(cid(2)), BTreeMap::new(), Via::Gossip, TIMEOUT).await.unwrap();
-    poll("both are copied", async || (holds(&copier, &cid(1)) && holds(&copier, &cid(2))).then_some(())).await;
-    assert_eq!(*copier.data.hints.lock().unwrap(), BTreeMap::from([(cid(2), maker.net.local_peer())]));
-    for node in [copier, maker, master] {
+async fn a_member_that_copies_content_is_told_which_member_has_it() {
+    let leader = Node::start().await;
+    // Long timers prevent another election on a busy machine.
+    leader.cluster.init_with(Timing::WAN).await.unwrap();
+    leader.cluster.set_setting("tasks.copy_results", "1").await.unwrap();
+    let maker = Node::with_kinds(&["echo"]).await.join(&leader, Role::Worker).await;
+    let copier = Node::joined(&leader, Role::Worker).await;
+    let follower = Node::joined(&leader, Role::Master).await;
+    let mut expected = BTreeMap::from([(cid(0), maker.net.local_peer())]);
+    for (n, origin) in (1..).zip([&maker, &follower, &leader]) {
+        origin.cluster.pin_add(vec![cid(n)]).await.unwrap();
+        expected.insert(cid(n), origin.net.local_peer());
+    }
+    leader.cluster.submit("echo", Some(cid(0)), BTreeMap::new(), Via::Gossip, TIMEOUT).await.unwrap();
+    poll("all are copied", async || expected.keys().all(|cid| holds(&copier, cid)).then_some(())).await;
+    assert_eq!(*copier.data.hints.lock().unwrap(), expected);
+    for node in [copier, maker, follower, leader] {
         node.stop().await;
     }
 }
