@@ -37,7 +37,7 @@ const MAX_REST: Duration = Duration::from_secs(2);
 const WAIT: Duration = Duration::from_secs(10);
 /// Time limit of a call beyond its wait.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
-/// Time limit for a page of pins, about 150 kB, also on a slow link.
+/// Time limit for a page of pins, about 150 kB and twice that with sources, also on a slow link.
 const PAGE_LIMIT: Duration = Duration::from_secs(10);
 /// Pause after a failed call.
 const PAUSE: Duration = Duration::from_secs(1);
