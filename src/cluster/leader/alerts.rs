@@ -108,7 +108,8 @@ impl Leader {
             out.extend(members.iter().filter(|member| self.is_outdated(member)).map(|member| outdated(member.peer)));
             let (copies, fitness) = self.fitness_of_members(now)?;
             let min = groups.pools().iter().map(|pool| pool.copies(copies).min).fold(copies.min, usize::max);
-            out.extend(few_holders(fitness.values().filter(|is| **is != Fitness::Leaving).count(), min));
+            let able = fitness.values().filter(|is| !matches!(is, Fitness::Lost | Fitness::Leaving));
+            out.extend(few_holders(able.count(), min));
         }
         Ok(out)
     }

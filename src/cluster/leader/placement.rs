@@ -34,7 +34,7 @@ fn fitness(member: &Member, health: MemberHealth, workers: bool, delay_ms: u64, 
     match member.state {
         _ if workers && member.role == Role::Master => Fitness::Leaving,
         MemberState::Draining | MemberState::Removed => Fitness::Leaving,
-        MemberState::Lost if now_ms.saturating_sub(member.since_ms) >= delay_ms => Fitness::Leaving,
+        MemberState::Lost if now_ms.saturating_sub(member.since_ms) >= delay_ms => Fitness::Lost,
         MemberState::Alive if health == MemberHealth::Alive => Fitness::Fit,
         MemberState::Alive | MemberState::Lost => Fitness::Away,
     }

@@ -31,7 +31,9 @@ pub enum Fitness {
     Away,
     /// It cannot copy what another holder of the group has: it goes on trying, but does not count.
     Failing,
-    /// It is drained, or lost for long: its copies are made elsewhere.
+    /// It is silent for long: its copies are made elsewhere, and it stays a holder until they are.
+    Lost,
+    /// It is drained or of the wrong role: its copies are made elsewhere, as far as there are members for them.
     Leaving,
 }
 
@@ -66,7 +68,9 @@ pub fn next_holders(
         // Only when enough others have everything. Silent members may come back, so they do not lower that number.
         let able = members.values().filter(|is| matches!(is, Fitness::Fit | Fitness::Away)).take(copies.target).count();
         let others = next.iter().filter(|node| **node != dropped && is(node, Fitness::Fit) && complete(**node)).count();
-        if others >= able.max(copies.min).max(1) {
+        // No operator waits for a lost member to be empty, and it may come back with the only copy.
+        let needed = if is(&dropped, Fitness::Lost) { copies.target } else { able };
+        if others >= needed.max(copies.min).max(1) {
             next.retain(|node| *node != dropped);
         }
     } else if next.len() < copies.max && next.iter().all(|node| is(node, Fitness::Fit) && complete(*node)) {
@@ -77,11 +81,11 @@ pub fn next_holders(
     next
 }
 
-/// The holder to drop next: one that is leaving, or the one that ranks lowest if there are `too_many`.
+/// The holder to drop next: one that is leaving, one that is lost, or the one that ranks lowest if there are `too_many`.
 fn surplus(group: u8, holders: &[NodeId], members: &BTreeMap<NodeId, Fitness>, too_many: bool) -> Option<NodeId> {
-    let leaving = holders.iter().find(|node| members.get(node) == Some(&Fitness::Leaving));
+    let with = |fitness| holders.iter().find(|node| members.get(node) == Some(&fitness));
     let lowest = holders.iter().min_by_key(|node| rank(group, **node)).filter(|_| too_many);
-    leaving.or(lowest).copied()
+    with(Fitness::Leaving).or(with(Fitness::Lost)).or(lowest).copied()
 }
 
 /// The member's rank in the group. All masters have to compute the same one, so it is fixed: SplitMix64's mixing function.
@@ -187,19 +191,26 @@ mod tests {
 
     #[test]
     fn a_silent_holder_stays_when_no_member_can_replace_it() {
-        let two = BTreeMap::from([(NodeId(1), Fitness::Fit), (NodeId(2), Fitness::Away)]);
-        let holders = [NodeId(1), NodeId(2)];
-        assert!((0..=255).all(|group| next_holders(group, &holders, &two, |_| true, COPIES) == holders));
+        let [fit, silent, third] = [1, 2, 3].map(NodeId);
+        for fitness in [Fitness::Away, Fitness::Lost] {
+            let two = BTreeMap::from([(fit, Fitness::Fit), (silent, fitness)]);
+            assert!((0..=255).all(|group| settled(group, vec![fit, silent], &two, COPIES) == [fit, silent]));
+        }
+        // It does not hold up a drain, and goes when another member has its copy.
+        let mut three = BTreeMap::from([(fit, Fitness::Fit), (silent, Fitness::Lost), (third, Fitness::Leaving)]);
+        assert_eq!(settled(7, vec![fit, silent, third], &three, COPIES), [fit, silent]);
+        three.insert(third, Fitness::Fit);
+        assert_eq!(settled(7, vec![fit, silent], &three, COPIES), [fit, third]);
     }
 
     proptest! {
         #[test]
         fn no_step_gives_up_a_needed_copy(
-            fitness in prop::collection::vec(0u8..4, 1..9), held in any::<u16>(), done in any::<u16>(),
+            fitness in prop::collection::vec(0u8..5, 1..9), held in any::<u16>(), done in any::<u16>(),
             group in any::<u8>(), min in 1usize..4, more in 0usize..3, spare in 0usize..3,
         ) {
             let copies = Copies { min, target: min + more, max: min + more + spare };
-            let kinds = [Fitness::Fit, Fitness::Away, Fitness::Failing, Fitness::Leaving];
+            let kinds = [Fitness::Fit, Fitness::Away, Fitness::Failing, Fitness::Lost, Fitness::Leaving];
             let members: BTreeMap<NodeId, Fitness> =
                 (1..).map(NodeId).zip(fitness.iter().map(|kind| kinds[usize::from(*kind)])).collect();
             let bit = |bits: u16, node: NodeId| bits >> node.0 & 1 == 1;
@@ -213,6 +224,7 @@ mod tests {
                 let safe = next.iter().filter(|node| members[node] == Fitness::Fit && bit(done, **node)).count();
                 let able = members.values().filter(|is| matches!(is, Fitness::Fit | Fitness::Away)).count();
                 prop_assert!(safe >= min.max(able.min(copies.target)));
+                prop_assert!(members[*dropped[0]] != Fitness::Lost || safe >= copies.target);
             }
             settled(group, next, &members, copies);
         }

@@ -100,8 +100,8 @@ fn no_pin_falls_below_its_minimum_while_its_holders_change() {
             let worker = &mut workers[node.0 as usize];
             match rng.random_range(0..12) {
                 0 => {
-                    let states = [Fitness::Fit, Fitness::Fit, Fitness::Away, Fitness::Leaving];
-                    members.insert(node, states[rng.random_range(0..4)]);
+                    let states = [Fitness::Fit, Fitness::Fit, Fitness::Away, Fitness::Lost, Fitness::Leaving];
+                    members.insert(node, states[rng.random_range(0..states.len())]);
                 }
                 1 => worker.has_copy |= !worker.groups.is_empty(),
                 2 | 3 => {
