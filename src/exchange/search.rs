@@ -1,6 +1,9 @@
 //! The provider search of a session: takes candidates from routing, connects to them, and adds them to the session.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 
@@ -91,11 +94,15 @@ async fn head_start(inner: Arc<Inner>, session: SessionId) -> bool {
         if !client.is_waiting(session) {
             return false;
         }
-        let since = client.first_block_progress(session).map_or(began, |at| at.max(began));
-        if !client.may_deliver(session) || time::now() >= (since + HEAD_START.0).min(began + HEAD_START.1) {
+        if !client.may_deliver(session) || time::now() >= head_start_end(began, client.first_block_progress(session)) {
             return true;
         }
     }
+}
+
+/// When a head start ends, if the first block last came closer at `progress`.
+fn head_start_end(began: Instant, progress: Option<Instant>) -> Instant {
+    (progress.map_or(began, |at| at.max(began)) + HEAD_START.0).min(began + HEAD_START.1)
 }
 
 impl Inner {
@@ -126,5 +133,18 @@ impl Inner {
             }
         }
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_provider_that_keeps_delivering_other_blocks_delays_a_search_by_five_seconds_at_most() {
+        let zero = time::now();
+        let at = |seconds| zero + Duration::from_secs(seconds);
+        let ends = [None, Some(5), Some(12), Some(14), Some(60)].map(|last| head_start_end(at(10), last.map(at)));
+        assert_eq!(ends, [11, 11, 13, 15, 15].map(at));
     }
 }
