@@ -1,13 +1,14 @@
 //! Sans-IO: positions in the Kademlia key space.
 
-use sha2::{Digest, Sha256};
+use multihash_codetable::{Code, MultihashDigest};
 
 /// A position: the SHA-256 of a key, which is a multihash, a peer id or the name of a value record.
 pub(super) type KadId = [u8; 32];
 
 /// The position of a key.
 pub(super) fn kad_id(key: &[u8]) -> KadId {
-    Sha256::digest(key).into()
+    // Unlike sha2's generic code this is compiled in its own crate, which development builds optimise.
+    Code::Sha2_256.digest(key).digest().try_into().expect("SHA-256 has 32 bytes")
 }
 
 /// The distance of two positions; smaller is closer.
