@@ -4,9 +4,18 @@
 #   inspect.sh clippy                 lints all targets
 #   inspect.sh docs FOLDER FLAG…      documents the library in FOLDER, with these flags of rustdoc
 # Both see all features, and fail on a warning.
+# Clippy reads the library once, with its unit tests. The other targets get the library that `cargo test` has built, whose
+# warnings count too: only there does the compiler see that nothing but a test uses an item.
 set -eu
 if [ -z "${INSPECT:-}" ]; then
   [[ ${1:-} = clippy || (${1:-} = docs && $# -ge 2) ]] || { echo "usage: inspect.sh clippy | docs FOLDER FLAG…" >&2; exit 2; }
+  if [ "$1" = clippy ]; then
+    built=$(cargo test --locked --no-run --test integration --message-format json) || failed=1
+    warnings=$(jq -r 'select(.reason == "compiler-message").message.rendered' <<<"$built")
+    [ -z "$warnings${failed:-}" ] || { echo "$warnings" >&2; exit 1; }
+    INSPECT_LIBRARY=$(jq -r 'select(.target.name == "ipfs_kit").filenames[] | select(endswith(".rlib"))' <<<"$built")
+    export INSPECT_LIBRARY
+  fi
   INSPECT=$1 INSPECT_OUT=${2:-} INSPECT_FLAGS=${*:3} RUSTC_WORKSPACE_WRAPPER=$(realpath "$0") \
     exec cargo build --locked --all-targets --all-features
 fi
@@ -20,14 +29,14 @@ while [ $# -gt 0 ]; do
   case $1 in
   --emit=*) ;;
   --out-dir) out=$2; shift ;;
-  ipfs_kit=*.rlib) flags+=("${1%.rlib}.rmeta") ;;
+  ipfs_kit=*) flags+=("ipfs_kit=${INSPECT_LIBRARY:-}") ;;
   *) flags+=("$1") ;;
   esac
   shift
 done
-if [ "$INSPECT" = clippy ]; then
-  exec clippy-driver "${flags[@]}" --emit=dep-info,metadata --out-dir "$out" -D warnings
-elif [[ " ${flags[*]} " == *" --crate-type lib "* ]]; then
+if [[ " ${flags[*]} " != *" --crate-type lib "* ]]; then
+  [ "$INSPECT" != clippy ] || exec clippy-driver "${flags[@]}" --emit=dep-info,metadata --out-dir "$out" -D warnings
+elif [ "$INSPECT" = docs ]; then
   read -ra more <<<"$INSPECT_FLAGS"
   # Only rustdoc gets unstable features, for its JSON: setting them for the compiler would rebuild every dependency.
   RUSTC_BOOTSTRAP=1 exec rustdoc "${flags[@]}" --out-dir "$INSPECT_OUT" -D warnings "${more[@]}"
