@@ -4,7 +4,7 @@
 # FUZZ_SECONDS is the time for all targets together (600), JOBS the number of parallel targets (2), FUZZ_SEED the random seed (1):
 # with the same seed, compiler and corpus, a run tries the same inputs in the same order. New inputs go to
 # target/fuzz/found/TARGET, where the next run starts; crashing inputs go to target/fuzz/crashes, and the run prints their names.
-# Needs a C++ compiler for libFuzzer.
+# Needs a C++ compiler for libFuzzer, unless CUSTOM_LIBFUZZER_PATH names a built one.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 OUT=${CARGO_TARGET_DIR:-$PWD/target}/fuzz
