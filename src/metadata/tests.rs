@@ -11,7 +11,7 @@ use super::{record::tests::cid, sync::Members, wire::Message, *};
 use crate::{
     base::{Keypair, PeerId, Tasks, cbor, time},
     net::{MemoryDhtStore, Net, NetOptions},
-    store::StoreOptions,
+    store::{StoreError, StoreOptions},
 };
 
 pub(super) const LIMIT: Duration = Duration::from_secs(60);
@@ -167,8 +167,14 @@ impl Node {
     }
 
     async fn start_on(folder: tempfile::TempDir, space: &str) -> Node {
-        let tasks = Tasks::new();
-        let repo = Repo::open(folder.path(), StoreOptions::default()).unwrap();
+        let (tasks, began) = (Tasks::new(), time::now());
+        let repo = loop {
+            match Repo::open(folder.path(), StoreOptions::default()) {
+                // After a restart, a thread may still be storing the records of a cancelled task.
+                Err(StoreError::Locked { .. }) if began.elapsed() < LIMIT => tokio::task::yield_now().await,
+                opened => break opened.unwrap(),
+            }
+        };
         let mut options = NetOptions::new(repo.keypair().clone());
         options.kad_protocol = "/metadata/kad/1.0.0".into();
         let net = Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks).await.unwrap();

@@ -160,7 +160,8 @@ impl Node {
         storage_limit::apply(&storage, &self.inner.repo)
     }
 
-    /// Stops all services; false when they did not end within four seconds.
+    /// Stops all services; false when they did not end within four seconds. Work that they left on a blocking thread
+    /// keeps the repo locked until it is done, so a program that opens it again at once may have to retry.
     pub async fn stop(&self) -> bool {
         let began = time::now();
         if let Some(online) = &self.inner.online {
