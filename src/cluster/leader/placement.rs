@@ -99,7 +99,7 @@ impl Leader {
         }
         let (copies, mut members) = self.fitness_of_members(now)?;
         // No holder has these, so none can lose them; they must not keep the rest of their groups from moving.
-        let unavailable = side.progress.unavailable(now);
+        let unavailable = side.progress.unavailable(&members, now);
         let (complete, failing) =
             (side.progress.complete_without(&unavailable, now), side.progress.failing(&unavailable, now));
         let mut commands = Vec::new();

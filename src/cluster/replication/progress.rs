@@ -12,7 +12,7 @@ use crate::{
     cluster::{
         model::Member,
         plan::{
-            placement::Copies,
+            placement::{Copies, Fitness},
             resources::{DiskHistory, MemberResources},
         },
         state::PinId,
@@ -93,15 +93,21 @@ impl Progress {
         members.iter().filter_map(of).collect()
     }
 
-    /// The pins that every holder of their group has failed to copy.
-    pub fn unavailable(&self, now_ms: u64) -> BTreeSet<PinId> {
+    /// The pins that every holder of their group has failed to copy. A lost holder cannot report: it is left out while
+    /// another holder is leaving, which is dropped before it and has no copy to lose.
+    pub fn unavailable(&self, members: &BTreeMap<NodeId, Fitness>, now_ms: u64) -> BTreeSet<PinId> {
         let groups = self.groups.borrow();
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         let mut failed: BTreeMap<PinId, Vec<NodeId>> = BTreeMap::new();
         for (node, (_, report)) in reports.iter().filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS) {
             report.failed.iter().for_each(|(pin, _)| failed.entry(*pin).or_default().push(*node));
         }
-        failed.retain(|pin, nodes| groups.holders_since(Group::of(pin)).iter().all(|(node, _)| nodes.contains(node)));
+        let is = |node, fitness| members.get(node) == Some(&fitness);
+        failed.retain(|pin, nodes| {
+            let holders = groups.holders_since(Group::of(pin));
+            let leaving = holders.iter().any(|(node, _)| is(node, Fitness::Leaving));
+            holders.iter().all(|(node, _)| nodes.contains(node) || (leaving && is(node, Fitness::Lost)))
+        });
         failed.into_keys().collect()
     }
 

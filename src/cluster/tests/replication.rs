@@ -1,5 +1,7 @@
 //! Pins are copied to as many members as the cluster's settings say, also after members are lost or drained.
 
+use std::collections::BTreeSet;
+
 use super::*;
 use crate::cluster::replication::{PinStatus, Pool, ReplicaStatus, group::MAX_POOLS};
 
@@ -325,6 +327,38 @@ async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
     master.cluster.drain(&drained.net.local_peer().to_string(), true).await.unwrap();
     copied(&master, &pins, "only the other tries", |status| fails_at(status, &other)).await;
     for node in [drained, other, master] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_pin_that_only_a_lost_worker_has_does_not_keep_a_drained_one_a_holder() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    master.cluster.set_setting("pins.repair_delay", "0").await.unwrap();
+    let (drained, lost) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await);
+    drained.data.broken.store(true, Ordering::SeqCst);
+    let (pins, lost_peer) = ([cid(1)], lost.net.local_peer());
+    master.cluster.pin_add(pins.to_vec()).await.unwrap();
+    copied(&master, &pins, "one copy", |status| status.complete() == 1 && status.replicas.len() == 2).await;
+    lost.stop().await;
+    poll("it is lost", async || has_alert(&master, "member-lost").await.then_some(())).await;
+    let failing = async || {
+        let node = Node::start().await;
+        node.data.broken.store(true, Ordering::SeqCst);
+        node.join(&master, Role::Worker).await
+    };
+    let (one, two) = (failing().await, failing().await);
+    master.cluster.drain(&drained.net.local_peer().to_string(), true).await.unwrap();
+    let expected = BTreeSet::from([lost_peer, one.net.local_peer(), two.net.local_peer()]);
+    let moved = |status: &PinStatus| status.replicas.iter().map(|copy| copy.peer).collect::<BTreeSet<_>>() == expected;
+    copied(&master, &pins, "the drained one has gone", moved).await;
+    // A new pool gets its holders when the leader looks at all groups.
+    master.cluster.pin_add_to(Pool::new(None, 1, None).unwrap(), vec![cid(2)]).await.unwrap();
+    copied(&master, &[cid(2)], "a holder of a later pin", |status| !status.replicas.is_empty()).await;
+    copied(&master, &pins, "the lost one stays, as its copy may be the only one", moved).await;
+    for node in [drained, one, two, master] {
         node.stop().await;
     }
 }
