@@ -11,6 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
 use super::{CacheStat, Fault, StoreError, files::Lock};
 use crate::base::{Cid, Codec};
@@ -390,7 +391,7 @@ impl Blocks {
         self.inner.core.events.subscribe()
     }
 
-    /// Reads and hashes every block. Damaged blocks count as missing afterwards.
+    /// Reads and hashes every block. Damaged blocks count as missing afterwards. Dropping the future stops the work.
     pub async fn verify(&self) -> Result<VerifyReport, StoreError> {
         self.verify_counted(Arc::default()).await
     }
@@ -398,7 +399,9 @@ impl Blocks {
     /// As [`Blocks::verify`], adding the number of blocks checked so far to `counted`.
     pub async fn verify_counted(&self, counted: Arc<AtomicU64>) -> Result<VerifyReport, StoreError> {
         let core = Arc::clone(&self.inner.core);
-        let task = crate::base::spawn_blocking(move || visit::verify(&core, &counted));
+        let stop = CancellationToken::new();
+        let _caller = stop.clone().drop_guard();
+        let task = crate::base::spawn_blocking(move || visit::verify(&core, &counted, &stop));
         task.await.map_err(|_| StoreError::Closed)?.map_err(StoreError::io("verifying blocks"))
     }
 

@@ -97,6 +97,23 @@ async fn blocks_are_put_got_listed_and_removed() {
     assert_eq!(blocks.verify().await.unwrap().blocks, 2);
 }
 
+#[test]
+fn verifying_ends_with_its_caller() {
+    // With one blocking thread, work runs in the order in which it was started.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build().unwrap();
+    runtime.block_on(async {
+        let dir = tempfile::tempdir().unwrap();
+        let (blocks, counted) = (open(dir.path()), Arc::new(AtomicU64::new(0)));
+        blocks.put(vec![block(1, 8)]).await.unwrap();
+        let (release, gate) = oneshot::channel();
+        crate::base::spawn_blocking(move || gate.blocking_recv());
+        assert!(futures::FutureExt::now_or_never(blocks.verify_counted(counted.clone())).is_none());
+        release.send(()).unwrap();
+        assert_eq!(blocks.verify().await.unwrap().blocks, 1);
+        assert_eq!(counted.load(Ordering::Relaxed), 0);
+    });
+}
+
 #[tokio::test]
 async fn leaves_are_recognised_from_the_index_alone() {
     let dir = tempfile::tempdir().unwrap();

@@ -14,6 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use tokio_util::sync::CancellationToken;
 
 use super::{
     Cursor, Damage, VerifyReport, checkpoint,
@@ -91,13 +92,16 @@ const CHUNK: usize = 256;
 const HASHED_BYTES: usize = 1 << 20;
 
 /// Reads and hashes every block on all cores, and adds the number of checked blocks to `counted`; blocks.
-pub(super) fn verify(core: &Core, counted: &AtomicU64) -> io::Result<VerifyReport> {
+pub(super) fn verify(core: &Core, counted: &AtomicU64, stop: &CancellationToken) -> io::Result<VerifyReport> {
     let mut report = VerifyReport { damaged: core.damage_left(), ..VerifyReport::default() };
     let all = core.index().sorted();
     let (chunks, next) = (all.chunks(CHUNK).collect::<Vec<_>>(), AtomicUsize::new(0));
     let work = || -> io::Result<VerifyReport> {
         let mut own = VerifyReport::default();
         while let Some(chunk) = chunks.get(next.fetch_add(1, Ordering::Relaxed)) {
+            if stop.is_cancelled() {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
             for part in chunk.chunk_by(|(_, a), (_, b)| a.segment == b.segment) {
                 verify_part(core, part, &mut own)?;
             }
