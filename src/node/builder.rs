@@ -10,7 +10,7 @@ use super::{
     reprovide, storage_limit,
 };
 use crate::{
-    base::{Multiaddr, Role, Tasks},
+    base::{Multiaddr, Role, Tasks, time},
     cluster::{Cluster, ClusterOptions, Timing, Token, model::needs::Feature},
     config::{self, Config, DEFAULT_SWARM_PORT, Join},
     content::Content,
@@ -18,12 +18,14 @@ use crate::{
     metadata::Metadata,
     net::{Connectivity, Net, NetError, NetOptions, Profile, has_ipv6},
     routing::Routing,
-    store::Repo,
+    store::{Repo, StoreError},
     work::{Registry, TaskHandler, TaskRunner},
 };
 
 /// The most connections of a node with the profile `lowpower`.
 const LOW_POWER_CONNECTIONS: u32 = 64;
+/// The pause between tries to lock the repo: `flock` cannot wait with a time limit.
+const LOCK_RETRY: Duration = Duration::from_millis(10);
 
 /// Configures and starts a [`Node`].
 #[derive(Clone, Debug, Default)]
@@ -192,8 +194,22 @@ impl NodeBuilder {
     }
 }
 
+/// Opens the repo. After a node of this process has stopped, the blocking threads of its cancelled work may hold the
+/// lock a little longer, so this waits for them.
+async fn open(config: &Config) -> Result<Repo, StoreError> {
+    let (began, own) = (time::now(), std::process::id().to_string());
+    loop {
+        match try_open(config).await {
+            Err(StoreError::Locked { pid, .. }) if pid == own && began.elapsed() < super::STOP_LIMIT => {
+                tokio::time::sleep(LOCK_RETRY).await;
+            }
+            opened => return opened,
+        }
+    }
+}
+
 /// Opens the repo on a blocking thread: it reads indexes and may recover from a power failure.
-async fn open(config: &Config) -> Result<Repo, NodeError> {
+async fn try_open(config: &Config) -> Result<Repo, StoreError> {
     let (folder, mut options, join) = (config.repo.clone(), config.store.clone(), config.join.clone());
     let opening = crate::base::spawn_blocking(move || {
         // `Cluster::start` reports a membership file that cannot be read.
@@ -201,10 +217,7 @@ async fn open(config: &Config) -> Result<Repo, NodeError> {
         options.block_cache_bytes.get_or_insert_with(|| storage_limit::cache_bytes(role(member, join.as_ref())));
         Repo::open(&folder, options)
     });
-    match opening.await {
-        Ok(opened) => Ok(opened?),
-        Err(error) => std::panic::resume_unwind(error.into_panic()),
-    }
+    opening.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 /// Builds the services of an online node, in the order of the layers.
@@ -300,6 +313,26 @@ fn role(member: Option<Role>, join: Option<&Join>) -> Option<Role> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_node_starts_again_when_the_work_of_its_last_run_has_ended() {
+        let folder = tempfile::tempdir().unwrap();
+        let start = || Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]).start();
+        let node = start().await.unwrap();
+        node.online().unwrap().cluster.init().await.unwrap();
+        let held_by_a_thread = node.repo().clone();
+        assert!(node.stop().await);
+        drop(node);
+        let mut starting = start();
+        let early = tokio::time::timeout(Duration::from_millis(200), &mut starting).await;
+        assert!(early.is_err(), "{:?}", early.map(Result::err));
+        drop(held_by_a_thread);
+        let node = starting.await.unwrap();
+
+        let error = start().await.err().unwrap().to_string();
+        assert!(error.contains("in use"), "a node that runs keeps its repo: {error}");
+        assert!(node.stop().await);
+    }
 
     #[test]
     fn an_existing_membership_overrides_the_requested_role() {

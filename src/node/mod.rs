@@ -161,7 +161,7 @@ impl Node {
     }
 
     /// Stops all services; false when they did not end within four seconds. Work that they left on a blocking thread
-    /// keeps the repo locked until it is done, so a program that opens it again at once may have to retry.
+    /// keeps the repo locked until it is done; [`NodeBuilder::start`] waits up to four seconds for that.
     pub async fn stop(&self) -> bool {
         let began = time::now();
         if let Some(online) = &self.inner.online {

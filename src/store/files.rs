@@ -113,8 +113,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), StoreError> {
 /// The lock on the repo folder. The kernel releases it when the process ends.
 #[derive(Debug)]
 pub(crate) struct Lock {
-    // Keeps the lock.
-    _file: File,
+    file: File,
 }
 
 impl Lock {
@@ -151,7 +150,14 @@ impl Lock {
         if let Err(error) = write(&mut file) {
             tracing::warn!(%error, "the process id could not be written into the lock file");
         }
-        Ok(Lock { _file: file })
+        Ok(Lock { file })
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child process that is just starting has a copy of the descriptor.
+        let _ = flock(&self.file, FlockOperation::Unlock);
     }
 }
 
@@ -168,6 +174,16 @@ mod tests {
             other => panic!("{other:?}"),
         }
         drop(first);
+        Lock::take(dir.path()).unwrap();
+    }
+
+    /// A child has all descriptors of its parent from `fork` to `exec`.
+    #[test]
+    fn a_copy_of_the_descriptor_does_not_keep_a_repo_locked() {
+        let dir = tempfile::tempdir().unwrap();
+        let lock = Lock::take(dir.path()).unwrap();
+        let _inherited = lock.file.try_clone().unwrap();
+        drop(lock);
         Lock::take(dir.path()).unwrap();
     }
 
