@@ -33,18 +33,11 @@ if [ -z "${IPFS_KIT_RELEASED:-}" ]; then
       echo "LOUD  today's build was NOT tried with the first release: commit $RELEASE is not in this clone (is it shallow?)"; exit 77; }
     began=$SECONDS
     rm -rf "$HOME_OF_OLD"
-    mkdir -p "$SOURCE" "$HOME_OF_OLD/target/debug"
+    mkdir -p "$SOURCE"
     git archive "$RELEASE" | tar -x -C "$SOURCE"
     # After an upgrade of one of these crates, the release is built with its own.
     [ -n "$(comm -23 <(formats "$SOURCE/Cargo.lock") <(formats Cargo.lock))" ] || share_dependencies
-    # Copies all artifacts but those of this crate. Cargo replaces libraries and never writes into them, so hard links are safe.
-    if [ -d "$TARGET/debug/.fingerprint" ]; then
-      (cd "$TARGET/debug"
-        find .fingerprint build -mindepth 1 -maxdepth 1 ! -name 'ipfs-kit-*' -print0 |
-          xargs -0 cp -a --parents -t "$HOME_OF_OLD/target/debug"
-        find deps -maxdepth 1 -type f -regex '.*\.\(rlib\|rmeta\|so\|d\)' ! -name '*ipfs_kit-*' -print0 |
-          xargs -0 cp -al --parents -t "$HOME_OF_OLD/target/debug")
-    fi
+    tests/rigs/share_build.sh "$HOME_OF_OLD/target"
     # Built as a test and without debug information, as its dependencies were; this builds the binary too.
     (cd "$SOURCE" &&
       CARGO_TARGET_DIR=$HOME_OF_OLD/target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 cargo test --locked --no-run --test architecture)
