@@ -37,8 +37,9 @@ async fn client(
     apis: Arc<Mutex<Vec<String>>>,
     next: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
-) -> Vec<Operation> {
-    let (mut history, mut at) = (Vec::new(), number);
+    history: Arc<Mutex<Vec<Operation>>>,
+) {
+    let mut at = number;
     for turn in 1.. {
         if stop.load(Ordering::Relaxed) {
             break;
@@ -57,13 +58,12 @@ async fn client(
             Some((setting["value"].as_u64()?, setting["revision"].as_u64().unwrap_or(0)))
         };
         if let Ok(Some((value, revision))) = tokio::time::timeout(ANSWER, asked).await {
-            history.push(Operation { begun, ended: time::now(), write, value, revision });
+            history.lock().unwrap().push(Operation { begun, ended: time::now(), write, value, revision });
             at += usize::from(turn % 16 == 0);
         } else {
             at += 1;
         }
     }
-    history
 }
 
 /// Revisions give the only order that the writes can have had; it must agree with the clock and with what was read.
@@ -99,8 +99,11 @@ fn killed_and_paused_masters_keep_one_history() {
     let swarms: Vec<String> = cluster.masters.iter().map(|master| master.swarm[0].clone()).collect();
     let apis = Arc::new(Mutex::new(cluster.masters.iter().map(|master| master.api.clone()).collect::<Vec<_>>()));
     let (next, stop) = (Arc::new(AtomicU64::new(1_000)), Arc::new(AtomicBool::new(false)));
-    let clients: Vec<_> =
-        (0..CLIENTS).map(|n| runtime.spawn(client(n, apis.clone(), next.clone(), stop.clone()))).collect();
+    let history = Arc::new(Mutex::new(Vec::<Operation>::new()));
+    let clients: Vec<_> = (0..CLIENTS)
+        .map(|n| runtime.spawn(client(n, apis.clone(), next.clone(), stop.clone(), history.clone())))
+        .collect();
+    let acknowledged = |write| history.lock().unwrap().iter().filter(|operation| operation.write == write).count();
     let leader = |masters: &[Daemon]| {
         eventually("a leader", || {
             let found = masters[0].json(&["cluster", "status"])["leader"].clone();
@@ -111,11 +114,13 @@ fn killed_and_paused_masters_keep_one_history() {
         let at = leader(&cluster.masters);
         let other = &cluster.masters[(at + 1) % 3];
         let changed = || {
-            let written = next.load(Ordering::Relaxed);
+            let (writes, reads) = (acknowledged(true), acknowledged(false));
             other.status_when("another leader", |status| {
                 status["leader"].is_string() && status["leader"] != cluster.masters[at].peer.as_str()
             });
-            eventually("the others go on", || (next.load(Ordering::Relaxed) > written + 50).then_some(()));
+            eventually("the others go on", || {
+                (acknowledged(true) > writes + 25 && acknowledged(false) > reads + 50).then_some(())
+            });
         };
         if round % 2 == 0 {
             // It believes that it leads when it wakes up.
@@ -133,9 +138,7 @@ fn killed_and_paused_masters_keep_one_history() {
         }
     }
     stop.store(true, Ordering::Relaxed);
-    let history: Vec<Operation> = clients.into_iter().flat_map(|client| runtime.block_on(client).unwrap()).collect();
-    let writes = history.iter().filter(|operation| operation.write).count();
-    println!("{writes} writes and {} reads were acknowledged", history.len() - writes);
-    assert!(writes > 100 && history.len() > 300, "the clients got answers");
-    check(history);
+    clients.into_iter().for_each(|client| runtime.block_on(client).unwrap());
+    println!("{} writes and {} reads were acknowledged", acknowledged(true), acknowledged(false));
+    check(std::mem::take(&mut history.lock().unwrap()));
 }
