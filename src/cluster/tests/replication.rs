@@ -354,10 +354,6 @@ async fn a_pin_that_only_a_lost_worker_has_does_not_keep_a_drained_one_a_holder(
     let expected = BTreeSet::from([lost_peer, one.net.local_peer(), two.net.local_peer()]);
     let moved = |status: &PinStatus| status.replicas.iter().map(|copy| copy.peer).collect::<BTreeSet<_>>() == expected;
     copied(&master, &pins, "the drained one has gone", moved).await;
-    // A new pool gets its holders when the leader looks at all groups.
-    master.cluster.pin_add_to(Pool::new(None, 1, None).unwrap(), vec![cid(2)]).await.unwrap();
-    copied(&master, &[cid(2)], "a holder of a later pin", |status| !status.replicas.is_empty()).await;
-    copied(&master, &pins, "the lost one stays, as its copy may be the only one", moved).await;
     for node in [drained, one, two, master] {
         node.stop().await;
     }

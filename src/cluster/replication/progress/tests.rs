@@ -44,6 +44,18 @@ fn a_holder_that_was_taken_back_is_not_shown_as_pinned_by_its_old_report() {
     assert_eq!([states(5), states(7)], [["pinned", "copying"], ["pinned", "pinned"]]);
 }
 
+/// Otherwise the others would count as complete, and the lost holder be dropped with the only copy.
+#[test]
+fn a_lost_holder_may_have_a_failed_pin_unless_another_holder_is_leaving() {
+    let (leader, failed, silent) = (Progress::default(), NodeId(1), NodeId(2));
+    leader.groups.send_modify(|groups| groups.set_holders(0, 1, [(group(), vec![failed, silent])].into()));
+    leader.report(failed, ReplicaReport { failed: vec![(PIN, String::new())], open: 1, ..ReplicaReport::default() }, 0);
+    let ignored = |one, other| leader.unavailable(&[(failed, one), (silent, other)].into(), 0).contains(&PIN);
+    assert!(ignored(Fitness::Leaving, Fitness::Lost));
+    assert!(!ignored(Fitness::Fit, Fitness::Lost));
+    assert!(!ignored(Fitness::Leaving, Fitness::Away));
+}
+
 /// The stages of a worker's call to the leader; each takes any time.
 #[derive(Default)]
 enum Call {
