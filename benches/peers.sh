@@ -1,15 +1,16 @@
 #!/bin/bash
-# Measures fetches from peer to peer over loopback TCP: between two of this program, two of Kubo, and one of each in both directions.
-#   peers.sh [ROUNDS]    default 3; BYTES (1 GiB), FOLDERS (10), FILES (1000 in each, of 1 KiB)
+# Measures fetches from peer to peer over loopback: between two of this program, two of Kubo, and one of each in both directions.
+#   peers.sh [ROUNDS]    default 3; BYTES (1 GiB), FOLDERS (10), FILES (1000 in each, of 1 KiB); TRANSPORT (tcp) or quic
 # IPFS_BIN names the Kubo binary; without it only the first pair is measured. Every fetch has a fresh receiver and connects before the clock starts.
 # RTT=50 puts that many milliseconds of round trip between the peers, in a network namespace of its own; needs root and nft.
 [ -n "${RTT:-}" ] && [ -z "${IN_NAMESPACE:-}" ] && IN_NAMESPACE=1 exec unshare --net "$0" "$@"
 . "$(dirname "$0")/kubo.sh"
-LISTEN=/ip4/127.0.0.1/tcp/0
+if [ "${TRANSPORT:-tcp}" = quic ]; then PORT=udp/0/quic-v1; else PORT=tcp/0; fi
+LISTEN=/ip4/127.0.0.1/$PORT
 ROWS=('get 1 file' 'pin 1 file' 'get many files')
 GOAL=([get 1 file/kit-kit]=6 [pin 1 file/kit-kit]=3 [get many files/kit-kit]=100)
 if [ -n "${RTT:-}" ]; then
-  LISTEN=/ip4/10.9.0.1/tcp/0 BYTES=${BYTES:-104857600} ROWS=('pin 1 file' 'pin many files' 'get 1 file' 'get many files')
+  LISTEN=/ip4/10.9.0.1/$PORT BYTES=${BYTES:-104857600} ROWS=('pin 1 file' 'pin many files' 'get 1 file' 'get many files')
   GOAL=([pin 1 file/kit-kit]=2.5 [pin many files/kit-kit]=9 [get 1 file/kit-kit]=2.5 [get many files/kit-kit]=9)
   slow_link
 fi
@@ -55,7 +56,7 @@ for ((round = 1; round <= ROUNDS; round++)); do
 done
 
 for row in "${ROWS[@]}"; do GOAL[$row/kubo-kit]=1 GOAL[$row/kit-kubo]=1; done
-echo "<!-- $(machine); $(have_kubo && "$IPFS_BIN" version); $ROUNDS rounds -->"
+echo "<!-- $(machine); $(have_kubo && "$IPFS_BIN" version); $ROUNDS rounds; ${TRANSPORT:-tcp} -->"
 echo "| ms, median (range) of $ROUNDS | ipfs-kit to ipfs-kit | Kubo to Kubo | Kubo to ipfs-kit | ipfs-kit to Kubo | times Kubo: ipfs-kit to ipfs-kit | Kubo to ipfs-kit | ipfs-kit to Kubo |"
 echo "|---|---|---|---|---|---|---|---|"
 for row in "${ROWS[@]}"; do

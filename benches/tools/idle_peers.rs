@@ -1,18 +1,23 @@
-//! Connects many peers to a daemon, and keeps them connected: `idle_peers ADDRESS COUNT`. Driven by `benches/idle.sh`.
+//! Connects many peers to a daemon, and keeps them connected: `idle_peers ADDRESS COUNT noise|tls|quic`.
 //!
-//! They answer identify and ping, and ask nothing else.
+//! They answer identify and ping, and ask nothing else. Driven by `benches/idle.sh`.
 
 use std::time::Duration;
 
 use futures::StreamExt;
 use libp2p::{
-    Multiaddr, SwarmBuilder, identify, noise, ping,
-    swarm::{NetworkBehaviour, SwarmEvent},
-    tcp, yamux,
+    Multiaddr, PeerId, Swarm, Transport,
+    core::{muxing::StreamMuxerBox, transport::Boxed, upgrade::Version},
+    identify,
+    identity::Keypair,
+    noise, ping, quic,
+    swarm::{self, NetworkBehaviour, SwarmEvent},
+    tcp, tls, yamux,
 };
 
 use crate::Fail;
 
+const USAGE: &str = "usage: idle_peers ADDRESS COUNT noise|tls|quic";
 const HOUR: Duration = Duration::from_secs(3_600);
 
 #[derive(NetworkBehaviour)]
@@ -21,19 +26,32 @@ struct Idle {
     ping: ping::Behaviour,
 }
 
+fn transport(name: &str, key: &Keypair) -> Result<Boxed<(PeerId, StreamMuxerBox)>, Fail> {
+    let (tcp, yamux) = (tcp::tokio::Transport::default().upgrade(Version::V1Lazy), yamux::Config::default());
+    match name {
+        "noise" => Ok(tcp.authenticate(noise::Config::new(key)?).multiplex(yamux).boxed()),
+        "tls" => Ok(tcp.authenticate(tls::Config::new(key)?).multiplex(yamux).boxed()),
+        "quic" => {
+            let mut config = quic::Config::new(key);
+            // As in go-libp2p, which most peers run.
+            (config.max_idle_timeout, config.keep_alive_interval) = (30_000, Duration::from_secs(15));
+            Ok(quic::tokio::Transport::new(config).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer))).boxed())
+        }
+        _ => Err(USAGE.into()),
+    }
+}
+
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
-    let [address, count] = *arguments else { return Err("usage: idle_peers ADDRESS COUNT".into()) };
+    let [address, count, name] = *arguments else { return Err(USAGE.into()) };
     for _ in 0..count.parse::<usize>()? {
-        let mut swarm = SwarmBuilder::with_new_identity()
-            .with_tokio()
-            .with_tcp(tcp::Config::default(), noise::Config::new, yamux::Config::default)?
-            .with_behaviour(|key| Idle {
-                identify: identify::Behaviour::new(identify::Config::new("ipfs/0.1.0".into(), key.public())),
-                ping: ping::Behaviour::new(ping::Config::new().with_interval(HOUR)),
-            })?
-            .with_swarm_config(|config| config.with_idle_connection_timeout(HOUR))
-            .build();
+        let key = Keypair::generate_ed25519();
+        let behaviour = Idle {
+            identify: identify::Behaviour::new(identify::Config::new("ipfs/0.1.0".into(), key.public())),
+            ping: ping::Behaviour::new(ping::Config::new().with_interval(HOUR)),
+        };
+        let config = swarm::Config::with_tokio_executor().with_idle_connection_timeout(HOUR);
+        let mut swarm = Swarm::new(transport(name, &key)?, behaviour, key.public().to_peer_id(), config);
         swarm.dial(address.parse::<Multiaddr>()?)?;
         loop {
             match swarm.select_next_some().await {

@@ -75,7 +75,7 @@ start_daemon() {
   fi
   API_OF[$name]=$(sed -n 's/^API server listening on //p' "$log" | head -1)
   PEER_OF[$name]=$(kit "$name" id --format json | jq -r .id)
-  SWARM_OF[$name]=$(sed -n 's/^Swarm listening on //p' "$log" | grep /tcp/ | head -1)
+  SWARM_OF[$name]=$(sed -n 's/^Swarm listening on //p' "$log" | sort -s -t/ -k4,4 | head -1) # TCP before UDP
   case ${SWARM_OF[$name]} in */p2p/*) ;; *) SWARM_OF[$name]=${SWARM_OF[$name]}/p2p/${PEER_OF[$name]} ;; esac
 }
 
