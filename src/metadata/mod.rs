@@ -62,7 +62,8 @@ struct Inner {
     opening: Mutex<()>,
     /// The queue of [`Metadata::on_own_thread`], whose thread starts at the first use and ends with it.
     thread: OnceLock<Option<mpsc::Sender<Work>>>,
-    new: broadcast::Sender<Entry>,
+    /// Boxed, because the queue takes the memory for all its slots at the start.
+    new: broadcast::Sender<Box<Entry>>,
     /// Requests for a comparison with other members; the space that the node takes part in locks the receiver.
     requests: (mpsc::Sender<SyncReply>, tokio::sync::Mutex<mpsc::Receiver<SyncReply>>),
 }
@@ -148,7 +149,7 @@ impl Metadata {
         let entries = entries.await?;
         if self.inner.new.receiver_count() > 0 {
             for entry in &entries {
-                let _ = self.inner.new.send(entry.clone());
+                let _ = self.inner.new.send(Box::new(entry.clone()));
             }
         }
         Ok(entries)

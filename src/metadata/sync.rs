@@ -113,13 +113,13 @@ impl Space {
         let mut new = self.replica.metadata.inner.new.subscribe();
         loop {
             let entry = match new.recv().await {
-                Ok(entry) => entry,
+                Ok(entry) => *entry,
                 // The comparison finds the others.
                 Err(RecvError::Lagged(_)) => continue,
                 Err(RecvError::Closed) => return,
             };
             let mut entries = vec![entry];
-            entries.extend(std::iter::from_fn(|| new.try_recv().ok()).take(super::QUEUE));
+            entries.extend(std::iter::from_fn(|| new.try_recv().ok().map(|entry| *entry)).take(super::QUEUE));
             let messages = self.replica.messages(|_| Ok(entries)).await.unwrap_or_else(|error| {
                 tracing::warn!(%error, "metadata was not published");
                 Vec::new()

@@ -6,6 +6,7 @@
 //! then `streams/`.
 
 mod address;
+mod boxed;
 mod certificate;
 mod dht;
 mod discovery;

@@ -13,6 +13,7 @@ use prometheus_client::registry::Registry;
 
 use super::{
     address,
+    boxed::BoxedHandlers,
     error::NetError,
     identify, mdns, observed,
     options::{Connectivity, NetOptions, Profile},
@@ -34,7 +35,7 @@ pub(super) type Gossipsub = gossipsub::Behaviour<
 >;
 
 /// The swarm of this node.
-pub(super) type NetSwarm = Swarm<Behaviour>;
+pub(super) type NetSwarm = Swarm<BoxedHandlers<Behaviour>>;
 
 /// The protocols of the swarm. The block list and the limits come first, so that they can deny a connection before
 /// the other protocols see it.
@@ -110,7 +111,7 @@ pub(super) fn build(
     .with_idle_connection_timeout(limits.idle_timeout)
     .with_max_negotiating_inbound_streams(limits.inbound_streams_per_connection)
     .with_per_connection_event_buffer_size(64);
-    Ok(Swarm::new(transport, behaviour, local, config))
+    Ok(Swarm::new(transport, BoxedHandlers(behaviour), local, config))
 }
 
 /// With Kubo's limits. `reachability.rs` switches it on.
