@@ -25,6 +25,7 @@ mod options;
 mod peers;
 mod pings;
 mod port_mapping;
+mod quic;
 mod reachability;
 mod rendezvous;
 mod resources;

@@ -126,7 +126,8 @@ pub struct NetLimits {
     pub pending_connections: u32,
     /// Concurrent inbound raw streams of one connection.
     pub inbound_streams_per_connection: usize,
-    /// Concurrent streams of one QUIC connection, of any protocol (TCP: see `MAX_STREAMS` in `muxer.rs`).
+    /// Concurrent streams of one QUIC connection, of any protocol (TCP: see `MAX_STREAMS` in `muxer.rs`). Keep it
+    /// above `inbound_streams_per_connection`. Each takes up to 100 bytes in a busy connection, also while it is unused.
     pub streams_per_connection: usize,
     /// How long an idle connection stays open.
     pub idle_timeout: Duration,
@@ -151,7 +152,7 @@ impl Default for NetLimits {
             connections_per_peer: 8,
             pending_connections: 256,
             inbound_streams_per_connection: 512,
-            streams_per_connection: 2048,
+            streams_per_connection: 640,
             idle_timeout: Duration::from_secs(60),
             dial_timeout: Duration::from_secs(10),
             open_timeout: Duration::from_secs(10),

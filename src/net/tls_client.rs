@@ -1,4 +1,4 @@
-//! The dialling side of libp2p's TLS, with AES-GCM where the processor has it.
+//! The dialling side of libp2p's TLS over TCP and in QUIC, with AES-GCM where the processor has it.
 //!
 //! The client's order decides the cipher, and libp2p's own client always puts ChaCha20 first. libp2p still makes and checks
 //! the certificates, and the swarm compares the peer id with the one that was dialled.
@@ -34,35 +34,41 @@ fn has_aes() -> bool {
     }
 }
 
+pub(super) fn config(keypair: &Keypair) -> io::Result<ClientConfig> {
+    let standard = tls::make_client_config(keypair, None).map_err(io::Error::other)?;
+    let mut provider = CryptoProvider::clone(standard.crypto_provider());
+    if has_aes() {
+        provider.cipher_suites.sort_by_key(|cipher| cipher.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    }
+    let verifier = Verifier(provider.signature_verification_algorithms.supported_schemes());
+    let mut config = ClientConfig::builder_with_provider(provider.into())
+        .with_protocol_versions(&[&TLS13])
+        .map_err(io::Error::other)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_client_cert_resolver(standard.client_auth_cert_resolver);
+    config.alpn_protocols = standard.alpn_protocols;
+    // Sessions are kept by server name, and peers have none.
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}
+
+/// The peer behind the certificates of a finished handshake.
+pub(super) fn peer(shown: Option<&[CertificateDer<'_>]>) -> io::Result<PeerId> {
+    let Some([only]) = shown else { return Err(io::Error::other("the peer has not sent exactly one certificate")) };
+    Ok(certificate::parse(only).map_err(io::Error::other)?.peer_id())
+}
+
 impl TlsClient {
     pub(super) fn new(keypair: &Keypair) -> io::Result<Self> {
-        let standard = tls::make_client_config(keypair, None).map_err(io::Error::other)?;
-        let mut provider = CryptoProvider::clone(standard.crypto_provider());
-        if has_aes() {
-            provider.cipher_suites.sort_by_key(|cipher| cipher.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
-        }
-        let verifier = Verifier(provider.signature_verification_algorithms.supported_schemes());
-        let mut config = ClientConfig::builder_with_provider(provider.into())
-            .with_protocol_versions(&[&TLS13])
-            .map_err(io::Error::other)?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_client_cert_resolver(standard.client_auth_cert_resolver);
-        config.alpn_protocols = standard.alpn_protocols;
-        // Sessions are kept by server name, and peers have none.
-        config.resumption = Resumption::disabled();
-        Ok(TlsClient(Arc::new(config).into()))
+        Ok(TlsClient(Arc::new(config(keypair)?).into()))
     }
 
     /// Returns the peer that has proved its key.
     pub(super) async fn connect<C: AsyncRead + AsyncWrite + Unpin>(&self, io: C) -> io::Result<(PeerId, TlsStream<C>)> {
         // With an address in the name's place no SNI is sent, as the specification demands.
         let stream = self.0.connect(Ipv4Addr::UNSPECIFIED.into(), io).await?;
-        let Some([only]) = stream.get_ref().1.peer_certificates() else {
-            return Err(io::Error::other("the peer has sent more than one certificate"));
-        };
-        let peer = certificate::parse(only).map_err(io::Error::other)?.peer_id();
-        Ok((peer, stream.into()))
+        Ok((peer(stream.get_ref().1.peer_certificates())?, stream.into()))
     }
 }
 

@@ -10,7 +10,7 @@ use libp2p::{
         transport::{Boxed, timeout::TransportTimeout},
         upgrade::Version,
     },
-    dns, quic, relay, tcp, websocket,
+    dns, relay, tcp, websocket,
 };
 
 use super::{
@@ -20,6 +20,7 @@ use super::{
     muxer::Yamux,
     options::{Connectivity, NetOptions},
     peers::AddressBook,
+    quic::{Handshakes, Quic},
     security::{Security, Socket},
     streams::RawStreams,
     tunnels::Tunnels,
@@ -43,8 +44,12 @@ pub(super) fn build(
             named(&book, || encrypted(tcp(), &security))
         }
         None => {
+            let handshakes = Handshakes::new(&options.keypair, options.limits.streams_per_connection)
+                .map_err(|error| NetError::Setup { reason: error.to_string() })?;
             let direct = named(&book, || {
-                let both = encrypted(tcp(), &security).or_transport(quic(options));
+                let quic = Quic::new(&options.keypair, handshakes.clone());
+                let quic = quic.map(|(peer, muxer), _| (peer, StreamMuxerBox::new(RawStreams(muxer)))).boxed();
+                let both = encrypted(tcp(), &security).or_transport(quic);
                 both.map(|either, _| either.into_inner()).boxed()
             });
             // It takes names itself, which it needs for certificates.
@@ -70,12 +75,6 @@ pub(super) fn build(
 
 fn tcp() -> tcp::tokio::Transport {
     tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
-}
-
-fn quic(options: &NetOptions) -> Connections {
-    let mut config = quic::Config::new(&options.keypair);
-    config.max_concurrent_stream_limit = u32::try_from(options.limits.streams_per_connection).unwrap_or(u32::MAX);
-    quic::tokio::Transport::new(config).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(RawStreams(muxer)))).boxed()
 }
 
 /// Adds encryption and yamux to a transport of byte streams.

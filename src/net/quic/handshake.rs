@@ -1,0 +1,128 @@
+//! Runs QUIC handshakes with libp2p's certificates, and chooses the settings of each connection.
+
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+use futures_rustls::pki_types::CertificateDer;
+use libp2p::tls;
+use quinn::{
+    ClientConfig, Connecting, Endpoint, Incoming, ServerConfig, TransportConfig, VarInt,
+    congestion::CubicConfig,
+    crypto::rustls::{QuicClientConfig, QuicServerConfig},
+};
+
+use super::{
+    super::tls_client,
+    muxer::{FIRST_STREAMS, Muxer},
+};
+use crate::base::{Keypair, PeerId};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Inbound handshakes beyond which a peer must first prove its address: anybody can forge the sender of a datagram.
+pub(super) const UNPROVEN: usize = 32;
+/// Connections with a short idle timeout, which soon shows that a peer is gone. Its keep-alives would be nearly all the
+/// work of an idle node with hundreds of peers.
+const FEW: usize = 32;
+
+pub(super) type Handshake = BoxFuture<'static, io::Result<(PeerId, Muxer)>>;
+
+/// The settings of a connection in either direction.
+struct Settings {
+    client: ClientConfig,
+    server: Arc<ServerConfig>,
+}
+
+/// Starts the handshakes of one node.
+#[derive(Clone)]
+pub(in super::super) struct Handshakes(Arc<Shared>);
+
+struct Shared {
+    few: Settings,
+    many: Settings,
+    max_streams: u32,
+    /// Each connection holds a reference.
+    open: Arc<()>,
+    /// Each inbound handshake holds a reference.
+    inbound: Arc<()>,
+}
+
+fn transport(max_streams: u32, keep_alive_s: u32) -> Arc<TransportConfig> {
+    let (mut config, mut cubic) = (TransportConfig::default(), CubicConfig::default());
+    // 32 packets, as go-libp2p sends.
+    cubic.initial_window(32 * 1200);
+    config
+        .congestion_controller_factory(Arc::new(cubic))
+        .max_concurrent_bidi_streams(max_streams.min(FIRST_STREAMS).into())
+        .max_concurrent_uni_streams(0u32.into())
+        .datagram_receive_buffer_size(None)
+        .allow_spin(false)
+        // One stream that is not read leaves room for the others.
+        .stream_receive_window(10_000_000u32.into())
+        .receive_window(15_000_000u32.into())
+        .keep_alive_interval(Some(Duration::from_secs(keep_alive_s.into())))
+        .max_idle_timeout(Some(VarInt::from_u32(2_000 * keep_alive_s).into()));
+    config.into()
+}
+
+impl Handshakes {
+    /// A peer may have `max_streams` streams open on one connection.
+    pub(in super::super) fn new(keypair: &Keypair, max_streams: usize) -> io::Result<Self> {
+        let max_streams = u32::try_from(max_streams).unwrap_or(u32::MAX);
+        let client = QuicClientConfig::try_from(tls_client::config(keypair)?).map_err(io::Error::other)?;
+        let mut server = tls::make_server_config(keypair).map_err(io::Error::other)?;
+        server.send_tls13_tickets = 0;
+        let server = QuicServerConfig::try_from(server).map_err(io::Error::other)?;
+        // Both settings share the key of retry tokens.
+        let (client, mut server) = (ClientConfig::new(Arc::new(client)), ServerConfig::with_crypto(Arc::new(server)));
+        // The swarm's filters and limits know a connection by its first address.
+        server.migration(false).validation_token.sent(0);
+        // What waits for the swarm; more packets are dropped.
+        server.max_incoming(1024).incoming_buffer_size_total(4 << 20);
+        let settings = |keep_alive_s| {
+            let (mut client, mut server) = (client.clone(), server.clone());
+            server.transport = transport(max_streams, keep_alive_s);
+            client.transport_config(server.transport.clone());
+            Settings { client, server: server.into() }
+        };
+        let (open, inbound) = Default::default();
+        Ok(Handshakes(Arc::new(Shared { few: settings(5), many: settings(15), max_streams, open, inbound })))
+    }
+
+    pub(super) fn server(&self) -> ServerConfig {
+        ServerConfig::clone(&self.0.few.server)
+    }
+
+    fn settings(&self) -> &Settings {
+        if Arc::strong_count(&self.0.open) <= FEW { &self.0.few } else { &self.0.many }
+    }
+
+    pub(super) fn dial(&self, endpoint: Endpoint, remote: SocketAddr) -> Handshake {
+        let this = self.clone();
+        Box::pin(async move {
+            // With an address in the name's place no SNI is sent, as the specification demands.
+            let connecting = endpoint.connect_with(this.settings().client.clone(), remote, &remote.ip().to_string());
+            this.finish(connecting.map_err(io::Error::other)?).await
+        })
+    }
+
+    /// `None` when the peer is asked to prove its address. A handshake that the swarm drops unpolled costs no key exchange.
+    pub(super) fn accept(&self, incoming: Incoming) -> Option<Handshake> {
+        if Arc::strong_count(&self.0.inbound) > UNPROVEN && !incoming.remote_address_validated() {
+            let _ = incoming.retry();
+            return None;
+        }
+        let (this, counted) = (self.clone(), self.0.inbound.clone());
+        Some(Box::pin(async move {
+            let _counted = counted;
+            this.finish(incoming.accept_with(this.settings().server.clone())?).await
+        }))
+    }
+
+    async fn finish(&self, connecting: Connecting) -> io::Result<(PeerId, Muxer)> {
+        let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the QUIC handshake timed out");
+        let connection = tokio::time::timeout(TIMEOUT, connecting).await.map_err(timed_out)??;
+        let shown = connection.peer_identity().and_then(|shown| shown.downcast::<Vec<CertificateDer>>().ok());
+        let peer = tls_client::peer(shown.as_deref().map(Vec::as_slice))?;
+        Ok((peer, Muxer::new(connection, self.0.max_streams, self.0.open.clone())))
+    }
+}
