@@ -17,7 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use sha2::{Digest, Sha256};
+use ring::digest::{SHA256, digest};
 
 use crate::Fail;
 
@@ -63,7 +63,7 @@ fn import(file: &Path, dir: &Path) -> Result<(), Fail> {
     let (to_write, writing) = sync_channel::<Vec<u8>>(QUEUE);
     let hasher = thread::spawn(move || -> Result<(), Fail> {
         for piece in hashing {
-            std::hint::black_box(Sha256::digest(&piece));
+            std::hint::black_box(digest(&SHA256, &piece));
             to_write.send(piece)?;
         }
         Ok(())

@@ -4,8 +4,8 @@ use std::io;
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
+use ring::digest::{Context, SHA256};
 use serde_json::json;
-use sha2::{Digest, Sha256};
 
 use super::{TaskContext, TaskHandler, TaskResult, WorkError};
 use crate::{
@@ -87,7 +87,7 @@ impl TaskHandler for InputTask {
 fn hashes(
     events: impl Stream<Item = Result<TreeEvent, ContentError>> + Send + Unpin + 'static,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send {
-    let state = (events, None::<(Vec<u8>, Sha256)>);
+    let state = (events, None::<(Vec<u8>, Context)>);
     futures::stream::try_unfold(state, |(mut events, mut open)| async move {
         loop {
             let event = events.try_next().await.map_err(io::Error::other)?;
@@ -98,14 +98,14 @@ fn hashes(
                     }
                     continue;
                 }
-                Some(TreeEvent::File { path, .. }) => Some((path.join(&b'/'), Sha256::new())),
+                Some(TreeEvent::File { path, .. }) => Some((path.join(&b'/'), Context::new(&SHA256))),
                 Some(_) => None,
                 None if open.is_none() => return Ok(None),
                 None => None,
             };
             // The file before ends where something else begins.
             if let Some((path, hash)) = std::mem::replace(&mut open, next) {
-                return Ok(Some((line(&path, &hash.finalize()), (events, open))));
+                return Ok(Some((line(&path, hash.finish().as_ref()), (events, open))));
             }
         }
     })
