@@ -25,7 +25,7 @@ impl Scope {
     pub(super) fn admits(self, address: &Multiaddr) -> bool {
         match self {
             Scope::Any => true,
-            Scope::Local => is_local_or_named(address) && !is_relayed(address),
+            Scope::Local => (is_loopback(address) || is_private(address)) && !is_relayed(address),
             Scope::Public => is_public(address),
         }
     }
@@ -231,6 +231,13 @@ mod tests {
         for public in ["/ip4/8.8.8.8/tcp/1", "/ip6/2001:4860::1/tcp/1", "/ip4/172.32.0.1/tcp/1", "/memory/5"] {
             assert!(!is_local_or_named(&at(public)), "{public}");
         }
+    }
+
+    #[test]
+    fn a_name_belongs_to_the_public_dht_only() {
+        let named = at("/dns4/node.example/tcp/1/tls/ws");
+        assert!(Scope::Public.admits(&named) && !Scope::Local.admits(&named));
+        assert!(["/ip4/10.1.2.3/tcp/1", "/ip6/::1/tcp/1"].iter().all(|local| Scope::Local.admits(&at(local))));
     }
 
     #[test]

@@ -42,6 +42,10 @@ impl Remote for SwarmRemote {
         let exchange = async move {
             let failed = |_| NetError::Closed { peer };
             let mut stream = self.streams.propose(peer, self.protocol, None).await?;
+            // Only now is it known by which address a saved or named server is reached.
+            if self.is_outside(&peer) {
+                return Err(NetError::Unsupported { peer, protocols: self.protocol.into() });
+            }
             if send(&mut stream, &messages).await.is_err() {
                 // Every request may be repeated.
                 (_, stream) = self.streams.open_on(peer, &[self.protocol], None).await?;
@@ -65,7 +69,7 @@ impl Remote for SwarmRemote {
     }
 
     fn addresses_of(&self, peer: &PeerId) -> Vec<Multiaddr> {
-        self.admitted(self.book.addresses_of(peer))
+        if self.is_outside(peer) { Vec::new() } else { self.admitted(self.book.addresses_of(peer)) }
     }
 
     fn own_addresses(&self) -> Vec<Multiaddr> {
@@ -78,7 +82,9 @@ impl Remote for SwarmRemote {
     }
 
     fn connected(&self) -> Vec<PeerId> {
-        self.state.speaking(self.protocol)
+        let mut servers = self.state.speaking(self.protocol);
+        servers.retain(|server| !self.is_outside(server));
+        servers
     }
 
     fn hubs(&self) -> Vec<PeerId> {
@@ -102,6 +108,12 @@ impl SwarmRemote {
         state: Arc<SwarmState>,
     ) -> Self {
         SwarmRemote { protocol, scope, streams, book, state, read_permits: wire::read_permits() }
+    }
+
+    /// Whether this is the LAN DHT of a public node, and the peer is in the internet. Most peers there speak that protocol
+    /// too, for their own networks; they must neither learn private addresses nor name any. A cluster's masters may.
+    pub(super) fn is_outside(&self, peer: &PeerId) -> bool {
+        self.scope == Scope::Local && self.state.is_far(peer) && !self.streams.tagged(HUB).contains(peer)
     }
 
     /// Whether an address of the peer may be named in this DHT: else the peer is no server for others.

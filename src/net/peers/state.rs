@@ -114,6 +114,12 @@ impl SwarmState {
         connections.into_iter().any(|(_, address, _)| address::is_loopback(address))
     }
 
+    /// Whether the peer is connected, but not within the local network.
+    pub(in super::super) fn is_far(&self, peer: &PeerId) -> bool {
+        let is_near = |(_, address, _): &(_, Multiaddr, _)| address::Scope::Local.admits(address);
+        self.inner().connected.get(peer).is_some_and(|connected| !connected.connections.iter().any(is_near))
+    }
+
     /// The remote address of the latest outbound connection to the peer.
     pub(in super::super) fn dialled(&self, peer: &PeerId) -> Option<Multiaddr> {
         let inner = self.inner();
