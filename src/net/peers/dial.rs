@@ -47,8 +47,8 @@ pub(in super::super) struct Dialer {
     pub(in super::super) has_swarm_key: bool,
 }
 
-/// The addresses that are dialled together, in order. Between near machines TCP has twice the throughput of QUIC; to a
-/// distant one QUIC saves two round trips.
+/// The addresses that are dialled together, in order. Between near machines TCP is faster than QUIC; to a distant one
+/// QUIC saves two round trips.
 fn stages(addrs: Vec<Multiaddr>, another: bool) -> Vec<Vec<Multiaddr>> {
     let relayed = addrs.iter().filter(|address| address::is_relayed(address) && !another).cloned().collect();
     let direct = addrs.into_iter().filter(|address| !address::is_relayed(address)).take(MAX_ADDRESSES);
