@@ -209,9 +209,7 @@ impl Node {
         dir: Arc<tempfile::TempDir>,
         data: CountingDataPlane,
     ) -> Node {
-        let path = dir.path().to_owned();
-        let opening = crate::base::spawn_blocking(move || Repo::open(&path, StoreOptions::default()));
-        let repo = opening.await.unwrap().unwrap();
+        let repo = open_repo(&dir).await;
         let tasks = Tasks::new();
         let net = NetOptions { listen, ..NetOptions::new(repo.keypair().clone()) };
         let net = Net::start(net, Arc::new(MemoryDhtStore::default()), &tasks).await.unwrap();
@@ -240,6 +238,18 @@ impl Node {
         self.cluster.join(master.addrs(), &token, role).await.unwrap();
         self
     }
+}
+
+/// Blocking threads of a stopped node may hold the lock a little longer.
+async fn open_repo(dir: &tempfile::TempDir) -> Repo {
+    poll("the repo is unlocked", async || {
+        let path = dir.path().to_owned();
+        match crate::base::spawn_blocking(move || Repo::open(&path, StoreOptions::default())).await.unwrap() {
+            Err(crate::store::StoreError::Locked { .. }) => None,
+            opened => Some(opened.unwrap()),
+        }
+    })
+    .await
 }
 
 /// Repeats `ask` until it returns a value.

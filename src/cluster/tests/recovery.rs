@@ -8,11 +8,6 @@ async fn noop(node: &Node) -> TaskRecord {
     node.cluster.task(submitted.id).await.unwrap()
 }
 
-/// Opens the repo of a stopped node.
-fn repo(dir: &Arc<tempfile::TempDir>) -> Repo {
-    Repo::open(dir.path(), StoreOptions::default()).unwrap()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_three_masters_goes_on_and_the_others_are_no_members_any_more() {
     let first = Node::start().await;
@@ -24,7 +19,7 @@ async fn one_of_three_masters_goes_on_and_the_others_are_no_members_any_more() {
     let (second, third) = (second.stop().await, third.stop().await);
     let dir = first.stop().await;
 
-    let survivor = repo(&dir);
+    let survivor = open_repo(&dir).await;
     let recovered = Cluster::recover(&survivor).await.unwrap();
     assert_eq!((recovered.cluster, recovered.epoch, recovered.removed.len()), (cluster, 2, 2));
     // As after an interruption.
@@ -74,7 +69,7 @@ async fn a_new_master_is_made_from_a_backup() {
     drop(lost.stop().await);
 
     let dir = Arc::new(tempfile::tempdir().unwrap());
-    let new = repo(&dir);
+    let new = open_repo(&dir).await;
     let bytes = std::fs::read(&backup).unwrap();
     let cut = folder.path().join("cut");
     std::fs::write(&cut, &bytes[..bytes.len() - 1]).unwrap();
