@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use crate::base::{Cid, Multiaddr, Role, Tasks, random};
 
 mod alert_events;
+mod calls;
 mod clock;
 mod connections;
 mod ctx;

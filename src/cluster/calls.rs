@@ -1,0 +1,230 @@
+//! Calls and proposals of a member: chooses the master to call, follows redirects and tries again.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use super::{
+    ctx::{Ctx, lock},
+    error::ClusterError,
+    raft::{ProposeError, RaftStatus},
+    rpc::{self, Call, RpcRequest, RpcResponse},
+    rpc_pipeline, rpc_server,
+    state::{Command, FEATURE_LEVEL, Reply, Request},
+};
+use crate::base::{HasKind, Kind, NodeId, PeerId, random, time};
+
+/// Time limit of a call to one master, after which the next one is called.
+const ASK_LIMIT: Duration = Duration::from_secs(3);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The least time that is worth another call to the leader.
+const LAST_ATTEMPT: Duration = Duration::from_secs(1);
+
+impl Ctx {
+    /// The other masters in the order to call them: `first`, the connected leader, connected masters, the rest.
+    pub fn candidates(&self, first: Option<PeerId>) -> Vec<PeerId> {
+        let mut peers: Vec<PeerId> = self.masters().iter().map(|m| m.peer).collect();
+        let leader = self.leader();
+        // A leader without a connection is most likely down: reachable masters know its successor.
+        peers.sort_by_key(|p| (first != Some(*p), !self.net.peers().is_connected(p), leader != Some(*p)));
+        peers.retain(|p| *p != self.peer);
+        peers
+    }
+
+    /// Calls a peer that need not be a master, and is therefore not believed if it says that this node was removed.
+    pub async fn call_member(
+        &self,
+        peer: PeerId,
+        ask: RpcRequest,
+        limit: Duration,
+    ) -> Result<RpcResponse, ClusterError> {
+        rpc::call(&self.net, peer, &Call { certificate: Some(self.certificate()), ask }, limit).await
+    }
+
+    /// Calls one master.
+    pub async fn call(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> Result<RpcResponse, ClusterError> {
+        if rpc_pipeline::carries(&ask)
+            && let Some(answer) = self.pipelines.call(self, peer, ask.clone(), limit).await.transpose()
+        {
+            return answer.inspect_err(|e| self.note_removal(e));
+        }
+        self.call_member(peer, ask, limit).await.inspect_err(|e| self.note_removal(e))
+    }
+
+    /// Calls the first candidate once, if it has pipelined calls; `None` after any failure.
+    pub async fn try_pipelined(&self, ask: RpcRequest, limit: Duration) -> Option<RpcResponse> {
+        let patience = limit.min(ASK_LIMIT) + Duration::from_millis(u64::from(ask.wait_ms().unwrap_or(0)));
+        self.pipelines.call(self, *self.candidates(None).first()?, ask, patience).await.ok()?
+    }
+
+    /// Calls masters in turn until one answers; on a master, answers locally.
+    pub async fn call_any_master(
+        self: &Arc<Self>,
+        ask: RpcRequest,
+        limit: Duration,
+    ) -> Result<RpcResponse, ClusterError> {
+        if self.master.is_some() {
+            let own = self.certificate();
+            return match tokio::time::timeout(limit, Box::pin(rpc_server::answer(self, &own, FEATURE_LEVEL, ask))).await
+            {
+                Ok(answer) => answer,
+                Err(_) => Err(ClusterError::Timeout { what: "an answer of the cluster".into(), limit }),
+            };
+        }
+        let patience = ASK_LIMIT + Duration::from_millis(u64::from(ask.wait_ms().unwrap_or(0)));
+        let tried = Mutex::new("no master is known".to_owned());
+        let asking = async {
+            loop {
+                let (candidates, mut outdated) = (self.candidates(None), Vec::new());
+                for &peer in &candidates {
+                    match self.call(peer, ask.clone(), patience).await {
+                        Ok(RpcResponse::Elsewhere { leader, masters }) => {
+                            self.update_masters(masters);
+                            self.set_leader(leader);
+                        }
+                        Ok(answer) => return Ok(answer),
+                        Err(e @ ClusterError::Outdated { .. }) => {
+                            outdated.push(peer);
+                            *lock(&tried) = e.to_string();
+                        }
+                        Err(e) if is_final(&e) => return Err(e),
+                        Err(e) => {
+                            if self.leader() == Some(peer) {
+                                self.set_leader(None);
+                            }
+                            *lock(&tried) = e.to_string();
+                        }
+                    }
+                }
+                // Waiting does not help against a leader that does not know the request.
+                let all = outdated.len() == candidates.len();
+                if let Some(peer) = outdated.into_iter().find(|peer| all || self.leader() == Some(*peer)) {
+                    return Err(ClusterError::Outdated { peer });
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        match tokio::time::timeout(limit, asking).await {
+            Ok(answer) => answer,
+            Err(_) => Err(ClusterError::NoLeader { reason: lock(&tried).clone() }),
+        }
+    }
+
+    /// Calls the leader, whose address any master knows.
+    pub async fn call_leader(
+        self: &Arc<Self>,
+        request: RpcRequest,
+        limit: Duration,
+    ) -> Result<RpcResponse, ClusterError> {
+        match self.call_any_master(request.clone(), limit).await? {
+            RpcResponse::Elsewhere { leader: Some(leader), .. } if leader != self.peer => {
+                self.call(leader, request, limit).await
+            }
+            RpcResponse::Elsewhere { .. } => Err(ClusterError::NoLeader { reason: "no leader is elected yet".into() }),
+            response => Ok(response),
+        }
+    }
+
+    /// As [`Ctx::call_leader`], but waits for the successor of a leader that has failed. For idempotent requests.
+    pub async fn wait_for_leader(
+        self: &Arc<Self>,
+        request: RpcRequest,
+        limit: Duration,
+    ) -> Result<RpcResponse, ClusterError> {
+        let (deadline, mut left) = (time::timer_now() + limit, limit);
+        loop {
+            let error = match self.call_leader(request.clone(), left).await {
+                Ok(RpcResponse::Elsewhere { .. }) => ClusterError::NoLeader { reason: "the leader has changed".into() },
+                Err(error) if error.kind() == Kind::Offline => error,
+                response => return response,
+            };
+            tokio::time::sleep(RETRY_PAUSE).await;
+            left = deadline.saturating_duration_since(time::timer_now());
+            // A shorter attempt would hide this error behind a timeout.
+            if left < LAST_ATTEMPT {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Proposes commands to the current leader, and again after errors, until `limit`. All of them must be idempotent.
+    pub async fn propose(&self, commands: Vec<Command>, limit: Duration) -> Result<Vec<Reply>, ClusterError> {
+        self.propose_requests(commands.into_iter().map(Request::once).collect(), limit).await
+    }
+
+    /// [`Ctx::propose`] for one command that is not idempotent: the log applies it once.
+    pub async fn propose_once(&self, command: Command, limit: Duration) -> Result<Reply, ClusterError> {
+        let request = Request { client: random::bytes(), sequence: 1, command };
+        only(self.propose_requests(vec![request], limit).await?)
+    }
+
+    async fn propose_requests(&self, requests: Vec<Request>, limit: Duration) -> Result<Vec<Reply>, ClusterError> {
+        let side = self.master("change the cluster")?;
+        let reason = Mutex::new("no leader is elected yet".to_owned());
+        let mut status = side.raft.watch();
+        let proposing = async {
+            loop {
+                let seen = term_and_leader(&status.borrow_and_update());
+                match side.propose(requests.clone()).await {
+                    Ok(replies) => return Ok(replies),
+                    Err(ProposeError::Stopped(reason)) => return Err(ClusterError::Raft { reason }),
+                    Err(ProposeError::TooLarge(message)) => {
+                        return Err(ClusterError::Refused { kind: Kind::Invalid, message });
+                    }
+                    Err(ProposeError::NotLeader { leader: Some((node, info)) }) if info.peer != self.peer => {
+                        // A dead leader never answers: give the call up as soon as another leader is known.
+                        let mut changes = status.clone();
+                        let replaced = changes.wait_for(|now| now.leader.is_some_and(|other| other != node));
+                        let answer = tokio::select! {
+                            answer = self.call(info.peer, RpcRequest::Propose(requests.clone()), ASK_LIMIT) => answer,
+                            _ = replaced => Ok(RpcResponse::Elsewhere { leader: None, masters: Vec::new() }),
+                        };
+                        match answer {
+                            Ok(RpcResponse::Replies(replies)) if replies.len() == requests.len() => return Ok(replies),
+                            Ok(_) => *lock(&reason) = format!("{} is no longer the leader", info.peer),
+                            Err(e) => *lock(&reason) = e.to_string(),
+                        }
+                    }
+                    Err(e) => *lock(&reason) = e.to_string(),
+                }
+                let _ = tokio::time::timeout(RETRY_PAUSE, status.wait_for(|now| term_and_leader(now) != seen)).await;
+            }
+        };
+        match tokio::time::timeout(limit, proposing).await {
+            Ok(replies) => replies,
+            Err(_) => Err(ClusterError::NoLeader { reason: lock(&reason).clone() }),
+        }
+    }
+
+    /// [`Ctx::propose`] for one command; a refusal is an error.
+    pub async fn propose_one(&self, command: Command, limit: Duration) -> Result<Reply, ClusterError> {
+        only(self.propose(vec![command], limit).await?)
+    }
+}
+
+/// The reply to the only command; a refusal is an error.
+fn only(replies: Vec<Reply>) -> Result<Reply, ClusterError> {
+    match replies.into_iter().next() {
+        Some(Reply::Refused { kind, message }) => Err(ClusterError::Refused { kind, message }),
+        Some(reply) => Ok(reply),
+        None => Err(ClusterError::Raft { reason: "no reply to a command".into() }),
+    }
+}
+
+/// Term and leader: one of them must change before a failed proposal is worth a retry.
+fn term_and_leader(status: &RaftStatus) -> (u64, Option<NodeId>) {
+    (status.term, status.leader)
+}
+
+/// Whether every other master would return the same error.
+fn is_final(e: &ClusterError) -> bool {
+    match e {
+        ClusterError::Refused { kind, .. } => !matches!(kind, Kind::Offline | Kind::Busy | Kind::Timeout | Kind::Bug),
+        ClusterError::Net(_)
+        | ClusterError::Frame(_)
+        | ClusterError::Timeout { .. }
+        | ClusterError::Protocol { .. } => false,
+        other => other.kind() != Kind::Offline,
+    }
+}
