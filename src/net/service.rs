@@ -142,8 +142,20 @@ impl Service {
                     self.dht.unreachable(peer, error);
                 }
                 self.peers.on_event(&event);
-                if let SwarmEvent::ConnectionEstablished { connection_id, .. } = event {
-                    self.make_room(connection_id);
+                match event {
+                    SwarmEvent::ConnectionEstablished { peer_id, connection_id, num_established, .. } => {
+                        if num_established.get() > 1 {
+                            gossip::Driver::repeat_subscriptions(&mut self.swarm, peer_id, connection_id);
+                        }
+                        self.make_room(connection_id);
+                    }
+                    // Any connection takes messages from the peer's queue, a dead one too.
+                    SwarmEvent::ConnectionClosed { peer_id, connection_id, .. }
+                        if self.swarm.is_connected(&peer_id) =>
+                    {
+                        gossip::Driver::repeat_subscriptions(&mut self.swarm, peer_id, connection_id);
+                    }
+                    _ => {}
                 }
             }
         }

@@ -449,6 +449,20 @@ async fn gossip_is_forwarded_only_after_validation() {
     assert_eq!(b.net.gossip().subscribers("news").await, vec![c.id()]);
 }
 
+/// A connection outlives a killed process over QUIC, and over TCP a machine that lost its power.
+#[tokio::test]
+async fn a_peer_that_returns_before_its_former_connection_ends_learns_the_subscriptions() {
+    let (subscriber, key) = (Node::new().await, Keypair::generate_ed25519());
+    let mut news = subscriber.net.gossip().subscribe("news", 64).await.unwrap();
+    let start = || Node::with(NetOptions::new(key.clone()), Arc::new(MemoryDhtStore::default()));
+    let (former, restarted) = (start().await, start().await);
+    former.meet(&subscriber).await;
+    publish_until(&former, "news", "before", &mut news).await;
+    restarted.meet(&subscriber).await;
+    drop(former);
+    while publish_until(&restarted, "news", "after", &mut news).await.data != "after" {}
+}
+
 #[tokio::test]
 async fn gossip_for_a_full_queue_is_ignored_and_counted() {
     let (a, b) = (Node::new().await, Node::new().await);

@@ -3,7 +3,11 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use libp2p::gossipsub::{self, IdentTopic, MessageAcceptance, MessageId, PublishError, TopicHash};
+use libp2p::{
+    core::ConnectedPoint,
+    gossipsub::{self, IdentTopic, MessageAcceptance, MessageId, PublishError, TopicHash},
+    swarm::{ConnectionId, FromSwarm, NetworkBehaviour, behaviour::ConnectionEstablished},
+};
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{mpsc, oneshot};
 
@@ -11,7 +15,7 @@ use super::{
     super::{error::NetError, swarm::NetSwarm},
     Incoming,
 };
-use crate::base::PeerId;
+use crate::base::{Multiaddr, PeerId};
 
 /// A command of the [`super::Gossip`] handle.
 #[derive(Debug)]
@@ -118,6 +122,16 @@ impl Driver {
             }
             keep
         });
+    }
+
+    /// Sends the subscriptions to a connected peer again. gossipsub sends them only with the first connection, but a peer
+    /// that has restarted or lost its connections knows none, also while this node has one of them open.
+    pub(in super::super) fn repeat_subscriptions(swarm: &mut NetSwarm, peer_id: PeerId, connection_id: ConnectionId) {
+        // The library has no call for it. Of this event it takes only the peer, and an IP address if there is one.
+        let endpoint = &ConnectedPoint::Listener { local_addr: Multiaddr::empty(), send_back_addr: Multiaddr::empty() };
+        let first =
+            ConnectionEstablished { peer_id, connection_id, endpoint, failed_addresses: &[], other_established: 0 };
+        swarm.behaviour_mut().gossip.on_swarm_event(FromSwarm::ConnectionEstablished(first));
     }
 
     /// Reports a validation result to gossipsub.
