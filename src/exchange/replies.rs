@@ -135,6 +135,11 @@ async fn write(inner: Arc<Inner>, peer: PeerId, early: bool, mut queue: mpsc::Re
                 continue;
             }
         };
+        // A peer that has restarted asks on a new connection, and what is written to the former one is lost.
+        let superseded = stream.take_if(|(_, io)| inner.net.streams().is_superseded(&peer, Class::Bulk, io));
+        if let Some((_, former)) = superseded {
+            inner.tasks.spawn("former bitswap reply stream", close(former));
+        }
         let flush = queue.is_empty();
         let mut result = send(&inner, peer, &mut stream, &ready.reply, flush).await;
         if matches!(result, Err(NetError::Closed { .. })) && stream.take().is_some() {
@@ -158,9 +163,13 @@ async fn write(inner: Arc<Inner>, peer: PeerId, early: bool, mut queue: mpsc::Re
         }
         release(&inner, &peer, ready.bytes, well);
     }
-    if let Some((_, mut stream)) = stream {
-        let _ = tokio::time::timeout(SILENCE_IN_NEED, stream.close()).await;
+    if let Some((_, stream)) = stream {
+        close(stream).await;
     }
+}
+
+async fn close(mut stream: Stream) {
+    let _ = tokio::time::timeout(SILENCE_IN_NEED, stream.close()).await;
 }
 
 async fn send(

@@ -65,7 +65,10 @@ struct Node {
 impl Node {
     async fn new() -> Node {
         let tasks = Tasks::new();
-        let net = net(&tasks).await;
+        Node::on(net(&tasks).await, tasks)
+    }
+
+    fn on(net: Net, tasks: Tasks) -> Node {
         let dir = tempfile::tempdir().unwrap();
         let repo = Repo::open(dir.path(), StoreOptions::default()).unwrap();
         let blocks = repo.blocks().clone();

@@ -80,3 +80,19 @@ async fn a_provider_that_several_searches_find_counts_once() {
         () = searched => assert_eq!(session.report().providers, 1),
     }
 }
+
+/// A connection outlives a killed process over QUIC, and over TCP a machine that lost its power.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_that_returns_before_its_former_connection_ends_gets_its_blocks() {
+    let (holder, key, want) = (Node::new().await, Keypair::generate_ed25519(), blocks(2, 100));
+    holder.hold(&want).await;
+    let mut runs = Vec::new();
+    for block in want.chunks(1) {
+        let tasks = Tasks::new();
+        let net = Net::start(NetOptions::new(key.clone()), Arc::new(MemoryDhtStore::default()), &tasks).await;
+        let run = Node::on(net.unwrap(), tasks);
+        meet(&run.net, &holder.net).await;
+        fetch_all(&run.exchange.session(block[0].cid()), block).await;
+        runs.push(run);
+    }
+}

@@ -303,7 +303,12 @@ impl Streams {
     /// The latest connection of a class. Streams on an earlier one may lead to a process that has been killed, which QUIC
     /// notices only after seconds.
     pub(crate) fn latest(&self, peer: &PeerId, class: Class) -> Option<ConnectionId> {
-        self.shared.table().latest(peer, class)
+        self.shared.table().latest(peer, class).map(|(id, _)| id)
+    }
+
+    /// Whether a stream is on an earlier connection than the [latest](Streams::latest) of its class.
+    pub(crate) fn is_superseded(&self, peer: &PeerId, class: Class, stream: &Stream) -> bool {
+        self.shared.table().latest(peer, class).is_some_and(|(_, latest)| !stream.guard.is_on(latest))
     }
 
     /// The open connections and streams.

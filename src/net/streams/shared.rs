@@ -198,6 +198,10 @@ impl StreamGuard {
         conn.used_ms.store(now_ms(), Ordering::Relaxed);
         StreamGuard { conn: conn.clone(), inbound: false }
     }
+
+    pub(super) fn is_on(&self, conn: &Arc<Connection>) -> bool {
+        Arc::ptr_eq(&self.conn, conn)
+    }
 }
 
 impl Drop for StreamGuard {

@@ -27,7 +27,7 @@ pub enum Class {
 #[derive(Debug)]
 pub struct Stream {
     pub(super) io: libp2p::Stream,
-    _guard: StreamGuard,
+    pub(super) guard: StreamGuard,
     rate: Option<Box<StreamRate>>,
     /// A protocol that the peer has not yet confirmed.
     pub(super) proposed: Option<&'static str>,
@@ -35,7 +35,7 @@ pub struct Stream {
 
 impl Stream {
     pub(super) fn new(io: libp2p::Stream, guard: StreamGuard, rate: Option<Box<StreamRate>>) -> Self {
-        Stream { io, _guard: guard, rate, proposed: None }
+        Stream { io, guard, rate, proposed: None }
     }
 
     /// Exempts the stream from the limits of bandwidth.

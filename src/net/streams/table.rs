@@ -103,8 +103,8 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
     }
 
     /// The latest connection that has `class`.
-    pub(super) fn latest(&self, peer: &PeerId, class: Class) -> Option<K> {
-        self.peers.get(peer)?.iter().rfind(|entry| entry.class == Some(class)).map(|entry| entry.id)
+    pub(super) fn latest(&self, peer: &PeerId, class: Class) -> Option<(K, &C)> {
+        self.peers.get(peer)?.iter().rfind(|entry| entry.class == Some(class)).map(|entry| (entry.id, &entry.conn))
     }
 
     /// The connections to a peer.
