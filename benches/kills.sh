@@ -1,5 +1,5 @@
 #!/bin/bash
-# Kills the leader and measures from SIGKILL to the next acknowledged write: three masters, a worker and a leecher as processes.
+# Kills the leader and measures from SIGKILL to the next acknowledged write, and to the end of a leecher's task: three masters, a worker and a leecher as processes.
 #   kills.sh [KILLS [etcd]]     default 50; `etcd` does the same with three servers of etcd afterwards, and needs Go
 . "$(dirname "$0")/lib.sh"
 KILLS=${1:-50}
@@ -21,11 +21,14 @@ for ((kill = 1; kill <= KILLS; kill++)); do
   kill -9 "${PID_OF[$leader]}"
   begin=$(now_ns)
   disown "${PID_OF[$leader]}" 2>/dev/null
+  { kit l1 task submit noop --direct --wait --timeout 20 >/dev/null && echo $((($(now_ns) - begin) / 1000000)); } >>"$SCRATCH/tasks" &
+  task=$!
   # Repeats one write on a surviving master until it is acknowledged.
   while ! kit "$survivor" task submit noop --direct --timeout 5 >/dev/null 2>"$SCRATCH/kill.err"; do
     [ $(($(now_ns) - begin)) -lt 20000000000 ] || { echo "kill $kill: no write for 20 s:"; cat "$SCRATCH/kill.err"; exit 1; }
   done
   times+=($((($(now_ns) - begin) / 1000000)))
+  wait "$task" || { echo "kill $kill: the leecher's task has failed"; exit 1; }
   wait_gone "${PID_OF[$leader]}" 20
   # It restarts on its old addresses, as a configured master does. Just after a start it may still report itself as the leader.
   mapfile -t listens < <(sed -n 's/^Swarm listening on //p' "$SCRATCH/$leader.log" | sed 's#/p2p/.*##')
@@ -38,6 +41,8 @@ read -r med max <<<"$(stats "${times[@]}")"
 echo "| leader killed (SIGKILL) to the next acknowledged write, $KILLS kills, 3 masters, ms | median | max |"
 echo "|---|---|---|"
 echo "| heartbeat 100 ms, election 400-800 ms | $med | $max |"
+read -r med max <<<"$(stats $(cat "$SCRATCH/tasks"))"
+echo "| to the end of a task that a leecher submits at the kill | $med | $max |"
 [ "${2:-}" = etcd ] || exit 0
 
 (cd "$ROOT/benches/etcd" && go build -o "$SCRATCH/etcd" .) || exit 1

@@ -42,20 +42,35 @@ impl Ctx {
         rpc::call(&self.net, peer, &Call { certificate: Some(self.certificate()), ask }, limit).await
     }
 
-    /// Calls one master.
+    /// Calls one master. A repeatable call ends with a redirect when another master is elected meanwhile.
     pub async fn call(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> Result<RpcResponse, ClusterError> {
-        if rpc_pipeline::carries(&ask)
-            && let Some(answer) = self.pipelines.call(self, peer, ask.clone(), limit).await.transpose()
-        {
-            return answer.inspect_err(|e| self.note_removal(e));
+        let (repeatable, mut elections) = (ask.is_repeatable(), self.elections());
+        let calling = async {
+            if rpc_pipeline::carries(&ask)
+                && let Some(answer) = self.pipelines.call(self, peer, ask.clone(), limit).await.transpose()
+            {
+                return answer;
+            }
+            self.call_member(peer, ask, limit).await
+        };
+        tokio::select! {
+            biased;
+            answer = calling => answer.inspect_err(|e| self.note_removal(e)),
+            leader = elections.successor(peer), if repeatable => {
+                Ok(RpcResponse::Elsewhere { leader: Some(leader), masters: self.masters() })
+            }
         }
-        self.call_member(peer, ask, limit).await.inspect_err(|e| self.note_removal(e))
     }
 
-    /// Calls the first candidate once, if it has pipelined calls; `None` after any failure.
+    /// Calls the first candidate once, if it has pipelined calls; `None` after any failure, and when another master is elected.
     pub async fn try_pipelined(&self, ask: RpcRequest, limit: Duration) -> Option<RpcResponse> {
         let patience = limit.min(ASK_LIMIT) + Duration::from_millis(u64::from(ask.wait_ms().unwrap_or(0)));
-        self.pipelines.call(self, *self.candidates(None).first()?, ask, patience).await.ok()?
+        let (mut elections, peer) = (self.elections(), *self.candidates(None).first()?);
+        tokio::select! {
+            biased;
+            answer = self.pipelines.call(self, peer, ask, patience) => answer.ok()?,
+            _ = elections.successor(peer) => None,
+        }
     }
 
     /// Calls masters in turn until one answers; on a master, answers locally.
@@ -90,9 +105,7 @@ impl Ctx {
                         }
                         Err(e) if is_final(&e) => return Err(e),
                         Err(e) => {
-                            if self.leader() == Some(peer) {
-                                self.set_leader(None);
-                            }
+                            self.forget_leader(peer);
                             *lock(&tried) = e.to_string();
                         }
                     }

@@ -16,6 +16,7 @@ use crate::{
 
 use super::{
     clock::Clock,
+    elections::Elections,
     error::ClusterError,
     introduction::MAX_MET,
     leader::LeaderMsg,
@@ -129,6 +130,8 @@ pub struct Ctx {
     outer: Mutex<OuterAddresses>,
     file: Mutex<MemberFile>,
     leader: Mutex<Option<PeerId>>,
+    /// The master that has last announced its election.
+    elected: watch::Sender<Option<PeerId>>,
     masters_changed: watch::Sender<u64>,
 }
 
@@ -166,6 +169,7 @@ impl Ctx {
             outer: Mutex::default(),
             file: Mutex::new(file),
             leader: Mutex::new(None),
+            elected: watch::Sender::new(None),
             masters_changed: watch::Sender::new(0),
         };
         for info in ctx.masters() {
@@ -317,6 +321,26 @@ impl Ctx {
     /// Sets the leader that a master has named.
     pub fn set_leader(&self, leader: Option<PeerId>) {
         *lock(&self.leader) = leader;
+    }
+
+    /// Forgets the leader if it is `peer`, which has failed.
+    pub fn forget_leader(&self, peer: PeerId) {
+        lock(&self.leader).take_if(|leader| *leader == peer);
+    }
+
+    /// Takes a master's word that it was elected, if it is one of the known masters.
+    pub fn note_election(&self, leader: PeerId) {
+        if self.masters().iter().any(|master| master.peer == leader) {
+            self.set_leader(Some(leader));
+            self.elected.send_replace(Some(leader));
+        }
+    }
+
+    /// Watches the elections from now on.
+    pub fn elections(&self) -> Elections {
+        let mut leader = self.master.as_ref().map_or_else(|| self.elected.subscribe(), |side| side.raft.watch_leader());
+        leader.mark_unchanged();
+        Elections(leader)
     }
 
     /// The leader, as far as this node knows.

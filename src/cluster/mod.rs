@@ -22,6 +22,7 @@ mod clock;
 mod connections;
 mod ctx;
 mod discovery;
+mod elections;
 pub mod error;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;

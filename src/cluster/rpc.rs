@@ -207,6 +207,8 @@ pub enum RpcRequest {
         /// Its addresses.
         addrs: Vec<Multiaddr>,
     },
+    /// From a master: it has just become the leader.
+    Elected,
 }
 
 impl RpcRequest {
@@ -238,6 +240,7 @@ impl RpcRequest {
             | RpcRequest::Stopping
             | RpcRequest::Introduce { .. }
             | RpcRequest::Meet { .. }
+            | RpcRequest::Elected
             | RpcRequest::Output { .. } => &[PROTOCOL_1_1],
             _ => &[PROTOCOL],
         }
@@ -277,7 +280,30 @@ impl RpcRequest {
             RpcRequest::Stopping => "stopping",
             RpcRequest::Introduce { .. } => "introduce",
             RpcRequest::Meet { .. } => "meet",
+            RpcRequest::Elected => "elected",
         }
+    }
+
+    /// Whether the request may be sent to another master while the first may still carry it out: it only reads or reports,
+    /// or submits a task, which is the same task each time.
+    pub(super) fn is_repeatable(&self) -> bool {
+        self.wait_ms().is_some()
+            || matches!(
+                self,
+                RpcRequest::Hello { .. }
+                    | RpcRequest::Submit(_)
+                    | RpcRequest::Status
+                    | RpcRequest::Task(_)
+                    | RpcRequest::Tasks { .. }
+                    | RpcRequest::Level
+                    | RpcRequest::Waits(_)
+                    | RpcRequest::Explain(_)
+                    | RpcRequest::Pins { .. }
+                    | RpcRequest::PinStatus(_)
+                    | RpcRequest::Settings
+                    | RpcRequest::Alerts
+                    | RpcRequest::Resources
+            )
     }
 
     /// How long the response may wait for an event, in milliseconds.

@@ -101,6 +101,7 @@ pub(super) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
             tasks.stop();
             return Err(e);
         }
+        tasks.spawn("announcement of elections", super::elections::announce(ctx.clone()));
         tasks.spawn("master heartbeats", connections::heartbeats(ctx.clone()));
         tasks.spawn("announcement of this master", discovery::announce(ctx.clone()));
     } else {

@@ -63,7 +63,7 @@ use super::{
     model::MasterInfo,
     state::{Event, KvTables, Reply, Request, StateReader},
 };
-use crate::base::{Multiaddr, NodeId, Tasks};
+use crate::base::{Multiaddr, NodeId, PeerId, Tasks};
 
 use proposer::{LogClock, Proposer};
 use state_machine::StateMachine;
@@ -97,6 +97,7 @@ struct Inner {
     proposer: Proposer,
     status: watch::Receiver<RaftStatus>,
     leads: watch::Receiver<bool>,
+    leader: watch::Receiver<Option<PeerId>>,
     events: broadcast::Sender<(u64, Event)>,
     snapshots: SnapshotPolicy,
     timing: Timing,
@@ -160,6 +161,11 @@ impl Raft {
     /// Watches [`RaftStatus::is_leader`] alone: the whole status changes several times with each entry.
     pub(in crate::cluster) fn watch_leads(&self) -> watch::Receiver<bool> {
         self.inner.leads.clone()
+    }
+
+    /// Watches the leader's peer id alone.
+    pub(in crate::cluster) fn watch_leader(&self) -> watch::Receiver<Option<PeerId>> {
+        self.inner.leader.clone()
     }
 
     /// Whether this master leads and a majority has answered it within the leader's lease. Otherwise proposals fail at once.

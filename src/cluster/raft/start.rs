@@ -194,7 +194,7 @@ async fn start_by(clock: Clock, disk: RaftFiles, settings: StartOptions, tasks: 
         tasks: serving.clone(),
     };
     server.start(&*link);
-    let (status, leads) = status::watch(node, &raft, tasks);
+    let (status, leads, leader) = status::watch(node, &raft, tasks);
     tasks.spawn("raft log marker", write_log_marker(marker, cluster, node, status.clone()));
     let raft = Raft {
         inner: Arc::new(Inner {
@@ -206,6 +206,7 @@ async fn start_by(clock: Clock, disk: RaftFiles, settings: StartOptions, tasks: 
             proposer,
             status,
             leads,
+            leader,
             events,
             snapshots,
             timing,

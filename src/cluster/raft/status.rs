@@ -6,7 +6,7 @@ use openraft::{Instant, RaftMetrics, async_runtime::WatchReceiver, errors::Fatal
 use tokio::sync::watch;
 
 use crate::{
-    base::{NodeId, Tasks},
+    base::{NodeId, PeerId, Tasks},
     cluster::model::MasterInfo,
 };
 
@@ -67,16 +67,18 @@ fn update(status: &mut RaftStatus, metrics: &RaftMetrics<TypeConfig>, new_member
         | set(&mut status.stopped, stopped)
 }
 
-/// Starts the task that publishes the status, and whether this node leads.
+/// Starts the task that publishes the status, whether this node leads, and which one does.
 pub(super) fn watch(
     node: NodeId,
     raft: &OpenRaft,
     tasks: &Tasks,
-) -> (watch::Receiver<RaftStatus>, watch::Receiver<bool>) {
+) -> (watch::Receiver<RaftStatus>, watch::Receiver<bool>, watch::Receiver<Option<PeerId>>) {
     let mut metrics = raft.metrics();
     let first = of(node, &metrics.borrow_watched());
+    let leader_of = |status: &RaftStatus| status.leader_info.as_ref().map(|info| info.peer);
+    let leader = watch::Sender::new(leader_of(&first));
     let (leads, status) = (watch::Sender::new(first.is_leader), watch::Sender::new(first));
-    let receivers = (status.subscribe(), leads.subscribe());
+    let receivers = (status.subscribe(), leads.subscribe(), leader.subscribe());
     tasks.spawn("raft status", async move {
         let mut membership = Arc::default();
         loop {
@@ -86,6 +88,7 @@ pub(super) fn watch(
                 let changed = update(status, &metrics, !Arc::ptr_eq(&before, &membership));
                 // Under the status's lock, so that a reader of the new status finds the same here.
                 leads.send_if_modified(|leads| std::mem::replace(leads, status.is_leader) != status.is_leader);
+                leader.send_if_modified(|leader| std::mem::replace(leader, leader_of(status)) != *leader);
                 changed
             });
             if metrics.changed().await.is_err() {

@@ -1,5 +1,5 @@
 //! The worker's side of a session: finds the leader, sends heartbeats and outcomes, runs the assigned tasks, and
-//! connects to another master when the leader stops responding.
+//! connects to another master when the leader stops responding or is replaced.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,6 +11,7 @@ use crate::{
     base::{HasKind, Kind, PeerId, backoff::Backoff, frame, random},
     cluster::{
         ctx::Ctx,
+        elections::Elections,
         error::ClusterError,
         model::{
             MasterInfo,
@@ -81,11 +82,11 @@ pub(in crate::cluster) async fn run_on(ctx: Arc<Ctx>, kv: Arc<dyn Kv>) {
 
 /// Opens one session after another. Returns when the node is about to stop.
 async fn keep_session(ctx: &Arc<Ctx>, runner: &mut Runner, ends: &mut mpsc::Receiver<PendingOutcome>) {
-    let (mut failures, mut hint) = (0u32, None);
+    let (mut failures, mut hint, mut elections) = (0u32, None, ctx.elections());
     while !ctx.stopping.is_cancelled() {
         let (mut progress, mut refused) = (false, false);
         for peer in leaders(ctx, hint.take()) {
-            match attempt(ctx, peer, runner, ends).await {
+            match attempt(ctx, peer, &mut elections, runner, ends).await {
                 Ok(SessionEnd::Lost) if ctx.stopping.is_cancelled() => return,
                 Ok(SessionEnd::Redirect(leader)) => {
                     tracing::trace!(%peer, ?leader, "redirected");
@@ -184,21 +185,22 @@ fn hello(ctx: &Ctx, mut kinds: Vec<String>, runner: &Runner) -> ToLeader {
     }
 }
 
-/// Opens a session while attempts go on.
+/// Opens a session while attempts go on; `None` when another master is elected first.
 async fn open(
     ctx: &Arc<Ctx>,
     peer: PeerId,
     kinds: Vec<String>,
+    elections: &mut Elections,
     runner: &mut Runner,
     ends: &mut mpsc::Receiver<PendingOutcome>,
-) -> Result<(crate::net::Stream, ToWorker), ClusterError> {
+) -> Result<Option<(crate::net::Stream, ToWorker)>, ClusterError> {
     let hello = hello(ctx, kinds, runner);
     let opening = async {
         let (_, mut stream) = ctx.net.streams().open(peer, &[PROTOCOL], Class::Control).await?;
         frame::write(&mut stream, &hello).await?;
         let first: Option<ToWorker> = frame::read(&mut stream, MAX_FRAME_BYTES).await?;
         let first = first.ok_or(NetError::Closed { peer })?;
-        Ok::<_, ClusterError>((stream, first))
+        Ok::<_, ClusterError>(Some((stream, first)))
     };
     let opening = tokio::time::timeout(OPEN_LIMIT, opening);
     tokio::pin!(opening);
@@ -208,6 +210,7 @@ async fn open(
             opened = &mut opening => {
                 return opened.map_err(|_| ClusterError::Timeout { what: format!("a session with {peer}"), limit: OPEN_LIMIT })?;
             }
+            _ = elections.successor(peer) => return Ok(None),
             _ = check.tick() => runner.tick(),
             Some(ended) = ends.recv() => drop(store_outcome(runner, ended)),
         }
@@ -224,6 +227,7 @@ fn update_masters(ctx: &Ctx, masters: Vec<MasterInfo>) {
 async fn attempt(
     ctx: &Arc<Ctx>,
     peer: PeerId,
+    elections: &mut Elections,
     runner: &mut Runner,
     ends: &mut mpsc::Receiver<PendingOutcome>,
 ) -> Result<SessionEnd, ClusterError> {
@@ -235,7 +239,9 @@ async fn attempt(
         ctx.tasks
             .spawn("own session", server::serve_self(ctx.clone(), hello(ctx, kinds.clone(), runner), ups, downs_in));
     } else {
-        let (stream, first) = open(ctx, peer, kinds.clone(), runner, ends).await?;
+        let Some((stream, first)) = open(ctx, peer, kinds.clone(), elections, runner, ends).await? else {
+            return Ok(SessionEnd::Lost);
+        };
         match first {
             ToWorker::Welcome { masters } => update_masters(ctx, masters),
             ToWorker::Redirect { leader, masters } => {
@@ -255,10 +261,10 @@ async fn attempt(
     }
     tracing::info!(master = %peer, "session with the leader");
     ctx.set_leader(Some(peer));
-    serve(ctx, &kinds, runner, ends, up, downs, &group).await;
+    serve(ctx, &kinds, elections.successor(peer), runner, ends, (up, downs), &group).await;
     group.stop();
     if !ctx.stopping.is_cancelled() {
-        ctx.set_leader(None);
+        ctx.forget_leader(peer);
     }
     Ok(SessionEnd::Lost)
 }
@@ -281,10 +287,10 @@ async fn write(mut writer: futures::io::WriteHalf<crate::net::Stream>, ups: mpsc
 async fn serve(
     ctx: &Arc<Ctx>,
     kinds: &[String],
+    successor: impl Future<Output = PeerId>,
     runner: &mut Runner,
     ends: &mut mpsc::Receiver<PendingOutcome>,
-    up: mpsc::Sender<ToLeader>,
-    mut downs: mpsc::Receiver<ToWorker>,
+    (up, mut downs): (mpsc::Sender<ToLeader>, mpsc::Receiver<ToWorker>),
     group: &crate::base::Tasks,
 ) {
     let mut outgoing: std::collections::VecDeque<ToLeader> = runner.untold().into();
@@ -292,10 +298,12 @@ async fn serve(
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut check = tokio::time::interval(CHECK);
     let (mut seq, mut last_ack) = (0u64, boot_ms());
+    tokio::pin!(successor);
     loop {
         tokio::select! {
             biased;
             () = ctx.stopping.cancelled(), if runner.is_idle() => return,
+            _ = &mut successor => return,
             _ = check.tick() => {
                 runner.tick();
                 if boot_ms().saturating_sub(last_ack) > ACK_TIMEOUT_MS {
@@ -357,6 +365,40 @@ async fn serve(
                     permit.send(next);
                 }
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{base::Role, cluster::tests::Node};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_election_ends_the_wait_for_a_welcome() {
+        let master = Node::start().await;
+        master.cluster.init().await.unwrap();
+        let (leecher, silent) =
+            (Node::joined(&master, Role::Leecher).await, Node::joined(&master, Role::Leecher).await);
+        let [leader, ctx, former] = [&master, &leecher, &silent].map(|node| node.cluster.ctx().unwrap());
+        let mut sessions = former.net.streams().accept(&[PROTOCOL], Class::Control, 1);
+        ctx.net.peers().add_address(former.peer, former.net.peers().listen_addrs());
+        let outbox = Outbox::open(ctx.repo.state().clone()).unwrap();
+        let (mut runner, mut ends) = Runner::new(ctx.data.clone(), outbox, ctx.tasks.clone(), ctx.metrics.clone());
+        let mut elections = ctx.elections();
+        let electing = async {
+            let unanswered = sessions.recv().await;
+            ctx.note_election(PeerId::random());
+            assert_ne!(ctx.leader().map(|leader| ctx.candidates(None).contains(&leader)), Some(false));
+            ctx.note_election(leader.peer);
+            unanswered
+        };
+        let (end, _unanswered) =
+            tokio::join!(attempt(&ctx, former.peer, &mut elections, &mut runner, &mut ends), electing);
+        assert!(matches!(end, Ok(SessionEnd::Lost)), "{:?}", end.err());
+        drop((runner, leader, ctx, former));
+        for node in [silent, leecher, master] {
+            node.stop().await;
         }
     }
 }

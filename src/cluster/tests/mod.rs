@@ -4,6 +4,7 @@ mod clock_skew;
 mod direct_submission;
 mod disk_faults;
 mod distance;
+mod elections;
 mod feature_level;
 mod gossip;
 mod introductions;

@@ -1,0 +1,98 @@
+//! Members turn to a new leader although the former one keeps their streams open, as a vanished machine does.
+
+use super::*;
+use crate::cluster::{
+    rpc::{RpcRequest, RpcResponse},
+    rpc_pipeline,
+};
+
+/// Three masters. The first leads until it hands over, also on a busy machine.
+async fn masters() -> [Node; 3] {
+    let first = Node::start().await;
+    first.cluster.init_with(Timing { election_min_ms: 30_000, election_max_ms: 60_000, ..Timing::LAN }).await.unwrap();
+    let (second, third) = (Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await);
+    for master in [&first, &second, &third] {
+        until(master, "three voters", |status| voters(status) == 3).await;
+    }
+    [first, second, third]
+}
+
+/// Joins a node that listens nowhere, and waits until all masters know it for a member.
+async fn member(masters: &[Node; 3], role: Role) -> Node {
+    let dir = Arc::new(tempfile::tempdir().unwrap());
+    let node = Node::start_at(Vec::new(), Clock::default(), dir, CountingDataPlane::default()).await;
+    let node = node.join(&masters[0], role).await;
+    let is_it = |info: &crate::net::PeerInfo| {
+        info.peer == node.net.local_peer() && info.protocols.iter().any(|name| name == rpc::PROTOCOL_1_1)
+    };
+    let all_know = async || masters.iter().all(|m| m.net.peers().connected().iter().any(is_it)).then_some(());
+    poll("it is connected to all masters", all_know).await;
+    node
+}
+
+async fn hand_over(from: &Node, to: &Node) {
+    from.cluster.transfer_leader(Some(&to.net.local_peer().to_string())).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repeatable_calls_to_the_former_leader_are_redirected() {
+    let masters = masters().await;
+    let leecher = member(&masters, Role::Leecher).await;
+    let [first, second, third] = &masters;
+    let _unanswered = first.net.streams().accept(&[rpc::PROTOCOL, rpc_pipeline::PROTOCOL], Class::Control, 64);
+    let (former, hour, task) = (first.net.local_peer(), Duration::from_secs(3_600), TaskId([1; 32]));
+    let contexts = [&leecher, third].map(|node| node.cluster.ctx().unwrap());
+    {
+        let calls = contexts.iter().flat_map(|ctx| {
+            [RpcRequest::Status, RpcRequest::Outcome { task, wait_ms: 0 }].map(|ask| ctx.call(former, ask, hour))
+        });
+        let calls = futures::future::join_all(calls);
+        let both = async { tokio::join!(calls, hand_over(first, second)).0 };
+        let responses = tokio::select! {
+            biased;
+            // The former leader may still carry it out.
+            change = contexts[1].call(former, RpcRequest::Propose(Vec::new()), hour) => panic!("{change:?}"),
+            responses = tokio::time::timeout(TIMEOUT, both) => responses.expect("the calls end"),
+        };
+        for response in responses {
+            let Ok(RpcResponse::Elsewhere { leader, .. }) = response else { panic!("{response:?}") };
+            assert_eq!(leader, Some(second.net.local_peer()));
+        }
+    }
+    assert_eq!(contexts[0].candidates(None)[0], second.net.local_peer());
+    drop(contexts);
+    for node in [leecher].into_iter().chain(masters) {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_leaves_its_session_with_the_former_leader() {
+    let masters = masters().await;
+    let [first, second, _] = &masters;
+    let mut sessions = first.net.streams().accept(&[PROTOCOL], Class::Control, 8);
+    let worker = member(&masters, Role::Worker).await;
+    let mut stream = loop {
+        let inbound = sessions.recv().await.unwrap();
+        if inbound.peer == worker.net.local_peer() {
+            break inbound.stream;
+        }
+    };
+    frame::write(&mut stream, &ToWorker::Welcome { masters: Vec::new() }).await.unwrap();
+    let session = async {
+        while let Ok(Some(message)) = frame::read(&mut stream, MAX_FRAME_BYTES).await {
+            if let ToLeader::Beat { seq, .. } = message {
+                let _ = frame::write(&mut stream, &ToWorker::BeatAck { seq }).await;
+            }
+        }
+    };
+    let change = async {
+        let welcomed = async || (worker.cluster.ctx().unwrap().leader() == Some(first.net.local_peer())).then_some(());
+        poll("the session is open", welcomed).await;
+        hand_over(first, second).await;
+    };
+    tokio::time::timeout(TIMEOUT, async { tokio::join!(session, change) }).await.expect("the session ends");
+    for node in [worker].into_iter().chain(masters) {
+        node.stop().await;
+    }
+}
