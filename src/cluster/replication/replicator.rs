@@ -6,7 +6,11 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, join_all},
+    stream::FuturesUnordered,
+};
 
 use crate::{
     base::{Cid, PeerId, random, time},
@@ -39,6 +43,10 @@ const WAIT: Duration = Duration::from_secs(10);
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit for a page of pins, about 150 kB and twice that with sources, also on a slow link.
 const PAGE_LIMIT: Duration = Duration::from_secs(10);
+/// The most groups that are read at once. It begins with one and doubles while the reading takes less than [`QUICK`]:
+/// far from the leader the round trips of 256 groups take a minute, but on a slow link a page needs all the bandwidth.
+const MAX_READS: usize = 32;
+const QUICK: Duration = Duration::from_secs(2);
 /// Pause after a failed call.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Shortest and longest pause before a failed copy is tried again.
@@ -325,9 +333,22 @@ async fn follow(ctx: &Arc<Ctx>, replicas: &mut Replicas, held: HeldGroups) -> Re
             ctx.data.drop_copy(owner(&pin)).await;
         }
     }
-    for GroupVersion { group, version } in held.groups {
-        if replicas.groups.get(&group) != Some(&version) {
-            read_group(ctx, replicas, group, version).await?;
+    let changed = |held: &GroupVersion| replicas.groups.get(&held.group) != Some(&held.version);
+    let (mut unread, mut at_once) = (held.groups.into_iter().filter(changed).collect::<Vec<_>>().into_iter(), 1);
+    while unread.len() > 0 {
+        let (began, known) = (time::now(), &*replicas);
+        let reads = unread.by_ref().take(at_once).map(|GroupVersion { group, version }| async move {
+            read_group(ctx, known, group, version).await.map(|changes| (group, version, changes))
+        });
+        let read = join_all(reads).await;
+        at_once = if began.elapsed() < QUICK { MAX_READS.min(2 * at_once) } else { at_once.div_ceil(2) };
+        for read in read {
+            let (group, version, GroupChanges { added, removed }) = read?;
+            for pin in removed {
+                replicas.remove(&pin);
+                ctx.data.drop_copy(owner(&pin)).await;
+            }
+            added.into_iter().for_each(|(pin, root)| replicas.add(pin, root));
             replicas.groups.insert(group, version);
             replicas.orphans.remove(&group);
         }
@@ -335,27 +356,34 @@ async fn follow(ctx: &Arc<Ctx>, replicas: &mut Replicas, held: HeldGroups) -> Re
     Ok(())
 }
 
+/// How the pins of a group differ from this member's copies, complete or missing.
+struct GroupChanges {
+    added: BTreeMap<PinId, Root>,
+    removed: Vec<PinId>,
+}
+
 /// Compares a group's pins at `version` or later with this member's copies. Only pins that changed since the last time are
 /// read, unless some were removed.
-async fn read_group(ctx: &Arc<Ctx>, replicas: &mut Replicas, of: Group, version: u64) -> Result<(), ClusterError> {
+async fn read_group(
+    ctx: &Arc<Ctx>,
+    replicas: &Replicas,
+    of: Group,
+    version: u64,
+) -> Result<GroupChanges, ClusterError> {
     let kept = kept(ctx, of).await;
     let since = replicas.groups.get(&of).copied().unwrap_or(0);
     let (mut pins, scanned) = read_pins(ctx, of, since, version).await?;
     let known: BTreeSet<PinId> = kept.union(&replicas.missing_in(of)).copied().collect();
     let new = pins.keys().filter(|pin| !known.contains(pin)).count();
+    let mut removed = Vec::new();
     if known.len() + new != scanned {
         if since > 0 {
             pins = read_pins(ctx, of, 0, version).await?.0;
         }
-        for pin in known.iter().filter(|pin| !pins.contains_key(pin)) {
-            replicas.remove(pin);
-            ctx.data.drop_copy(owner(pin)).await;
-        }
+        removed.extend(known.iter().filter(|pin| !pins.contains_key(pin)));
     }
-    for (pin, root) in pins.into_iter().filter(|(pin, _)| !known.contains(pin)) {
-        replicas.add(pin, root);
-    }
-    Ok(())
+    pins.retain(|pin, _| !known.contains(pin));
+    Ok(GroupChanges { added: pins, removed })
 }
 
 /// The pins of a group that changed after `since`, and the number of all, from a master that has applied `version`.

@@ -75,6 +75,23 @@ async fn a_master_on_another_continent_names_the_leader() {
     }
 }
 
+/// One group after another would take minutes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_worker_on_another_continent_reads_the_pins_of_all_groups() {
+    let (master, worker, link) = (Node::start().await, Node::start().await, watch::Sender::new(Path::default()));
+    master.cluster.init().await.unwrap();
+    let token = master.cluster.token_create(Role::Worker, TIMEOUT).await.unwrap();
+    worker.cluster.join(vec![distant(&master, link.subscribe()).await], &token, Role::Worker).await.unwrap();
+    link.send_modify(|link| link.delay = Duration::from_millis(150));
+    let cid = |n: u32| Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(&n.to_be_bytes()).unwrap());
+    master.cluster.pin_add((0..1_000).map(cid).collect()).await.unwrap();
+    poll("all are copied", async || (worker.data.copies.lock().unwrap().len() == 1_000).then_some(())).await;
+    for node in [worker, master] {
+        node.stop().await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn large_tasks_are_listed_over_a_slow_link() {
