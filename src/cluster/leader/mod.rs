@@ -193,14 +193,18 @@ async fn run_as_leader(
     let mut events = side.raft.events();
     // Entries that earlier leaders committed must be applied here before this one decides anything.
     leader.confirm();
-    for signed in unaccepted.all(boot_ms()) {
-        let task = signed.spec.id();
-        unaccepted.accepted(&task);
-        leader.submit_gossiped(task, signed);
-    }
+    let mut unaccepted = Some(unaccepted);
     let mut tick = tokio::time::interval(periodic::TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
+        // Proposals fail until a majority has answered the new leader.
+        if let Some(unaccepted) = unaccepted.take_if(|_| leader.ready) {
+            for signed in unaccepted.all(boot_ms()) {
+                let task = signed.spec.id();
+                unaccepted.accepted(&task);
+                leader.submit_gossiped(task, signed);
+            }
+        }
         tokio::select! {
             changed = leads.changed() => {
                 if changed.is_err() {

@@ -96,3 +96,20 @@ async fn a_worker_leaves_its_session_with_the_former_leader() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_accepts_the_specs_that_it_has_received_as_a_follower() {
+    let masters = masters().await;
+    let [first, second, _] = &masters;
+    let ctx = second.cluster.ctx().unwrap();
+    let signed = Box::new(tasks::submit::sign(&ctx, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap());
+    let (side, task) = (ctx.master.as_ref().unwrap(), signed.spec.id());
+    // Nobody publishes it again.
+    side.leader_task.send(leader::LeaderMsg::Spec { task, signed }).await.unwrap();
+    hand_over(first, second).await;
+    poll("the task is accepted", async || side.raft.state().task(&task).unwrap()).await;
+    drop(ctx);
+    for node in masters {
+        node.stop().await;
+    }
+}
