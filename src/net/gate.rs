@@ -111,11 +111,10 @@ impl Transport for Gate {
         // Only dials back ask for a new port: of the AutoNAT server, and to a relayed peer.
         let purpose = Purpose { trusted: self.book.is_trusted(&address), autonat: opts.port_use == PortUse::New };
         check(&self.book, &address, purpose)?;
-        // An introduced peer dials this node's listen port at the same time. Over TCP both would begin the same handshake.
-        let reuse = match self.book.is_introduced(&address) {
-            true => !address::is_tcp(&address),
-            false => self.reuse_port && address::is_public(&address),
-        };
+        // After a restart a node can reset its former QUIC connections only at the listen port. An introduced peer dials
+        // that port at the same time; over TCP both would begin the same handshake.
+        let reuse = address::is_quic(&address)
+            || self.reuse_port && address::is_public(&address) && !self.book.is_introduced(&address);
         if opts.role == Endpoint::Dialer && !reuse {
             // Reusing the listen port would fail for a second connection to the same address.
             opts.port_use = PortUse::New;

@@ -389,6 +389,7 @@ async fn streams_and_peer_ids_work_over_quic() {
         assert_eq!(soon("ask", ask(&mut stream, &question)).await.unwrap(), question);
     }
     assert_eq!(a.net.peers().connected()[0].connections, 2);
+    assert_eq!(address::split(&b.net.peers().connected()[0].address).0, a.net.peers().listen_addrs()[0]);
     let wrong = b.net.peers().listen_addrs()[0].clone().with_p2p(PeerId::random()).unwrap();
     let error = soon("connect", a.net.peers().connect(wrong)).await.unwrap_err();
     assert!(matches!(&error, NetError::WrongPeer { obtained, .. } if **obtained == b.id()), "{error:?}");
