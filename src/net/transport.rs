@@ -6,11 +6,14 @@ use futures::{AsyncRead, AsyncWrite};
 use libp2p::{
     Transport,
     core::{
+        ConnectedPoint,
         muxing::StreamMuxerBox,
-        transport::{Boxed, timeout::TransportTimeout},
+        transport::{Boxed, map::Map, timeout::TransportTimeout},
         upgrade::Version,
     },
-    dns, relay, tcp, websocket,
+    dns, relay,
+    tcp::{self, tokio::TcpStream},
+    websocket,
 };
 
 use super::{
@@ -73,8 +76,19 @@ pub(super) fn build(
     Ok((TransportTimeout::new(gate, options.limits.dial_timeout).boxed(), client))
 }
 
-fn tcp() -> tcp::tokio::Transport {
-    tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
+fn tcp() -> Map<tcp::tokio::Transport, fn(TcpStream, ConnectedPoint) -> TcpStream> {
+    tcp::tokio::Transport::new(tcp::Config::default().nodelay(true)).map(limit_retransmissions)
+}
+
+/// Makes the kernel end a connection whose data is not acknowledged for ten seconds, as QUIC does. Its own limit is a quarter
+/// of an hour, with pauses that double: a peer with a new address, or after an outage, would stay out of reach.
+fn limit_retransmissions(socket: TcpStream, _: ConnectedPoint) -> TcpStream {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = socket2::SockRef::from(&socket.0).set_tcp_user_timeout(Some(std::time::Duration::from_secs(10)))
+    {
+        tracing::debug!(%error, "a connection has no limit for its retransmissions");
+    }
+    socket
 }
 
 /// Adds encryption and yamux to a transport of byte streams.
