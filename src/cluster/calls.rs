@@ -22,12 +22,15 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const LAST_ATTEMPT: Duration = Duration::from_secs(1);
 
 impl Ctx {
-    /// The other masters in the order to call them: `first`, the connected leader, connected masters, the rest.
+    /// The other masters in the order to call them: `first`, the connected leader, connected masters with the former
+    /// leader last, the rest.
     pub fn candidates(&self, first: Option<PeerId>) -> Vec<PeerId> {
         let mut peers: Vec<PeerId> = self.masters().iter().map(|m| m.peer).collect();
-        let leader = self.leader();
+        let (leader, former) = (self.leader(), *lock(&self.former_leader));
         // A leader without a connection is most likely down: reachable masters know its successor.
-        peers.sort_by_key(|p| (first != Some(*p), !self.net.peers().is_connected(p), leader != Some(*p)));
+        peers.sort_by_key(|p| {
+            (first != Some(*p), !self.net.peers().is_connected(p), leader != Some(*p), former == Some(*p))
+        });
         peers.retain(|p| *p != self.peer);
         peers
     }

@@ -130,7 +130,9 @@ pub struct Ctx {
     outer: Mutex<OuterAddresses>,
     file: Mutex<MemberFile>,
     leader: Mutex<Option<PeerId>>,
-    /// The master that has last announced its election.
+    /// The leader that the last election has replaced. It may be dead although it seems connected.
+    pub(super) former_leader: Mutex<Option<PeerId>>,
+    /// The last leader that a master has announced.
     elected: watch::Sender<Option<PeerId>>,
     masters_changed: watch::Sender<u64>,
 }
@@ -169,6 +171,7 @@ impl Ctx {
             outer: Mutex::default(),
             file: Mutex::new(file),
             leader: Mutex::new(None),
+            former_leader: Mutex::new(None),
             elected: watch::Sender::new(None),
             masters_changed: watch::Sender::new(0),
         };
@@ -328,10 +331,13 @@ impl Ctx {
         lock(&self.leader).take_if(|leader| *leader == peer);
     }
 
-    /// Takes a master's word that it was elected, if it is one of the known masters.
-    pub fn note_election(&self, leader: PeerId) {
-        if self.masters().iter().any(|master| master.peer == leader) {
-            self.set_leader(Some(leader));
+    /// Takes the word of `from` that `leader` was elected, if both are known masters.
+    pub fn note_election(&self, from: PeerId, leader: PeerId) {
+        let masters = self.masters();
+        if [from, leader].iter().all(|peer| masters.iter().any(|master| master.peer == *peer)) {
+            if let Some(former) = lock(&self.leader).replace(leader).filter(|former| *former != leader) {
+                *lock(&self.former_leader) = Some(former);
+            }
             self.elected.send_replace(Some(leader));
         }
     }

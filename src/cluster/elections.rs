@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt, stream};
+use futures::{StreamExt, future::OptionFuture, stream};
 use tokio::sync::watch;
 
 use super::{
@@ -31,27 +31,33 @@ impl Elections {
     }
 }
 
-/// Tells the connected workers and leechers whenever this master becomes the leader. Masters learn it from Raft.
+/// Tells the connected workers and leechers of each new leader. Followers do so too: a leader that has just started may not
+/// be connected to all of them yet.
 pub async fn announce(ctx: Arc<Ctx>) {
-    let Some(side) = &ctx.master else { return };
-    let mut leads = side.raft.watch_leads();
-    while leads.wait_for(|leads| *leads).await.is_ok() {
-        let (mut members, masters) = (ctx.net.peers().connected(), ctx.masters());
-        // Leechers are in no list.
-        members.retain(|member| member.protocols.iter().any(|name| name == PROTOCOL_1_1));
-        members.retain(|member| masters.iter().all(|master| master.peer != member.peer));
-        let ctx = &ctx;
-        let telling = stream::iter(members).for_each_concurrent(PARALLEL, |member| async move {
-            if let Err(error) = ctx.call_member(member.peer, RpcRequest::Elected, CALL_LIMIT).await {
-                tracing::debug!(peer = %member.peer, %error, "a member was not told of the new leader");
-            }
-        });
-        tokio::select! {
-            _ = leads.changed() => continue,
-            () = telling => {}
-        }
-        if leads.changed().await.is_err() {
-            return;
-        }
+    let Elections(mut leaders) = ctx.elections();
+    let mut change = leaders.changed().await;
+    while change.is_ok() {
+        let leader = *leaders.borrow_and_update();
+        let telling = async {
+            OptionFuture::from(leader.map(|leader| tell_members(&ctx, leader))).await;
+            std::future::pending().await
+        };
+        change = tokio::select! {
+            change = leaders.changed() => change,
+            never = telling => never,
+        };
     }
+}
+
+async fn tell_members(ctx: &Ctx, leader: PeerId) {
+    // Leechers are in no list, and masters learn it from Raft.
+    let (mut members, masters) = (ctx.net.peers().connected(), ctx.masters());
+    members.retain(|member| member.protocols.iter().any(|name| name == PROTOCOL_1_1));
+    members.retain(|member| masters.iter().all(|master| master.peer != member.peer));
+    let tell = |peer| async move {
+        if let Err(error) = ctx.call_member(peer, RpcRequest::Elected(leader), CALL_LIMIT).await {
+            tracing::debug!(%peer, %error, "a member was not told of the new leader");
+        }
+    };
+    stream::iter(members).for_each_concurrent(PARALLEL, |member| tell(member.peer)).await;
 }

@@ -207,8 +207,8 @@ pub enum RpcRequest {
         /// Its addresses.
         addrs: Vec<Multiaddr>,
     },
-    /// From a master: it has just become the leader.
-    Elected,
+    /// From a master: this one has just become the leader.
+    Elected(PeerId),
 }
 
 impl RpcRequest {
@@ -240,7 +240,7 @@ impl RpcRequest {
             | RpcRequest::Stopping
             | RpcRequest::Introduce { .. }
             | RpcRequest::Meet { .. }
-            | RpcRequest::Elected
+            | RpcRequest::Elected(_)
             | RpcRequest::Output { .. } => &[PROTOCOL_1_1],
             _ => &[PROTOCOL],
         }
@@ -280,7 +280,7 @@ impl RpcRequest {
             RpcRequest::Stopping => "stopping",
             RpcRequest::Introduce { .. } => "introduce",
             RpcRequest::Meet { .. } => "meet",
-            RpcRequest::Elected => "elected",
+            RpcRequest::Elected(_) => "elected",
         }
     }
 

@@ -248,9 +248,9 @@ pub async fn answer(
             return Ok(tasks::own_output(ctx, task, fence, offset, wait_ms.min(MAX_WAIT_MS)).await);
         }
         RpcRequest::Meet { peer, addrs } => return introduction::meet(ctx, from, peer, addrs),
-        RpcRequest::Elected => {
+        RpcRequest::Elected(leader) => {
             from.require(Role::Master)?;
-            ctx.note_election(from.peer);
+            ctx.note_election(from.peer, leader);
             return Ok(RpcResponse::Done);
         }
         ask => ask,
@@ -299,7 +299,7 @@ pub async fn answer(
             }
             manage::transfer_leader(ctx, to).await.map(|()| RpcResponse::Done)
         }
-        RpcRequest::SwitchRole { .. } | RpcRequest::Meet { .. } | RpcRequest::Elected => Err(unexpected(from.peer)),
+        RpcRequest::SwitchRole { .. } | RpcRequest::Meet { .. } | RpcRequest::Elected(_) => Err(unexpected(from.peer)),
         RpcRequest::Introduce { peer, addrs } => introduction::introduce(ctx, from, peer, addrs).await,
         RpcRequest::ChangePins { cids, add, pool } => {
             replication::server::change_pins(ctx, from, cids, add, pool).await

@@ -388,9 +388,7 @@ mod tests {
         let mut elections = ctx.elections();
         let electing = async {
             let unanswered = sessions.recv().await;
-            ctx.note_election(PeerId::random());
-            assert_ne!(ctx.leader().map(|leader| ctx.candidates(None).contains(&leader)), Some(false));
-            ctx.note_election(leader.peer);
+            ctx.note_election(leader.peer, leader.peer);
             unanswered
         };
         let (end, _unanswered) =

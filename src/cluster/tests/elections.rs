@@ -42,6 +42,7 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
     let _unanswered = first.net.streams().accept(&[rpc::PROTOCOL, rpc_pipeline::PROTOCOL], Class::Control, 64);
     let (former, hour, task) = (first.net.local_peer(), Duration::from_secs(3_600), TaskId([1; 32]));
     let contexts = [&leecher, third].map(|node| node.cluster.ctx().unwrap());
+    contexts[0].set_leader(Some(former));
     {
         let calls = contexts.iter().flat_map(|ctx| {
             [RpcRequest::Status, RpcRequest::Outcome { task, wait_ms: 0 }].map(|ask| ctx.call(former, ask, hour))
@@ -59,8 +60,32 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
             assert_eq!(leader, Some(second.net.local_peer()));
         }
     }
-    assert_eq!(contexts[0].candidates(None)[0], second.net.local_peer());
+    let (ctx, order) = (&contexts[0], [second, third, first].map(|master| master.net.local_peer()));
+    assert_eq!(ctx.candidates(None), order);
+    // Only masters are believed, and only about masters.
+    let forged = ctx.call_member(order[1], RpcRequest::Elected(former), TIMEOUT).await;
+    assert_eq!(forged.unwrap_err().kind(), Kind::Denied);
+    ctx.note_election(PeerId::random(), former);
+    ctx.note_election(former, PeerId::random());
+    assert_eq!(ctx.leader(), Some(order[0]));
     drop(contexts);
+    for node in [leecher].into_iter().chain(masters) {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_a_connection_to_the_new_leader_is_told_by_a_follower() {
+    let masters = masters().await;
+    let leecher = member(&masters, Role::Leecher).await;
+    let [first, second, _] = &masters;
+    second.net.peers().block(leecher.net.local_peer());
+    let cut = async || (!second.net.peers().is_connected(&leecher.net.local_peer())).then_some(());
+    poll("the connection is closed", cut).await;
+    let mut elections = leecher.cluster.ctx().unwrap().elections();
+    hand_over(first, second).await;
+    let told = tokio::time::timeout(TIMEOUT, elections.successor(first.net.local_peer())).await;
+    assert_eq!(told, Ok(second.net.local_peer()));
     for node in [leecher].into_iter().chain(masters) {
         node.stop().await;
     }
