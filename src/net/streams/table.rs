@@ -102,9 +102,10 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
         entries.iter().rfind(direct).map_or(Pick::Dial, |entry| Pick::DialOr(entry.conn.clone()))
     }
 
-    /// The latest connection that has `class`.
+    /// The latest direct connection that has `class`, which [`ConnectionTable::pick`] selects.
     pub(super) fn latest(&self, peer: &PeerId, class: Class) -> Option<(K, &C)> {
-        self.peers.get(peer)?.iter().rfind(|entry| entry.class == Some(class)).map(|entry| (entry.id, &entry.conn))
+        let entry = self.peers.get(peer)?.iter().rfind(|entry| !entry.relayed && entry.class == Some(class))?;
+        Some((entry.id, &entry.conn))
     }
 
     /// The connections to a peer.
@@ -134,6 +135,17 @@ mod tests {
 
     fn peer() -> PeerId {
         PeerId::random()
+    }
+
+    #[test]
+    fn the_latest_connection_is_the_one_that_new_streams_use() {
+        let (mut table, peer) = (ConnectionTable::default(), peer());
+        for (id, relayed) in [(1, false), (2, false), (3, true)] {
+            table.insert(peer, id, false, relayed, id);
+            table.accepted(&peer, id, Class::Bulk);
+        }
+        assert_eq!(table.pick(&peer, Some(Class::Bulk)), Pick::Use(2));
+        assert_eq!(table.latest(&peer, Class::Bulk), Some((2, &2)));
     }
 
     #[test]
