@@ -17,7 +17,7 @@ async fn masters() -> [Node; 3] {
     [first, second, third]
 }
 
-/// Joins a node that listens nowhere, and waits until all masters know it for a member.
+/// Joins a node that listens nowhere, and waits until all masters have its list of protocols.
 async fn member(masters: &[Node; 3], role: Role) -> Node {
     let dir = Arc::new(tempfile::tempdir().unwrap());
     let node = Node::start_at(Vec::new(), Clock::default(), dir, CountingDataPlane::default()).await;
@@ -129,7 +129,7 @@ async fn a_new_leader_accepts_the_specs_that_it_has_received_as_a_follower() {
     let ctx = second.cluster.ctx().unwrap();
     let signed = Box::new(tasks::submit::sign(&ctx, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap());
     let (side, task) = (ctx.master.as_ref().unwrap(), signed.spec.id());
-    // Nobody publishes it again.
+    // The spec is not published again.
     side.leader_task.send(leader::LeaderMsg::Spec { task, signed }).await.unwrap();
     hand_over(first, second).await;
     poll("the task is accepted", async || side.raft.state().task(&task).unwrap()).await;
