@@ -21,6 +21,27 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The least time that is worth another call to the leader.
 const LAST_ATTEMPT: Duration = Duration::from_secs(1);
 
+/// One pass over the masters. Their order is decided anew before each call, because a call to a dead master takes long.
+#[derive(Default)]
+struct Round {
+    called: Vec<PeerId>,
+    /// Masters whose call failed without a timeout, as the first call after their restart does.
+    failed: Vec<PeerId>,
+    /// The leader in the latest redirect.
+    named: Option<PeerId>,
+}
+
+impl Round {
+    /// The first candidate that has not been called. A named leader that has failed gets a second call.
+    fn next(&mut self, candidates: Vec<PeerId>) -> Option<PeerId> {
+        let again = self.named.take().filter(|leader| self.failed.contains(leader));
+        let calls = |peer: &PeerId| self.called.iter().filter(|called| *called == peer).count();
+        let peer = candidates.into_iter().find(|peer| calls(peer) <= usize::from(again == Some(*peer)))?;
+        self.called.push(peer);
+        Some(peer)
+    }
+}
+
 impl Ctx {
     /// The other masters in the order to call them: `first`, the connected leader, connected masters with the former
     /// leader last, the rest.
@@ -93,13 +114,17 @@ impl Ctx {
         let patience = ASK_LIMIT + Duration::from_millis(u64::from(ask.wait_ms().unwrap_or(0)));
         let tried = Mutex::new("no master is known".to_owned());
         let asking = async {
-            loop {
-                let (candidates, mut outdated) = (self.candidates(None), Vec::new());
-                for &peer in &candidates {
+            'rounds: loop {
+                let (mut round, mut outdated) = (Round::default(), Vec::new());
+                while let Some(peer) = round.next(self.candidates(round.named)) {
+                    let elections = self.elections();
                     match self.call(peer, ask.clone(), patience).await {
+                        // The announcement is newer than a redirect, and masters that have failed may answer now.
+                        Ok(RpcResponse::Elsewhere { .. }) if elections.any() => continue 'rounds,
                         Ok(RpcResponse::Elsewhere { leader, masters }) => {
                             self.update_masters(masters);
                             self.set_leader(leader);
+                            round.named = leader;
                         }
                         Ok(answer) => return Ok(answer),
                         Err(e @ ClusterError::Outdated { .. }) => {
@@ -109,12 +134,15 @@ impl Ctx {
                         Err(e) if is_final(&e) => return Err(e),
                         Err(e) => {
                             self.forget_leader(peer);
+                            if e.kind() != Kind::Timeout {
+                                round.failed.push(peer);
+                            }
                             *lock(&tried) = e.to_string();
                         }
                     }
                 }
                 // Waiting does not help against a leader that does not know the request.
-                let all = outdated.len() == candidates.len();
+                let all = outdated.len() == round.called.len();
                 if let Some(peer) = outdated.into_iter().find(|peer| all || self.leader() == Some(*peer)) {
                     return Err(ClusterError::Outdated { peer });
                 }
@@ -133,13 +161,17 @@ impl Ctx {
         request: RpcRequest,
         limit: Duration,
     ) -> Result<RpcResponse, ClusterError> {
-        match self.call_any_master(request.clone(), limit).await? {
+        let reason = match self.call_any_master(request.clone(), limit).await? {
             RpcResponse::Elsewhere { leader: Some(leader), .. } if leader != self.peer => {
-                self.call(leader, request, limit).await
+                match self.call(leader, request, limit).await? {
+                    RpcResponse::Elsewhere { .. } => "the leader has changed",
+                    response => return Ok(response),
+                }
             }
-            RpcResponse::Elsewhere { .. } => Err(ClusterError::NoLeader { reason: "no leader is elected yet".into() }),
-            response => Ok(response),
-        }
+            RpcResponse::Elsewhere { .. } => "no leader is elected yet",
+            response => return Ok(response),
+        };
+        Err(ClusterError::NoLeader { reason: reason.into() })
     }
 
     /// As [`Ctx::call_leader`], but waits for the successor of a leader that has failed. For idempotent requests.
@@ -151,7 +183,6 @@ impl Ctx {
         let (deadline, mut left) = (time::timer_now() + limit, limit);
         loop {
             let error = match self.call_leader(request.clone(), left).await {
-                Ok(RpcResponse::Elsewhere { .. }) => ClusterError::NoLeader { reason: "the leader has changed".into() },
                 Err(error) if error.kind() == Kind::Offline => error,
                 response => return response,
             };

@@ -20,6 +20,11 @@ const CALL_LIMIT: Duration = Duration::from_secs(2);
 pub struct Elections(pub(super) watch::Receiver<Option<PeerId>>);
 
 impl Elections {
+    /// Whether there has been one.
+    pub fn any(&self) -> bool {
+        self.0.has_changed().unwrap_or(false)
+    }
+
     /// Waits until a master other than `former` is elected. Cancel-safe.
     pub async fn successor(&mut self, former: PeerId) -> PeerId {
         while self.0.changed().await.is_ok() {

@@ -1,9 +1,14 @@
 //! Members turn to a new leader although the former one keeps their streams open, as a vanished machine does.
 
+use tokio::sync::mpsc;
+
 use super::*;
-use crate::cluster::{
-    rpc::{RpcRequest, RpcResponse},
-    rpc_pipeline,
+use crate::{
+    cluster::{
+        rpc::{RpcRequest, RpcResponse},
+        rpc_pipeline,
+    },
+    net::{Inbound, Stream},
 };
 
 /// Three masters. The first leads until it hands over, also on a busy machine.
@@ -39,7 +44,7 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
     let [first, second, third] = &masters;
-    let _unanswered = first.net.streams().accept(&[rpc::PROTOCOL, rpc_pipeline::PROTOCOL], Class::Control, 64);
+    let _unanswered = silence(first);
     let (former, hour, task) = (first.net.local_peer(), Duration::from_secs(3_600), TaskId([1; 32]));
     let contexts = [&leecher, third].map(|node| node.cluster.ctx().unwrap());
     contexts[0].set_leader(Some(former));
@@ -62,6 +67,8 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
     }
     let (ctx, order) = (&contexts[0], [second, third, first].map(|master| master.net.local_peer()));
     assert_eq!(ctx.candidates(None), order);
+    *ctx.former_leader.lock().unwrap() = Some(order[1]);
+    assert_eq!(ctx.candidates(None), [order[0], order[2], order[1]]);
     // Only masters are believed, and only about masters.
     let forged = ctx.call_member(order[1], RpcRequest::Elected(former), TIMEOUT).await;
     assert_eq!(forged.unwrap_err().kind(), Kind::Denied);
@@ -70,6 +77,88 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
     assert_eq!(ctx.leader(), Some(order[0]));
     drop(contexts);
     for node in [leecher].into_iter().chain(masters) {
+        node.stop().await;
+    }
+}
+
+/// Takes the calls to a master away from it, so that they stay unanswered.
+fn silence(master: &Node) -> mpsc::Receiver<Inbound> {
+    master.net.streams().accept(&[rpc::PROTOCOL, rpc::PROTOCOL_1_1, rpc_pipeline::PROTOCOL], Class::Control, 64)
+}
+
+async fn call_from(member: &Node, calls: &mut mpsc::Receiver<Inbound>) -> Stream {
+    loop {
+        let inbound = calls.recv().await.unwrap();
+        if inbound.peer == member.net.local_peer() {
+            return inbound.stream;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_election_changes_the_master_that_is_called_next() {
+    let masters = masters().await;
+    let leecher = member(&masters, Role::Leecher).await;
+    let ctx = leecher.cluster.ctx().unwrap();
+    ctx.set_leader(Some(masters[0].net.local_peer()));
+    let order = ctx.candidates(None);
+    let [first, next, last] = [0, 1, 2].map(|n| masters.iter().find(|m| m.net.local_peer() == order[n]).unwrap());
+    let (mut at_first, mut at_next) = (silence(first), silence(next));
+    let electing = async {
+        let _unanswered = call_from(&leecher, &mut at_first).await;
+        hand_over(first, last).await;
+        call_from(&leecher, &mut at_next).await
+    };
+    tokio::select! {
+        answer = ctx.call_any_master(RpcRequest::Level, TIMEOUT) => assert!(matches!(answer, Ok(RpcResponse::Level(_)))),
+        _ = electing => panic!("another master is called before the new leader"),
+    }
+    drop(ctx);
+    for node in [leecher].into_iter().chain(masters) {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_redirect_is_followed_at_once_even_to_a_leader_whose_connection_broke() {
+    let masters = masters().await;
+    let leecher = member(&masters, Role::Leecher).await;
+    let (ctx, [first, second, third]) = (leecher.cluster.ctx().unwrap(), &masters);
+    let (mut at_leader, mut at_third) = (silence(first), silence(third));
+    // The orders are second, third, first, and then first, second, third.
+    for (leader, former, breaks) in [(second, first, false), (first, third, true)] {
+        ctx.set_leader(Some(leader.net.local_peer()));
+        *ctx.former_leader.lock().unwrap() = Some(former.net.local_peer());
+        let serving = async {
+            if breaks {
+                drop(call_from(&leecher, &mut at_leader).await);
+            }
+            let mut stream = call_from(&leecher, &mut at_leader).await;
+            frame::write(&mut stream, &RpcResponse::Done).await.unwrap();
+            stream
+        };
+        tokio::select! {
+            (answer, _) = async { tokio::join!(ctx.call_any_master(RpcRequest::Alerts, TIMEOUT), serving) } => {
+                assert!(matches!(answer, Ok(RpcResponse::Done)), "{answer:?}");
+            }
+            _ = call_from(&leecher, &mut at_third) => panic!("a follower is called after a redirect; breaks: {breaks}"),
+        }
+    }
+    drop(ctx);
+    for node in [leecher].into_iter().chain(masters) {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_reports_an_election_during_its_call_to_the_leader_as_such() {
+    let masters = masters().await;
+    let [first, second, third] = &masters;
+    let (ctx, _unanswered) = (third.cluster.ctx().unwrap(), silence(first));
+    let (answer, ()) = tokio::join!(biased; ctx.call_leader(RpcRequest::Alerts, TIMEOUT), hand_over(first, second));
+    assert!(matches!(answer, Err(ClusterError::NoLeader { .. })), "{answer:?}");
+    drop(ctx);
+    for node in masters {
         node.stop().await;
     }
 }
@@ -97,12 +186,7 @@ async fn a_worker_leaves_its_session_with_the_former_leader() {
     let [first, second, _] = &masters;
     let mut sessions = first.net.streams().accept(&[PROTOCOL], Class::Control, 8);
     let worker = member(&masters, Role::Worker).await;
-    let mut stream = loop {
-        let inbound = sessions.recv().await.unwrap();
-        if inbound.peer == worker.net.local_peer() {
-            break inbound.stream;
-        }
-    };
+    let mut stream = call_from(&worker, &mut sessions).await;
     frame::write(&mut stream, &ToWorker::Welcome { masters: Vec::new() }).await.unwrap();
     let session = async {
         while let Ok(Some(message)) = frame::read(&mut stream, MAX_FRAME_BYTES).await {
