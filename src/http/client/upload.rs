@@ -248,11 +248,14 @@ impl FormWriter {
             if self.piece.len() + room > PIECE_BYTES {
                 self.flush()?;
             }
-            if self.piece.capacity() == 0 {
-                self.piece.reserve_exact(PIECE_BYTES);
-            }
             let start = self.piece.len();
-            self.piece.resize(start + room, 0);
+            if room == PIECE_BYTES {
+                // In a development build `resize` writes byte by byte, which takes longer than all the rest.
+                self.piece = vec![0; room];
+            } else {
+                self.piece.reserve_exact(PIECE_BYTES - start);
+                self.piece.resize(start + room, 0);
+            }
             let read = loop {
                 match from.read(&mut self.piece[start..]) {
                     Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::frame::{self, FRAME_HEAD_BYTES, HEAD_BYTES, RECORD_HEAD_BYTES, Record, RecordKind, SegmentHead};
+use crate::store::frames;
 
 /// Location of an entry's record. Segment 0 means that it is not written yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -124,7 +125,7 @@ impl Replay {
             out.frames += 1;
         }
         let rest = &bytes[out.end..];
-        out.torn = rest.iter().any(|&b| b != 0);
+        out.torn = !frames::without_padding(rest).is_empty();
         if out.torn && frame::any(rest, head.salt) {
             return Err(bad(out.end, "a bad record lies before good ones"));
         }
