@@ -157,6 +157,7 @@ impl Replicas {
             failed,
             open,
             orphans: self.orphans.clone(),
+            retries: self.retries,
             ..ReplicaReport::default()
         }
     }

@@ -162,10 +162,9 @@ pub async fn replicas(
     {
         return Err(ClusterError::Protocol { peer: from.peer, why: "its report is too long".into() });
     }
-    let (known, orphans) = (report.groups.clone(), report.orphans.clone());
+    let (known, orphans, retries) = (report.groups.clone(), report.orphans.clone(), report.retries);
     side.progress.report(node, report, now_ms());
     let mut groups = side.progress.groups();
-    let retries = groups.borrow().retries;
     let changed = groups.wait_for(|groups| {
         let held = groups.of(node);
         held.groups != known || held.retries != retries

@@ -48,6 +48,13 @@ pub struct ReplicaReport {
     /// The masters that it is not connected to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreached: Vec<PeerId>,
+    /// The latest [`HeldGroups::retries`] that it has seen.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub retries: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// The groups that a member has to hold.

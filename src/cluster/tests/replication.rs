@@ -3,7 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::cluster::replication::{PinStatus, Pool, ReplicaStatus, group::MAX_POOLS};
+use crate::cluster::replication::{
+    PinStatus, Pool, ReplicaStatus,
+    group::MAX_POOLS,
+    wire::{HeldGroups, ReplicaReport},
+};
 
 fn cid(n: u8) -> Cid {
     Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(&[n]).unwrap())
@@ -156,6 +160,21 @@ async fn recovering_pins_finds_copies_that_lost_blocks_unnoticed() {
     for node in [worker, master] {
         node.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_between_two_reports_ends_the_wait_of_the_second() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    master.cluster.retry_pins().await.unwrap();
+    let (ctx, wait) = (master.cluster.ctx().unwrap(), Duration::from_secs(20));
+    let groups = ctx.master.as_ref().unwrap().progress.groups.borrow().of(ctx.node.unwrap()).groups;
+    let report = Box::new(ReplicaReport { groups, ..ReplicaReport::default() });
+    let answer =
+        ctx.call_leader(rpc::RpcRequest::Replicas { report, wait_ms: wait.as_millis() as u32 }, wait / 2).await;
+    assert!(matches!(answer, Ok(rpc::RpcResponse::Replicas(HeldGroups { retries: 1, .. }))), "{answer:?}");
+    drop(ctx);
+    master.stop().await;
 }
 
 async fn has_alert(node: &Node, name: &str) -> bool {
