@@ -352,6 +352,7 @@ fn every_command_has_examples_that_do_what_they_say() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn completions_know_every_command_and_shells_take_them() {
     let pages = pages();
     let folder = tempfile::tempdir().unwrap();

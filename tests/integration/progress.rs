@@ -171,6 +171,7 @@ fn left(seen: &str) -> &str {
 }
 
 #[test]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn waiting_commands_report_missing_peers_at_once() {
     let sandbox = Sandbox::new();
     let daemon = daemon(&sandbox, "repo");

@@ -103,6 +103,7 @@ fn repo_gc_removes_unpinned_blocks() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn the_storage_limit_holds_and_gc_frees_space() {
     let place = tempfile::tempdir().unwrap();
     let file = |name: &str, bytes: usize| {

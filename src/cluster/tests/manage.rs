@@ -247,6 +247,7 @@ async fn a_switch_of_roles_goes_on_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
 async fn members_hear_of_alerts_that_open_and_close_and_of_a_missing_leader() {
     use futures::StreamExt;
 

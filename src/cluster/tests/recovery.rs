@@ -9,6 +9,7 @@ async fn noop(node: &Node) -> TaskRecord {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
 async fn one_of_three_masters_goes_on_and_the_others_are_no_members_any_more() {
     let first = Node::start().await;
     let cluster = first.cluster.init().await.unwrap().cluster;

@@ -235,6 +235,7 @@ async fn the_only_copy_stays_until_another_member_has_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
 async fn a_holder_that_cannot_copy_gets_a_substitute() {
     let master = Node::start().await;
     master.cluster.init().await.unwrap();
@@ -254,6 +255,7 @@ async fn a_holder_that_cannot_copy_gets_a_substitute() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
 async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() {
     let master = Node::start().await;
     master.cluster.init().await.unwrap();

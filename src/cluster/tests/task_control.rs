@@ -114,6 +114,7 @@ async fn a_worker_that_is_about_to_stop_keeps_the_last_attempt_of_a_task() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
 async fn the_output_of_a_task_is_followed_past_the_loss_of_its_worker() {
     let master = Node::with_kinds(&[]).await;
     master.cluster.init().await.unwrap();

@@ -225,9 +225,13 @@ impl Sim {
                 continue;
             }
             let Some((_, event)) = self.queue.pop_first() else { return };
+            // Most events are parts of a message. They end no want, and a check reads all wants.
+            let is_part = matches!(event, Event::Part(..));
             self.handle(event);
             self.act();
-            self.check();
+            if !is_part {
+                self.check();
+            }
         }
     }
 
