@@ -202,7 +202,12 @@ impl Ctx {
 
     /// [`Ctx::propose`] for one command that is not idempotent: the log applies it once.
     pub async fn propose_once(&self, command: Command, limit: Duration) -> Result<Reply, ClusterError> {
-        let request = Request { client: random::bytes(), sequence: 1, command };
+        self.propose_as(random::bytes(), command, limit).await
+    }
+
+    /// [`Ctx::propose_one`] under an id, which the log applies once, whichever masters propose it; zeros are no id.
+    pub async fn propose_as(&self, id: [u8; 16], command: Command, limit: Duration) -> Result<Reply, ClusterError> {
+        let request = Request { client: id, sequence: 1, command };
         only(self.propose_requests(vec![request], limit).await?)
     }
 

@@ -116,6 +116,9 @@ pub enum RpcRequest {
         /// The pool that they are added to.
         #[serde(default)]
         pool: Pool,
+        /// Random, and the same when the call is repeated, so that the log applies the change once.
+        #[serde(default, with = "serde_bytes")]
+        id: [u8; 16],
     },
     /// A page of the cluster's pins.
     Pins {
@@ -285,7 +288,7 @@ impl RpcRequest {
     }
 
     /// Whether the request may be sent to another master while the first may still carry it out: it only reads or reports,
-    /// or submits a task, which is the same task each time.
+    /// submits a task, which is the same task each time, or changes pins under an id.
     pub(super) fn is_repeatable(&self) -> bool {
         self.wait_ms().is_some()
             || matches!(
@@ -298,6 +301,7 @@ impl RpcRequest {
                     | RpcRequest::Level
                     | RpcRequest::Waits(_)
                     | RpcRequest::Explain(_)
+                    | RpcRequest::ChangePins { .. }
                     | RpcRequest::Pins { .. }
                     | RpcRequest::PinStatus(_)
                     | RpcRequest::Settings

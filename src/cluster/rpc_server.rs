@@ -301,8 +301,8 @@ pub async fn answer(
         }
         RpcRequest::SwitchRole { .. } | RpcRequest::Meet { .. } | RpcRequest::Elected(_) => Err(unexpected(from.peer)),
         RpcRequest::Introduce { peer, addrs } => introduction::introduce(ctx, from, peer, addrs).await,
-        RpcRequest::ChangePins { cids, add, pool } => {
-            replication::server::change_pins(ctx, from, cids, add, pool).await
+        RpcRequest::ChangePins { cids, add, pool, id } => {
+            replication::server::change_pins(ctx, from, cids, add, pool, id).await
         }
         RpcRequest::Pins { group, since, after } => {
             replication::server::pins(ctx, side, group, since, after).map(RpcResponse::Pins)

@@ -19,7 +19,7 @@ pub mod wire;
 
 use std::time::Duration;
 
-use crate::base::Cid;
+use crate::base::{Cid, random};
 
 use super::{
     Cluster, ClusterError,
@@ -63,7 +63,9 @@ impl Cluster {
     async fn change_pins(&self, cids: Vec<Cid>, add: bool, pool: Pool) -> Result<(), ClusterError> {
         let ctx = self.ctx()?;
         for part in cids.chunks(MAX_PIN_CHANGES) {
-            let request = RpcRequest::ChangePins { cids: part.to_vec(), add, pool };
+            // An id costs two rows, and a master calls no other master that could keep an addition for later.
+            let id = if add && ctx.master.is_some() { server::NO_ID } else { random::bytes() };
+            let request = RpcRequest::ChangePins { cids: part.to_vec(), add, pool, id };
             if !matches!(ctx.call_any_master(request, CHANGE_LIMIT).await?, RpcResponse::Done) {
                 return Err(unexpected(ctx.peer));
             }

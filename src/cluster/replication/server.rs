@@ -10,9 +10,9 @@ use crate::{
         error::storage,
         model::{Certificate, MemberState, PinRecord},
         plan::{health::MemberHealth, placement::GROUPS},
-        rpc::RpcResponse,
+        rpc::{RpcResponse, unexpected},
         settings,
-        state::{Command, PinChange, PinId, Reply, Request, command::MAX_PIN_CHANGES},
+        state::{Command, MAX_REPLIES, PinChange, PinId, Reply, Request, command::MAX_PIN_CHANGES},
     },
 };
 
@@ -27,18 +27,22 @@ use super::{
 const LOG_LIMIT: Duration = Duration::from_secs(6);
 /// The longest wait for a change of a member's groups, in milliseconds.
 const MAX_WAIT_MS: u32 = 20_000;
+/// A change with this id is applied each time.
+pub const NO_ID: [u8; 16] = [0; 16];
 
 fn now_ms() -> u64 {
     time::since_boot().as_millis() as u64
 }
 
-/// Adds pins to a pool, or removes them from all pools.
+/// Adds pins to a pool, or removes them from all pools. A call whose `id` is in the log changes nothing: it may arrive
+/// long after its repetition at another master was acknowledged, and would undo the changes since.
 pub async fn change_pins(
     ctx: &Ctx,
     from: &Certificate,
     mut cids: Vec<Cid>,
     add: bool,
     pool: Pool,
+    id: [u8; 16],
 ) -> Result<RpcResponse, ClusterError> {
     if from.role == Role::Leecher {
         let message = "leechers cannot change the cluster's pins; use a master or a worker".into();
@@ -47,29 +51,31 @@ pub async fn change_pins(
     let side = ctx.master("change the cluster's pins")?;
     cids.sort_unstable();
     cids.dedup();
+    // The log keeps a limited number of ids. Settings need some, and a late removal does more harm than a late addition.
+    let most_ids = if add { MAX_REPLIES / 2 } else { MAX_REPLIES / 10 * 9 };
+    let id = if id != NO_ID && side.raft.state().meta().map_err(storage)?.replies < most_ids { id } else { NO_ID };
     if add {
         check_room(side, pool.checked()?)?;
         side.progress.origins().adding(from.peer, side.raft.applied());
         let put = |cid: &Cid| PinChange::Put { id: pool.pin_id(cid), cid: *cid, holders: Vec::new() };
-        log(ctx, cids.iter().map(put).collect()).await?;
+        log(ctx, id, cids.iter().map(put).collect()).await?;
         return Ok(RpcResponse::Done);
     }
-    let reply =
-        log(ctx, cids.iter().map(|cid| PinChange::Remove { id: Pool::default().pin_id(cid) }).collect()).await?;
+    let removals = cids.iter().map(|cid| PinChange::Remove { id: Pool::default().pin_id(cid) });
+    let Reply::Done { index } = log(ctx, id, removals.collect()).await? else { return Err(unexpected(ctx.peer)) };
     // Once that entry is applied here, this master knows every pin that was acknowledged before.
-    if let Reply::Done { index } = reply {
-        let mut status = side.raft.watch();
-        let applied = tokio::time::timeout(LOG_LIMIT, status.wait_for(|status| status.applied >= index)).await;
-        let behind = ClusterError::Busy { what: "a master that has yet to catch up with the log" };
-        applied.map_err(|_| behind)?.map_err(|_| ClusterError::Stopped)?;
-    }
+    let mut status = side.raft.watch();
+    let applied = tokio::time::timeout(LOG_LIMIT, status.wait_for(|status| status.applied >= index)).await;
+    let behind = ClusterError::Busy { what: "a master that has yet to catch up with the log" };
+    applied.map(|seen| seen.map(drop)).map_err(|_| behind)?.map_err(|_| ClusterError::Stopped)?;
     let mut rest = Vec::new();
     for cid in &cids {
-        let ids = pins_of(side.raft.state(), cid).map_err(storage)?.into_iter().map(|(id, _)| id);
+        let pins = pins_of(side.raft.state(), cid).map_err(storage)?.into_iter();
+        let ids = pins.filter(|(_, pin)| pin.index < index).map(|(id, _)| id);
         rest.extend(ids.filter(|id| !Group::of(id).pool.is_default()).map(|id| PinChange::Remove { id }));
     }
     for part in rest.chunks(MAX_PIN_CHANGES) {
-        log(ctx, part.to_vec()).await?;
+        log(ctx, NO_ID, part.to_vec()).await?;
     }
     Ok(RpcResponse::Done)
 }
@@ -82,9 +88,9 @@ pub fn note_forwarded(side: &MasterSide, from: PeerId, requests: &[Request]) {
 }
 
 /// Logs changes in the order of their keys, in which the table takes them fastest.
-async fn log(ctx: &Ctx, mut changes: Vec<PinChange>) -> Result<Reply, ClusterError> {
+async fn log(ctx: &Ctx, id: [u8; 16], mut changes: Vec<PinChange>) -> Result<Reply, ClusterError> {
     changes.sort_by_key(|(PinChange::Put { id, .. } | PinChange::Holders { id, .. } | PinChange::Remove { id })| *id);
-    ctx.propose_one(Command::PinBatch { changes }, LOG_LIMIT).await
+    ctx.propose_as(id, Command::PinBatch { changes }, LOG_LIMIT).await
 }
 
 /// Refuses a new pool when [`MAX_POOLS`] are in use.

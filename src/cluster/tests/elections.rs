@@ -4,7 +4,9 @@ use tokio::sync::mpsc;
 
 use super::*;
 use crate::{
+    base::cid::Hash,
     cluster::{
+        replication::Pool,
         rpc::{RpcRequest, RpcResponse},
         rpc_pipeline,
     },
@@ -159,6 +161,52 @@ async fn a_follower_reports_an_election_during_its_call_to_the_leader_as_such() 
     assert!(matches!(answer, Err(ClusterError::NoLeader { .. })), "{answer:?}");
     drop(ctx);
     for node in masters {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
+    let masters = masters().await;
+    let worker = member(&masters, Role::Worker).await;
+    let (ctx, [first, second, third]) = (worker.cluster.ctx().unwrap(), &masters);
+    let (mut at_third, cid) = (silence(third), Cid::new_v1(0x55, Hash::Sha2_256.digest(b"pin").unwrap()));
+    let change = async |add, pool| match add {
+        true => worker.cluster.pin_add_to(pool, vec![cid]).await.unwrap(),
+        false => worker.cluster.pin_remove(vec![cid]).await.unwrap(),
+    };
+    let other_pool = Pool::new(None, 1, None).unwrap();
+    for (add, pool) in [(false, Pool::default()), (false, other_pool), (true, Pool::default())] {
+        // The third master takes the call and ends its stream, so the worker repeats it at another one.
+        let taking = async {
+            loop {
+                let mut stream = call_from(&worker, &mut at_third).await;
+                let call = frame::read::<_, rpc::CallWithLevel<rpc::Call>>(&mut stream, MAX_FRAME_BYTES).await;
+                if let Ok(Some(call)) = call
+                    && matches!(call.call.ask, RpcRequest::ChangePins { .. })
+                {
+                    return call.call.ask;
+                }
+            }
+        };
+        let mut taking = std::pin::pin!(futures::future::maybe_done(taking));
+        let late = loop {
+            ctx.set_leader(Some(third.net.local_peer()));
+            tokio::select! {
+                () = change(add, pool) => {}
+                never = async { taking.as_mut().await; std::future::pending().await } => never,
+            }
+            if let Some(late) = taking.as_mut().take_output() {
+                break late;
+            }
+        };
+        change(!add, pool).await;
+        assert!(matches!(ctx.call(second.net.local_peer(), late, TIMEOUT).await, Ok(RpcResponse::Done)));
+        let pinned = first.cluster.pin_status(cid).await.unwrap().is_some();
+        assert_eq!(pinned, !add, "a late change with add: {add}, in {pool:?}");
+    }
+    drop(ctx);
+    for node in [worker].into_iter().chain(masters) {
         node.stop().await;
     }
 }
