@@ -197,14 +197,15 @@ pub async fn outcome(
     limit: Duration,
 ) -> Result<Receipt, ClusterError> {
     let repeating = async {
-        let mut round = 1;
+        // Without the accepted receipt, the cache has dropped the task: its outcome has most likely arrived long ago.
+        let mut round = if ctx.receipts.get(&task).accepted.is_some() { 2 } else { 0 };
         let alive = |s: &SignedSpec| s.spec.not_after_ms > ctx.log_ms() + 1_000;
         if let Some(signed) = published {
             // No receipt arrives after this membership, but a master still answers, or says why not.
             while alive(&signed) && !ctx.tasks.is_stopped() {
-                round += 1;
                 tokio::time::sleep(REPEAT.wait(round, random::fraction() / 4.0)).await;
                 publish(ctx, &signed).await?;
+                round += 1;
             }
         }
         loop {

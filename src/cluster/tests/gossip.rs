@@ -90,6 +90,20 @@ async fn tasks_and_receipts_arrive_after_gossip_was_cut_for_a_minute() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wait_for_a_task_without_cached_receipts_publishes_it_at_once() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let ctx = master.cluster.ctx().unwrap();
+    let signed = tasks::submit::sign(&ctx, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap();
+    let task = signed.spec.id();
+    // The wait is over before the usual repetition, after about two seconds.
+    let _ = tasks::submit::outcome(&ctx, task, Some(signed), Duration::from_millis(1_500)).await;
+    poll("the outcome is published", async || ctx.receipts.get(&task).outcome).await;
+    drop(ctx);
+    master.stop().await;
+}
+
 /// A peer in no cluster, with a DHT protocol of its own so that it discovers no other peer.
 pub(super) async fn unauthenticated_peer(tasks: &Tasks) -> (Net, crate::base::Keypair) {
     let keypair = crate::base::Keypair::generate_ed25519();
