@@ -97,6 +97,19 @@ async fn call_from(member: &Node, calls: &mut mpsc::Receiver<Inbound>) -> Stream
     }
 }
 
+/// The member's next request with this name. Others, such as a `hello` that falls due, fail.
+async fn request_from(member: &Node, calls: &mut mpsc::Receiver<Inbound>, name: &str) -> (RpcRequest, Stream) {
+    loop {
+        let mut stream = call_from(member, calls).await;
+        if let Ok(Some(rpc::CallWithLevel { call: rpc::Call { ask, .. }, .. })) =
+            frame::read(&mut stream, MAX_FRAME_BYTES).await
+            && ask.name() == name
+        {
+            return (ask, stream);
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_election_changes_the_master_that_is_called_next() {
     let masters = masters().await;
@@ -107,9 +120,9 @@ async fn an_election_changes_the_master_that_is_called_next() {
     let [first, next, last] = [0, 1, 2].map(|n| masters.iter().find(|m| m.net.local_peer() == order[n]).unwrap());
     let (mut at_first, mut at_next) = (silence(first), silence(next));
     let electing = async {
-        let _unanswered = call_from(&leecher, &mut at_first).await;
+        let _unanswered = request_from(&leecher, &mut at_first, "level").await;
         hand_over(first, last).await;
-        call_from(&leecher, &mut at_next).await
+        request_from(&leecher, &mut at_next, "level").await
     };
     tokio::select! {
         answer = ctx.call_any_master(RpcRequest::Level, TIMEOUT) => assert!(matches!(answer, Ok(RpcResponse::Level(_)))),
@@ -133,9 +146,9 @@ async fn a_redirect_is_followed_at_once_even_to_a_leader_whose_connection_broke(
         *ctx.former_leader.lock().unwrap() = Some(former.net.local_peer());
         let serving = async {
             if breaks {
-                drop(call_from(&leecher, &mut at_leader).await);
+                drop(request_from(&leecher, &mut at_leader, "alerts").await);
             }
-            let mut stream = call_from(&leecher, &mut at_leader).await;
+            let (_, mut stream) = request_from(&leecher, &mut at_leader, "alerts").await;
             frame::write(&mut stream, &RpcResponse::Done).await.unwrap();
             stream
         };
@@ -143,7 +156,7 @@ async fn a_redirect_is_followed_at_once_even_to_a_leader_whose_connection_broke(
             (answer, _) = async { tokio::join!(ctx.call_any_master(RpcRequest::Alerts, TIMEOUT), serving) } => {
                 assert!(matches!(answer, Ok(RpcResponse::Done)), "{answer:?}");
             }
-            _ = call_from(&leecher, &mut at_third) => panic!("a follower is called after a redirect; breaks: {breaks}"),
+            _ = request_from(&leecher, &mut at_third, "alerts") => panic!("a follower is called after a redirect; breaks: {breaks}"),
         }
     }
     drop(ctx);
@@ -178,17 +191,7 @@ async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
     let other_pool = Pool::new(None, 1, None).unwrap();
     for (add, pool) in [(false, Pool::default()), (false, other_pool), (true, Pool::default())] {
         // The third master takes the call and ends its stream, so the worker repeats it at another one.
-        let taking = async {
-            loop {
-                let mut stream = call_from(&worker, &mut at_third).await;
-                let call = frame::read::<_, rpc::CallWithLevel<rpc::Call>>(&mut stream, MAX_FRAME_BYTES).await;
-                if let Ok(Some(call)) = call
-                    && matches!(call.call.ask, RpcRequest::ChangePins { .. })
-                {
-                    return call.call.ask;
-                }
-            }
-        };
+        let taking = async { request_from(&worker, &mut at_third, "change_pins").await.0 };
         let mut taking = std::pin::pin!(futures::future::maybe_done(taking));
         let late = loop {
             ctx.set_leader(Some(third.net.local_peer()));
