@@ -7,6 +7,7 @@ use std::{
 
 use super::{
     ctx::{Ctx, lock},
+    elections::report_overdue,
     error::ClusterError,
     raft::{ProposeError, RaftStatus},
     rpc::{self, Call, RpcRequest, RpcResponse},
@@ -68,7 +69,7 @@ impl Ctx {
 
     /// Calls one master. A repeatable call ends with a redirect when another master is elected meanwhile.
     pub async fn call(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> Result<RpcResponse, ClusterError> {
-        let (repeatable, mut elections) = (ask.is_repeatable(), self.elections());
+        let (repeatable, wait_ms, mut elections) = (ask.is_repeatable(), ask.wait_ms(), self.elections());
         let calling = async {
             if rpc_pipeline::carries(&ask)
                 && let Some(answer) = self.pipelines.call(self, peer, ask.clone(), limit).await.transpose()
@@ -83,17 +84,20 @@ impl Ctx {
             leader = elections.successor(peer), if repeatable => {
                 Ok(RpcResponse::Elsewhere { leader: Some(leader), masters: self.masters() })
             }
+            never = report_overdue(self, peer, wait_ms), if repeatable => never,
         }
     }
 
     /// Calls the first candidate once, if it has pipelined calls; `None` after any failure, and when another master is elected.
     pub async fn try_pipelined(&self, ask: RpcRequest, limit: Duration) -> Option<RpcResponse> {
-        let patience = limit.min(ASK_LIMIT) + Duration::from_millis(u64::from(ask.wait_ms().unwrap_or(0)));
+        let wait_ms = ask.wait_ms();
+        let patience = limit.min(ASK_LIMIT) + Duration::from_millis(u64::from(wait_ms.unwrap_or(0)));
         let (mut elections, peer) = (self.elections(), *self.candidates(None).first()?);
         tokio::select! {
             biased;
             answer = self.pipelines.call(self, peer, ask, patience) => answer.ok()?,
             _ = elections.successor(peer) => None,
+            never = report_overdue(self, peer, wait_ms) => never,
         }
     }
 

@@ -90,7 +90,7 @@ pub async fn dial_masters(ctx: Arc<Ctx>) {
     }
 }
 
-fn hello(ctx: &Ctx) -> RpcRequest {
+pub(super) fn hello(ctx: &Ctx) -> RpcRequest {
     RpcRequest::Hello { addrs: ctx.own_addrs(), storage_id: ctx.repo.storage_id() }
 }
 

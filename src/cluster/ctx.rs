@@ -134,6 +134,8 @@ pub struct Ctx {
     pub(super) former_leader: Mutex<Option<PeerId>>,
     /// The last leader that a master has announced.
     elected: watch::Sender<Option<PeerId>>,
+    /// The last master whose answer was overdue.
+    pub(super) overdue: watch::Sender<Option<PeerId>>,
     masters_changed: watch::Sender<u64>,
 }
 
@@ -173,6 +175,7 @@ impl Ctx {
             leader: Mutex::new(None),
             former_leader: Mutex::new(None),
             elected: watch::Sender::new(None),
+            overdue: watch::Sender::new(None),
             masters_changed: watch::Sender::new(0),
         };
         for info in ctx.masters() {

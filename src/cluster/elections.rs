@@ -1,20 +1,28 @@
 //! Tells members of a new leader, so that they stop waiting for the former one. A vanished machine ends no stream, and over
-//! QUIC neither does a killed process; a dial to either lasts until its timeout.
+//! QUIC neither does a killed process; a dial to either lasts until its timeout. A member that may have missed the
+//! announcement asks for it.
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt, future::OptionFuture, stream};
+use futures::{
+    StreamExt,
+    future::OptionFuture,
+    stream::{self, FuturesUnordered},
+};
 use tokio::sync::watch;
 
 use super::{
+    connections::hello,
     ctx::Ctx,
-    rpc::{PROTOCOL_1_1, RpcRequest},
+    rpc::{PROTOCOL_1_1, RpcRequest, RpcResponse},
 };
 use crate::base::PeerId;
 
 /// Members that are told at once, and the time that each has to answer.
 const PARALLEL: usize = 256;
 const CALL_LIMIT: Duration = Duration::from_secs(2);
+/// A master's answer is overdue after this time.
+const OVERDUE: Duration = Duration::from_millis(400);
 
 /// The leaders that are elected from now on.
 pub struct Elections(pub(super) watch::Receiver<Option<PeerId>>);
@@ -34,6 +42,56 @@ impl Elections {
         }
         std::future::pending().await
     }
+}
+
+/// Reports to [`inquire`] that a call to `master`, which may hold it for `wait_ms`, is overdue, at longer and longer
+/// intervals. Never returns.
+pub(super) async fn report_overdue<T>(ctx: &Ctx, master: PeerId, wait_ms: Option<u32>) -> T {
+    let mut pause = OVERDUE;
+    tokio::time::sleep(pause + Duration::from_millis(wait_ms.unwrap_or(0).into())).await;
+    loop {
+        ctx.overdue.send_replace(Some(master));
+        tokio::time::sleep(pause).await;
+        pause = pause.saturating_mul(2);
+    }
+}
+
+/// Asks the other masters for the leader when the answer of one is overdue, on workers and leechers. An announcement
+/// reaches only members with a working connection to a surviving master.
+pub async fn inquire(ctx: Arc<Ctx>) {
+    let mut overdue = ctx.overdue.subscribe();
+    while overdue.changed().await.is_ok() {
+        let Some(silent) = *overdue.borrow_and_update() else { continue };
+        let (mut elections, pause) = (ctx.elections(), tokio::time::sleep(OVERDUE));
+        let inquiry = async {
+            let (from, leader) = other_leader(&ctx, silent).await?;
+            // A master that is alive answers its calls itself, and may know better than one that is cut off.
+            ctx.call_member(silent, hello(&ctx), OVERDUE).await.is_err().then_some((from, leader))
+        };
+        tokio::select! {
+            biased;
+            _ = elections.successor(silent) => {}
+            found = inquiry => if let Some((from, leader)) = found {
+                ctx.note_election(from, leader);
+            },
+        }
+        // One inquiry serves all overdue calls.
+        pause.await;
+    }
+}
+
+/// The first master that names a leader other than `silent`, and that leader.
+async fn other_leader(ctx: &Ctx, silent: PeerId) -> Option<(PeerId, PeerId)> {
+    let ask = |master| async move { (master, ctx.call_member(master, hello(ctx), CALL_LIMIT).await) };
+    let others = ctx.candidates(None).into_iter().filter(|master| *master != silent);
+    let mut responses: FuturesUnordered<_> = others.map(ask).collect();
+    while let Some((master, response)) = responses.next().await {
+        match response {
+            Ok(RpcResponse::Hello { leader: Some(leader), .. }) if leader != silent => return Some((master, leader)),
+            _ => {}
+        }
+    }
+    None
 }
 
 /// Tells the connected workers and leechers of each new leader. Followers do so too: a leader that has just started may not

@@ -106,6 +106,7 @@ pub(super) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
         tasks.spawn("announcement of this master", discovery::announce(ctx.clone()));
     } else {
         tasks.spawn("membership refresh", connections::refresh(ctx.clone()));
+        tasks.spawn("inquiry after elections", super::elections::inquire(ctx.clone()));
         tasks.spawn("search for masters", discovery::look(ctx.clone()));
         tasks.spawn("introductions", introduction::run(ctx.clone()));
         tasks.spawn("connections to workers", introduction::widen(ctx.clone()));

@@ -232,6 +232,54 @@ async fn a_member_without_a_connection_to_the_new_leader_is_told_by_a_follower()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_has_missed_an_election_asks_for_the_leader_when_its_call_is_overdue() {
+    let masters = masters().await;
+    let leecher = member(&masters, Role::Leecher).await;
+    let (ctx, [first, _, third]) = (leecher.cluster.ctx().unwrap(), &masters);
+    // The leecher takes the third master for the leader, and nothing is announced any more.
+    let (former, hour, _unanswered) = (third.net.local_peer(), Duration::from_secs(3_600), silence(third));
+    let response = tokio::time::timeout(TIMEOUT, ctx.call(former, RpcRequest::Status, hour)).await;
+    let Ok(Ok(RpcResponse::Elsewhere { leader, .. })) = response else { panic!("{response:?}") };
+    assert_eq!(leader, Some(first.net.local_peer()));
+    drop(ctx);
+    for node in [leecher].into_iter().chain(masters) {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_overdue_call_to_a_master_that_is_alive_goes_on() {
+    let masters = masters().await;
+    let leecher = member(&masters, Role::Leecher).await;
+    let (ctx, third) = (leecher.cluster.ctx().unwrap(), &masters[2]);
+    let mut calls = silence(third);
+    let mut attempt = async || {
+        let serving = async {
+            let mut streams = vec![request_from(&leecher, &mut calls, "alerts").await.1];
+            // The second inquiry begins after the first has ended.
+            for _ in 0..2 {
+                let (_, mut hello) = request_from(&leecher, &mut calls, "hello").await;
+                let _ = frame::write(&mut hello, &RpcResponse::Done).await;
+                streams.push(hello);
+            }
+            let _ = frame::write(&mut streams[0], &RpcResponse::Done).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            response = ctx.call(third.net.local_peer(), RpcRequest::Alerts, TIMEOUT) => response.ok(),
+            never = serving => never,
+        }
+    };
+    // On a busy machine the answer to an inquiry may come too late.
+    poll("the call is answered", async || attempt().await.filter(|response| matches!(response, RpcResponse::Done)))
+        .await;
+    drop(ctx);
+    for node in [leecher].into_iter().chain(masters) {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_leaves_its_session_with_the_former_leader() {
     let masters = masters().await;
     let [first, second, _] = &masters;
