@@ -29,7 +29,7 @@ pub(super) struct BlockRequest {
     pub(super) at: Instant,
     /// The bytes it counts for in the window.
     pub(super) bytes: usize,
-    /// Sent without other pending requests: its response time is the peer's latency.
+    /// Sent without other pending requests, or an earlier want that it may answer: its response time is the peer's latency.
     pub(super) idle: bool,
     /// The peer had sent HAVE.
     pub(super) promised: bool,
@@ -213,7 +213,8 @@ impl PeerState {
     }
 
     pub(super) fn add_request(&mut self, cid: Cid, bytes: usize, promised: bool, already_listed: bool, now: Instant) {
-        let idle = self.requests.is_empty();
+        let wanted_before = already_listed || !promised && self.remote.contains_key(&cid);
+        let idle = self.requests.is_empty() && !wanted_before;
         self.asked += 1;
         let due = self.answered_bytes + self.inflight as u64 + OVERTAKING * bytes as u64;
         let ask = BlockRequest { at: now, bytes, idle, promised, already_listed, seq: self.asked, due };
@@ -550,6 +551,21 @@ mod tests {
         p.queue_entry(entry(1, WantKind::Block));
         assert!(p.was_asked(&cid(1)) && p.was_asked(&cid(1)));
         assert!(!p.was_asked(&cid(1)) && !p.was_asked(&cid(2)));
+    }
+
+    #[test]
+    fn the_answer_to_an_earlier_want_is_no_measure_of_latency() {
+        let (limits, now, age) = (ClientLimits::default(), time::now(), Duration::from_millis(1));
+        // Small blocks are sent instead of a HAVE.
+        for (kind, promised) in [(WantKind::Have, false), (WantKind::Block, true), (WantKind::Have, true)] {
+            let mut p = PeerState::new(&limits);
+            p.queue_entry(entry(1, kind));
+            p.drain(1);
+            p.add_request(cid(1), 1, promised, kind == WantKind::Block, now);
+            let ask = p.remove_request(&cid(1)).unwrap();
+            p.progress(&[ask], 1, now + age, &limits);
+            assert_eq!(p.rtt, (promised && kind == WantKind::Have).then_some(age));
+        }
     }
 
     #[test]
