@@ -10,7 +10,10 @@ use futures::{FutureExt, StreamExt, stream, stream::BoxStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::ContentError;
+use super::{
+    ContentError,
+    prefetch::{Follow, Prefetch},
+};
 use crate::{
     base::{Block, Cid, cid, pace::Pace, time},
     dag::{self, DagError, ImportParams, dir::DirBuilder},
@@ -37,6 +40,7 @@ pub(crate) struct BlockSource {
     timeout: Duration,
     request: Option<Arc<str>>,
     pace: Option<Arc<Pace>>,
+    prefetch: Option<Arc<Prefetch>>,
 }
 
 impl BlockSource {
@@ -47,13 +51,22 @@ impl BlockSource {
         timeout: Duration,
         request: Option<Arc<str>>,
     ) -> Self {
-        BlockSource { blocks, exchange, session: Arc::default(), root, timeout, request, pace: None }
+        BlockSource { blocks, exchange, session: Arc::default(), root, timeout, request, pace: None, prefetch: None }
     }
 
     /// The same source, which fetches blocks at this pace.
     pub(crate) fn with_pace(mut self, pace: Option<Arc<Pace>>) -> Self {
         self.pace = pace;
         self
+    }
+
+    /// The same source for a depth-first reader of all blocks below `root`, which are fetched ahead of it.
+    pub(super) fn with_prefetch(&self, root: Cid, follow: Follow) -> Self {
+        BlockSource { prefetch: Some(Arc::new(Prefetch::new(root, follow))), ..self.clone() }
+    }
+
+    pub(super) fn without_prefetch(&self) -> Self {
+        BlockSource { prefetch: None, ..self.clone() }
     }
 
     pub(crate) fn is_paced(&self) -> bool {
@@ -74,10 +87,14 @@ impl BlockSource {
     /// The block's bytes.
     pub(crate) async fn get(&self, cid: &Cid) -> Result<Bytes, ContentError> {
         cid::admit(cid)?;
-        match self.blocks.get(cid).await? {
-            Some(bytes) => Ok(bytes),
-            None => self.fetch(cid).await,
+        let bytes = match self.blocks.get(cid).await? {
+            Some(bytes) => bytes,
+            None => self.fetch(cid).await?,
+        };
+        if let Some(prefetch) = &self.prefetch {
+            prefetch.count(self, bytes.len() as u64);
         }
+        Ok(bytes)
     }
 
     /// As [`BlockSource::get`], but reads the disk even when the block is cached.
@@ -126,6 +143,9 @@ impl BlockSource {
     /// The CIDs a block links to; the index has them for stored blocks.
     pub(crate) async fn links(&self, cid: &Cid) -> Result<Vec<Cid>, ContentError> {
         if let Some(links) = self.blocks.links(cid).await? {
+            if let Some(prefetch) = &self.prefetch {
+                prefetch.count(self, self.blocks.size(cid).await?.unwrap_or(0).into());
+            }
             return Ok(links);
         }
         // Not stored, or stored under another codec.

@@ -13,6 +13,7 @@ use super::{
     block_source::{BlockSource, channel_stream, check_pending_links, stream_closed},
     cid_set::CidSet,
     pins::{PinProgress, fetch_all},
+    prefetch::Follow,
 };
 use crate::{
     base::{Cid, LinkedBlock, cid},
@@ -60,7 +61,8 @@ impl Content {
         root: Cid,
         options: ExportOptions,
     ) -> impl Stream<Item = Result<Bytes, ContentError>> + Send + Unpin + 'static {
-        let source = if options.partial { self.source(root).offline() } else { self.source(root) };
+        let source = self.source(root);
+        let source = if options.partial { source.offline() } else { source.with_prefetch(root, Follow::Links) };
         channel_stream(4, move |sender| async move {
             let mut out = BytesMut::with_capacity(PIECE_BYTES + WHOLE_BYTES);
             out.put_slice(&car::header(&[root]));

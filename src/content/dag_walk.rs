@@ -19,6 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::{
     Content, ContentError, TreeEvent,
     block_source::{BlockSource, Sender, channel_stream, check_pending_links, stream_closed},
+    prefetch::Follow,
     read::{node, send_file},
     tree::MAX_DEPTH,
 };
@@ -31,18 +32,16 @@ use crate::{
     },
 };
 
-/// Maximum blocks fetched ahead in one walk.
+/// Maximum blocks read ahead into memory in one walk.
 const AHEAD_BLOCKS: usize = 64;
-/// Maximum blocks fetched ahead in one directory.
+/// The same in one directory.
 const AHEAD_IN_DIR: usize = 32;
-/// Entries up to this size are fetched further ahead, into the store.
-const SMALL_BYTES: u64 = 8 * 1024;
 
 impl Content {
     /// Streams a file, a symbolic link or a whole directory. Entries are fetched ahead, so that small files do not cost
     /// a round trip each.
     pub fn walk(&self, root: Cid) -> impl Stream<Item = Result<TreeEvent, ContentError>> + Send + Unpin + 'static {
-        let source = self.source(root);
+        let source = self.source(root).with_prefetch(root, Follow::Entries);
         channel_stream(8, move |sender| async move {
             let bytes = source.get(&root).await?;
             let walk =
@@ -98,7 +97,6 @@ impl Walk {
         check_pending_links(self.pending.fetch_add(entries.len(), Ordering::Relaxed) + entries.len())?;
         let mut rest = entries.into_iter();
         let mut ahead: VecDeque<(DirEntry, PendingBlock, Option<OwnedSemaphorePermit>)> = VecDeque::new();
-        let mut prefetch = None;
         loop {
             while ahead.len() < AHEAD_IN_DIR {
                 // The first entry needs no permit, so that deep trees make progress when all permits are taken.
@@ -113,10 +111,6 @@ impl Walk {
                 // Polled once to start the request while earlier entries are written.
                 let _ = futures::poll!(coming.as_mut());
                 ahead.push_back((entry, coming, permit));
-            }
-            if let Some(session) = self.source.unpaced_session().filter(|_| prefetch.is_none() && rest.len() > 0) {
-                let small = rest.as_slice().iter().filter(|entry| (1..=SMALL_BYTES).contains(&entry.tsize));
-                prefetch = Some(session.prefetch(small.map(|entry| entry.cid).collect(), SMALL_BYTES));
             }
             let Some((entry, mut coming, permit)) = ahead.pop_front() else { return Ok(()) };
             self.pending.fetch_sub(1, Ordering::Relaxed);

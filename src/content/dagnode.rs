@@ -8,6 +8,7 @@ use super::{
     Content, ContentError,
     block_source::{BlockSource, channel_stream, check_pending_links, stream_closed},
     cid_set::CidSet,
+    prefetch::Follow,
     read::find,
 };
 use crate::{
@@ -97,7 +98,7 @@ impl Content {
             let mut all = (roots.len() > 1).then(CidSet::default);
             let mut reported = time::now();
             for root in roots {
-                let source = content.source(root);
+                let source = content.source(root).with_prefetch(root, Follow::Links);
                 stats.roots.push(DagStat { cid: root, bytes: 0, blocks: 0 });
                 let (mut seen, mut open, mut coming) = (CidSet::default(), vec![root], FuturesUnordered::new());
                 seen.insert(&root);

@@ -22,8 +22,8 @@ use crate::{
     store::Blocks,
 };
 
-/// Concurrent block requests.
-const CONCURRENT_FETCHES: usize = 64;
+/// Concurrent block requests: the entries that one round trip brings.
+pub(super) const CONCURRENT_FETCHES: usize = 256;
 /// Entries looked up in the local cache per batch, and concurrent batches.
 const BATCH: usize = 256;
 const BATCHES: usize = 2;

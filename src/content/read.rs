@@ -1,6 +1,9 @@
 //! Reading UnixFS: resolve, cat, stat, and entries of plain and sharded (HAMT) directories.
 
-use std::ops::{ControlFlow, Range};
+use std::{
+    ops::{ControlFlow, Range},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use futures::{
@@ -12,6 +15,7 @@ use super::{
     Content, ContentError, EntryKind, Stat,
     block_source::{BlockSource, Sender, channel_stream, stream_closed},
     dagnode::resolve,
+    prefetch::Follow,
 };
 use crate::{
     base::{Cid, HasKind, Kind},
@@ -141,7 +145,7 @@ pub(super) async fn node(source: &BlockSource, cid: &Cid, bytes: &Bytes) -> Resu
         decoded => return Ok(decoded?),
     }
     let mut list = Vec::new();
-    let mut found = shard_entries(source, *cid, Shard::decode(cid, bytes)?, Vec::new())?;
+    let mut found = sharded_entries(source, *cid, bytes)?;
     while let Some(entry) = found.try_next().await? {
         if list.len() == MAX_ENTRIES {
             let (count, limit) = (list.len() as u64 + 1, MAX_ENTRIES as u64);
@@ -158,20 +162,22 @@ pub(super) fn list(source: &BlockSource, dir: Cid) -> BoxStream<'_, Result<DirEn
     let opened = async move {
         let bytes = source.get(&dir).await?;
         Ok::<_, ContentError>(match entries(&dir, &bytes) {
-            Err(DagError::Sharded { .. }) => shard_entries(source, dir, Shard::decode(&dir, &bytes)?, Vec::new())?,
+            Err(DagError::Sharded { .. }) => sharded_entries(source, dir, &bytes)?,
             listed => stream::iter(listed?.into_iter().map(Ok)).boxed(),
         })
     };
     stream::once(opened).try_flatten().boxed()
 }
 
+type Entries = BoxStream<'static, Result<DirEntry, ContentError>>;
+
+/// The entries of the sharded directory with this root block.
+fn sharded_entries(source: &BlockSource, root: Cid, bytes: &Bytes) -> Result<Entries, ContentError> {
+    shard_entries(source.with_prefetch(root, Follow::Shards).into(), root, Shard::decode(&root, bytes)?, Vec::new())
+}
+
 /// The entries of a shard and its subshards; `slots` is its position: the slot on each level.
-fn shard_entries(
-    source: &BlockSource,
-    cid: Cid,
-    shard: Shard,
-    slots: Vec<usize>,
-) -> Result<BoxStream<'_, Result<DirEntry, ContentError>>, ContentError> {
+fn shard_entries(source: Arc<BlockSource>, cid: Cid, shard: Shard, slots: Vec<usize>) -> Result<Entries, ContentError> {
     if slots.len() as u64 >= MAX_SHARD_LEVELS {
         let (count, limit) = (slots.len() as u64 + 1, MAX_SHARD_LEVELS);
         return Err(DagError::TooLarge { what: "levels of a sharded directory", count, limit }.into());
@@ -179,7 +185,7 @@ fn shard_entries(
     shard.check_places(&cid, &slots)?;
     let fanout = shard.fanout();
     let open = move |(number, slot): (usize, Slot)| {
-        let mut slots = slots.clone();
+        let (source, mut slots) = (source.clone(), slots.clone());
         async move {
             let cid = match slot {
                 Slot::Entry(entry) => return Ok(stream::iter([Ok(entry)]).boxed()),

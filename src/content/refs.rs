@@ -15,6 +15,7 @@ use super::{
     Content, ContentError,
     block_source::{BlockSource, Sender, channel_stream, check_pending_links, stream_closed},
     cid_set::CidSet,
+    prefetch::Follow,
 };
 use crate::{
     base::{Cid, Codec},
@@ -76,6 +77,8 @@ impl Content {
             let mut seen = VisitedCids::default();
             for root in roots {
                 let source = content.source(root);
+                let source =
+                    if options.max_depth.is_none() { source.with_prefetch(root, Follow::Links) } else { source };
                 let mut walk = RefsWalk { source, sender: &sender, options, seen: &mut seen };
                 match walk.run(root).await {
                     Err(error) if !sender.is_closed() => sender.send(Err(error)).await.map_err(stream_closed)?,

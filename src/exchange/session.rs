@@ -4,7 +4,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -22,8 +22,6 @@ const AHEAD_BYTES: usize = 48 * 1024 * 1024;
 const AHEAD_BLOCKS: std::ops::RangeInclusive<usize> = 16..=1024;
 /// Capacity of the result channel of [`Session::get_many`].
 const RESULTS: usize = 32;
-/// Blocks that all prefetches of a session want at once.
-const PREFETCHED: usize = 768;
 
 /// Related fetches. Cheap to clone; the session and its wants end when the last clone is dropped.
 #[derive(Clone)]
@@ -34,7 +32,6 @@ pub struct Session {
 struct Handle {
     inner: Arc<Inner>,
     id: SessionId,
-    prefetches: Semaphore,
 }
 
 impl Drop for Handle {
@@ -45,7 +42,7 @@ impl Drop for Handle {
 
 impl Session {
     pub(super) fn new(inner: Arc<Inner>, id: SessionId) -> Self {
-        Session { handle: Arc::new(Handle { inner, id, prefetches: Semaphore::new(PREFETCHED) }) }
+        Session { handle: Arc::new(Handle { inner, id }) }
     }
 
     /// Returns a block, from the store or from peers; received blocks are stored first. Without a timeout: the caller
@@ -121,18 +118,13 @@ impl Session {
         }
     }
 
-    /// Fetches small blocks into the store, until the handle is dropped. Ends at an error, which the reader of the block
-    /// reports, and at a block of more than `max_bytes`.
-    pub(crate) fn prefetch(&self, cids: Vec<Cid>, max_bytes: u64) -> AbortOnDropHandle<()> {
-        let session = self.clone();
-        AbortOnDropHandle::new(self.handle.inner.tasks.spawn("prefetch", async move {
-            let session = &session;
-            let fetches = futures::stream::iter(cids).map(|cid| async move {
-                let _permit = session.handle.prefetches.acquire().await;
-                session.get(&cid).await.is_ok_and(|data| data.len() as u64 <= max_bytes)
-            });
-            fetches.buffer_unordered(PREFETCHED).all(std::future::ready).await;
-        }))
+    /// Runs `work` until the handle is dropped or the exchange stops.
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> AbortOnDropHandle<()> {
+        AbortOnDropHandle::new(self.handle.inner.tasks.spawn(name, work))
     }
 
     /// The expected size of a block of this session, in bytes: for windows counted in blocks.

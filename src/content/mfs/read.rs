@@ -16,6 +16,7 @@ use crate::{
         Content, ContentError, EntryKind,
         block_source::{BlockSource, channel_stream, stream_closed},
         cid_set::CidMap,
+        ls::CONCURRENT_FETCHES,
         read::{list, send_file},
     },
     dag::{
@@ -25,8 +26,6 @@ use crate::{
     },
 };
 
-/// Concurrent block requests of `ls`.
-const CONCURRENT_FETCHES: usize = 32;
 /// Maximum distinct blocks visited to measure the local part of a DAG.
 const MAX_VISITED: usize = 4_000_000;
 
