@@ -69,6 +69,13 @@ impl BlockSource {
         BlockSource { prefetch: None, ..self.clone() }
     }
 
+    /// Tells the prefetch that the reader has passed a block of this size.
+    pub(super) fn count(&self, bytes: u64) {
+        if let Some(prefetch) = &self.prefetch {
+            prefetch.count(self, bytes);
+        }
+    }
+
     pub(crate) fn is_paced(&self) -> bool {
         self.pace.is_some()
     }
@@ -91,9 +98,7 @@ impl BlockSource {
             Some(bytes) => bytes,
             None => self.fetch(cid).await?,
         };
-        if let Some(prefetch) = &self.prefetch {
-            prefetch.count(self, bytes.len() as u64);
-        }
+        self.count(bytes.len() as u64);
         Ok(bytes)
     }
 
@@ -143,8 +148,8 @@ impl BlockSource {
     /// The CIDs a block links to; the index has them for stored blocks.
     pub(crate) async fn links(&self, cid: &Cid) -> Result<Vec<Cid>, ContentError> {
         if let Some(links) = self.blocks.links(cid).await? {
-            if let Some(prefetch) = &self.prefetch {
-                prefetch.count(self, self.blocks.size(cid).await?.unwrap_or(0).into());
+            if self.prefetch.is_some() {
+                self.count(self.blocks.size(cid).await?.unwrap_or(0).into());
             }
             return Ok(links);
         }

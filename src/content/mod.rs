@@ -36,8 +36,6 @@ mod pins;
 #[cfg(test)]
 mod pins_tests;
 mod prefetch;
-#[cfg(test)]
-mod prefetch_tests;
 mod read;
 mod refs;
 pub mod repo_transfer;

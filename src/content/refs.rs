@@ -76,9 +76,8 @@ impl Content {
         channel_stream(64, move |sender| async move {
             let mut seen = VisitedCids::default();
             for root in roots {
-                let source = content.source(root);
                 let source =
-                    if options.max_depth.is_none() { source.with_prefetch(root, Follow::Links) } else { source };
+                    content.source(root).with_prefetch(root, options.max_depth.map_or(Follow::Links, Follow::Levels));
                 let mut walk = RefsWalk { source, sender: &sender, options, seen: &mut seen };
                 match walk.run(root).await {
                     Err(error) if !sender.is_closed() => sender.send(Err(error)).await.map_err(stream_closed)?,
@@ -193,8 +192,9 @@ impl RefsWalk<'_> {
             if deeper {
                 return links(source, cid, names).await;
             }
-            if !source.blocks.has(&cid).await? {
-                source.get(&cid).await?;
+            match source.blocks.size(&cid).await? {
+                Some(bytes) => source.count(bytes.into()),
+                None => drop(source.get(&cid).await?),
             }
             Ok(Vec::new())
         }

@@ -5,14 +5,16 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream};
 
-use super::{
-    tests::{Fixture, NO_ATTRIBUTES, fixture},
-    *,
-};
 use crate::{
-    base::{Block, Keypair, Tasks},
+    base::{Block, Cid, Keypair, Tasks},
+    content::{
+        AddOptions, Content, ContentError, ExportOptions, LsOptions, RefsOptions,
+        tests::{Fixture, NO_ATTRIBUTES, fixture},
+    },
     dag::{self, ImportParams, hamt::Shard},
+    exchange::Exchange,
     net::{MemoryDhtStore, Net, NetOptions},
+    routing::Routing,
 };
 
 /// A guard against hanging tests.
@@ -84,10 +86,11 @@ async fn readers_of_a_whole_dag_fetch_below_later_links() {
     let tasks = Tasks::new();
     let provider = online(&tasks).await;
     let blocks = tree(&provider.0.content).await;
-    let readers: [Read; 3] = [
+    let readers: [Read; 4] = [
         |content, root| output(content.walk(root)),
         |content, root| output(content.export(root, ExportOptions::default())),
         |content, root| output(content.refs(vec![root], RefsOptions::default())),
+        |content, root| output(content.refs(vec![root], RefsOptions { max_depth: Some(20), ..RefsOptions::default() })),
     ];
     for read in readers {
         read_around(&provider, read, blocks[0], blocks[1], &blocks[2..]).await;

@@ -1,0 +1,145 @@
+//! Fetches blocks into the store ahead of a depth-first reader, which by itself would wait a round trip for the links of
+//! every node. The reader stays in charge of order and errors; without a missing block nothing is done.
+
+#[cfg(test)]
+mod tests;
+mod window;
+
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicU64, Ordering},
+};
+
+use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use tokio::sync::Notify;
+use tokio_util::task::AbortOnDropHandle;
+
+use self::window::{Link, MIN_BLOCK_BYTES, Step, Stored, WINDOW_BYTES, Window};
+use super::{
+    ContentError,
+    block_source::{BlockSource, check_pending_links},
+    read::node,
+    tree::MAX_DEPTH,
+};
+use crate::{
+    base::{Cid, Codec, time},
+    dag::{
+        self,
+        hamt::{Shard, Slot},
+        pb::PbNode,
+        read::UnixFsNode,
+    },
+};
+
+/// The reader moves the window in such steps.
+const STEP_BYTES: u64 = WINDOW_BYTES / 32;
+
+/// The links that a reader follows.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Follow {
+    /// All, in the order of their node.
+    Links,
+    /// The same, down to this many levels below the root.
+    Levels(u32),
+    /// Those of a UnixFS tree, with the entries of a sharded directory sorted by name.
+    Entries,
+    /// Those between the shards of one directory.
+    Shards,
+}
+
+/// The prefetch for one reader. It ends when it is dropped.
+pub(super) struct Prefetch {
+    root: Cid,
+    follow: Follow,
+    reader: Arc<Reader>,
+    task: OnceLock<AbortOnDropHandle<()>>,
+}
+
+/// The progress of a reader, in bytes.
+#[derive(Default)]
+struct Reader {
+    bytes: AtomicU64,
+    advanced: Notify,
+}
+
+impl Prefetch {
+    pub(super) fn new(root: Cid, follow: Follow) -> Self {
+        Prefetch { root, follow, reader: Arc::default(), task: OnceLock::new() }
+    }
+
+    /// Counts a block that the reader got from `source`, and starts the prefetch after the first missing one.
+    pub(super) fn count(&self, source: &BlockSource, bytes: u64) {
+        let bytes = bytes.max(MIN_BLOCK_BYTES);
+        let before = self.reader.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let Some(session) = source.unpaced_session() else { return };
+        self.task.get_or_init(|| {
+            let (source, reader, root, follow) =
+                (source.without_prefetch(), self.reader.clone(), self.root, self.follow);
+            // The reader meets the same error at its place.
+            session.spawn("prefetch", async move { drop(run(&source, &reader, root, follow).await) })
+        });
+        if before % STEP_BYTES + bytes >= STEP_BYTES {
+            self.reader.advanced.notify_one();
+        }
+    }
+}
+
+async fn run(source: &BlockSource, reader: &Reader, root: Cid, follow: Follow) -> Result<(), ContentError> {
+    let Some(session) = source.unpaced_session() else { return Ok(()) };
+    // Deeper levels than a UnixFS tree may have are left to the reader: positions grow with the depth.
+    let levels = if let Follow::Levels(levels) = follow { MAX_DEPTH.min(levels as usize) } else { MAX_DEPTH };
+    let (mut window, mut coming) = (Window::new(root, levels, time::now()), FuturesUnordered::new());
+    loop {
+        let read = reader.bytes.load(Ordering::Relaxed);
+        let Step { fetch: requests, open: node } = window.step(read, session.block_bytes() as u64, time::now());
+        coming.extend(requests.into_iter().map(|(position, cid)| fetch(source, cid).map(|block| (position, block))));
+        let mut arrived = None;
+        if let Some((position, cid)) = node {
+            let (bytes, links) = open(source, cid, follow).await?;
+            window.opened(position, bytes, links);
+            check_pending_links(window.links)?;
+            tokio::task::consume_budget().await;
+        } else {
+            tokio::select! {
+                biased;
+                Some(block) = coming.next() => arrived = Some(block),
+                () = reader.advanced.notified() => {}
+            }
+        }
+        // All that have arrived share one pass over the window.
+        while let Some((position, block)) = arrived.take().or_else(|| coming.next().now_or_never().flatten()) {
+            window.arrived(position, block?);
+        }
+    }
+}
+
+/// Fetches a block if it is missing. Errors when the store is at its limit: the reader would fetch the block again.
+async fn fetch(source: &BlockSource, cid: Cid) -> Result<Stored, ContentError> {
+    let was_missing = !source.blocks.has(&cid).await?;
+    let bytes = source.claim(&cid).await?;
+    Ok(Stored { cid, bytes, was_missing, is_leaf: source.blocks.claim_leaves([&cid])[0].is_some() })
+}
+
+/// The bytes that a stored block counts for, and the links to follow.
+async fn open(source: &BlockSource, cid: Cid, follow: Follow) -> Result<(u64, Vec<Link>), ContentError> {
+    let bytes = source.get(&cid).await?;
+    let links = match follow {
+        Follow::Links | Follow::Levels(_) if Codec::from(cid.codec()) == Codec::DagPb => {
+            PbNode::decode_shared(&bytes)?.links.into_iter().map(|link| (link.cid, link.tsize)).collect()
+        }
+        Follow::Links | Follow::Levels(_) => dag::links(&cid, &bytes)?.into_iter().map(|cid| (cid, 0)).collect(),
+        Follow::Entries => match node(source, &cid, &bytes).await? {
+            UnixFsNode::Directory(entries) => entries.into_iter().map(|entry| (entry.cid, entry.tsize)).collect(),
+            // Its reader has a window of its own, and gets the blocks without a read from the store.
+            UnixFsNode::File(file) if file.size > WINDOW_BYTES => return Ok((file.size, Vec::new())),
+            UnixFsNode::File(file) => file.children,
+            UnixFsNode::Symlink(_) => Vec::new(),
+        },
+        Follow::Shards => {
+            // Most of the size below a shard is in entries, which are not fetched.
+            let shard = |(_, slot)| if let Slot::Shard { cid, .. } = slot { Some((cid, 0)) } else { None };
+            Shard::decode(&cid, &bytes)?.numbered().filter_map(shard).collect()
+        }
+    };
+    Ok((bytes.len() as u64, links))
+}

@@ -1,0 +1,232 @@
+//! Sans-IO: decides which blocks of a DAG are requested ahead of its reader, in depth-first order.
+
+use std::{collections::BTreeMap, iter::Enumerate, time::Instant, vec};
+
+use crate::{base::Cid, content::cid_set::CidSet};
+
+/// How far the requests are ahead of the reader, in bytes.
+pub(super) const WINDOW_BYTES: u64 = 32 * 1024 * 1024;
+/// Smaller blocks count as this many bytes, which limits the blocks in the window.
+pub(super) const MIN_BLOCK_BYTES: u64 = 8 * 1024;
+/// The expected size of the first block of a larger DAG.
+const CHUNK_BYTES: u64 = 256 * 1024;
+/// Pending requests: as many as one peer gets.
+const MAX_REQUESTS: usize = 768;
+/// Pending requests are for the bytes that arrive in this time, but for two chunks at least. A peer answers in order, so a link
+/// that is found late waits behind them, and the reader with it.
+const QUEUE_SECONDS: f64 = 2.0;
+const LEAST_QUEUE_BYTES: u64 = 2 * CHUNK_BYTES;
+
+/// A block's place in the DAG: the number of the link on each level. Positions sort in depth-first order.
+type Position = Vec<usize>;
+/// A CID, and the declared size of its DAG or 0.
+pub(super) type Link = (Cid, u64);
+
+enum Part {
+    /// A requested block, with its expected size.
+    Requested(u64),
+    /// A stored block whose links are not read yet. They take memory only once the window reaches them.
+    Closed(Box<Cid>),
+    /// A stored block, with the bytes that it counts for.
+    Done(u64),
+    /// The links of a block that are not requested yet, positioned after all that are.
+    Links(Enumerate<vec::IntoIter<Link>>),
+}
+
+/// The blocks to fetch, and the next one whose links are needed.
+#[derive(Default)]
+pub(super) struct Step {
+    pub(super) fetch: Vec<(Position, Cid)>,
+    pub(super) open: Option<(Position, Cid)>,
+}
+
+/// A requested block that is in the store now.
+pub(super) struct Stored {
+    pub(super) cid: Cid,
+    pub(super) bytes: u64,
+    pub(super) was_missing: bool,
+    pub(super) is_leaf: bool,
+}
+
+/// The part of a DAG from the first block that is not done.
+pub(super) struct Window {
+    parts: BTreeMap<Position, Part>,
+    /// The bytes of all blocks before `parts`.
+    passed: u64,
+    /// The links in `parts`.
+    pub(super) links: usize,
+    /// The pending requests, and their expected bytes.
+    requests: usize,
+    queued: u64,
+    /// The bytes that have arrived, which fade exponentially in [`QUEUE_SECONDS`], as of a time.
+    recent: (f64, Instant),
+    seen: CidSet,
+    /// The levels below the root.
+    levels: usize,
+}
+
+impl Window {
+    pub(super) fn new(root: Cid, levels: usize, now: Instant) -> Self {
+        let parts = BTreeMap::from([(vec![usize::MAX], Part::Links(vec![(root, 0)].into_iter().enumerate()))]);
+        Window {
+            parts,
+            passed: 0,
+            links: 1,
+            requests: 0,
+            queued: 0,
+            recent: (0.0, now),
+            seen: CidSet::default(),
+            levels,
+        }
+    }
+
+    /// The next step when the reader has `read` bytes. Blocks of an undeclared size are expected to have `usual` bytes.
+    pub(super) fn step(&mut self, read: u64, usual: u64, now: Instant) -> Step {
+        let add = |offset: u64, bytes: u64| offset.saturating_add(bytes.max(MIN_BLOCK_BYTES));
+        while let Some(first) = self.parts.first_entry() {
+            match first.get() {
+                Part::Done(bytes) => self.passed = add(self.passed, *bytes),
+                Part::Links(links) if links.len() == 0 => {}
+                _ => break,
+            }
+            first.remove();
+        }
+        let (recent, since) = self.recent;
+        self.recent = (recent * (-now.saturating_duration_since(since).as_secs_f64() / QUEUE_SECONDS).exp(), now);
+        let (end, queue) = (read.min(self.passed) + WINDOW_BYTES, LEAST_QUEUE_BYTES.max(self.recent.0 as u64));
+        let has_room = |offset, requests, queued| offset < end && requests < MAX_REQUESTS && queued < queue;
+        let (mut offset, mut step, mut requested) = (self.passed, Step::default(), Vec::new());
+        for (position, part) in &mut self.parts {
+            if !has_room(offset, self.requests, self.queued) {
+                break;
+            }
+            match part {
+                Part::Requested(bytes) | Part::Done(bytes) => offset = add(offset, *bytes),
+                Part::Closed(cid) => {
+                    step.open = Some((position.clone(), **cid));
+                    break;
+                }
+                Part::Links(links) => {
+                    while has_room(offset, self.requests, self.queued)
+                        && let Some((number, (cid, declared))) = links.next()
+                    {
+                        self.links -= 1;
+                        if !self.seen.insert(&cid) {
+                            continue;
+                        }
+                        let bytes = if declared == 0 { usual } else { declared.min(CHUNK_BYTES) };
+                        (offset, self.requests, self.queued) =
+                            (add(offset, bytes), self.requests + 1, self.queued + bytes);
+                        let position = [&position[..position.len() - 1], &[number]].concat();
+                        requested.push((position.clone(), Part::Requested(bytes)));
+                        step.fetch.push((position, cid));
+                    }
+                }
+            }
+        }
+        self.parts.extend(requested);
+        step
+    }
+
+    /// Takes a block of [`Step::fetch`].
+    pub(super) fn arrived(&mut self, position: Position, block: Stored) {
+        let part = if block.is_leaf { Part::Done(block.bytes) } else { Part::Closed(block.cid.into()) };
+        if let Some(Part::Requested(bytes)) = self.parts.insert(position, part) {
+            (self.requests, self.queued) = (self.requests - 1, self.queued - bytes);
+        }
+        if block.was_missing {
+            self.recent.0 += block.bytes as f64;
+        }
+    }
+
+    /// Takes the links of [`Step::open`].
+    pub(super) fn opened(&mut self, position: Position, bytes: u64, links: Vec<Link>) {
+        if !links.is_empty() && position.len() <= self.levels {
+            self.links += links.len();
+            self.parts.insert([&position[..], &[usize::MAX]].concat(), Part::Links(links.into_iter().enumerate()));
+        }
+        self.parts.insert(position, Part::Done(bytes));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{ops::Range, time::Duration};
+
+    use super::*;
+    use crate::base::{Codec, Hash, time};
+
+    const BLOCK: u64 = WINDOW_BYTES / 8;
+
+    fn cids(numbers: Range<u8>) -> Vec<Cid> {
+        numbers.map(|n| Cid::new_v1(Codec::Raw.code(), Hash::Sha2_256.digest(&[n]).unwrap())).collect()
+    }
+
+    fn links(numbers: Range<u8>, declared: u64) -> Vec<Link> {
+        cids(numbers).into_iter().map(|cid| (cid, declared)).collect()
+    }
+
+    fn next(window: &mut Window, read: u64) -> (Vec<Position>, Vec<Cid>) {
+        window.step(read, BLOCK, window.recent.1).fetch.into_iter().unzip()
+    }
+
+    fn block(cid: Cid, bytes: u64, is_leaf: bool) -> Stored {
+        Stored { cid, bytes, was_missing: true, is_leaf }
+    }
+
+    /// A window whose root has `below`, on a link that has just brought `recent` bytes.
+    fn opened(levels: usize, below: Vec<Link>, recent: u64) -> Window {
+        let mut window = Window::new(cids(0..1)[0], levels, time::now());
+        let root = next(&mut window, 0).0.remove(0);
+        window.arrived(root.clone(), block(cids(0..1)[0], recent, false));
+        window.opened(root, BLOCK, below);
+        window
+    }
+
+    #[test]
+    fn the_window_moves_with_the_reader_and_stays_at_a_block_that_does_not_arrive() {
+        let mut window = opened(1, links(1..100, 0), 100 * BLOCK);
+        let (positions, requested) = next(&mut window, 0);
+        assert_eq!(requested, cids(1..8));
+        // These links are one level too deep.
+        positions.into_iter().for_each(|position| window.opened(position, BLOCK, links(100..110, 0)));
+        assert_eq!(next(&mut window, 0).1, []);
+        let (positions, requested) = next(&mut window, 2 * BLOCK);
+        assert_eq!(requested, cids(8..10));
+        window.arrived(positions[1].clone(), block(requested[1], BLOCK, true));
+        assert_eq!(next(&mut window, 1_000 * BLOCK).1, cids(10..16));
+    }
+
+    #[test]
+    fn earlier_links_go_first_and_later_nodes_stay_closed_until_the_window_reaches_them() {
+        let mut window = opened(2, links(1..100, 0), 100 * BLOCK);
+        let (positions, nodes) = next(&mut window, 0);
+        positions.into_iter().zip(nodes).for_each(|(position, cid)| window.arrived(position, block(cid, BLOCK, false)));
+        let (position, first) = window.step(0, BLOCK, window.recent.1).open.unwrap();
+        assert_eq!([first], cids(1..2)[..]);
+        // The block 7 has been requested already.
+        window.opened(position, BLOCK, [links(7..8, 0), links(100..200, 0)].concat());
+        let step = window.step(0, BLOCK, window.recent.1);
+        assert_eq!(step.fetch.into_iter().map(|(_, cid)| cid).collect::<Vec<_>>(), cids(100..106));
+        assert_eq!(step.open, None);
+    }
+
+    #[test]
+    fn pending_requests_double_on_a_fast_link_and_stay_few_on_a_slow_one() {
+        let bytes = LEAST_QUEUE_BYTES / 4;
+        for (round_trip_s, was_missing, expected) in
+            [(0, true, [4, 4, 8, 16, 32]), (10, true, [4; 5]), (0, false, [4; 5])]
+        {
+            let mut window = opened(1, links(1..200, bytes), 0);
+            let requests = [(); 5].map(|()| {
+                // The session has seen small blocks only.
+                let fetch = window.step(0, 100, window.recent.1 + Duration::from_secs(round_trip_s)).fetch;
+                for (position, cid) in &fetch {
+                    window.arrived(position.clone(), Stored { was_missing, ..block(*cid, bytes, true) });
+                }
+                fetch.len()
+            });
+            assert_eq!(requests, expected);
+        }
+    }
+}
