@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
     ContentError,
-    prefetch::{Follow, Prefetch},
+    prefetch::{BlockPrefetch, Follow},
 };
 use crate::{
     base::{Block, Cid, cid, pace::Pace, time},
@@ -40,7 +40,7 @@ pub(crate) struct BlockSource {
     timeout: Duration,
     request: Option<Arc<str>>,
     pace: Option<Arc<Pace>>,
-    prefetch: Option<Arc<Prefetch>>,
+    prefetch: Option<Arc<BlockPrefetch>>,
 }
 
 impl BlockSource {
@@ -62,7 +62,7 @@ impl BlockSource {
 
     /// The same source for a depth-first reader of all blocks below `root`, which are fetched ahead of it.
     pub(super) fn with_prefetch(&self, root: Cid, follow: Follow) -> Self {
-        BlockSource { prefetch: Some(Arc::new(Prefetch::new(root, follow))), ..self.clone() }
+        BlockSource { prefetch: Some(Arc::new(BlockPrefetch::new(root, follow))), ..self.clone() }
     }
 
     pub(super) fn without_prefetch(&self) -> Self {

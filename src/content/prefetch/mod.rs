@@ -14,7 +14,7 @@ use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::window::{Link, MIN_BLOCK_BYTES, Step, Stored, WINDOW_BYTES, Window};
+use self::window::{FetchedBlock, MIN_BLOCK_BYTES, PrefetchStep, PrefetchWindow, SizedLink, WINDOW_BYTES};
 use super::{
     ContentError,
     block_source::{BlockSource, check_pending_links},
@@ -48,23 +48,23 @@ pub(super) enum Follow {
 }
 
 /// The prefetch for one reader. It ends when it is dropped.
-pub(super) struct Prefetch {
+pub(super) struct BlockPrefetch {
     root: Cid,
     follow: Follow,
-    reader: Arc<Reader>,
+    reader: Arc<ReadProgress>,
     task: OnceLock<AbortOnDropHandle<()>>,
 }
 
 /// The progress of a reader, in bytes.
 #[derive(Default)]
-struct Reader {
+struct ReadProgress {
     bytes: AtomicU64,
     advanced: Notify,
 }
 
-impl Prefetch {
+impl BlockPrefetch {
     pub(super) fn new(root: Cid, follow: Follow) -> Self {
-        Prefetch { root, follow, reader: Arc::default(), task: OnceLock::new() }
+        BlockPrefetch { root, follow, reader: Arc::default(), task: OnceLock::new() }
     }
 
     /// Counts a block that the reader got from `source`, and starts the prefetch after the first missing one.
@@ -84,14 +84,14 @@ impl Prefetch {
     }
 }
 
-async fn run(source: &BlockSource, reader: &Reader, root: Cid, follow: Follow) -> Result<(), ContentError> {
+async fn run(source: &BlockSource, reader: &ReadProgress, root: Cid, follow: Follow) -> Result<(), ContentError> {
     let Some(session) = source.unpaced_session() else { return Ok(()) };
     // Deeper levels than a UnixFS tree may have are left to the reader: positions grow with the depth.
     let levels = if let Follow::Levels(levels) = follow { MAX_DEPTH.min(levels as usize) } else { MAX_DEPTH };
-    let (mut window, mut coming) = (Window::new(root, levels, time::now()), FuturesUnordered::new());
+    let (mut window, mut coming) = (PrefetchWindow::new(root, levels, time::now()), FuturesUnordered::new());
     loop {
         let read = reader.bytes.load(Ordering::Relaxed);
-        let Step { fetch: requests, open: node } = window.step(read, session.block_bytes() as u64, time::now());
+        let PrefetchStep { fetch: requests, open: node } = window.step(read, session.block_bytes() as u64, time::now());
         coming.extend(requests.into_iter().map(|(position, cid)| fetch(source, cid).map(|block| (position, block))));
         let mut arrived = None;
         if let Some((position, cid)) = node {
@@ -114,14 +114,14 @@ async fn run(source: &BlockSource, reader: &Reader, root: Cid, follow: Follow) -
 }
 
 /// Fetches a block if it is missing. Errors when the store is at its limit: the reader would fetch the block again.
-async fn fetch(source: &BlockSource, cid: Cid) -> Result<Stored, ContentError> {
+async fn fetch(source: &BlockSource, cid: Cid) -> Result<FetchedBlock, ContentError> {
     let was_missing = !source.blocks.has(&cid).await?;
     let bytes = source.claim(&cid).await?;
-    Ok(Stored { cid, bytes, was_missing, is_leaf: source.blocks.claim_leaves([&cid])[0].is_some() })
+    Ok(FetchedBlock { cid, bytes, was_missing, is_leaf: source.blocks.claim_leaves([&cid])[0].is_some() })
 }
 
 /// The bytes that a stored block counts for, and the links to follow.
-async fn open(source: &BlockSource, cid: Cid, follow: Follow) -> Result<(u64, Vec<Link>), ContentError> {
+async fn open(source: &BlockSource, cid: Cid, follow: Follow) -> Result<(u64, Vec<SizedLink>), ContentError> {
     let bytes = source.get(&cid).await?;
     let links = match follow {
         Follow::Links | Follow::Levels(_) if Codec::from(cid.codec()) == Codec::DagPb => {

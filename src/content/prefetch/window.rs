@@ -20,9 +20,9 @@ const LEAST_QUEUE_BYTES: u64 = 2 * CHUNK_BYTES;
 /// A block's place in the DAG: the number of the link on each level. Positions sort in depth-first order.
 type Position = Vec<usize>;
 /// A CID, and the declared size of its DAG or 0.
-pub(super) type Link = (Cid, u64);
+pub(super) type SizedLink = (Cid, u64);
 
-enum Part {
+enum WindowPart {
     /// A requested block, with its expected size.
     Requested(u64),
     /// A stored block whose links are not read yet. They take memory only once the window reaches them.
@@ -30,18 +30,18 @@ enum Part {
     /// A stored block, with the bytes that it counts for.
     Done(u64),
     /// The links of a block that are not requested yet, positioned after all that are.
-    Links(Enumerate<vec::IntoIter<Link>>),
+    Links(Enumerate<vec::IntoIter<SizedLink>>),
 }
 
 /// The blocks to fetch, and the next one whose links are needed.
 #[derive(Default)]
-pub(super) struct Step {
+pub(super) struct PrefetchStep {
     pub(super) fetch: Vec<(Position, Cid)>,
     pub(super) open: Option<(Position, Cid)>,
 }
 
 /// A requested block that is in the store now.
-pub(super) struct Stored {
+pub(super) struct FetchedBlock {
     pub(super) cid: Cid,
     pub(super) bytes: u64,
     pub(super) was_missing: bool,
@@ -49,8 +49,8 @@ pub(super) struct Stored {
 }
 
 /// The part of a DAG from the first block that is not done.
-pub(super) struct Window {
-    parts: BTreeMap<Position, Part>,
+pub(super) struct PrefetchWindow {
+    parts: BTreeMap<Position, WindowPart>,
     /// The bytes of all blocks before `parts`.
     passed: u64,
     /// The links in `parts`.
@@ -65,10 +65,10 @@ pub(super) struct Window {
     levels: usize,
 }
 
-impl Window {
+impl PrefetchWindow {
     pub(super) fn new(root: Cid, levels: usize, now: Instant) -> Self {
-        let parts = BTreeMap::from([(vec![usize::MAX], Part::Links(vec![(root, 0)].into_iter().enumerate()))]);
-        Window {
+        let parts = BTreeMap::from([(vec![usize::MAX], WindowPart::Links(vec![(root, 0)].into_iter().enumerate()))]);
+        PrefetchWindow {
             parts,
             passed: 0,
             links: 1,
@@ -81,12 +81,12 @@ impl Window {
     }
 
     /// The next step when the reader has `read` bytes. Blocks of an undeclared size are expected to have `usual` bytes.
-    pub(super) fn step(&mut self, read: u64, usual: u64, now: Instant) -> Step {
+    pub(super) fn step(&mut self, read: u64, usual: u64, now: Instant) -> PrefetchStep {
         let add = |offset: u64, bytes: u64| offset.saturating_add(bytes.max(MIN_BLOCK_BYTES));
         while let Some(first) = self.parts.first_entry() {
             match first.get() {
-                Part::Done(bytes) => self.passed = add(self.passed, *bytes),
-                Part::Links(links) if links.len() == 0 => {}
+                WindowPart::Done(bytes) => self.passed = add(self.passed, *bytes),
+                WindowPart::Links(links) if links.len() == 0 => {}
                 _ => break,
             }
             first.remove();
@@ -95,18 +95,18 @@ impl Window {
         self.recent = (recent * (-now.saturating_duration_since(since).as_secs_f64() / QUEUE_SECONDS).exp(), now);
         let (end, queue) = (read.min(self.passed) + WINDOW_BYTES, LEAST_QUEUE_BYTES.max(self.recent.0 as u64));
         let has_room = |offset, requests, queued| offset < end && requests < MAX_REQUESTS && queued < queue;
-        let (mut offset, mut step, mut requested) = (self.passed, Step::default(), Vec::new());
+        let (mut offset, mut step, mut requested) = (self.passed, PrefetchStep::default(), Vec::new());
         for (position, part) in &mut self.parts {
             if !has_room(offset, self.requests, self.queued) {
                 break;
             }
             match part {
-                Part::Requested(bytes) | Part::Done(bytes) => offset = add(offset, *bytes),
-                Part::Closed(cid) => {
+                WindowPart::Requested(bytes) | WindowPart::Done(bytes) => offset = add(offset, *bytes),
+                WindowPart::Closed(cid) => {
                     step.open = Some((position.clone(), **cid));
                     break;
                 }
-                Part::Links(links) => {
+                WindowPart::Links(links) => {
                     while has_room(offset, self.requests, self.queued)
                         && let Some((number, (cid, declared))) = links.next()
                     {
@@ -118,7 +118,7 @@ impl Window {
                         (offset, self.requests, self.queued) =
                             (add(offset, bytes), self.requests + 1, self.queued + bytes);
                         let position = [&position[..position.len() - 1], &[number]].concat();
-                        requested.push((position.clone(), Part::Requested(bytes)));
+                        requested.push((position.clone(), WindowPart::Requested(bytes)));
                         step.fetch.push((position, cid));
                     }
                 }
@@ -128,10 +128,10 @@ impl Window {
         step
     }
 
-    /// Takes a block of [`Step::fetch`].
-    pub(super) fn arrived(&mut self, position: Position, block: Stored) {
-        let part = if block.is_leaf { Part::Done(block.bytes) } else { Part::Closed(block.cid.into()) };
-        if let Some(Part::Requested(bytes)) = self.parts.insert(position, part) {
+    /// Takes a block of [`PrefetchStep::fetch`].
+    pub(super) fn arrived(&mut self, position: Position, block: FetchedBlock) {
+        let part = if block.is_leaf { WindowPart::Done(block.bytes) } else { WindowPart::Closed(block.cid.into()) };
+        if let Some(WindowPart::Requested(bytes)) = self.parts.insert(position, part) {
             (self.requests, self.queued) = (self.requests - 1, self.queued - bytes);
         }
         if block.was_missing {
@@ -139,13 +139,14 @@ impl Window {
         }
     }
 
-    /// Takes the links of [`Step::open`].
-    pub(super) fn opened(&mut self, position: Position, bytes: u64, links: Vec<Link>) {
+    /// Takes the links of [`PrefetchStep::open`].
+    pub(super) fn opened(&mut self, position: Position, bytes: u64, links: Vec<SizedLink>) {
         if !links.is_empty() && position.len() <= self.levels {
             self.links += links.len();
-            self.parts.insert([&position[..], &[usize::MAX]].concat(), Part::Links(links.into_iter().enumerate()));
+            self.parts
+                .insert([&position[..], &[usize::MAX]].concat(), WindowPart::Links(links.into_iter().enumerate()));
         }
-        self.parts.insert(position, Part::Done(bytes));
+        self.parts.insert(position, WindowPart::Done(bytes));
     }
 }
 
@@ -162,21 +163,21 @@ mod tests {
         numbers.map(|n| Cid::new_v1(Codec::Raw.code(), Hash::Sha2_256.digest(&[n]).unwrap())).collect()
     }
 
-    fn links(numbers: Range<u8>, declared: u64) -> Vec<Link> {
+    fn links(numbers: Range<u8>, declared: u64) -> Vec<SizedLink> {
         cids(numbers).into_iter().map(|cid| (cid, declared)).collect()
     }
 
-    fn next(window: &mut Window, read: u64) -> (Vec<Position>, Vec<Cid>) {
+    fn next(window: &mut PrefetchWindow, read: u64) -> (Vec<Position>, Vec<Cid>) {
         window.step(read, BLOCK, window.recent.1).fetch.into_iter().unzip()
     }
 
-    fn block(cid: Cid, bytes: u64, is_leaf: bool) -> Stored {
-        Stored { cid, bytes, was_missing: true, is_leaf }
+    fn block(cid: Cid, bytes: u64, is_leaf: bool) -> FetchedBlock {
+        FetchedBlock { cid, bytes, was_missing: true, is_leaf }
     }
 
     /// A window whose root has `below`, on a link that has just brought `recent` bytes.
-    fn opened(levels: usize, below: Vec<Link>, recent: u64) -> Window {
-        let mut window = Window::new(cids(0..1)[0], levels, time::now());
+    fn opened(levels: usize, below: Vec<SizedLink>, recent: u64) -> PrefetchWindow {
+        let mut window = PrefetchWindow::new(cids(0..1)[0], levels, time::now());
         let root = next(&mut window, 0).0.remove(0);
         window.arrived(root.clone(), block(cids(0..1)[0], recent, false));
         window.opened(root, BLOCK, below);
@@ -222,7 +223,7 @@ mod tests {
                 // The session has seen small blocks only.
                 let fetch = window.step(0, 100, window.recent.1 + Duration::from_secs(round_trip_s)).fetch;
                 for (position, cid) in &fetch {
-                    window.arrived(position.clone(), Stored { was_missing, ..block(*cid, bytes, true) });
+                    window.arrived(position.clone(), FetchedBlock { was_missing, ..block(*cid, bytes, true) });
                 }
                 fetch.len()
             });
