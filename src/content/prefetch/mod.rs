@@ -75,8 +75,11 @@ impl BlockPrefetch {
         self.task.get_or_init(|| {
             let (source, reader, root, follow) =
                 (source.without_prefetch(), self.reader.clone(), self.root, self.follow);
-            // The reader meets the same error at its place.
-            session.spawn("prefetch", async move { drop(run(&source, &reader, root, follow).await) })
+            session.spawn("prefetch", async move {
+                if let Err(error) = run(&source, &reader, root, follow).await {
+                    tracing::debug!(%root, %error, "the prefetch ends; the reader fetches the rest itself");
+                }
+            })
         });
         if before % STEP_BYTES + bytes >= STEP_BYTES {
             self.reader.advanced.notify_one();

@@ -29,7 +29,7 @@ pub(super) struct BlockRequest {
     pub(super) at: Instant,
     /// The bytes it counts for in the window.
     pub(super) bytes: usize,
-    /// Sent without other pending requests, or an earlier want that it may answer: its response time is the peer's latency.
+    /// No other request and no earlier want for this block was pending: its response time is the peer's latency.
     pub(super) idle: bool,
     /// The peer had sent HAVE.
     pub(super) promised: bool,
