@@ -56,12 +56,14 @@ reached() {
   awk -v r="$3" -v g="$goal" 'BEGIN {printf "%s (goal %s%s)", r, g, (r == "-" || r + 0 >= g + 0) ? "" : ", missed"}'
 }
 
-# slow_link: 10.9.0.2 leads to the ports of 10.9.0.1, with RTT milliseconds of round trip. For a network namespace of its own.
+# slow_link: 10.9.0.2 leads to the ports of 10.9.0.1, with RTT milliseconds of round trip, and loses LOSS (0) of 1,000 packets
+# at random. For a network namespace of its own.
 slow_link() {
   cc -O2 -o "$SCRATCH/reflector" "$ROOT/benches/reflector.c" && ip link set lo up && ip tuntap add far mode tun &&
     ip addr add 10.9.0.1/30 dev far && ip link set far txqueuelen 30000 up || exit 1
   # Peers learn the address without the delay from each other.
   nft 'add table t; add chain t c { type filter hook input priority 0; }; add rule t c iif lo ip daddr 10.9.0.1 meta l4proto { tcp, udp } reject' || exit 1
+  [ -z "${LOSS:-}" ] || nft "add rule t c iif far numgen random mod 1000 < $LOSS drop" || exit 1
   "$SCRATCH/reflector" far $((RTT * 500)) & PIDS+=("$!")
 }
 

@@ -3,6 +3,7 @@
 #   peers.sh [ROUNDS]    default 3; BYTES (1 GiB), FOLDERS (10), FILES (1000 in each, of 1 KiB); TRANSPORT (tcp) or quic
 # IPFS_BIN names the Kubo binary; without it only the first pair is measured. Every fetch has a fresh receiver and connects before the clock starts.
 # RTT=50 puts that many milliseconds of round trip between the peers, in a network namespace of its own; needs root and nft.
+# With it, LOSS=5 drops that many of 1,000 packets.
 [ -n "${RTT:-}" ] && [ -z "${IN_NAMESPACE:-}" ] && IN_NAMESPACE=1 exec unshare --net "$0" "$@"
 . "$(dirname "$0")/kubo.sh"
 if [ "${TRANSPORT:-tcp}" = quic ]; then PORT=udp/0/quic-v1; else PORT=tcp/0; fi

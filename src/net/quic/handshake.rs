@@ -7,12 +7,12 @@ use futures_rustls::pki_types::CertificateDer;
 use libp2p::tls;
 use quinn::{
     ClientConfig, Connecting, Endpoint, Incoming, ServerConfig, TransportConfig, VarInt,
-    congestion::CubicConfig,
     crypto::rustls::{QuicClientConfig, QuicServerConfig},
 };
 
 use super::{
     super::tls_client,
+    congestion::CubicOrRenoFactory,
     muxer::{FIRST_STREAMS, Muxer},
 };
 use crate::base::{Keypair, PeerId};
@@ -47,11 +47,9 @@ struct Shared {
 }
 
 fn transport(max_streams: u32, keep_alive_s: u32) -> Arc<TransportConfig> {
-    let (mut config, mut cubic) = (TransportConfig::default(), CubicConfig::default());
-    // 32 packets, as go-libp2p sends.
-    cubic.initial_window(32 * 1200);
+    let mut config = TransportConfig::default();
     config
-        .congestion_controller_factory(Arc::new(cubic))
+        .congestion_controller_factory(Arc::new(CubicOrRenoFactory))
         .max_concurrent_bidi_streams(max_streams.min(FIRST_STREAMS).into())
         .max_concurrent_uni_streams(0u32.into())
         .datagram_receive_buffer_size(None)

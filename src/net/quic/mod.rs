@@ -3,6 +3,7 @@
 //!
 //! A hole is punched by both peers dialling from their listen ports.
 
+mod congestion;
 mod endpoint;
 mod handshake;
 mod listener;
