@@ -4,6 +4,7 @@
 //! [`BitswapClient::drain`]. Sessions share their wants: a block that several want is requested once.
 
 mod arrivals;
+mod first_blocks;
 mod limits;
 mod oversized;
 mod peer;
@@ -176,7 +177,7 @@ impl BitswapClient {
 
     /// The expected size of a block of the session, in bytes.
     pub fn block_bytes(&self, id: SessionId) -> usize {
-        self.sessions.get(&id).map_or(262_144, SessionState::block_bytes)
+        self.sessions.get(&id).map_or(first_blocks::CHUNK_BYTES, SessionState::block_bytes)
     }
 
     /// Adds a want of a session. False when there are too many.
@@ -500,6 +501,9 @@ impl BitswapClient {
             for id in &want.sessions {
                 if let Some(session) = self.sessions.get_mut(id) {
                     session.wants.remove(cid);
+                    if let (None, Some(peer)) = (session.known_block_bytes(), self.peers.get_mut(&peer_id)) {
+                        peer.got_first_block(*size);
+                    }
                     session.got(peer_id, *size);
                     session.last_block = Some(now);
                     touched.insert(*id);

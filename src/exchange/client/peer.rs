@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{ClientLimits, arrivals, arrivals::Arrivals, samples::Samples};
+use super::{ClientLimits, arrivals, arrivals::Arrivals, first_blocks::CHUNK_BYTES, samples::Samples};
 use crate::{
     base::Cid,
     exchange::message::{WantKind, WantlistEntry},
@@ -66,6 +66,7 @@ pub(super) struct PeerState {
     order: VecDeque<(Cid, Instant)>,
     pub(super) inflight: usize,
     pub(super) window: usize,
+    pub(super) first_block_bytes: usize,
     pub(super) lateness: Lateness,
     /// It was charged for the current silence.
     pub(super) charged: bool,
@@ -116,6 +117,7 @@ impl PeerState {
             order: VecDeque::new(),
             inflight: 0,
             window: limits.window_floor,
+            first_block_bytes: CHUNK_BYTES,
             lateness: Lateness::InTime,
             charged: false,
             timeouts: 0,

@@ -39,7 +39,7 @@ impl BitswapClient {
     pub(super) fn schedule(&mut self, id: SessionId, now: Instant) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
         let mut queue = std::mem::take(&mut session.queue);
-        let bytes = session.block_bytes();
+        let bytes = session.known_block_bytes();
         let mut kept = Vec::new();
         let mut stuck = Vec::new();
         let mut full = false;
@@ -51,7 +51,7 @@ impl BitswapClient {
             if !session.wants.contains(&cid) || !want.requests.is_empty() {
                 continue;
             }
-            match self.pick(want, session, bytes, |_, _| true) {
+            match self.pick(want, session, |_, _| true) {
                 Pick::Peer(peer, class) => {
                     self.request_block(peer, cid, bytes, now);
                     if class >= SILENT {
@@ -121,7 +121,7 @@ impl BitswapClient {
     }
 
     /// The best peer for a want, among those that suit with their class.
-    fn pick(&self, want: &Want, session: &SessionState, bytes: usize, suits: fn(&PeerState, u8) -> bool) -> Pick {
+    fn pick(&self, want: &Want, session: &SessionState, suits: fn(&PeerState, u8) -> bool) -> Pick {
         let shared = want.sessions.iter().filter_map(|s| self.sessions.get(s)).flat_map(|s| &s.partners);
         let partners = if want.sessions.len() > 1 { None } else { Some(&session.partners) };
         let candidates = want
@@ -144,13 +144,14 @@ impl BitswapClient {
             if !suits(peer, class) {
                 continue;
             }
+            let bytes = peer.request_bytes(session.known_block_bytes());
             if !peer.has_room(bytes, contended, &self.limits) {
                 best_full = best_full.min(class);
                 continue;
             }
             // A peer that sent HAVE is more certain than one that delivered other blocks of the session.
             let doubt = if want.have.contains(&id) { 1.0 } else { 1.25 };
-            let eta = peer.eta(bytes) * doubt;
+            let eta = peer.eta(session.block_bytes()) * doubt;
             // Among unresponsive peers the one with the fewest timeouts, so that it is not always the same one.
             let times = want.timeouts.iter().find(|(peer, _)| *peer == id).map_or(0, |(_, times)| *times);
             let timeouts = if class >= SILENT { times } else { 0 };
@@ -167,7 +168,7 @@ impl BitswapClient {
         }
     }
 
-    fn request_block(&mut self, peer_id: PeerId, cid: Cid, bytes: usize, now: Instant) {
+    fn request_block(&mut self, peer_id: PeerId, cid: Cid, bytes: Option<usize>, now: Instant) {
         let Some(want) = self.wants.get_mut(&cid) else { return };
         let promised = want.have.contains(&peer_id);
         let skipped = want.skipped.contains(&peer_id);
@@ -175,7 +176,7 @@ impl BitswapClient {
         let Some(peer) = self.peers.get_mut(&peer_id) else { return };
         // Repeating an entry of its wantlist would make it send a block again that is already on its way.
         let already_listed = (peer.timeouts == 0 || !peer.arrivals.is_empty()) && !skipped && peer.lists_block(&cid);
-        peer.add_request(cid, bytes, promised, already_listed, now);
+        peer.add_request(cid, peer.request_bytes(bytes), promised, already_listed, now);
         if already_listed {
             return;
         }
@@ -202,9 +203,9 @@ impl BitswapClient {
             let Some(want) = self.wants.get(&cid).filter(|want| want.requests.iter().all(unproven)) else { continue };
             let session = want.sessions.first().and_then(|id| self.sessions.get(id));
             let Some(session) = session.filter(|session| session.may_hedge()) else { continue };
-            let bytes = session.block_bytes();
+            let bytes = session.known_block_bytes();
             let suits = |peer: &PeerState, class| class < SILENT && !peer.is_unproven();
-            if let Pick::Peer(proven, _) = self.pick(want, session, bytes, suits) {
+            if let Pick::Peer(proven, _) = self.pick(want, session, suits) {
                 self.hedges += 1;
                 self.request_block(proven, cid, bytes, now);
             }
@@ -238,9 +239,9 @@ impl BitswapClient {
         if !session.may_hedge() {
             return;
         }
-        let bytes = session.block_bytes();
-        if let Pick::Peer(second, _) = self.pick(want, session, bytes, |_, class| class < SILENT)
-            && self.peers.get(&second).is_some_and(|peer| peer.eta(bytes) < seconds)
+        let bytes = session.known_block_bytes();
+        if let Pick::Peer(second, _) = self.pick(want, session, |_, class| class < SILENT)
+            && self.peers.get(&second).is_some_and(|peer| peer.eta(session.block_bytes()) < seconds)
         {
             self.hedges += 1;
             self.request_block(second, cid, bytes, now);

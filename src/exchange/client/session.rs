@@ -6,7 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::ClientLimits;
+use super::{
+    ClientLimits,
+    first_blocks::{CHUNK_BYTES, FRAMING_BYTES},
+};
 use crate::base::{Cid, PeerId};
 
 /// Most peers counted in the report.
@@ -88,7 +91,7 @@ impl SessionState {
             providers: 0,
             asked: HashSet::new(),
             refused: HashSet::new(),
-            size: 262_144.0,
+            size: CHUNK_BYTES as f64,
             sized: false,
             next_bytes: 0,
             last_block: None,
@@ -101,7 +104,12 @@ impl SessionState {
 
     /// The expected size of a block, in bytes.
     pub(super) fn block_bytes(&self) -> usize {
-        self.size as usize + 64
+        self.size as usize + FRAMING_BYTES
+    }
+
+    /// The same, once a block has arrived.
+    pub(super) fn known_block_bytes(&self) -> Option<usize> {
+        self.sized.then(|| self.block_bytes())
     }
 
     pub(super) fn got(&mut self, peer: PeerId, bytes: u32) {

@@ -81,6 +81,8 @@ struct Sim {
     loss: u64,
     /// Whether the progress of messages is reported.
     parts: bool,
+    /// The size of every block.
+    size: u32,
     coming: BTreeMap<u64, u64>,
 }
 
@@ -113,6 +115,7 @@ impl Sim {
             seed: 1,
             loss: 0,
             parts: false,
+            size: SIZE,
             coming: BTreeMap::new(),
         };
         for n in 0..sim.nodes.len() {
@@ -176,6 +179,7 @@ impl Sim {
     }
 
     fn serve(&mut self, n: usize) {
+        let size = self.size as usize;
         while let Some(job) = self.nodes[n].server.pop() {
             self.nodes[n].server.sent(&job.peer, job.bytes);
             let delay = self.nodes[n].delay;
@@ -187,15 +191,15 @@ impl Sim {
                     continue;
                 }
                 let node = &mut self.nodes[n];
-                let took = Duration::from_secs_f64(f64::from(SIZE) / node.rate);
+                let took = Duration::from_secs_f64(f64::from(self.size) / node.rate);
                 let begins = node.busy_until.max(self.now);
                 node.busy_until = begins + took;
                 if self.parts {
                     let (message, pieces) = (self.seq, (took.as_millis() as u32 / 200).max(1));
                     for piece in 0..=pieces {
                         let at = delay + (begins - self.now) + took * piece / pieces;
-                        let received = SIZE as usize / pieces as usize * piece as usize;
-                        self.post(at, Event::Part(n, message, if piece == pieces { SIZE as usize } else { received }));
+                        let received = size / pieces as usize * piece as usize;
+                        self.post(at, Event::Part(n, message, if piece == pieces { size } else { received }));
                     }
                 }
                 let delay = delay + (self.nodes[n].busy_until - self.now);
@@ -236,6 +240,7 @@ impl Sim {
     }
 
     fn handle(&mut self, event: Event) {
+        let size = self.size as usize;
         let me = PeerId::from_bytes(&[0, 1, 7]).unwrap_or_else(|_| self.nodes[0].id);
         match event {
             Event::Wants(n, entries, full) => {
@@ -251,7 +256,7 @@ impl Sim {
                     _ => {
                         let asked: Vec<SizedEntry> = entries
                             .into_iter()
-                            .map(|entry| SizedEntry { entry, size: node.has.contains(&entry.cid).then_some(SIZE) })
+                            .map(|entry| SizedEntry { entry, size: node.has.contains(&entry.cid).then_some(self.size) })
                             .collect();
                         node.server.wants(me, Version::V1_2, full, asked);
                         self.serve(n);
@@ -260,9 +265,8 @@ impl Sim {
             }
             Event::Part(n, message, received) => {
                 let (id, now) = (self.nodes[n].id, self.now);
-                let (client, whole) = (&mut self.client, received == SIZE as usize);
-                let number =
-                    *self.coming.entry(message).or_insert_with(|| client.message_started(&id, SIZE as usize, now));
+                let (client, whole) = (&mut self.client, received == size);
+                let number = *self.coming.entry(message).or_insert_with(|| client.message_started(&id, size, now));
                 client.message_progress(&id, number, received, now);
                 if whole {
                     // The block is delivered at the same time.
@@ -272,14 +276,14 @@ impl Sim {
             Event::Presence(n, cid, have) => self.client.presence(self.nodes[n].id, &cid, have, self.now),
             Event::Block(n, cid) => {
                 let id = self.nodes[n].id;
-                match self.client.inspect(id, &cid, SIZE as usize, self.now) {
+                match self.client.inspect(id, &cid, size, self.now) {
                     Verdict::Wanted(wanted) => {
-                        assert_eq!(self.client.arrived(id, &[(wanted, SIZE)], self.now, self.now), [true]);
+                        assert_eq!(self.client.arrived(id, &[(wanted, self.size)], self.now, self.now), [true]);
                         self.got.push((wanted, id));
                     }
                     Verdict::Late => {
                         self.late += 1;
-                        self.client.duplicate(&id, SIZE as usize, self.now);
+                        self.client.duplicate(&id, size, self.now);
                     }
                     Verdict::Unasked => self.unasked += 1,
                 }

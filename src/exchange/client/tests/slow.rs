@@ -170,3 +170,29 @@ fn a_block_comes_closer_while_it_waits_behind_others_and_not_after_a_refusal() {
     sim.client.presence(peer, &cid(100), false, later);
     assert_eq!(progress(&sim), [Some(later), None, Some(later)]);
 }
+
+/// Opens a session for each block, with the first node as its provider.
+fn want_singly(sim: &mut Sim, blocks: std::ops::Range<u32>) {
+    for n in blocks {
+        let session = sim.client.open(cid(n));
+        sim.client.provider(session, sim.nodes[0].id, sim.now);
+        sim.want_all(session, [n]);
+    }
+}
+
+#[test]
+fn a_distant_peer_sends_the_small_blocks_of_many_sessions_in_few_round_trips() {
+    let (mut sim, _) = slow(&[100e3], 600);
+    (sim.size, sim.nodes[0].delay) = (100, ms(150));
+    want_singly(&mut sim, 0..300);
+    sim.run(ms(10 * 300));
+    assert_eq!(sim.got.len(), 300);
+
+    // Now the guess is wrong.
+    sim.size = SIZE;
+    want_singly(&mut sim, 300..600);
+    assert!(sim.asked[0] <= 300 + 70, "{:?}", sim.asked);
+    sim.run(Duration::from_secs(300));
+    assert!(sim.asked[0] - sim.got.len() <= 5, "{:?} for {}", sim.asked, sim.got.len());
+    assert_eq!((sim.got.len() > 400, sim.late), (true, 0));
+}
