@@ -1,6 +1,7 @@
 //! `cluster pin`: pins with copies on several members.
 
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
+use futures::{StreamExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
@@ -23,6 +24,8 @@ use crate::{
 
 /// Longest wait of one request for copies, in milliseconds.
 const WAIT_MS: u64 = 20_000;
+/// Pins whose status is asked at once; each answer takes two round trips to the leader.
+const CONCURRENT_STATUS: usize = 32;
 
 /// The numbers of copies of a pin, as the route takes them.
 #[derive(Args, Debug, Serialize)]
@@ -164,8 +167,10 @@ async fn cids_of(client: &Client, context: &Context, arguments: Vec<String>) -> 
 async fn remove(client: &Client, context: &Context, cids: Vec<String>) -> Result<(), Failure> {
     let (mut removed, mut unknown) = (Vec::new(), Vec::new());
     let removing = async {
-        for cid in &cids {
-            match status(client, cid, 0).await {
+        let asked = stream::iter(&cids).map(async |cid| (cid, status(client, cid, 0).await));
+        let mut answers = asked.buffered(CONCURRENT_STATUS);
+        while let Some((cid, answer)) = answers.next().await {
+            match answer {
                 Ok(_) => removed.push(cid.clone()),
                 Err(ClientError::Refused { kind: Kind::NotFound, .. }) => unknown.push(cid.as_str()),
                 Err(error) => return Err(error),
@@ -193,10 +198,8 @@ pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context)
         ClusterPinCommand::Add { cids, copies, wait } => {
             let cids = cids_of(client, context, cids).await?;
             let added = with_waiting_line(context, "the cluster's log", add(client, &cids, &copies)).await?;
-            let mut pins = Vec::new();
-            for cid in added.iter().filter(|_| wait) {
-                pins.push(with_waiting_line(context, "copies", replicated(client, context, cid)).await?);
-            }
+            let waits = stream::iter(added.iter().filter(|_| wait)).map(|cid| replicated(client, context, cid));
+            let pins = with_waiting_line(context, "copies", waits.buffered(CONCURRENT_STATUS).try_collect()).await?;
             let output = AddOutput { pins, added };
             context.show(&output, || match output.pins.is_empty() {
                 true => output.added.iter().map(|cid| format!("pinned {cid}")).collect::<Vec<_>>().join("\n"),

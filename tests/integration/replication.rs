@@ -1,14 +1,15 @@
 //! Pins of the cluster between real daemons: copies are made, repaired after a kill, and served.
 
 use std::{
-    io::{BufRead, BufReader, Write},
+    io::{BufRead, BufReader, Read, Write},
+    net::{TcpListener, TcpStream},
     os::unix::fs::FileExt,
     process::Stdio,
 };
 
 use crate::common::{Cluster, Daemon, Start, binary, eventually, http};
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// The peers with complete copies, once there are two.
 fn two_copies(at: &Daemon, cid: &str, without: Option<&str>) -> Vec<String> {
@@ -103,7 +104,52 @@ fn pins_are_named_by_paths_and_removing_an_unknown_one_fails() {
     assert!(!removal.status.success());
     assert_eq!(String::from_utf8(removal.stdout).unwrap(), format!("unpinned {}\n", cid.as_str().unwrap()));
     assert!(String::from_utf8(removal.stderr).unwrap().contains(&format!("does not pin {root}")));
-    assert_eq!(master.json(&["cluster", "pin", "ls"])["pins"], serde_json::json!([]));
+    assert_eq!(master.json(&["cluster", "pin", "ls"])["pins"], json!([]));
+}
+
+/// Reads a request from the next connection; returns it with its first line.
+fn next_request(api: &TcpListener) -> (TcpStream, String) {
+    let mut stream = BufReader::new(eventually("a further request", || api.accept().ok()).0);
+    stream.get_ref().set_nonblocking(false).unwrap();
+    let head: Vec<_> = stream.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    stream.read_exact(&mut vec![0; length.unwrap_or(0)]).unwrap();
+    (stream.into_inner(), head[0].clone())
+}
+
+/// One after another, each would cost two round trips to the leader.
+#[test]
+fn the_status_of_several_pins_is_asked_at_once() {
+    let cids: Vec<_> = (0..10).map(|number| format!("pin{number}")).collect();
+    let respond = |mut stream: TcpStream, body: Value| {
+        let body = body.to_string();
+        write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+    };
+    for command in [&["add", "--wait"][..], &["rm"]] {
+        let api = TcpListener::bind("127.0.0.1:0").unwrap();
+        api.set_nonblocking(true).unwrap();
+        let mut child = binary();
+        child.args(["--api-url", &api.local_addr().unwrap().to_string(), "cluster", "pin"]).args(command).args(&cids);
+        let child = child.stdout(Stdio::piped()).spawn().unwrap();
+        let change = || respond(next_request(&api).0, json!({"cids": cids}));
+        if command[0] == "add" {
+            change();
+        }
+        let pending: Vec<_> = cids.iter().map(|_| next_request(&api)).collect();
+        for (stream, line) in pending.into_iter().rev() {
+            let cid = cids.iter().find(|cid| line.contains(*cid)).unwrap();
+            respond(
+                stream,
+                json!({"cid": cid, "replicated": true, "complete": 1, "min": 1, "target": 0, "copies": []}),
+            );
+        }
+        if command[0] == "rm" {
+            change();
+        }
+        let printed = String::from_utf8(child.wait_with_output().unwrap().stdout).unwrap();
+        assert_eq!(printed.lines().count(), cids.len(), "{printed}");
+        assert!(printed.lines().zip(&cids).all(|(line, cid)| line.contains(cid)), "{printed}");
+    }
 }
 
 #[test]
