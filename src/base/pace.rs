@@ -33,9 +33,14 @@ impl Pace {
         self.rate.store(rate, Ordering::Relaxed);
     }
 
+    /// Bytes a second, if there is a limit.
+    pub(crate) fn rate(&self) -> Option<u64> {
+        Some(self.rate.load(Ordering::Relaxed)).filter(|rate| *rate > 0)
+    }
+
     /// Whether there is a limit.
     pub fn is_limited(&self) -> bool {
-        self.rate.load(Ordering::Relaxed) > 0
+        self.rate().is_some()
     }
 
     /// When more may pass.

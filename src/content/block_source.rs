@@ -76,13 +76,14 @@ impl BlockSource {
         }
     }
 
-    pub(crate) fn is_paced(&self) -> bool {
-        self.pace.is_some()
+    /// The limit of its pace, in bytes a second.
+    pub(super) fn rate(&self) -> Option<u64> {
+        self.pace.as_ref()?.rate()
     }
 
     /// The session, once a block was missing, unless blocks have to come at a pace.
     pub(crate) fn unpaced_session(&self) -> Option<&Session> {
-        self.session.get().filter(|_| self.exchange.is_some() && !self.is_paced())
+        self.session.get().filter(|_| self.exchange.is_some() && self.pace.is_none())
     }
 
     /// The same source without the network.

@@ -29,6 +29,8 @@ const CONCURRENT_FETCHES: usize = 64;
 /// While blocks are small there are more, for this many bytes, so that a round trip brings more than 64 of them.
 const AHEAD_BYTES: u64 = 4 * 1024 * 1024;
 const MAX_FETCHES: usize = 768;
+/// The usual size of a large block.
+const CHUNK_BYTES: u64 = 256 * 1024;
 /// Leaves counted from the index before the task yields to the runtime.
 const LEAVES_PER_YIELD: usize = 4096;
 /// Pins read from the store at a time.
@@ -316,12 +318,9 @@ pub(super) async fn fetch_all(
     let mut open = vec![(root, base.map(Box::new))];
     let mut coming = FuturesUnordered::new();
     let mut leaves = 0;
-    // A wide window would pass a bandwidth limit in bursts.
-    let widens = !source.is_paced();
     loop {
-        let blocks = if widens { progress.blocks() } else { 0 };
-        let window = (blocks * AHEAD_BYTES / progress.bytes().max(1)).min(4 * blocks) as usize;
-        while coming.len() < window.clamp(CONCURRENT_FETCHES, MAX_FETCHES) {
+        let window = fetch_window(progress.blocks(), progress.bytes(), source.rate());
+        while coming.len() < window {
             let Some((cid, base)) = open.pop() else { break };
             coming.push(async move {
                 let bytes = source.claim(&cid).await?;
@@ -351,6 +350,14 @@ pub(super) async fn fetch_all(
         check_pending_links(open.len() + new.len())?;
         open.extend(new.into_iter().rev());
     }
+}
+
+/// The concurrent requests after `blocks` with `bytes` in all, under a limit of `rate` bytes a second.
+pub(super) fn fetch_window(blocks: u64, bytes: u64, rate: Option<u64>) -> usize {
+    let window = (blocks * AHEAD_BYTES / bytes.max(1)).min(4 * blocks);
+    // If the next blocks are large, they pass the limit in one burst.
+    let burst = rate.map_or(u64::MAX, |rate| rate / CHUNK_BYTES);
+    (window.min(burst) as usize).clamp(CONCURRENT_FETCHES, MAX_FETCHES)
 }
 
 /// The added links, each paired with a removed one, in order.

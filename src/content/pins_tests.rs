@@ -141,3 +141,10 @@ async fn a_block_that_is_missing_in_a_wide_window_fails_the_pin() {
     let error = content.pin(&root, PinKind::Recursive, None).await.unwrap_err();
     assert!(matches!(error, ContentError::NotFoundOffline { .. }), "{error}");
 }
+
+#[test]
+fn small_blocks_widen_the_window_as_far_as_the_rate_allows() {
+    let rates = [None, Some(100 << 20), Some(1 << 20)];
+    assert_eq!(rates.map(|rate| super::pins::fetch_window(1_000, 1_000_000, rate)), [768, 400, 64]);
+    assert_eq!(rates.map(|rate| super::pins::fetch_window(1_000, 262_144_000, rate)), [64; 3]);
+}
