@@ -87,6 +87,7 @@ pub(super) type SubmitReply = oneshot::Sender<Result<Reply, ProposeError>>;
 /// The session of a worker or a master.
 pub(super) struct MemberSession {
     pub id: u64,
+    pub peer: PeerId,
     pub role: Role,
     pub kinds: Vec<String>,
     pub capacity: u32,
@@ -416,7 +417,8 @@ impl Leader {
         self.stopped.remove(&node);
         self.kinds.insert(node, kinds.clone());
         let takeovers = Takeovers::after(self.sessions.get(&node).map(|old| old.takeovers), boot_ms());
-        self.sessions.insert(node, MemberSession { id, role, kinds, capacity, down, unconfirmed: None, takeovers });
+        self.sessions
+            .insert(node, MemberSession { id, peer, role, kinds, capacity, down, unconfirmed: None, takeovers });
         self.heard(node);
         self.pending.query_holders_again();
         // Tasks skipped because no member ran their kind are read again.

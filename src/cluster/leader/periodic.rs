@@ -37,7 +37,7 @@ impl Leader {
         }
         let now = boot_ms();
         self.health.tick(now);
-        self.prefetch.expire(now);
+        self.prefetch.expire(now, |node| self.ctx.net.peers().latency(&self.sessions.get(&node)?.peer));
         if self.raft.has_majority() {
             self.propose_due(now);
         }

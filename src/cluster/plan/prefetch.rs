@@ -1,7 +1,7 @@
 //! Sans-IO: prefetching: a worker that completes tasks quickly gets further ones before it has a free slot.
 //!
-//! Its window for a kind is about as many tasks as it completed in the last second, so long tasks are never prefetched.
-//! If tasks become slow, the worker returns those that it could not start.
+//! Its window for a kind is about as many tasks as it completed in the last second and in the time that a task spends in
+//! the network, so long tasks are never prefetched. If tasks become slow, the worker returns those that it could not start.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -20,6 +20,10 @@ pub const RETURNED: &str = "the worker had no free slot in time and returned the
 pub const MAX_WINDOW: usize = 512;
 /// How long a completion counts, in milliseconds.
 const RECENT_MS: u64 = 1_000;
+/// The round trips for which it counts besides: the commits of an assignment and of a completion, their way, an input.
+const ROUND_TRIPS: u32 = 4;
+/// Longer round trips count as this, so that a full window is started within [`RETURN_AFTER`].
+const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
 /// Up to this many short tasks at once, no log entry is delayed.
 const UNDELAYED: usize = 128;
 /// The delay for each further one; at most 77 ms in all.
@@ -56,12 +60,13 @@ impl Prefetch {
         }
     }
 
-    /// Forgets completions that no longer count.
-    pub fn expire(&mut self, now_ms: u64) {
+    /// Forgets completions that no longer count; `round_trip` is that to a member, if known.
+    pub fn expire(&mut self, now_ms: u64, round_trip: impl Fn(NodeId) -> Option<Duration>) {
         self.bulk.retain(|at| now_ms.saturating_sub(*at) < RECENT_MS);
-        self.recent.retain(|_, kinds| {
+        self.recent.retain(|node, kinds| {
+            let network = round_trip(*node).unwrap_or_default().min(MAX_ROUND_TRIP) * ROUND_TRIPS;
             kinds.retain(|_, times| {
-                times.retain(|at| now_ms.saturating_sub(*at) < RECENT_MS);
+                times.retain(|at| now_ms.saturating_sub(*at) < RECENT_MS + network.as_millis() as u64);
                 !times.is_empty()
             });
             !kinds.is_empty()
@@ -77,8 +82,7 @@ impl Prefetch {
     /// How many tasks a member may have when it gets one of this kind.
     pub fn window(&self, node: NodeId, kind: &str, capacity: u32) -> u32 {
         let recent = self.recent.get(&node).and_then(|kinds| kinds.get(kind)).map_or(0, VecDeque::len);
-        // Long tasks that began together end together.
-        (recent as u32).saturating_sub(capacity).max(capacity)
+        (recent as u32).max(capacity)
     }
 
     /// Milliseconds since a member completed its last task.
@@ -113,12 +117,34 @@ mod tests {
             prefetch.completed(old, "short", false, 100);
         }
         let windows = [(fast, "short"), (fast, "long"), (old, "short")].map(|(n, kind)| prefetch.window(n, kind, 8));
-        assert_eq!(windows, [504, 8, 8]);
+        assert_eq!(windows, [512, 8, 8]);
         assert_eq!([128, 10_000].map(|live| prefetch.linger(live).as_millis()), [0, 76]);
         (0..1_000).for_each(|_| prefetch.bulk_submitted(100));
         assert_eq!(prefetch.linger(1).as_millis(), 76);
-        prefetch.expire(100 + RECENT_MS);
+        prefetch.expire(100 + RECENT_MS, |_| None);
         assert_eq!((prefetch.window(fast, "short", 8), prefetch.linger(10_000)), (8, Duration::ZERO));
         assert_eq!(prefetch.stalled_ms(old, 500), 400);
+    }
+
+    /// Five round trips pass from one assignment to the next.
+    #[test]
+    fn the_window_of_a_distant_worker_grows() {
+        for round_trip_ms in [100, 300, 400] {
+            let (mut prefetch, node) = (Prefetch::default(), NodeId(1));
+            for now_ms in (0..10).map(|turn| turn * 5 * round_trip_ms) {
+                prefetch.expire(now_ms, |_| Some(Duration::from_millis(round_trip_ms)));
+                let assigned = prefetch.window(node, "short", 2);
+                (0..assigned).for_each(|_| prefetch.completed(node, "short", true, now_ms + 5 * round_trip_ms));
+            }
+            assert!(prefetch.window(node, "short", 2) > 50, "at {round_trip_ms} ms");
+        }
+    }
+
+    #[test]
+    fn no_completion_counts_for_as_long_as_an_attempt_may_wait() {
+        let mut prefetch = Prefetch::default();
+        (0..100).for_each(|_| prefetch.completed(NodeId(1), "short", true, 0));
+        prefetch.expire(RETURN_AFTER.as_millis() as u64, |_| Some(Duration::from_secs(10)));
+        assert_eq!(prefetch.window(NodeId(1), "short", 2), 2);
     }
 }

@@ -159,6 +159,11 @@ impl Peers {
         self.dialer.state.is_connected(peer)
     }
 
+    /// The round trip of the last ping to a connected peer.
+    pub(crate) fn latency(&self, peer: &PeerId) -> Option<Duration> {
+        self.dialer.state.latency(peer)
+    }
+
     /// The listen addresses, expanded to the interfaces, without `/p2p/…`.
     pub fn listen_addrs(&self) -> Vec<Multiaddr> {
         self.dialer.state.listen_addrs()

@@ -103,6 +103,10 @@ impl SwarmState {
         self.inner().connected.contains_key(peer)
     }
 
+    pub(super) fn latency(&self, peer: &PeerId) -> Option<Duration> {
+        self.inner().connected.get(peer)?.latency
+    }
+
     pub(in super::super) fn is_identified(&self, peer: &PeerId) -> bool {
         self.inner().connected.get(peer).is_some_and(|connected| connected.identified)
     }
