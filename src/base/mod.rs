@@ -27,4 +27,4 @@ pub use error::{HasKind, Kind};
 pub use ids::{Keypair, Multiaddr, NodeId, PeerId};
 pub use role::Role;
 pub use tasks::Tasks;
-pub(crate) use tasks::spawn_blocking;
+pub(crate) use tasks::{alongside, spawn_blocking};

@@ -88,3 +88,18 @@ impl Tasks {
         tokio::time::timeout(limit, self.tracker.wait()).await.is_ok()
     }
 }
+
+/// Awaits `work`, and runs `helper` meanwhile, if there is one. The helper is dropped when the work ends.
+pub(crate) async fn alongside<T>(work: impl Future<Output = T>, helper: Option<impl Future<Output = ()>>) -> T {
+    let helping = async {
+        if let Some(helper) = helper {
+            helper.await;
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        done = work => done,
+        never = helping => never,
+    }
+}

@@ -71,6 +71,12 @@ pub trait DataPlane: Send + Sync + 'static {
     /// after a restart.
     fn refused(&self, task: TaskId, fence: Fence) -> BoxFuture<'static, ()>;
 
+    /// Fetches the input of an attempt that waits for a slot. The future is dropped when the attempt ends.
+    fn prefetch(&self, spec: &TaskSpec) -> BoxFuture<'static, ()> {
+        let _ = spec;
+        Box::pin(async {})
+    }
+
     /// What an attempt of this node has printed from `offset` on; waits up to `wait` for the first byte.
     fn output(&self, task: TaskId, fence: Fence, offset: u64, wait: Duration) -> BoxFuture<'static, TaskOutput> {
         let _ = (task, fence, offset, wait);

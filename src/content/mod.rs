@@ -66,6 +66,7 @@ pub use options::{
     Stat, TreeEvent, Written,
 };
 pub use pins::PinProgress;
+pub(crate) use prefetch::PrefetchBudget;
 pub use refs::{Reference, RefsOptions};
 pub use stat::NodeStat;
 pub use tar::TarMetadata;

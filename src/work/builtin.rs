@@ -81,6 +81,10 @@ impl TaskHandler for InputTask {
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
         Box::pin(self.work(context))
     }
+
+    fn reads_whole_input(&self) -> bool {
+        *self != InputTask::Verify
+    }
 }
 
 /// A line for each file, as `sha256sum` writes it.

@@ -81,6 +81,11 @@ impl TaskContext {
 pub trait TaskHandler: Send + Sync + 'static {
     /// Runs one attempt. Dropping the future cancels it.
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>>;
+
+    /// Whether an attempt reads all of its input. Then a small input is fetched while the attempt waits for a slot.
+    fn reads_whole_input(&self) -> bool {
+        false
+    }
 }
 
 /// The kind `noop`: does nothing and has no result.

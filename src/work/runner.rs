@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Registry, TaskContext, TaskResult, WorkError, process, suspension::Suspensions};
 use crate::{
-    base::{Cid, PeerId, pace::Pace, time},
+    base::{Cid, PeerId, alongside, pace::Pace, time},
     cluster::{
         Assignment, BoxFuture, ClusterId, DataPlane, Fence, Outcome, SUSPENDED, TaskId, TaskOutcome, TaskOutput,
         TaskSpec,
@@ -28,7 +28,7 @@ use crate::{
         settings::ClusterKey,
     },
     config::cluster_keys,
-    content::Content,
+    content::{Content, PrefetchBudget},
 };
 
 /// Pins of more than one block that are copied at once; each wants many blocks.
@@ -49,6 +49,8 @@ pub struct TaskRunner {
     copied_dags: Arc<Semaphore>,
     /// Slots of tasks that run without a cluster.
     here: Arc<Semaphore>,
+    /// For the inputs of attempts that wait for a slot.
+    prefetches: PrefetchBudget,
 }
 
 /// The owners of results of tasks that ran without a cluster start with this.
@@ -82,6 +84,7 @@ impl TaskRunner {
             copies,
             copied_dags: Arc::new(Semaphore::new(COPIED_DAGS)),
             here,
+            prefetches: PrefetchBudget::default(),
         }
     }
 
@@ -110,13 +113,17 @@ impl TaskRunner {
         input: Option<Cid>,
         params: BTreeMap<String, String>,
     ) -> Result<TaskResult, WorkError> {
-        let _slot = self.here.acquire().await.map_err(|_| WorkError::Stopped)?;
         let (author, cluster) = (self.content.repo().keypair().public().to_peer_id(), ClusterId([0; 32]));
         let (nonce, not_after_ms, priority) = ([0; 16], u64::MAX, 0);
         let spec = TaskSpec { cluster, author, nonce, kind, input, params, not_after_ms, priority };
+        let prefetch = (self.here.available_permits() == 0).then(|| self.prefetch(&spec));
         let assignment =
             Assignment { task, fence: Fence { epoch: 0, index: 0 }, spec, cancel: CancellationToken::new() };
-        self.attempt(assignment, &format!("{HERE}{task}")).await
+        let attempt = async {
+            let _slot = self.here.acquire().await.map_err(|_| WorkError::Stopped)?;
+            self.attempt(assignment, &format!("{HERE}{task}")).await
+        };
+        alongside(attempt, prefetch).await
     }
 
     /// Ends the hold on a result of [`TaskRunner::run_here`].
@@ -257,6 +264,18 @@ impl DataPlane for TaskRunner {
                     runner.release(&owner).await;
                     Outcome::Failure { message: error.to_string(), retryable: error.retryable() }
                 }
+            }
+        })
+    }
+
+    fn prefetch(&self, spec: &TaskSpec) -> BoxFuture<'static, ()> {
+        let is_read = |_: &Cid| self.registry.get(&spec.kind).is_ok_and(|handler| handler.reads_whole_input());
+        let Some(input) = spec.input.filter(is_read) else { return Box::pin(async {}) };
+        self.content.hint(&input, spec.author);
+        let (content, budget) = (self.content.clone(), self.prefetches.clone());
+        Box::pin(async move {
+            if let Err(error) = content.prefetch(input, &budget).await {
+                tracing::debug!(%input, %error, "a task's input is not prefetched; its attempt fetches it");
             }
         })
     }

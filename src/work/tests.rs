@@ -276,3 +276,10 @@ async fn a_kind_that_keeps_failing_on_this_worker_is_suspended() {
     work.start(assignment("panics", None, 1)).await;
     assert_eq!(work.kinds(), ["panics", "!unlucky"]);
 }
+
+#[test]
+fn only_inputs_that_are_read_whole_are_prefetched() {
+    let registry = Registry::builtin();
+    let others = registry.kinds().into_iter().filter(|kind| !registry.get(kind).unwrap().reads_whole_input());
+    assert_eq!(others.collect::<Vec<_>>(), ["noop", "verify"]);
+}

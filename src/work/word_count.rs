@@ -84,4 +84,8 @@ impl TaskHandler for WordCount {
             context.output(json + "\n").await
         })
     }
+
+    fn reads_whole_input(&self) -> bool {
+        true
+    }
 }

@@ -6,7 +6,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    base::{Tasks, time},
+    base::{Tasks, alongside, time},
     cluster::{
         error::ClusterError,
         metrics::ClusterMetrics,
@@ -101,19 +101,23 @@ impl Runner {
             self.guard.assigned(boot_ms());
         }
         let (cancel, not_after_ms) = (CancellationToken::new(), spec.not_after_ms);
+        let prefetch = (self.running.len() >= self.capacity).then(|| self.data.prefetch(&spec));
         let assignment = Assignment { task, fence, spec, cancel: cancel.clone() };
         self.running.insert(task, Running { fence, cancel });
         self.counts.running(self.running.len().min(self.capacity));
         let (data, slots, ended) = (self.data.clone(), self.slots.clone(), self.ended.clone());
-        self.tasks.spawn("attempt", async move {
+        let attempt = async move {
             let slot = tokio::time::timeout(RETURN_AFTER, assignment.cancel.run_until_cancelled(slots.acquire())).await;
-            let outcome = match slot {
+            match slot {
                 Ok(Some(_slot)) => {
                     tracing::debug!(%task, %fence, "attempt starts");
                     data.start(assignment).await
                 }
                 _ => Outcome::Failure { message: RETURNED.into(), retryable: true },
-            };
+            }
+        };
+        self.tasks.spawn("attempt", async move {
+            let outcome = alongside(attempt, prefetch).await;
             // The receiver is gone only when the node stops.
             let _ = ended.send(PendingOutcome::new(task, fence, outcome, not_after_ms)).await;
         });

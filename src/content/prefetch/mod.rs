@@ -1,6 +1,7 @@
 //! Fetches blocks into the store ahead of a depth-first reader, which by itself would wait a round trip for the links of
 //! every node. The reader stays in charge of order and errors; without a missing block nothing is done.
 
+mod budget;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -14,6 +15,7 @@ use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
+pub(crate) use self::budget::PrefetchBudget;
 use self::window::{FetchedBlock, MIN_BLOCK_BYTES, PrefetchStep, PrefetchWindow, SizedLink, WINDOW_BYTES};
 use super::{
     ContentError,

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream};
 
+use super::{PrefetchBudget, budget::BUDGET_BYTES};
 use crate::{
     base::{Block, Cid, Keypair, Tasks},
     content::{
@@ -126,5 +127,42 @@ async fn a_store_at_its_limit_does_not_get_every_block_twice() {
     assert_eq!(export(&reader.content).await, export(&provider.content).await);
     let received = reader.content.exchange.as_ref().unwrap().stat().blocks_received as usize;
     assert!(received <= blocks.len() + 1, "{received} for {}", blocks.len());
+    tasks.stop();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_dag_waits_for_the_budget_of_its_missing_part() {
+    let tasks = Tasks::new();
+    let (provider, net) = online(&tasks).await;
+    let (blocks, reader) = (tree(&provider.content).await, connected_to(&net, &tasks).await);
+    let (content, budget) = (&reader.content, PrefetchBudget::default());
+    let mut others = budget.0.acquire_many(BUDGET_BYTES).await.unwrap();
+    // Enough for the file `a`, and too little for the folder `b`.
+    drop(others.split(100));
+    let waits = async {
+        let mut pause = tokio::time::interval(Duration::from_millis(10));
+        while budget.0.available_permits() > 0 {
+            pause.tick().await;
+        }
+    };
+    tokio::select! {
+        ended = content.prefetch(blocks[0], &budget) => panic!("beyond the budget: {ended:?}"),
+        waited = tokio::time::timeout(LIMIT, waits) => waited.unwrap(),
+    }
+    content.fetch(&blocks[2]).await.unwrap();
+    tokio::time::timeout(LIMIT, content.prefetch(blocks[0], &budget)).await.unwrap().unwrap();
+    assert!(content.repo().blocks().has(&blocks[1]).await.unwrap());
+    tasks.stop();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dag_beyond_the_budget_is_left_to_its_reader() {
+    let tasks = Tasks::new();
+    let (provider, net) = online(&tasks).await;
+    let root = provider.content.add_bytes(vec![7; BUDGET_BYTES as usize + 1], AddOptions::default()).await.unwrap().cid;
+    let reader = connected_to(&net, &tasks).await;
+    tokio::time::timeout(LIMIT, reader.content.prefetch(root, &PrefetchBudget::default())).await.unwrap().unwrap();
+    assert!(reader.content.repo().blocks().has(&root).await.unwrap());
+    assert_eq!(reader.content.exchange.as_ref().unwrap().stat().blocks_received, 1);
     tasks.stop();
 }

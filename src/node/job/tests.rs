@@ -1,10 +1,13 @@
 //! Jobs on a cluster of one node, whose clock jumps or which stops.
 
-use tokio::sync::{mpsc, oneshot};
+use std::sync::Arc;
+
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::*;
 use crate::{
     cluster::{BoxFuture, TaskId, TaskState},
+    config::Config,
     content::AddOptions,
     work::{TaskContext, TaskHandler, TaskResult, WorkError},
 };
@@ -109,4 +112,60 @@ async fn the_result_of_one_entry_has_its_name() {
     let results = node.content().directory_links(output.cid.parse().unwrap()).await.unwrap();
     assert_eq!(results.iter().map(|entry| &entry.name[..]).collect::<Vec<_>>(), [&b"c"[..], b"result-0"]);
     node.stop().await;
+}
+
+/// Completes so many attempts without reading their inputs; later ones never end.
+struct Stalling(Arc<Semaphore>);
+
+impl TaskHandler for Stalling {
+    fn run(&self, _: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
+        let completions = self.0.clone();
+        Box::pin(async move {
+            completions.acquire().await.unwrap().forget();
+            Ok(TaskResult::default())
+        })
+    }
+
+    fn reads_whole_input(&self) -> bool {
+        true
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
+    let folder = tempfile::tempdir().unwrap();
+    let builder = |name: &str| {
+        let mut config = Config::new(folder.path().join(name));
+        config.parallel_tasks = Some(1);
+        Node::builder().config(config).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()])
+    };
+    let (holder, mut entries) = (builder("holder").start().await.unwrap(), Vec::new());
+    for name in (0..40).map(|number| number.to_string()) {
+        let file = holder.content().add_bytes(name.clone(), AddOptions::default()).await.unwrap().cid;
+        entries.push(holder.link(&name, file).await.unwrap().0);
+    }
+    let (over, _) = holder.content().put_directory(&entries, &holder.config().import).await.unwrap();
+    let address = holder.online().unwrap().net.peers().listen_addrs()[0].clone().with_p2p(holder.peer_id()).unwrap();
+    for (name, parallel) in [("alone", Some(0)), ("cluster", None)] {
+        let stalling = Stalling(Arc::new(Semaphore::new(20)));
+        let node = builder(name).task_handler("stalling", stalling).start().await.unwrap();
+        node.online().unwrap().cluster.init().await.unwrap();
+        node.online().unwrap().net.peers().connect(address.clone()).await.unwrap();
+        let (job, progress) = (Job { parallel, ..Job::new("stalling", over) }, watch::Sender::default());
+        let fetched = async {
+            let mut pause = tokio::time::interval(Duration::from_millis(1));
+            for entry in entries.iter().cycle() {
+                if node.repo().blocks().has(&entry.cid).await.unwrap() {
+                    return;
+                }
+                pause.tick().await;
+            }
+        };
+        tokio::select! {
+            output = node.run_job(&job, &progress) => panic!("{output:?}"),
+            fetched = tokio::time::timeout(Duration::from_secs(30), fetched) => fetched.expect(name),
+        }
+        node.stop().await;
+    }
+    holder.stop().await;
 }

@@ -158,6 +158,10 @@ impl TaskHandler for ProcessHandler {
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
         Box::pin(self.clone().attempt(context))
     }
+
+    fn reads_whole_input(&self) -> bool {
+        true
+    }
 }
 
 /// Supervises a program if a [`ProcessHandler`] started this process for that. `main` must then return the exit code.

@@ -1,0 +1,43 @@
+//! Fetches small DAGs whose readers start later. They share a budget, so that they leave bandwidth to those that read now.
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+use super::{Follow, open};
+use crate::{
+    base::Cid,
+    content::{Content, ContentError, PinProgress, pins::fetch_all},
+};
+
+/// The declared bytes of the DAGs that are fetched at once. They are wasted if their readers start elsewhere, which on a
+/// slow link they do.
+pub(super) const BUDGET_BYTES: u32 = 512 * 1024;
+
+/// The budget of concurrent calls of [`Content::prefetch`], which get it in their order. Clones share it.
+#[derive(Clone)]
+pub(crate) struct PrefetchBudget(pub(super) Arc<Semaphore>);
+
+impl Default for PrefetchBudget {
+    fn default() -> Self {
+        PrefetchBudget(Arc::new(Semaphore::new(BUDGET_BYTES as usize)))
+    }
+}
+
+impl Content {
+    /// Fetches the block `root`, and the DAG below it if its missing part is known to fit the budget; a link to a stored
+    /// block counts as complete. Nothing is synced or protected.
+    pub(crate) async fn prefetch(&self, root: Cid, budget: &PrefetchBudget) -> Result<(), ContentError> {
+        let (source, mut missing) = (self.source(root), 0u64);
+        for (cid, bytes) in open(&source, root, Follow::Links).await?.1 {
+            if !source.blocks.has(&cid).await? {
+                missing = missing.saturating_add(if bytes == 0 { u64::MAX } else { bytes });
+            }
+        }
+        if missing == 0 || missing > BUDGET_BYTES.into() {
+            return Ok(());
+        }
+        let _share = budget.0.acquire_many(missing as u32).await;
+        fetch_all(&source, root, None, &PinProgress::default()).await
+    }
+}
