@@ -13,7 +13,7 @@ use futures::{
 };
 
 use crate::{
-    base::{Cid, PeerId, random, time},
+    base::{Cid, PeerId, alongside, random, time},
     cluster::{
         ClusterError,
         ctx::Ctx,
@@ -203,6 +203,44 @@ fn now_ms() -> u64 {
     time::since_boot().as_millis() as u64
 }
 
+/// The copies that are being made.
+#[derive(Default)]
+struct Copies {
+    running: FuturesUnordered<BoxFuture<'static, (PinId, Result<(), String>)>>,
+    /// Their pins count as missing until [`Copies::advance`].
+    ended: Vec<(PinId, Result<(), String>)>,
+}
+
+impl Copies {
+    /// Records the copies that have ended, and starts those that are due.
+    async fn advance(&mut self, ctx: &Ctx, replicas: &mut Replicas) {
+        for (pin, result) in self.ended.drain(..) {
+            if let Err(reason) = &result {
+                tracing::debug!(%pin, reason, "a pin could not be copied yet");
+            }
+            if replicas.done(&pin, result, now_ms(), random::fraction()) {
+                ctx.data.drop_copy(owner(&pin)).await;
+            }
+        }
+        for (pin, Root { cid, source }) in replicas.due(self.running.len(), now_ms()) {
+            if let Some(source) = source {
+                ctx.data.hint(cid, source);
+            }
+            self.running.push(Box::pin(ctx.data.keep(owner(&pin), cid).map(move |result| (pin, result))));
+        }
+    }
+
+    /// Awaits `work` while the running copies go on.
+    async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let copying = async {
+            while let Some(ended) = self.running.next().await {
+                self.ended.push(ended);
+            }
+        };
+        alongside(work, Some(copying)).await
+    }
+}
+
 /// Copies pins until the membership ends.
 pub async fn run(ctx: Arc<Ctx>) {
     let orphans = ctx
@@ -214,28 +252,23 @@ pub async fn run(ctx: Arc<Ctx>) {
         .map(|pin| Group::of(&pin))
         .collect();
     let mut replicas = Replicas { orphans, ..Replicas::default() };
-    let mut copying: FuturesUnordered<BoxFuture<'static, (PinId, Result<(), String>)>> = FuturesUnordered::new();
+    let mut copies = Copies::default();
     let mut asking = ask(&ctx, replicas.report());
     // Blocks may have been lost while the daemon was stopped.
     let mut auditing = audit::now(&ctx, OWNERS);
     loop {
-        for (pin, Root { cid, source }) in replicas.due(copying.len(), now_ms()) {
-            if let Some(source) = source {
-                ctx.data.hint(cid, source);
-            }
-            let kept = ctx.data.keep(owner(&pin), cid);
-            copying.push(Box::pin(async move { (pin, kept.await) }));
-        }
+        copies.advance(&ctx, &mut replicas).await;
         tokio::select! {
             answer = &mut asking => {
                 let (began, retries) = (time::now(), replicas.retries);
                 let followed = match answer {
-                    Ok(held) => follow(&ctx, &mut replicas, held).await,
+                    Ok(held) => follow(&ctx, &mut replicas, &mut copies, held).await,
                     Err(e) => Err(e),
                 };
                 if let Err(e) = followed {
                     tracing::debug!("the pins to copy cannot be read: {e}");
-                    tokio::time::sleep(PAUSE).await;
+                    copies.during(tokio::time::sleep(PAUSE)).await;
+                    copies.advance(&ctx, &mut replicas).await;
                 }
                 // After `cluster pin recover`.
                 if replicas.retries != retries {
@@ -247,13 +280,9 @@ pub async fn run(ctx: Arc<Ctx>) {
                     asking = rest.then(|()| asking).boxed();
                 }
             }
-            Some((pin, result)) = copying.next() => {
-                if let Err(reason) = &result {
-                    tracing::debug!(%pin, reason, "a pin could not be copied yet");
-                }
-                if replicas.done(&pin, result, now_ms(), random::fraction()) {
-                    ctx.data.drop_copy(owner(&pin)).await;
-                }
+            Some(ended) = copies.running.next() => {
+                copies.ended.push(ended);
+                copies.advance(&ctx, &mut replicas).await;
                 // The leader and `cluster pin add --wait` learn of complete copies at once, and of others in batches.
                 if replicas.missing.len() < FEW {
                     asking = ask(&ctx, replicas.report());
@@ -265,7 +294,7 @@ pub async fn run(ctx: Arc<Ctx>) {
                     asking = ask(&ctx, replicas.report());
                 }
             }
-            () = tokio::time::sleep(replicas.next_try(now_ms())), if copying.len() < PARALLEL => {}
+            () = tokio::time::sleep(replicas.next_try(now_ms())), if copies.running.len() < PARALLEL => {}
         }
     }
 }
@@ -317,8 +346,13 @@ fn ask(ctx: &Arc<Ctx>, report: ReplicaReport) -> BoxFuture<'static, Result<HeldG
     })
 }
 
-/// Takes in the groups that this member has to hold.
-async fn follow(ctx: &Arc<Ctx>, replicas: &mut Replicas, held: HeldGroups) -> Result<(), ClusterError> {
+/// Takes in the groups that this member has to hold. Far from the leader that takes seconds, so the copies go on.
+async fn follow(
+    ctx: &Arc<Ctx>,
+    replicas: &mut Replicas,
+    copies: &mut Copies,
+    held: HeldGroups,
+) -> Result<(), ClusterError> {
     ctx.data.set_copy_rate(held.copy_rate);
     if replicas.retries != held.retries {
         replicas.retries = held.retries;
@@ -341,7 +375,8 @@ async fn follow(ctx: &Arc<Ctx>, replicas: &mut Replicas, held: HeldGroups) -> Re
         let reads = unread.by_ref().take(at_once).map(|GroupVersion { group, version }| async move {
             read_group(ctx, known, group, version).await.map(|changes| (group, version, changes))
         });
-        let read = join_all(reads).await;
+        // A read takes a pin from the stored copies or the missing ones: none may leave the latter meanwhile.
+        let read = copies.during(join_all(reads)).await;
         at_once = if began.elapsed() < QUICK { MAX_READS.min(2 * at_once) } else { at_once.div_ceil(2) };
         for read in read {
             let (group, version, GroupChanges { added, removed }) = read?;
@@ -353,6 +388,7 @@ async fn follow(ctx: &Arc<Ctx>, replicas: &mut Replicas, held: HeldGroups) -> Re
             replicas.groups.insert(group, version);
             replicas.orphans.remove(&group);
         }
+        copies.advance(ctx, replicas).await;
     }
     Ok(())
 }

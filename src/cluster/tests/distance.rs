@@ -86,7 +86,10 @@ async fn a_worker_on_another_continent_reads_the_pins_of_all_groups() {
     link.send_modify(|link| link.delay = Duration::from_millis(150));
     let cid = |n: u32| Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(&n.to_be_bytes()).unwrap());
     master.cluster.pin_add((0..1_000).map(cid).collect()).await.unwrap();
-    poll("all are copied", async || (worker.data.copies.lock().unwrap().len() == 1_000).then_some(())).await;
+    let copied = || worker.data.copies.lock().unwrap().len();
+    let early = poll("some are copied", async || Some(copied()).filter(|copies| *copies >= 100)).await;
+    assert!(early < 900, "copies are made while further groups are read");
+    poll("all are copied", async || (copied() == 1_000).then_some(())).await;
     for node in [worker, master] {
         node.stop().await;
     }
