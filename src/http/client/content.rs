@@ -245,6 +245,7 @@ impl Client {
             return Err(error);
         }
         let seen = *counted.borrow();
+        progress(seen.bytes);
         Ok(Added { cid: outcome?, name, size: seen.bytes, files: seen.files })
     }
 

@@ -59,7 +59,8 @@ impl Client {
         tokio::pin!(sending);
         let mut watching = true;
         let outcome = loop {
-            progress(*counted.borrow_and_update());
+            let done = *counted.borrow_and_update();
+            progress(done);
             tokio::select! {
                 outcome = &mut sending => break outcome,
                 changed = counted.changed(), if watching => watching = changed.is_ok(),
@@ -69,6 +70,7 @@ impl Client {
                 }),
             }
         };
+        progress(*counted.borrow());
         // A local read error is the cause of the broken request.
         match failure.lock().unwrap_or_else(PoisonError::into_inner).take() {
             Some(error) => Err(error),
@@ -110,4 +112,53 @@ fn read(
         }
     }
     send(format!("\r\n--{boundary}--\r\n").into_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{io::Write, net::TcpListener};
+
+    use super::*;
+    use crate::http::client::{AddOptions, ImportOptions};
+
+    /// More than the queue and the connection's buffer take before the request is sent.
+    const BYTES: u64 = 2 * 1024 * 1024;
+
+    /// Answers one request at its end, and returns when the client has closed the connection.
+    fn answer(api: &TcpListener) {
+        let (mut stream, mut request) = (api.accept().unwrap().0, Vec::new());
+        while !request.ends_with(b"\r\n0\r\n\r\n") {
+            let mut piece = [0; 65_536];
+            let count = stream.read(&mut piece).unwrap();
+            request.extend_from_slice(&piece[..count]);
+        }
+        let body = "{\"Name\":\"\",\"Hash\":\"bafkqaaa\"}\n";
+        write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+        let _ = stream.read_to_end(&mut request);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_last_progress_of_an_upload_has_all_its_bytes() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(BYTES).unwrap();
+        let paths = [file.path().to_owned()];
+        for round in 0..40 {
+            let api = TcpListener::bind("127.0.0.1:0").unwrap();
+            let client = Client::connect(&api.local_addr().unwrap().to_string()).unwrap();
+            let (mut server, mut last) = (Some(std::thread::spawn(move || answer(&api))), 0);
+            let progress = |done| {
+                last = done;
+                // The response comes while a slow terminal takes the line.
+                if let Some(server) = server.take_if(|_| done > BYTES * 3 / 4) {
+                    server.join().unwrap();
+                }
+            };
+            if round % 2 == 0 {
+                client.dag_import(&paths, ImportOptions { pin_roots: false, stats: false }, progress).await.unwrap();
+            } else {
+                client.add(&paths[0], &AddOptions::default(), progress).await.unwrap();
+            }
+            assert_eq!(last, BYTES, "round {round}");
+        }
+    }
 }
