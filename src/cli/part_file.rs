@@ -21,7 +21,12 @@ pub struct PartFile {
 }
 
 impl PartFile {
+    /// Refuses a destination such as `/dev/null`, which the rename would replace for all programs.
     pub fn new(destination: &Path, mode: u32) -> io::Result<Self> {
+        if destination.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
+            let reason = "it is a device, pipe or socket, and would be replaced; name an ordinary file";
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
+        }
         let mut builder = tempfile::Builder::new();
         builder.prefix(".ipfs-kit-").suffix(".part").permissions(Permissions::from_mode(mode));
         Ok(PartFile { file: builder.tempfile_in(folder_of(destination))?, destination: destination.to_owned() })

@@ -5,7 +5,7 @@ use std::{
     fs,
     io::{Read, Write},
     path::Path,
-    process::Output,
+    process::{Command, Output},
 };
 
 use crate::common::{Daemon, Start, binary};
@@ -81,6 +81,26 @@ impl Sandbox {
         assert_eq!(out.status.code(), Some(1), "{args:?}: {}", String::from_utf8_lossy(&out.stdout));
         String::from_utf8(out.stderr).unwrap()
     }
+}
+
+/// A pipe in the sandbox stands for `/dev/null`, which root could replace.
+#[test]
+fn special_files_are_not_replaced_by_settings_or_archives() {
+    let sandbox = Sandbox::new();
+    let work = sandbox.folder.path().join("work");
+    sandbox.ok(&["init"]);
+    assert!(Command::new("mkfifo").arg(work.join("pipe.tar")).status().unwrap().success());
+    let get = sandbox.run(&[], &["get", "bafkqaaa", "--archive", "-o", "pipe.tar"]);
+    // Lets the command read an empty file.
+    let writing = ["-c", "while [ -p pipe.tar ]; do : >pipe.tar; done"];
+    let mut writer = Command::new("sh").args(writing).current_dir(&work).spawn().unwrap();
+    let set = sandbox.run(&[], &["--config", "pipe.tar", "config", "set", "swarm.connections", "77"]);
+    writer.kill().unwrap();
+    writer.wait().unwrap();
+    let refused =
+        |out: &Output| !out.status.success() && String::from_utf8_lossy(&out.stderr).contains("ordinary file");
+    assert!(refused(&get) && refused(&set), "{get:?}\n{set:?}");
+    assert!(!work.join("pipe.tar").is_file());
 }
 
 #[test]
