@@ -3,10 +3,7 @@
 use std::{
     collections::BTreeMap,
     ops::Bound,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -25,6 +22,8 @@ const MAX_WAITING: usize = 4096;
 /// If the last commit was faster than this, the next one runs on the caller's thread: switching threads would take as
 /// long.
 const QUICK: Duration = Duration::from_millis(1);
+/// While changes come one by one, only one in so many yields to others first, which costs a twentieth of its time.
+const YIELD_EVERY: usize = 16;
 
 type Row = (&'static str, Vec<u8>);
 type Completion = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
@@ -89,24 +88,23 @@ pub(super) struct GroupCommit {
     state: Arc<dyn Kv>,
     queue: Mutex<Queue>,
     permits: Arc<Semaphore>,
-    /// Whether the last commit took less than [`QUICK`].
-    quick: AtomicBool,
 }
 
 #[derive(Default)]
 struct Queue {
     waiting: Vec<Job>,
     running: bool,
+    /// Whether the last commit took less than [`QUICK`].
+    quick: bool,
+    /// Whether a commit has reached the disk. From then on empty ones say nothing about its speed.
+    measured: bool,
+    /// How many groups in a row had only one change.
+    alone: usize,
 }
 
 impl GroupCommit {
     pub(super) fn new(state: Arc<dyn Kv>) -> Self {
-        GroupCommit {
-            state,
-            queue: Mutex::default(),
-            permits: Arc::new(Semaphore::new(MAX_WAITING)),
-            quick: AtomicBool::new(false),
-        }
+        GroupCommit { state, queue: Mutex::default(), permits: Arc::new(Semaphore::new(MAX_WAITING)) }
     }
 
     /// Runs one change; durable on return. A change that fails must not have written to its transaction.
@@ -116,6 +114,15 @@ impl GroupCommit {
     ) -> Result<T, StoreError> {
         // Owned by the change, which continues if the caller is dropped.
         let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(|_| StoreError::Closed)?;
+        // At most one change runs here, and only if the runtime has another worker, in case the disk blocks.
+        let (quick, alone) = {
+            let queue = self.lock();
+            (queue.quick && Handle::current().metrics().num_workers() > 1, queue.alone)
+        };
+        if quick && alone.is_multiple_of(YIELD_EVERY) {
+            // Lets other changes that are ready take their permits; else each would get a commit of its own.
+            tokio::task::yield_now().await;
+        }
         let (reply, wait) = oneshot::channel();
         let job: Job = Box::new(move |tx| completion(run(tx), reply, permit));
         let start = {
@@ -124,28 +131,34 @@ impl GroupCommit {
             !std::mem::replace(&mut queue.running, true)
         };
         if start {
-            // At most one group runs here, and only if the runtime has another worker, in case the disk blocks.
-            let here = self.quick.load(Relaxed) && Handle::current().metrics().num_workers() > 1;
-            if !here || self.commit_group() {
+            let here = quick && self.permits.available_permits() == MAX_WAITING - 1;
+            if !here || self.commit_group(true) {
                 let group = Arc::clone(self);
-                crate::base::spawn_blocking(move || while group.commit_group() {});
+                crate::base::spawn_blocking(move || while group.commit_group(false) {});
             }
         }
         wait.await.map_err(|_| StoreError::Closed)?
     }
 
     /// Commits all queued changes; returns whether more arrived meanwhile. Otherwise the writer has ended.
-    fn commit_group(&self) -> bool {
+    fn commit_group(&self, on_runtime: bool) -> bool {
         let mut idle = ResetOnPanic { group: self, ended: false };
         let jobs = std::mem::take(&mut self.lock().waiting);
         let begun = time::now();
         let mut tx = Transaction::new(&*self.state);
         let completions: Vec<Completion> = jobs.into_iter().map(|job| job(&mut tx)).collect();
+        let writes = !tx.changed.is_empty();
+        if writes && on_runtime {
+            wake_another_worker();
+        }
         let outcome = tx.commit();
-        self.quick.store(begun.elapsed() < QUICK, Relaxed);
         // Update the state before replying: a caller may start the next group at once.
         let more = {
             let mut queue = self.lock();
+            if writes || !queue.measured {
+                (queue.quick, queue.measured) = (begun.elapsed() < QUICK, writes);
+            }
+            queue.alone = if completions.len() == 1 { queue.alone + 1 } else { 0 };
             queue.running = !queue.waiting.is_empty();
             queue.running
         };
@@ -162,14 +175,25 @@ impl GroupCommit {
     }
 }
 
+/// Keeps the runtime going while this worker blocks. tokio lets a sleeping worker take over sockets and timers only when
+/// a task is queued, and a task stays in this worker's LIFO slot until the next one displaces it. `block_in_place` would
+/// panic in a `LocalSet`.
+fn wake_another_worker() {
+    let runtime = Handle::current();
+    for _ in 0..2 {
+        runtime.spawn(async {});
+    }
+}
+
 fn completion<T: Send + 'static>(
     outcome: Result<T, StoreError>,
     reply: oneshot::Sender<Result<T, StoreError>>,
     permit: OwnedSemaphorePermit,
 ) -> Completion {
     Box::new(move |committed| {
-        let _ = reply.send(committed.and(outcome));
+        // First, or the caller's next change would count this one as company.
         drop(permit);
+        let _ = reply.send(committed.and(outcome));
     })
 }
 

@@ -178,6 +178,11 @@ impl Pins {
     /// Protects `cid` and everything below it on behalf of `owner`, such as `task:<id>:<fence>`. An owner may hold
     /// several roots.
     pub async fn hold(&self, owner: &str, cid: &Cid) -> Result<(), StoreError> {
+        self.hold_instead(owner, cid, None).await
+    }
+
+    /// As [`Pins::hold`]; the same commit removes all holds of `former`, another owner.
+    pub(crate) async fn hold_instead(&self, owner: &str, cid: &Cid, former: Option<String>) -> Result<(), StoreError> {
         if owner.is_empty() || owner.len() > MAX_OWNER_BYTES || owner.contains('\0') {
             return Err(StoreError::Invalid {
                 what: format!("the owner {owner:?} of a hold"),
@@ -186,7 +191,9 @@ impl Pins {
         }
         let key = hold_key(owner, &cid.to_bytes());
         self.add_root(cid, move |tx| {
-            if tx.get(HOLDS, &key)?.is_none() {
+            let is_new = tx.get(HOLDS, &key)?.is_none();
+            former.map_or(Ok(()), |former| release_in(tx, &former))?;
+            if is_new {
                 tx.put(HOLDS, key, Vec::new());
             }
             Ok(())
@@ -194,19 +201,15 @@ impl Pins {
         .await
     }
 
+    /// Whether `owner` holds `cid`.
+    pub(crate) fn is_held(&self, owner: &str, cid: &Cid) -> Result<bool, StoreError> {
+        Ok(self.state.get(HOLDS, &hold_key(owner, &cid.to_bytes()))?.is_some())
+    }
+
     /// Removes all holds of `owner`, if any.
     pub async fn release(&self, owner: &str) -> Result<(), StoreError> {
-        let from = hold_key(owner, b"");
-        let mut to = owner.as_bytes().to_vec();
-        to.push(1);
-        self.group
-            .change(move |tx| {
-                for key in tx.keys(HOLDS, &from, &to)? {
-                    tx.delete(HOLDS, key);
-                }
-                Ok(())
-            })
-            .await
+        let owner = owner.to_owned();
+        self.group.change(move |tx| release_in(tx, &owner)).await
     }
 
     /// Replaces the holds whose owner starts with `prefix` by recursive pins; new ones get `name`.
@@ -263,6 +266,12 @@ pub fn check_name(name: Option<&str>) -> Result<(), StoreError> {
 
 fn pin_in(tx: &Transaction<'_>, cid: &Cid) -> Result<Option<Pin>, StoreError> {
     tx.get(PINS, &cid.to_bytes())?.map(|bytes| pin(*cid, &bytes)).transpose()
+}
+
+fn release_in(tx: &mut Transaction<'_>, owner: &str) -> Result<(), StoreError> {
+    let (from, to) = (hold_key(owner, b""), [owner.as_bytes(), &[1]].concat());
+    tx.keys(HOLDS, &from, &to)?.into_iter().for_each(|key| tx.delete(HOLDS, key));
+    Ok(())
 }
 
 /// The key of a hold: owner, NUL, CID. It sorts holds by owner.

@@ -1,10 +1,14 @@
 //! Tests of pins with an in-memory engine, and with one that blocks or fails.
 
-use std::sync::Mutex;
+use std::{
+    sync::{Mutex, mpsc::Receiver},
+    thread::ThreadId,
+    time::Duration,
+};
 
 use super::*;
 use crate::{
-    base::{Block, Codec, Hash},
+    base::{Block, Codec, Hash, Tasks},
     store::MemoryKv,
 };
 
@@ -176,6 +180,101 @@ async fn committed_here() -> usize {
 async fn fast_commits_run_on_the_callers_thread() {
     let here = committed_here().await;
     assert!((1..250).contains(&here), "{here} of 250; how quick it is shows the first");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_changes_of_one_task_are_not_committed_one_by_one_on_its_thread() {
+    let (here, last_thread) = (Arc::new(Mutex::new(0)), Arc::new(Mutex::new(None)));
+    let (counted, noted, caller) = (here.clone(), last_thread.clone(), std::thread::current().id());
+    let pins = gated(move |_| {
+        *counted.lock().unwrap() += usize::from(std::thread::current().id() == caller);
+        *noted.lock().unwrap() = Some(std::thread::current().id());
+        Ok(())
+    });
+    assert!(becomes_quick(&pins, &last_thread).await);
+    let cids: Vec<Cid> = (0..250).map(cid).collect();
+    try_join_all(cids.iter().map(|cid| pins.add(cid, PinKind::Direct, None))).await.unwrap();
+    assert!(*here.lock().unwrap() < 32, "{here:?}");
+
+    // A change that is not polled again holds up no other.
+    for cid in &cids {
+        let mut parked = Box::pin(pins.hold("parked", cid));
+        let _ = futures::poll!(&mut parked);
+        tokio::time::timeout(Duration::from_secs(20), pins.hold("other", cid)).await.unwrap().unwrap();
+    }
+}
+
+/// Makes changes until one is committed on the caller's thread, and returns true; false after 250.
+async fn becomes_quick(pins: &Pins, last_thread: &Mutex<Option<ThreadId>>) -> bool {
+    for n in 0..250 {
+        pins.hold("warming", &cid(n)).await.unwrap();
+        if *last_thread.lock().unwrap() == Some(std::thread::current().id()) {
+            return true;
+        }
+    }
+    false
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn timers_fire_while_a_commit_stalls_on_a_worker_thread() {
+    // The stall needs a sleeping second worker, which most rounds have.
+    for _ in 0..20 {
+        let (resume, resumed) = std::sync::mpsc::sync_channel(1);
+        let (stall, last_thread) = (Arc::new(Mutex::new(None::<Receiver<()>>)), Arc::new(Mutex::new(None)));
+        let (stalling, noted) = (stall.clone(), last_thread.clone());
+        let pins = gated(move |_| {
+            *noted.lock().unwrap() = Some(std::thread::current().id());
+            if let Some(resumed) = stalling.lock().unwrap().take() {
+                resumed.recv_timeout(Duration::from_secs(20)).expect("the timer fires during the stall");
+            }
+            Ok(())
+        });
+        assert!(becomes_quick(&pins, &last_thread).await);
+        *stall.lock().unwrap() = Some(resumed);
+        let tasks = Tasks::new();
+        tasks.spawn("timer", async move {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            resume.send(()).unwrap();
+        });
+        let holding = tasks.spawn("hold", async move {
+            // Woken by a timer, this runs on the worker that was driving the timers.
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            pins.hold("stalled", &cid(0)).await.unwrap();
+        });
+        holding.await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_without_effect_does_not_make_a_slow_disk_look_quick() {
+    let caller = std::thread::current().id();
+    let (_never, slow) = std::sync::mpsc::sync_channel::<()>(1);
+    let slow = Mutex::new(slow);
+    let pins = gated(move |_| {
+        assert_ne!(std::thread::current().id(), caller);
+        slow.lock().unwrap().recv_timeout(Duration::from_millis(2)).unwrap_err();
+        Ok(())
+    });
+    for n in 0..10 {
+        pins.hold("task", &cid(n)).await.unwrap();
+        pins.release("unknown").await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_hold_moves_to_another_owner_in_one_commit() {
+    let commits = Arc::new(Mutex::new(Vec::new()));
+    let noted = commits.clone();
+    let pins = gated(move |changes| {
+        noted.lock().unwrap().push(changes);
+        Ok(())
+    });
+    pins.hold("task", &cid(1)).await.unwrap();
+    pins.hold("task", &cid(2)).await.unwrap();
+    pins.hold_instead("cluster", &cid(2), Some("task".into())).await.unwrap();
+    assert_eq!(pins.holds("").unwrap(), [("cluster".to_owned(), cid(2))]);
+    assert_eq!(*commits.lock().unwrap(), [1, 1, 3]);
+    assert!(pins.is_held("cluster", &cid(2)).unwrap() && !pins.is_held("task", &cid(2)).unwrap());
 }
 
 #[tokio::test]
