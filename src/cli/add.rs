@@ -225,9 +225,6 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     // One request for all paths when one folder wraps them, else one for each.
     let groups: Vec<&[PathBuf]> = if options.wrap { vec![&args.paths] } else { args.paths.chunks(1).collect() };
-    // Only one request can read standard input.
-    let concurrent =
-        if args.paths.iter().filter(|path| path.as_os_str() == "-").count() > 1 { 1 } else { MAX_CONCURRENT };
     let flag = match args.print.silent && args.print.progress.progress.is_none() {
         true => ProgressArg { progress: Some(ProgressMode::No) },
         false => args.print.progress,
@@ -237,7 +234,7 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     let (shown, sent, how) = (&progress, &client, &options);
     let mut coming = stream::iter(groups.into_iter().enumerate())
         .map(|(number, paths)| async move { (paths, sent.add_all(paths, how, shown.of(number)).await) })
-        .buffered(concurrent);
+        .buffered(concurrency(&args.paths));
     let adding = async {
         while let Some((paths, added)) = coming.next().await {
             shown.item_done(added.is_ok());
@@ -273,6 +270,22 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
         context.show(&output, || output.text(&args.print))?;
     }
     errors.end()
+}
+
+/// How many paths are added at once.
+fn concurrency(paths: &[PathBuf]) -> usize {
+    /// Adding such files is mostly waiting for syncs, which concurrent requests share.
+    const SMALL_BYTES: u64 = 1 << 20;
+    const CONCURRENT_SMALL: usize = 32;
+    let is_small = |path: &PathBuf| path.metadata().is_ok_and(|found| found.is_file() && found.len() <= SMALL_BYTES);
+    // Only one request can read standard input.
+    if paths.iter().filter(|path| path.as_os_str() == "-").count() > 1 {
+        1
+    } else if paths.iter().all(is_small) {
+        CONCURRENT_SMALL
+    } else {
+        MAX_CONCURRENT
+    }
 }
 
 impl AddOutput {

@@ -2,6 +2,7 @@
 
 use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
+use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -70,6 +71,15 @@ pub trait DataPlane: Send + Sync + 'static {
     /// The attempt's outcome was refused, or the task's record is gone: its output is unpinned. May be called again
     /// after a restart.
     fn refused(&self, task: TaskId, fence: Fence) -> BoxFuture<'static, ()>;
+
+    /// As [`DataPlane::start`]; the next attempt may start when `slot` is dropped, for example before a sync.
+    fn start_in(&self, assignment: Assignment, slot: OwnedSemaphorePermit) -> BoxFuture<'static, TaskOutcome> {
+        let attempt = self.start(assignment);
+        Box::pin(async move {
+            let _slot = slot;
+            attempt.await
+        })
+    }
 
     /// Fetches the input of an attempt that waits for a slot. The future is dropped when the attempt ends.
     fn prefetch(&self, spec: &TaskSpec) -> BoxFuture<'static, ()> {

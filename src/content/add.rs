@@ -29,6 +29,8 @@ const BATCH_LINKS: usize = 8192;
 const BATCHES_IN_FLIGHT: usize = 2;
 /// A background sync starts after each so many bytes, which shortens the sync at the end.
 const SYNC_BYTES: usize = 64 * 1024 * 1024;
+/// Roots of one request that are pinned at once, and so share a sync.
+pub(crate) const CONCURRENT_PINS: usize = 64;
 
 /// Stores blocks in batches.
 pub(super) struct BlockSink {
@@ -42,6 +44,8 @@ pub(super) struct BlockSink {
     in_flight: VecDeque<BoxFuture<'static, Result<(), StoreError>>>,
     /// Bytes stored since the last background sync.
     unsynced: usize,
+    /// Whether [`BlockSink::finish`] syncs.
+    syncs: bool,
     /// Blocks received so far.
     pub(super) count: u64,
 }
@@ -51,7 +55,8 @@ impl BlockSink {
         let blocks = (!options.only_hash).then(|| content.repo.blocks().clone());
         let _adding = blocks.as_ref().map(Blocks::adding);
         let (batch, in_flight) = (Vec::new(), VecDeque::new());
-        BlockSink { blocks, _adding, batch, bytes: 0, links: 0, in_flight, unsynced: 0, count: 0 }
+        let syncs = content.syncs || options.pin || options.hold.is_some();
+        BlockSink { blocks, _adding, batch, bytes: 0, links: 0, in_flight, unsynced: 0, syncs, count: 0 }
     }
 
     pub(super) async fn put(&mut self, out: LinkedBlock) -> Result<(), ContentError> {
@@ -97,8 +102,8 @@ impl BlockSink {
         self.flush().await?;
         self.wait_in_flight(0).await?;
         match &self.blocks {
-            Some(blocks) => Ok(blocks.sync().await?),
-            None => Ok(()),
+            Some(blocks) if self.syncs => Ok(blocks.sync().await?),
+            _ => Ok(()),
         }
     }
 }

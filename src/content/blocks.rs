@@ -1,8 +1,9 @@
 //! Single blocks: get, put and remove.
 
 use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
 
-use super::{Content, ContentError};
+use super::{Content, ContentError, add::CONCURRENT_PINS};
 use crate::{
     base::{Block, Cid, Codec, Hash},
     dag,
@@ -43,21 +44,36 @@ impl Content {
     /// Stores a block durably. As in Kubo, the bytes may be invalid for the codec; such a block can only be pinned
     /// directly, not recursively. Blocks of over 2 MiB need [`Content::with_big_blocks`].
     pub async fn block_put(&self, data: impl Into<Bytes>, format: BlockFormat, pin: bool) -> Result<Cid, ContentError> {
-        let data = data.into();
+        let _adding = self.repo.blocks().adding();
+        let cid = self.store_block(data.into(), format).await?;
+        self.commit_blocks(&[cid], pin).await?;
+        Ok(cid)
+    }
+
+    /// The first half of [`Content::block_put`], for several blocks that share a sync. The caller holds
+    /// [`Blocks::adding`](crate::store::Blocks::adding) until [`Content::commit_blocks`] has returned.
+    pub(crate) async fn store_block(&self, data: Bytes, format: BlockFormat) -> Result<Cid, ContentError> {
         self.check_supplied_size(data.len())?;
         let v0 = format.version == 0 && format.codec == Codec::DagPb && format.hash == Hash::Sha2_256;
         let block = if v0 { Block::new_v0(data)? } else { Block::new(format.codec, format.hash, data)? };
         let cid = *block.cid();
-        let _adding = self.repo.blocks().adding();
         let links = dag::links(block.cid(), block.data()).ok();
         self.repo.blocks().put(vec![dag::with_links(block, links)?]).await?;
-        self.repo.blocks().sync().await?;
-        if pin {
-            self.pin(&cid, PinKind::Recursive, None).await?;
-        } else {
-            self.announce(&cid).await;
-        }
         Ok(cid)
+    }
+
+    /// Makes stored blocks durable, pins them if requested, and announces them.
+    pub(crate) async fn commit_blocks(&self, cids: &[Cid], pin: bool) -> Result<(), ContentError> {
+        self.repo.blocks().sync().await?;
+        let commit = |cid: Cid| async move {
+            if pin {
+                self.pin(&cid, PinKind::Recursive, None).await?;
+            } else {
+                self.announce(&cid).await;
+            }
+            Ok(())
+        };
+        stream::iter(cids.to_vec()).map(Ok).try_for_each_concurrent(CONCURRENT_PINS, commit).await
     }
 
     /// Removes blocks that no pin, hold or running operation needs; durable when it returns. The result has, for each

@@ -19,7 +19,6 @@ use crate::{
         pb::PbNode,
         unixfs::UnixFs,
     },
-    store::PinKind,
 };
 
 /// Concurrent block requests of `dag stat`.
@@ -75,14 +74,7 @@ impl Content {
         }
         let _adding = self.repo.blocks().adding();
         self.repo.blocks().put(new).await?;
-        self.repo.blocks().sync().await?;
-        for cid in &cids {
-            if pin {
-                self.pin(cid, PinKind::Recursive, None).await?;
-            } else {
-                self.announce(cid).await;
-            }
-        }
+        self.commit_blocks(&cids, pin).await?;
         Ok(cids)
     }
 

@@ -52,6 +52,7 @@ use std::{
     time::Duration,
 };
 
+pub(crate) use add::CONCURRENT_PINS;
 pub use blocks::BlockFormat;
 pub use car::{CarImport, ExportOptions, ImportStats};
 pub use dagnode::{DagStat, DagStats, Resolved};
@@ -96,6 +97,8 @@ pub struct Content {
     request: Option<Arc<str>>,
     /// At which blocks are fetched.
     pace: Option<Arc<Pace>>,
+    /// Whether blocks are synced that get no pin and no hold.
+    syncs: bool,
     files: Arc<mfs::TreeState>,
     collection_lock: gc::CollectionLock,
     sweep_lock: gc::SweepLock,
@@ -115,6 +118,7 @@ impl Content {
             max_supplied_bytes,
             request,
             pace: None,
+            syncs: true,
             files,
             collection_lock,
             sweep_lock,
@@ -124,6 +128,11 @@ impl Content {
     /// The same content, which fetches blocks from others at this pace.
     pub(crate) fn with_pace(&self, pace: Arc<Pace>) -> Self {
         Content { pace: Some(pace), ..self.clone() }
+    }
+
+    /// The same content, whose fetches, and adds without a pin or a hold, leave the sync to the caller.
+    pub(crate) fn without_syncs(&self) -> Self {
+        Content { syncs: false, ..self.clone() }
     }
 
     /// The same content with another timeout for fetching one block.

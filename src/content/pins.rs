@@ -108,7 +108,9 @@ impl Content {
         let progress = PinProgress::default();
         let _kept = (self.repo.pins().under_way(cid), self.repo.blocks().adding());
         fetch_all(&self.source(*cid), *cid, None, &progress).await?;
-        self.repo.blocks().sync().await?;
+        if self.syncs {
+            self.repo.blocks().sync().await?;
+        }
         Ok(progress.blocks())
     }
 

@@ -3,12 +3,15 @@
 use std::{collections::BTreeMap, io, sync::Arc};
 
 use bytes::Bytes;
-use futures::{Stream, future::BoxFuture};
+use futures::{
+    Stream,
+    future::{BoxFuture, try_join_all},
+};
 use tokio::sync::mpsc;
 
 use super::{
     AddOptions, Added, Content, ContentError,
-    add::{BlockSink, import, report_added, report_progress, split_chunks},
+    add::{BlockSink, CONCURRENT_PINS, import, report_added, report_progress, split_chunks},
     entry_sorter::{EntrySorter, SpillFile},
 };
 use crate::{
@@ -378,8 +381,8 @@ impl TreeAdder {
             }
         }
         self.sink.finish().await?;
-        for (root, _) in &roots {
-            self.content.pin_or_hold(&root.cid, &self.options).await?;
+        for part in roots.chunks(CONCURRENT_PINS) {
+            try_join_all(part.iter().map(|(root, _)| self.content.pin_or_hold(&root.cid, &self.options))).await?;
         }
         let folders = roots.iter().filter(|(_, folder)| *folder).map(|(root, _)| root);
         for root in self.unreported.iter().chain(folders) {

@@ -79,7 +79,7 @@ impl InputTask {
 
 impl TaskHandler for InputTask {
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
-        Box::pin(self.work(context))
+        Box::pin(self.work(context.without_syncs()))
     }
 
     fn reads_whole_input(&self) -> bool {

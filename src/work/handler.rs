@@ -39,11 +39,17 @@ pub struct TaskContext {
     pub params: BTreeMap<String, String>,
     /// Cancelled when the attempt must stop. The future is dropped soon after, so only other threads need to check it.
     pub cancel: CancellationToken,
-    pub(super) owner: String,
+    /// The owner of holds on outputs; without one the runner holds the result.
+    pub(super) owner: Option<String>,
     pub(super) printed: Printer,
 }
 
 impl TaskContext {
+    /// Leaves it to the runner to sync and hold the result, which it does after it has freed the attempt's slot.
+    pub(super) fn without_syncs(self) -> Self {
+        TaskContext { content: self.content.without_syncs(), owner: None, ..self }
+    }
+
     /// The input's root, or [`WorkError::NoInput`].
     pub fn input(&self) -> Result<Cid, WorkError> {
         self.input.ok_or_else(|| WorkError::NoInput { kind: self.kind.clone() })
@@ -70,7 +76,7 @@ impl TaskContext {
         &self,
         pieces: impl Stream<Item = io::Result<Bytes>> + Send,
     ) -> Result<TaskResult, WorkError> {
-        let options = AddOptions { pin: false, hold: Some(self.owner.clone()), ..AddOptions::default() };
+        let options = AddOptions { pin: false, hold: self.owner.clone(), ..AddOptions::default() };
         // Offline, because the runner announces the result.
         let added = self.content.offline().add_stream(pieces, options).await?;
         Ok(TaskResult { cid: Some(added.cid), bytes: added.size })

@@ -11,8 +11,8 @@ use std::{
     time::Duration,
 };
 
-use futures::FutureExt;
-use tokio::sync::Semaphore;
+use futures::{FutureExt, future::join_all};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use super::{Registry, TaskContext, TaskResult, WorkError, process, suspension::Suspensions};
@@ -28,7 +28,7 @@ use crate::{
         settings::ClusterKey,
     },
     config::cluster_keys,
-    content::{Content, PrefetchBudget},
+    content::{CONCURRENT_PINS, Content, ContentError, PrefetchBudget},
 };
 
 /// Pins of more than one block that are copied at once; each wants many blocks.
@@ -120,8 +120,8 @@ impl TaskRunner {
         let assignment =
             Assignment { task, fence: Fence { epoch: 0, index: 0 }, spec, cancel: CancellationToken::new() };
         let attempt = async {
-            let _slot = self.here.acquire().await.map_err(|_| WorkError::Stopped)?;
-            self.attempt(assignment, &format!("{HERE}{task}")).await
+            let slot = self.here.clone().acquire_owned().await.map_err(|_| WorkError::Stopped)?;
+            self.attempt(assignment, &format!("{HERE}{task}"), Some(slot)).await
         };
         alongside(attempt, prefetch).await
     }
@@ -133,12 +133,33 @@ impl TaskRunner {
 
     /// Ends the holds on all such results of earlier runs of the daemon.
     pub(crate) async fn release_old(&self) {
-        for owner in self.kept(HERE.into()).await {
-            self.release(&owner).await;
-        }
+        self.release_all(self.kept(HERE.into()).await).await;
     }
 
-    async fn attempt(&self, assignment: Assignment, owner: &str) -> Result<TaskResult, WorkError> {
+    /// Runs an attempt for the cluster.
+    fn outcome(&self, assignment: Assignment, slot: Option<OwnedSemaphorePermit>) -> BoxFuture<'static, TaskOutcome> {
+        let runner = self.clone();
+        Box::pin(async move {
+            let (owner, kind) = (attempt_owner(&assignment.task, &assignment.fence), assignment.spec.kind.clone());
+            let ended = runner.attempt(assignment, &owner, slot).await;
+            runner.note_end(&kind, &ended);
+            match ended {
+                Ok(TaskResult { cid, bytes }) => Outcome::Success { result: cid, bytes },
+                Err(error) => {
+                    runner.release(&owner).await;
+                    Outcome::Failure { message: error.to_string(), retryable: error.retryable() }
+                }
+            }
+        })
+    }
+
+    /// Runs the handler in `slot`, and then makes its result durable and holds it for `owner`.
+    async fn attempt(
+        &self,
+        assignment: Assignment,
+        owner: &str,
+        slot: Option<OwnedSemaphorePermit>,
+    ) -> Result<TaskResult, WorkError> {
         let Assignment { task, fence, mut spec, cancel } = assignment;
         let announce = spec.params.remove(IN_JOB).is_none();
         // The result must not depend on the scheduling.
@@ -158,7 +179,7 @@ impl TaskRunner {
             input: spec.input,
             params: spec.params,
             cancel: cancel.clone(),
-            owner: owner.to_owned(),
+            owner: Some(owner.to_owned()),
             printed: process::Printer::default(),
         };
         let run = async move { handler.run(context).await };
@@ -167,12 +188,16 @@ impl TaskRunner {
             () = cancel.cancelled() => return Err(WorkError::Stopped),
             done = AssertUnwindSafe(run).catch_unwind() => done,
         };
+        // The next attempts run meanwhile, and share the syncs.
+        drop(slot);
         let result = done.map_err(|_| WorkError::failed("the handler panicked; see the worker's log"))??;
         if let Some(cid) = &result.cid {
-            // For handlers that did not add their output by `TaskContext::output`.
             let repo = self.content.repo();
-            repo.blocks().sync().await.map_err(crate::content::ContentError::from)?;
-            repo.pins().hold(owner, cid).await.map_err(crate::content::ContentError::from)?;
+            // `TaskContext::output` may have done this.
+            if !repo.pins().is_held(owner, cid).map_err(ContentError::from)? {
+                repo.blocks().sync().await.map_err(ContentError::from)?;
+                repo.pins().hold(owner, cid).await.map_err(ContentError::from)?;
+            }
             self.content.protect(*cid).await?;
             // Now, so that the record is there when the author gets the outcome.
             if announce {
@@ -202,6 +227,13 @@ impl TaskRunner {
                 error,
                 "this kind of task is suspended here: its last attempts have all failed"
             );
+        }
+    }
+
+    /// Releases several owners at once, so that they share syncs.
+    async fn release_all(&self, owners: Vec<String>) {
+        for part in owners.chunks(CONCURRENT_PINS) {
+            join_all(part.iter().map(|owner| self.release(owner))).await;
         }
     }
 
@@ -243,9 +275,8 @@ impl DataPlane for TaskRunner {
             let waiting: BTreeSet<String> = waiting.iter().map(|(task, fence)| attempt_owner(task, fence)).collect();
             match runner.content.repo().pins().holds("task:") {
                 Ok(holds) => {
-                    for (owner, _) in holds.iter().filter(|(owner, _)| !waiting.contains(owner)) {
-                        runner.release(owner).await;
-                    }
+                    let owners = holds.into_iter().map(|(owner, _)| owner);
+                    runner.release_all(owners.filter(|owner| !waiting.contains(owner)).collect()).await;
                 }
                 Err(error) => tracing::warn!(%error, "the holds of earlier attempts cannot be read"),
             }
@@ -253,19 +284,11 @@ impl DataPlane for TaskRunner {
     }
 
     fn start(&self, assignment: Assignment) -> BoxFuture<'static, TaskOutcome> {
-        let runner = self.clone();
-        Box::pin(async move {
-            let (owner, kind) = (attempt_owner(&assignment.task, &assignment.fence), assignment.spec.kind.clone());
-            let ended = runner.attempt(assignment, &owner).await;
-            runner.note_end(&kind, &ended);
-            match ended {
-                Ok(TaskResult { cid, bytes }) => Outcome::Success { result: cid, bytes },
-                Err(error) => {
-                    runner.release(&owner).await;
-                    Outcome::Failure { message: error.to_string(), retryable: error.retryable() }
-                }
-            }
-        })
+        self.outcome(assignment, None)
+    }
+
+    fn start_in(&self, assignment: Assignment, slot: OwnedSemaphorePermit) -> BoxFuture<'static, TaskOutcome> {
+        self.outcome(assignment, Some(slot))
     }
 
     fn prefetch(&self, spec: &TaskSpec) -> BoxFuture<'static, ()> {
@@ -283,14 +306,11 @@ impl DataPlane for TaskRunner {
     fn confirmed(&self, task: TaskId, fence: Fence, result: Option<Cid>) -> BoxFuture<'static, ()> {
         let runner = self.clone();
         Box::pin(async move {
-            if let Some(cid) = result {
-                // Adds the new hold before releasing the old one, so that the output is always protected.
-                if let Err(error) = runner.content.repo().pins().hold(&cluster_owner(&task, &fence), &cid).await {
-                    tracing::warn!(%task, %error, "the hold on an accepted output could not be moved to the cluster");
-                    return;
-                }
+            let (attempt, cluster) = (attempt_owner(&task, &fence), cluster_owner(&task, &fence));
+            let Some(cid) = result else { return runner.release(&attempt).await };
+            if let Err(error) = runner.content.repo().pins().hold_instead(&cluster, &cid, Some(attempt)).await {
+                tracing::warn!(%task, %error, "the hold on an accepted output could not be moved to the cluster");
             }
-            runner.release(&attempt_owner(&task, &fence)).await;
         })
     }
 

@@ -70,6 +70,7 @@ pub struct WordCount;
 
 impl TaskHandler for WordCount {
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
+        let context = context.without_syncs();
         Box::pin(async move {
             let mut counter = WordCounter::new();
             let mut events = std::pin::pin!(context.content.walk(context.input()?));

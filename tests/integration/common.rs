@@ -185,6 +185,29 @@ impl Daemon {
         })
     }
 
+    /// Attaches strace, which delays every sync, or those of `file`, and lists them in `log`, until the daemon dies.
+    pub fn delay_syncs(&self, delay: Duration, file: Option<&Path>, log: &Path) -> Result<Child, String> {
+        let mut tracer = Command::new("strace");
+        let inject = format!("inject=fdatasync:delay_enter={}", delay.as_micros());
+        tracer.args(["-f", "-y", "-e", "trace=fdatasync", "-e", &inject, "-o"]).arg(log);
+        if let Some(file) = file {
+            tracer.arg("-P").arg(file);
+        }
+        tracer.args(["-p", &self.child.id().to_string()]).stderr(Stdio::piped());
+        let mut tracer = tracer.spawn().map_err(|e| e.to_string())?;
+        let mut said = String::new();
+        let mut lines = BufReader::new(tracer.stderr.take().unwrap());
+        while lines.read_line(&mut said).unwrap() > 0 {
+            if said.contains("attached") {
+                // strace ends when it cannot write its output.
+                tracer.stderr = Some(lines.into_inner());
+                return Ok(tracer);
+            }
+        }
+        tracer.wait().unwrap();
+        Err(said)
+    }
+
     /// Sends a signal.
     pub fn signal(&self, signal: rustix::process::Signal) {
         let pid = rustix::process::Pid::from_raw(self.child.id() as i32).expect("a child has a pid");

@@ -10,7 +10,7 @@ use std::{
     fs,
     io::{BufRead, BufReader},
     path::{Path, PathBuf},
-    process::{Child, Command, Output, Stdio},
+    process::{Command, Output, Stdio},
     sync::{
         Mutex,
         atomic::{AtomicBool, Ordering},
@@ -286,25 +286,6 @@ fn killing_masters_loses_no_accepted_task_and_no_term() {
     }
 }
 
-/// Makes every sync of `file` by a running daemon take a minute, until the daemon dies.
-fn stall_syncs(daemon: &Daemon, file: &Path) -> Result<Child, String> {
-    let mut tracer = Command::new("strace");
-    tracer.args(["-f", "-o", "/dev/null", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=60000000"]);
-    tracer.arg("-P").arg(file).args(["-p", &daemon.child.id().to_string()]).stderr(Stdio::piped());
-    let mut tracer = tracer.spawn().map_err(|e| e.to_string())?;
-    let mut said = String::new();
-    let mut lines = BufReader::new(tracer.stderr.take().unwrap());
-    while lines.read_line(&mut said).unwrap() > 0 {
-        if said.contains("attached") {
-            // strace ends when it cannot write its output.
-            tracer.stderr = Some(lines.into_inner());
-            return Ok(tracer);
-        }
-    }
-    tracer.wait().unwrap();
-    Err(said)
-}
-
 /// With a slow disk, the leader's followers store entries that it has only in memory. After a kill and an immediate
 /// restart, it must not reuse their log indexes.
 #[test]
@@ -325,7 +306,11 @@ fn a_leader_killed_during_a_log_sync_reuses_no_log_index() {
     assert_eq!(status["leader"], first.peer.as_str());
 
     let wals = files(&first.repo.join("raft/cluster")).into_iter().find(|f| f.extension().is_some_and(|e| e == "wal"));
-    let mut tracer = match stall_syncs(&first, &wals.expect("a master has a log")) {
+    let mut tracer = match first.delay_syncs(
+        Duration::from_secs(60),
+        Some(&wals.expect("a master has a log")),
+        Path::new("/dev/null"),
+    ) {
         Ok(tracer) => tracer,
         Err(why) => return loudly(&format!("LEFT OUT: no sync can be stalled on this machine: {why}")),
     };

@@ -32,3 +32,4 @@ mod rpc;
 mod several;
 mod steering;
 mod swarm;
+mod syncs;

@@ -31,6 +31,8 @@ use super::{
 
 /// Pins that are copied at once, so that small ones share their syncs.
 const PARALLEL: usize = 64;
+/// Copies that are dropped at once, for the same reason.
+const PARALLEL_DROPS: usize = 256;
 /// With fewer missing pins each copy is reported at once.
 const FEW: usize = 8;
 /// With more, a member copies for this many times as long as reading its groups took, up to [`MAX_REST`], before it reads
@@ -214,14 +216,16 @@ struct Copies {
 impl Copies {
     /// Records the copies that have ended, and starts those that are due.
     async fn advance(&mut self, ctx: &Ctx, replicas: &mut Replicas) {
+        let mut unwanted = Vec::new();
         for (pin, result) in self.ended.drain(..) {
             if let Err(reason) = &result {
                 tracing::debug!(%pin, reason, "a pin could not be copied yet");
             }
             if replicas.done(&pin, result, now_ms(), random::fraction()) {
-                ctx.data.drop_copy(owner(&pin)).await;
+                unwanted.push(pin);
             }
         }
+        drop_copies(ctx, &mut unwanted).await;
         for (pin, Root { cid, source }) in replicas.due(self.running.len(), now_ms()) {
             if let Some(source) = source {
                 ctx.data.hint(cid, source);
@@ -360,14 +364,17 @@ async fn follow(
     }
     let wanted: BTreeSet<Group> = held.groups.iter().map(|held| held.group).collect();
     let had: BTreeSet<Group> = replicas.groups.keys().chain(&held.covered).copied().collect();
+    let mut unwanted = Vec::new();
     for group in had.difference(&wanted) {
         replicas.groups.remove(group);
         replicas.orphans.remove(group);
         replicas.missing_in(*group).iter().for_each(|pin| replicas.remove(pin));
-        for pin in kept(ctx, *group).await {
-            ctx.data.drop_copy(owner(&pin)).await;
+        unwanted.extend(kept(ctx, *group).await);
+        if unwanted.len() >= PARALLEL_DROPS {
+            drop_copies(ctx, &mut unwanted).await;
         }
     }
+    drop_copies(ctx, &mut unwanted).await;
     let changed = |held: &GroupVersion| replicas.groups.get(&held.group) != Some(&held.version);
     let (mut unread, mut at_once) = (held.groups.into_iter().filter(changed).collect::<Vec<_>>().into_iter(), 1);
     while unread.len() > 0 {
@@ -378,19 +385,27 @@ async fn follow(
         // A read takes a pin from the stored copies or the missing ones: none may leave the latter meanwhile.
         let read = copies.during(join_all(reads)).await;
         at_once = if began.elapsed() < QUICK { MAX_READS.min(2 * at_once) } else { at_once.div_ceil(2) };
-        for read in read {
+        let applied = read.into_iter().try_for_each(|read| {
             let (group, version, GroupChanges { added, removed }) = read?;
-            for pin in removed {
-                replicas.remove(&pin);
-                ctx.data.drop_copy(owner(&pin)).await;
-            }
+            removed.iter().for_each(|pin| replicas.remove(pin));
+            unwanted.extend(removed);
             added.into_iter().for_each(|(pin, root)| replicas.add(pin, root));
             replicas.groups.insert(group, version);
             replicas.orphans.remove(&group);
-        }
+            Ok::<_, ClusterError>(())
+        });
+        drop_copies(ctx, &mut unwanted).await;
+        applied?;
         copies.advance(ctx, replicas).await;
     }
     Ok(())
+}
+
+/// Drops the copies of these pins, and empties the list.
+async fn drop_copies(ctx: &Ctx, pins: &mut Vec<PinId>) {
+    for part in std::mem::take(pins).chunks(PARALLEL_DROPS) {
+        join_all(part.iter().map(|pin| ctx.data.drop_copy(owner(pin)))).await;
+    }
 }
 
 /// How the pins of a group differ from this member's copies, complete or missing.

@@ -42,16 +42,19 @@ pub async fn put(State(node): State<Node>, params: Params, mut form: Form) -> Re
     let text = params.cid_text()?;
     let pin = params.flag("pin")?.unwrap_or(false);
     let content = content(&node, &params)?;
-    let mut lines = Vec::new();
+    let _adding = content.repo().blocks().adding();
+    let (mut cids, mut lines) = (Vec::new(), Vec::new());
     while let Some(part) = form.next_part().await? {
         let data = part.bytes().await?;
         let size = data.len() as u64;
-        let cid = content.block_put(data, format, pin).await?;
+        let cid = content.store_block(data, format).await?;
+        cids.push(cid);
         lines.push(Ok(reply::line(&BlockReply { key: text.of(&cid), size })));
     }
     if lines.is_empty() {
         return Err(form::missing("data"));
     }
+    content.commit_blocks(&cids, pin).await?;
     reply::stream(StreamType::Lines, params.trailers, stream::iter(lines)).await
 }
 

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     base::{Codec, Hash},
-    content::{DagStats, ExportOptions},
+    content::{CONCURRENT_PINS, DagStats, ExportOptions},
     dag::{
         DagPath,
         cids::CidText,
@@ -85,7 +85,7 @@ async fn import(State(node): State<Node>, params: Params, mut form: Form) -> Res
     let stats = ImportStats { block_count: stats.blocks, block_bytes_count: stats.bytes };
     let (roots, adding) = import.finish().await?;
     let stats_event = params.flag("stats")?.unwrap_or(false).then_some(ImportEvent { stats: Some(stats), root: None });
-    let roots = stream::iter(roots).filter_map(move |root| {
+    let roots = stream::iter(roots).map(move |root| {
         let content = content.clone();
         async move {
             if !pin {
@@ -97,6 +97,7 @@ async fn import(State(node): State<Node>, params: Params, mut form: Form) -> Res
             Some(ImportEvent { root: Some(root), stats: None })
         }
     });
+    let roots = roots.buffered(CONCURRENT_PINS).filter_map(std::future::ready);
     let lines = roots.chain(stream::iter(stats_event)).map(move |event| {
         // Protects the blocks from garbage collection until the last root is pinned.
         let _adding = &adding;

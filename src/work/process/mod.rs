@@ -156,7 +156,7 @@ impl ProcessHandler {
 
 impl TaskHandler for ProcessHandler {
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
-        Box::pin(self.clone().attempt(context))
+        Box::pin(self.clone().attempt(context.without_syncs()))
     }
 
     fn reads_whole_input(&self) -> bool {
@@ -205,7 +205,7 @@ fn printable(text: &str) -> String {
 
 /// Adds the content of the output folder.
 async fn add_output(folder: &Folder, context: &TaskContext) -> Result<TaskResult, WorkError> {
-    let options = AddOptions { pin: false, hidden: true, hold: Some(context.owner.clone()), ..AddOptions::default() };
+    let options = AddOptions { pin: false, hidden: true, hold: context.owner.clone(), ..AddOptions::default() };
     let path = folder.output();
     // Offline, because the runner announces the result.
     let added = context.content.offline().add_path(&path, true, options).boxed().await?;
