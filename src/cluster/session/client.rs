@@ -27,7 +27,7 @@ use crate::{
 
 use super::{
     outbox::{Outbox, PendingOutcome},
-    runner::{Runner, boot_ms},
+    runner::{Runner, STALL_LIMIT, boot_ms},
     server,
     wire::{BEAT_MS, MAX_FRAME_BYTES, PROTOCOL, ToLeader, ToWorker},
 };
@@ -50,18 +50,18 @@ const STOP_GRACE: Duration = Duration::from_millis(100);
 /// Keeps a session with the leader until the node stops: on workers, and on masters, which run tasks if no worker can.
 pub async fn run(ctx: Arc<Ctx>) {
     let kv = ctx.repo.state().clone();
-    run_on(ctx, kv).await;
+    run_on(ctx, kv, STALL_LIMIT).await;
 }
 
-/// As [`run`], with the outbox in `kv`.
-pub(in crate::cluster) async fn run_on(ctx: Arc<Ctx>, kv: Arc<dyn Kv>) {
+/// As [`run`], with the outbox in `kv`, and another limit for its writes.
+pub(in crate::cluster) async fn run_on(ctx: Arc<Ctx>, kv: Arc<dyn Kv>, stall_limit: Duration) {
     let _returned = ctx.tasks_returned.drop_guard_ref();
     if ctx.master.is_some() && ctx.data.capacity() == 0 {
         return;
     }
     let outbox = open_outbox(&ctx, kv).await;
     let (mut runner, mut ends) = Runner::new(ctx.data.clone(), outbox, ctx.tasks.clone(), ctx.metrics.clone());
-    runner.set_capacity(capacity(&ctx));
+    runner.set_limits(capacity(&ctx), stall_limit);
     let overdue = ctx.stopping.cancelled().then(|()| tokio::time::sleep(STOP_GRACE));
     tokio::select! {
         () = keep_session(&ctx, &mut runner, &mut ends) => {}
@@ -70,6 +70,11 @@ pub(in crate::cluster) async fn run_on(ctx: Arc<Ctx>, kv: Arc<dyn Kv>) {
     for (task, fence) in runner.list() {
         runner.cancel(task, fence);
     }
+    futures::join!(runner.flush(), tell_stopping(&ctx));
+}
+
+/// Lets the leader assign this node's tasks again at once.
+async fn tell_stopping(ctx: &Arc<Ctx>) {
     let told = match ctx.leader() {
         Some(leader) if leader == ctx.peer => ctx.call_any_master(RpcRequest::Stopping, OPEN_LIMIT).await,
         Some(leader) => ctx.call(leader, RpcRequest::Stopping, OPEN_LIMIT).await,
@@ -84,6 +89,10 @@ pub(in crate::cluster) async fn run_on(ctx: Arc<Ctx>, kv: Arc<dyn Kv>) {
 async fn keep_session(ctx: &Arc<Ctx>, runner: &mut Runner, ends: &mut mpsc::Receiver<PendingOutcome>) {
     let (mut failures, mut hint, mut elections) = (0u32, None, ctx.elections());
     while !ctx.stopping.is_cancelled() {
+        if runner.disk_hangs() {
+            ctx.stopping.run_until_cancelled(pause(runner, ends, CHECK)).await;
+            continue;
+        }
         let (mut progress, mut refused) = (false, false);
         for peer in leaders(ctx, hint.take()) {
             match attempt(ctx, peer, &mut elections, runner, ends).await {
@@ -152,17 +161,10 @@ async fn pause(runner: &mut Runner, ends: &mut mpsc::Receiver<PendingOutcome>, w
         tokio::select! {
             () = &mut pause => return,
             _ = check.tick() => runner.tick(),
-            // The next session sends the outcome.
-            Some(ended) = ends.recv() => drop(store_outcome(runner, ended)),
+            // The next session sends the outcomes.
+            _ = runner.advance(ends) => {}
         }
     }
-}
-
-/// Puts the outcome of an attempt into the outbox and returns the message for the leader.
-fn store_outcome(runner: &mut Runner, ended: PendingOutcome) -> Option<ToLeader> {
-    let task = ended.task;
-    let taken = runner.ended(ended);
-    taken.inspect_err(|e| tracing::error!(%task, "an outcome is lost; its lease will run out: {e}")).ok()
 }
 
 /// How many tasks this member runs at once. Half of a master's capacity is left to the cluster's log.
@@ -212,7 +214,7 @@ async fn open(
             }
             _ = elections.successor(peer) => return Ok(None),
             _ = check.tick() => runner.tick(),
-            Some(ended) = ends.recv() => drop(store_outcome(runner, ended)),
+            _ = runner.advance(ends) => {}
         }
     }
 }
@@ -306,6 +308,10 @@ async fn serve(
             _ = &mut successor => return,
             _ = check.tick() => {
                 runner.tick();
+                if runner.disk_hangs() {
+                    tracing::error!("a write has hung for a minute, so this node's tasks run elsewhere: check the disk");
+                    return;
+                }
                 if boot_ms().saturating_sub(last_ack) > ACK_TIMEOUT_MS {
                     tracing::info!("the master does not respond; connecting to another one");
                     return;
@@ -336,11 +342,7 @@ async fn serve(
                     ToWorker::Assign { .. } if ctx.stopping.is_cancelled() => {}
                     ToWorker::Assign { task, fence, spec } => runner.assign(task, fence, *spec),
                     ToWorker::Cancel { task, fence } => runner.cancel(task, fence),
-                    ToWorker::CompleteAck { seq, verdict } => {
-                        if let Err(e) = runner.decided(seq, verdict).await {
-                            tracing::debug!("the leader's decision on an outcome is saved later: {e}");
-                        }
-                    }
+                    ToWorker::CompleteAck { seq, verdict } => runner.settle(seq, verdict),
                     ToWorker::Masters { masters } => update_masters(ctx, masters),
                     ToWorker::HoldsQuery { query, cid } => {
                         let (held, up) = (ctx.data.holds(cid), up.clone());
@@ -357,7 +359,7 @@ async fn serve(
                     ToWorker::Welcome { .. } | ToWorker::Refused(_) => return,
                 }
             }
-            Some(ended) = ends.recv() => outgoing.extend(store_outcome(runner, ended)),
+            messages = runner.advance(ends) => outgoing.extend(messages),
             // Reserve before removing from the queue, so that no message is lost with the session.
             permit = up.reserve(), if !outgoing.is_empty() => {
                 let Ok(permit) = permit else { return };

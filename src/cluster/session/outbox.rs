@@ -5,9 +5,11 @@
 //!
 //! An accepted output stays pinned as long as the cluster has its task. When the task should have been deleted, the
 //! outcome is sent again: the response is accepted if the task still exists, and stale if the output may be unpinned.
+//!
+//! Changes are staged in memory and written together, so that another thread can wait for the disk.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     ops::Bound,
     sync::Arc,
 };
@@ -18,7 +20,7 @@ use crate::{
     base::{HasKind, cbor},
     cluster::{
         error::ClusterError,
-        model::{Fence, Outcome, TaskId},
+        model::{Fence, Outcome, TaskId, task::MAX_MESSAGE_BYTES},
         state::TASK_KEPT_MS,
     },
     store::{Batch, Durability, Kv, StoreError},
@@ -59,7 +61,7 @@ impl PendingOutcome {
         PendingOutcome { task, fence, outcome, known_ms: not_after_ms.saturating_add(TASK_KEPT_MS + LATE_MS) }
     }
 
-    fn has_output(&self) -> bool {
+    pub(super) fn has_output(&self) -> bool {
         matches!(self.outcome, Outcome::Success { result: Some(_), .. })
     }
 
@@ -69,6 +71,9 @@ impl PendingOutcome {
     }
 }
 
+/// Changed rows by table and key; `None` removes one.
+type Changes = BTreeMap<(&'static str, Vec<u8>), Option<Vec<u8>>>;
+
 /// The outbox.
 pub struct Outbox {
     kv: Arc<dyn Kv>,
@@ -76,12 +81,40 @@ pub struct Outbox {
     /// Accepted outcomes that were sent again.
     again: BTreeMap<u64, PendingOutcome>,
     next: u64,
-    /// Pending outcomes that are not saved.
+    /// Pending outcomes without an output that have no row.
     unsaved: BTreeSet<u64>,
-    /// Writes that failed and are retried, the oldest first.
-    failed_writes: VecDeque<Batch>,
-    /// The value of `next` at the last call of [`Outbox::keep_overdue`].
+    /// Pending outcomes with an output whose rows are not durable yet; they are not sent.
+    withheld: BTreeSet<u64>,
+    /// The changes for the next write.
+    changes: Changes,
+    /// Rows of accepted outcomes whose removal is not durable yet.
+    removed: BTreeSet<Vec<u8>>,
+    /// The value of `next` at the last call of [`Outbox::stage_overdue`].
     last_next: u64,
+}
+
+/// Changes of the outbox on their way to the disk.
+pub(super) struct OutboxWrite {
+    kv: Arc<dyn Kv>,
+    changes: Changes,
+    /// The withheld outcomes among them.
+    outputs: BTreeSet<u64>,
+    error: Option<ClusterError>,
+}
+
+impl OutboxWrite {
+    /// Makes the changes durable; blocks.
+    pub(super) fn commit(mut self) -> Self {
+        let mut batch = Batch::new();
+        for ((table, key), value) in &self.changes {
+            match value {
+                Some(value) => batch.put(table, key.clone(), value.clone()),
+                None => batch.delete(table, key.clone()),
+            }
+        }
+        self.error = self.kv.commit(batch, Durability::Immediate).err().map(storage);
+        self
+    }
 }
 
 fn storage(e: StoreError) -> ClusterError {
@@ -101,52 +134,125 @@ impl Outbox {
             }
         }
         let next = waiting.keys().next_back().map_or(0, |last| last + 1);
-        let (again, unsaved, failed_writes) = Default::default();
-        Ok(Outbox { kv, waiting, again, next, unsaved, failed_writes, last_next: next })
+        let (again, unsaved, withheld, changes, removed) = Default::default();
+        Ok(Outbox { kv, waiting, again, next, unsaved, withheld, changes, removed, last_next: next })
+    }
+
+    /// Adds an outcome and returns its sequence number. One with an output is withheld until the next write ends.
+    pub(super) fn stage(&mut self, entry: PendingOutcome) -> u64 {
+        let (seq, has_output) = (self.next, entry.has_output());
+        self.waiting.insert(seq, entry);
+        self.next += 1;
+        if has_output {
+            self.withheld.insert(seq);
+            self.stage_row(seq);
+        } else {
+            self.unsaved.insert(seq);
+        }
+        seq
+    }
+
+    fn stage_row(&mut self, seq: u64) {
+        self.changes.insert((TABLE, seq.to_be_bytes().into()), self.waiting.get(&seq).map(cbor::to_vec));
+    }
+
+    /// Adds the outcomes that were already pending at the last call to the next write.
+    pub(super) fn stage_overdue(&mut self) {
+        let recent = self.unsaved.split_off(&self.last_next);
+        std::mem::replace(&mut self.unsaved, recent).into_iter().for_each(|seq| self.stage_row(seq));
+        self.last_next = self.next;
+    }
+
+    /// Removes a decided outcome; an accepted output is recorded to be sent again later. The write can wait, because
+    /// sending an outcome twice is harmless.
+    pub(super) fn stage_decision(&mut self, seq: u64, accepted: bool, now_ms: u64) {
+        let entry = if let Some(entry) = self.again.remove(&seq) {
+            self.changes.insert((ACCEPTED, entry.accepted_key()), None);
+            self.removed.insert(entry.accepted_key());
+            entry
+        } else if let Some(entry) = self.waiting.remove(&seq) {
+            if !self.unsaved.remove(&seq) {
+                self.stage_row(seq);
+            }
+            entry
+        } else {
+            return;
+        };
+        if accepted && entry.has_output() {
+            let known_ms = entry.known_ms.max(now_ms.saturating_add(RESEND_MS));
+            let entry = PendingOutcome { known_ms, ..entry };
+            self.changes.insert((ACCEPTED, entry.accepted_key()), Some(cbor::to_vec(&entry)));
+        }
+    }
+
+    /// Makes the next write reach the disk, by removing a row that never exists.
+    pub(super) fn stage_probe(&mut self) {
+        self.changes.insert((TABLE, b"probe".into()), None);
+    }
+
+    /// Whether an outcome waits for a write before it can be sent.
+    pub(super) fn withholds(&self) -> bool {
+        !self.withheld.is_empty()
+    }
+
+    /// Takes the staged changes, if any. Pass them to [`Outbox::end_write`] before taking the next.
+    pub(super) fn begin_write(&mut self) -> Option<OutboxWrite> {
+        let changes = Some(std::mem::take(&mut self.changes)).filter(|changes| !changes.is_empty())?;
+        Some(OutboxWrite { kv: self.kv.clone(), changes, outputs: self.withheld.clone(), error: None })
+    }
+
+    /// Returns the outcomes that are no longer withheld, and the write's error. After an error they have become
+    /// failures that another worker may retry, and the next write repeats the changes.
+    pub(super) fn end_write(&mut self, write: OutboxWrite) -> (BTreeSet<u64>, Result<(), ClusterError>) {
+        let OutboxWrite { changes, outputs, error, .. } = write;
+        self.withheld.retain(|seq| !outputs.contains(seq));
+        let Some(error) = error else {
+            self.removed.retain(|key| !changes.contains_key(&(ACCEPTED, key.clone())));
+            return (outputs, Ok(()));
+        };
+        for (row, value) in changes {
+            self.changes.entry(row).or_insert(value);
+        }
+        for seq in &outputs {
+            let Some(PendingOutcome { task, fence, outcome, .. }) = self.waiting.get_mut(seq) else { continue };
+            tracing::error!(%task, %fence, "the output of an attempt cannot be saved and is dropped: {error}");
+            let message = format!("the result could not be saved: {error}");
+            *outcome = shorten(Outcome::Failure { message, retryable: true });
+            self.stage_row(*seq);
+        }
+        (outputs, Err(error))
+    }
+
+    /// Writes the staged changes on this thread.
+    pub(super) fn write_now(&mut self) -> Result<(), ClusterError> {
+        self.begin_write().map_or(Ok(()), |write| self.end_write(write.commit()).1)
     }
 
     /// Adds an outcome and returns its sequence number. One with an output is saved first, and not added if that fails.
     pub fn put(&mut self, entry: PendingOutcome) -> Result<u64, ClusterError> {
-        let seq = self.next;
-        let has_output = entry.has_output();
-        self.waiting.insert(seq, entry);
-        self.next += 1;
-        if has_output {
-            if let Err(e) = self.keep(&[seq]) {
-                self.waiting.remove(&seq);
-                return Err(e);
-            }
-        } else {
-            self.unsaved.insert(seq);
+        let seq = self.stage(entry);
+        if self.withholds() {
+            self.write_now().inspect_err(|_| self.stage_decision(seq, false, 0))?;
         }
         Ok(seq)
     }
 
     /// Saves outcomes that were already pending at the last call, and retries writes that failed.
     pub fn keep_overdue(&mut self) -> Result<(), ClusterError> {
-        while let Some(batch) = self.failed_writes.front() {
-            self.kv.commit(batch.clone(), Durability::Lazy).map_err(storage)?;
-            self.failed_writes.pop_front();
-        }
-        let overdue: Vec<u64> = self.unsaved.range(..self.last_next).copied().collect();
-        self.last_next = self.next;
-        if overdue.is_empty() { Ok(()) } else { self.keep(&overdue) }
+        self.stage_overdue();
+        self.write_now()
     }
 
-    fn keep(&mut self, seqs: &[u64]) -> Result<(), ClusterError> {
-        let mut batch = Batch::new();
-        for (seq, entry) in seqs.iter().filter_map(|seq| self.waiting.get_key_value(seq)) {
-            batch.put(TABLE, seq.to_be_bytes(), cbor::to_vec(entry));
-        }
-        self.kv.commit(batch, Durability::Immediate).map_err(storage)?;
-        self.unsaved.retain(|seq| !seqs.contains(seq));
-        Ok(())
+    /// Removes a decided outcome, durably; [`Outbox::keep_overdue`] retries that after an error.
+    pub fn decided(&mut self, seq: u64, accepted: bool, now_ms: u64) -> Result<(), ClusterError> {
+        self.stage_decision(seq, accepted, now_ms);
+        self.write_now()
     }
 
     /// Returns accepted outcomes to send again, whose tasks should have been deleted by `now_ms`. The next ones follow
-    /// when these are decided.
+    /// when these are decided, and that is saved.
     pub fn tell_again(&mut self, now_ms: u64) -> Result<Vec<(u64, PendingOutcome)>, ClusterError> {
-        if !self.again.is_empty() {
+        if !self.again.is_empty() || !self.removed.is_empty() {
             return Ok(Vec::new());
         }
         let until = now_ms.to_be_bytes();
@@ -160,38 +266,10 @@ impl Outbox {
         Ok(self.again.iter().map(|(seq, entry)| (*seq, entry.clone())).collect())
     }
 
-    /// Removes a decided outcome; an accepted output is recorded to be sent again later. The write is lazy, because
-    /// sending an outcome twice is harmless, and [`Outbox::keep_overdue`] retries it after an error.
-    pub fn decided(&mut self, seq: u64, accepted: bool, now_ms: u64) -> Result<(), ClusterError> {
-        let mut batch = Batch::new();
-        let entry = if let Some(entry) = self.again.remove(&seq) {
-            batch.delete(ACCEPTED, entry.accepted_key());
-            entry
-        } else if let Some(entry) = self.waiting.remove(&seq) {
-            if !self.unsaved.remove(&seq) {
-                batch.delete(TABLE, seq.to_be_bytes());
-            }
-            entry
-        } else {
-            return Ok(());
-        };
-        if accepted && entry.has_output() {
-            let known_ms = entry.known_ms.max(now_ms.saturating_add(RESEND_MS));
-            let entry = PendingOutcome { known_ms, ..entry };
-            batch.put(ACCEPTED, entry.accepted_key(), cbor::to_vec(&entry));
-        }
-        if batch.is_empty() {
-            return Ok(());
-        }
-        self.kv.commit(batch.clone(), Durability::Lazy).map_err(|e| {
-            self.failed_writes.push_back(batch);
-            storage(e)
-        })
-    }
-
     /// Whether too many outcomes wait for a leader or for the disk to take new tasks.
     pub fn is_full(&self) -> bool {
-        self.waiting.len() >= MAX_WAITING || self.failed_writes.len() >= MAX_WAITING
+        // An outcome changes at most two rows.
+        self.waiting.len() >= MAX_WAITING || self.changes.len() > 2 * MAX_WAITING
     }
 
     /// An undecided outcome by its sequence number.
@@ -201,7 +279,8 @@ impl Outbox {
 
     /// All outcomes that a new session has to send.
     pub fn untold(&self) -> impl Iterator<Item = (u64, &PendingOutcome)> {
-        self.waiting.iter().chain(&self.again).map(|(seq, entry)| (*seq, entry))
+        let all = self.waiting.iter().chain(&self.again).map(|(seq, entry)| (*seq, entry));
+        all.filter(|(seq, _)| !self.withheld.contains(seq))
     }
 
     /// The attempts whose outputs may still be pinned: undecided and accepted ones.
@@ -232,6 +311,14 @@ impl Outbox {
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
+}
+
+/// Truncates the message of a failure to the length that the log accepts.
+pub(super) fn shorten(mut outcome: Outcome) -> Outcome {
+    if let Outcome::Failure { message, .. } = &mut outcome {
+        message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES));
+    }
+    outcome
 }
 
 // Names of 0.1.0.

@@ -1,13 +1,25 @@
 //! The attempts that run on a worker, the lease guard that stops them, and their outcomes until the leader has them.
+//!
+//! The session's loop must never wait for the disk: a slow sync would delay its heartbeats, and cost every attempt its
+//! lease.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use tokio::sync::{Semaphore, mpsc};
+use futures::future::OptionFuture;
+use tokio::{
+    sync::{Semaphore, mpsc},
+    task::{JoinError, JoinHandle},
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    base::{Tasks, alongside, time},
+    base::{Tasks, alongside, spawn_blocking, time},
     cluster::{
+        BoxFuture,
         error::ClusterError,
         metrics::ClusterMetrics,
         model::{Fence, Outcome, TaskId, TaskSpec},
@@ -20,9 +32,14 @@ use crate::{
 };
 
 use super::{
-    outbox::{Outbox, PendingOutcome},
+    outbox::{Outbox, OutboxWrite, PendingOutcome, shorten},
     wire::{MAX_RUNNING, ToLeader, Verdict},
 };
+
+/// When a write takes longer, the worker ends its session, so that its attempts lose their leases.
+pub(super) const STALL_LIMIT: Duration = Duration::from_secs(60);
+/// While attempts run, the outbox is written at least this often within that limit: they may hang on the same disk.
+const PROBES: u32 = 6;
 
 /// Milliseconds since boot, suspend included.
 pub fn boot_ms() -> u64 {
@@ -45,6 +62,16 @@ pub struct Runner {
     /// The number of slots; further attempts wait.
     capacity: usize,
     outbox: Outbox,
+    /// The write of the outbox that is in progress.
+    writing: Option<JoinHandle<OutboxWrite>>,
+    /// When the last write began.
+    write_began: Instant,
+    stall_limit: Duration,
+    /// Outcomes whose verdicts the data plane is applying.
+    settling: BTreeSet<u64>,
+    /// The two ends of a channel that carries each of them when that is done.
+    applied: mpsc::Sender<(u64, Verdict)>,
+    settled: mpsc::Receiver<(u64, Verdict)>,
     ended: mpsc::Sender<PendingOutcome>,
     guard: LeaseGuard,
     /// Whether the last write of the outbox failed.
@@ -62,11 +89,34 @@ impl Runner {
         let (ended, ends) = mpsc::channel(MAX_RUNNING);
         let guard = LeaseGuard::new(boot_ms());
         let (slots, capacity, running) = (Arc::new(Semaphore::new(MAX_RUNNING)), MAX_RUNNING, HashMap::new());
-        (Runner { data, tasks, counts, running, slots, capacity, outbox, ended, guard, failing: false }, ends)
+        let (writing, settling, failing) = Default::default();
+        let (applied, settled) = mpsc::channel(MAX_RUNNING);
+        (
+            Runner {
+                data,
+                tasks,
+                counts,
+                running,
+                slots,
+                capacity,
+                outbox,
+                writing,
+                write_began: time::now(),
+                stall_limit: STALL_LIMIT,
+                settling,
+                applied,
+                settled,
+                ended,
+                guard,
+                failing,
+            },
+            ends,
+        )
     }
 
-    /// Sets how many attempts run at once; call it before the first.
-    pub(super) fn set_capacity(&mut self, capacity: u32) {
+    /// Sets how many attempts run at once, and how long a write may take; call it before the first attempt.
+    pub(super) fn set_limits(&mut self, capacity: u32, stall_limit: Duration) {
+        self.stall_limit = stall_limit;
         self.capacity = capacity as usize;
         self.slots = Arc::new(Semaphore::new(self.capacity));
     }
@@ -107,11 +157,12 @@ impl Runner {
         self.counts.running(self.running.len().min(self.capacity));
         let (data, slots, ended) = (self.data.clone(), self.slots.clone(), self.ended.clone());
         let attempt = async move {
-            let slot = tokio::time::timeout(RETURN_AFTER, assignment.cancel.run_until_cancelled(slots.acquire())).await;
+            let slot =
+                tokio::time::timeout(RETURN_AFTER, assignment.cancel.run_until_cancelled(slots.acquire_owned())).await;
             match slot {
-                Ok(Some(_slot)) => {
+                Ok(Some(Ok(slot))) => {
                     tracing::debug!(%task, %fence, "attempt starts");
-                    data.start(assignment).await
+                    data.start_in(assignment, slot).await
                 }
                 _ => Outcome::Failure { message: RETURNED.into(), retryable: true },
             }
@@ -136,22 +187,41 @@ impl Runner {
         self.running.is_empty() && self.outbox.is_empty()
     }
 
-    /// To be called a few times a second: cancels all attempts when their leases may have expired, and saves outcomes
-    /// that wait.
+    /// Cancels all attempts when their leases may have expired, and saves outcomes that wait; blocks meanwhile.
     pub fn look(&mut self) -> Result<(), ClusterError> {
         self.stop_untrusted();
         self.outbox.keep_overdue()
     }
 
-    /// Calls [`Runner::look`] and logs an error of the disk once; the next call retries.
-    pub fn tick(&mut self) {
-        let looked = self.look();
-        match &looked {
+    /// To be called a few times a second: cancels all attempts when their leases may have expired, and begins to save
+    /// outcomes that wait.
+    pub(super) fn tick(&mut self) {
+        self.stop_untrusted();
+        self.outbox.stage_overdue();
+        let awaits_disk = !self.running.is_empty() || !self.settling.is_empty();
+        if awaits_disk && self.since_write() > self.stall_limit / PROBES {
+            self.outbox.stage_probe();
+        }
+        self.begin_write();
+    }
+
+    /// Whether a write has exceeded the limit, and is still in progress.
+    pub(super) fn disk_hangs(&self) -> bool {
+        self.writing.as_ref().is_some_and(|writing| !writing.is_finished()) && self.since_write() > self.stall_limit
+    }
+
+    fn since_write(&self) -> Duration {
+        time::now().saturating_duration_since(self.write_began)
+    }
+
+    /// Logs an error of the disk once.
+    fn log_write(&mut self, written: Result<(), ClusterError>) {
+        match &written {
             Err(e) if !self.failing => tracing::error!("outcomes cannot be saved, which is retried: {e}"),
             Ok(()) if self.failing => tracing::info!("outcomes can be saved again"),
             _ => {}
         }
-        self.failing = looked.is_err();
+        self.failing = written.is_err();
     }
 
     fn stop_untrusted(&mut self) {
@@ -168,24 +238,87 @@ impl Runner {
         }
     }
 
-    /// Puts the outcome of an attempt into the outbox and returns the message for the leader. If an output cannot be
-    /// saved, the outcome becomes a failure that another worker may retry.
-    pub fn ended(&mut self, mut ended: PendingOutcome) -> Result<ToLeader, ClusterError> {
+    /// Waits until an attempt ends, a write of the outbox ends, or a verdict is applied, and returns the messages for
+    /// the leader that this has made. Never blocks on the disk, and may be cancelled.
+    pub(super) async fn advance(&mut self, ends: &mut mpsc::Receiver<PendingOutcome>) -> Vec<ToLeader> {
+        let sendable = tokio::select! {
+            biased;
+            Some((seq, verdict)) = self.settled.recv() => {
+                self.settling.remove(&seq);
+                self.outbox.stage_decision(seq, verdict == Verdict::Accepted, time::unix_ms());
+                BTreeSet::new()
+            }
+            Some(written) = OptionFuture::from(self.writing.as_mut()) => self.end_write(written),
+            Some(ended) = ends.recv() => {
+                let has_output = ended.has_output();
+                let seq = self.stage(ended);
+                if has_output { BTreeSet::new() } else { [seq].into() }
+            }
+        };
+        if self.outbox.withholds() {
+            self.begin_write();
+        }
+        sendable.into_iter().filter_map(|seq| self.message(seq)).collect()
+    }
+
+    fn stage(&mut self, mut ended: PendingOutcome) -> u64 {
         if self.running.get(&ended.task).is_some_and(|r| r.fence == ended.fence) {
             self.running.remove(&ended.task);
             self.counts.running(self.running.len().min(self.capacity));
         }
         ended.outcome = shorten(ended.outcome);
-        let seq = match self.outbox.put(ended.clone()) {
-            Ok(seq) => seq,
-            Err(e) => {
-                tracing::error!(task = %ended.task, fence = %ended.fence, "the output of an attempt cannot be saved and is dropped: {e}");
-                let message = format!("the result could not be saved: {e}");
-                ended.outcome = shorten(Outcome::Failure { message, retryable: true });
-                self.outbox.put(ended.clone())?
+        self.outbox.stage(ended)
+    }
+
+    fn message(&self, seq: u64) -> Option<ToLeader> {
+        self.outbox.get(seq).map(|ended| complete(seq, ended.clone()))
+    }
+
+    /// Hands the outbox's changes to another thread, unless it is still writing.
+    fn begin_write(&mut self) {
+        if self.writing.is_none()
+            && let Some(write) = self.outbox.begin_write()
+        {
+            self.write_began = time::now();
+            self.writing = Some(spawn_blocking(move || write.commit()));
+        }
+    }
+
+    /// Returns the outcomes that may be sent now.
+    fn end_write(&mut self, written: Result<OutboxWrite, JoinError>) -> BTreeSet<u64> {
+        self.writing = None;
+        match written {
+            Ok(write) => {
+                let (sendable, written) = self.outbox.end_write(write);
+                self.log_write(written);
+                sendable
             }
-        };
-        Ok(complete(seq, ended))
+            Err(e) if e.is_panic() => std::panic::resume_unwind(e.into_panic()),
+            // The runtime is stopping.
+            Err(_) => BTreeSet::new(),
+        }
+    }
+
+    /// Saves all changes of the outbox, before the node stops.
+    pub(super) async fn flush(&mut self) {
+        // The write in progress, and one for the changes made since it began.
+        for _ in 0..2 {
+            self.begin_write();
+            let Some(writing) = &mut self.writing else { return };
+            let written = writing.await;
+            self.end_write(written);
+        }
+    }
+
+    /// Puts the outcome of an attempt into the outbox and returns the message for the leader; blocks while an output is
+    /// saved. If that fails, the outcome becomes a failure that another worker may retry.
+    pub fn ended(&mut self, ended: PendingOutcome) -> Result<ToLeader, ClusterError> {
+        let seq = self.stage(ended.clone());
+        if self.outbox.withholds() {
+            let written = self.outbox.write_now();
+            self.log_write(written);
+        }
+        Ok(self.message(seq).unwrap_or_else(|| complete(seq, ended)))
     }
 
     /// All undelivered outcomes, which each new session sends again.
@@ -199,37 +332,43 @@ impl Runner {
         Ok(again.into_iter().map(|(seq, w)| complete(seq, w)).collect())
     }
 
-    /// Handles the leader's decision on an outcome: first in the data plane, then in the outbox, so that a crash in
-    /// between repeats it.
-    pub async fn decided(&mut self, seq: u64, verdict: Verdict) -> Result<(), ClusterError> {
-        let Some(PendingOutcome { task, fence, outcome, .. }) = self.outbox.get(seq).cloned() else { return Ok(()) };
-        match (verdict, outcome) {
-            (Verdict::Accepted, Outcome::Success { result, .. }) => self.data.confirmed(task, fence, result).await,
-            (Verdict::Accepted, Outcome::Failure { .. }) | (Verdict::Stale, _) => {
-                if verdict == Verdict::Stale {
-                    tracing::debug!(%task, %fence, "the outcome came too late, or its task was deleted");
-                }
-                self.data.refused(task, fence).await;
-            }
+    /// Begins to apply the leader's decision on an outcome: first in the data plane, then in the outbox, so that a
+    /// crash in between repeats it.
+    pub(super) fn settle(&mut self, seq: u64, verdict: Verdict) {
+        // A new session sends the outcome again meanwhile.
+        if self.settling.contains(&seq) {
+            return;
         }
+        let Some(applying) = self.apply(seq, verdict) else { return };
+        self.settling.insert(seq);
+        let applied = self.applied.clone();
+        self.tasks.spawn("verdict", async move {
+            applying.await;
+            let _ = applied.send((seq, verdict)).await;
+        });
+    }
+
+    /// Applies the leader's decision on an outcome, and waits for the disk.
+    pub async fn decided(&mut self, seq: u64, verdict: Verdict) -> Result<(), ClusterError> {
+        let Some(applying) = self.apply(seq, verdict) else { return Ok(()) };
+        applying.await;
         self.outbox.decided(seq, verdict == Verdict::Accepted, time::unix_ms())
+    }
+
+    /// The data plane's part of a decision; `None` for an unknown outcome.
+    fn apply(&self, seq: u64, verdict: Verdict) -> Option<BoxFuture<'static, ()>> {
+        let &PendingOutcome { task, fence, ref outcome, .. } = self.outbox.get(seq)?;
+        Some(match (verdict, outcome) {
+            (Verdict::Accepted, Outcome::Success { result, .. }) => self.data.confirmed(task, fence, *result),
+            (Verdict::Accepted, Outcome::Failure { .. }) => self.data.refused(task, fence),
+            (Verdict::Stale, _) => {
+                tracing::debug!(%task, %fence, "the outcome came too late, or its task was deleted");
+                self.data.refused(task, fence)
+            }
+        })
     }
 }
 
 fn complete(seq: u64, PendingOutcome { task, fence, outcome, .. }: PendingOutcome) -> ToLeader {
     ToLeader::Complete { seq, task, fence, outcome }
-}
-
-fn shorten(outcome: Outcome) -> Outcome {
-    match outcome {
-        Outcome::Failure { mut message, retryable } => {
-            let mut end = message.len().min(crate::cluster::model::task::MAX_MESSAGE_BYTES);
-            while !message.is_char_boundary(end) {
-                end -= 1;
-            }
-            message.truncate(end);
-            Outcome::Failure { message, retryable }
-        }
-        success => success,
-    }
 }

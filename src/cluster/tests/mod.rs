@@ -52,6 +52,8 @@ struct CountingDataPlane {
     confirmed: AtomicUsize,
     refused: AtomicUsize,
     gate: watch::Sender<bool>,
+    /// Accepted outcomes are applied while this is set.
+    settles: watch::Sender<bool>,
     /// Attempts beyond this number never end.
     stall_after: AtomicUsize,
     /// The copies of the cluster's pins, by their owners.
@@ -74,6 +76,7 @@ impl Default for CountingDataPlane {
             confirmed,
             refused,
             gate: watch::Sender::new(true),
+            settles: watch::Sender::new(true),
             stall_after: AtomicUsize::new(usize::MAX),
             copies: Mutex::default(),
             incomplete: Mutex::default(),
@@ -120,7 +123,8 @@ impl DataPlane for CountingDataPlane {
 
     fn confirmed(&self, _: TaskId, _: Fence, _: Option<Cid>) -> BoxFuture<'static, ()> {
         self.confirmed.fetch_add(1, Ordering::SeqCst);
-        Box::pin(async {})
+        let mut settles = self.settles.subscribe();
+        Box::pin(async move { drop(settles.wait_for(|settles| *settles).await) })
     }
 
     fn refused(&self, _: TaskId, _: Fence) -> BoxFuture<'static, ()> {
