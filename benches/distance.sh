@@ -1,12 +1,17 @@
 #!/bin/bash
 # Measures jobs and pins of small files in a cluster whose members are all far apart: three masters, two workers and a leecher.
-#   distance.sh [ROUNDS]    default 3; RTT (100) milliseconds of round trip; TIMING (lan). In a network namespace of its own; needs root and nft.
+#   distance.sh [ROUNDS]    default 3; RTT (100) milliseconds of round trip; TIMING (lan); SYNC_MS (0) milliseconds more for each sync.
+# In a network namespace of its own; needs root and nft.
 [ -z "${IN_NAMESPACE:-}" ] && IN_NAMESPACE=1 exec unshare --net "$0" "$@"
 . "$(dirname "$0")/kubo.sh"
 RTT=${RTT:-100} FILES=300 FOLDERS=1 port=4000
 ROWS=('job, inputs on the leecher' 'job, inputs on a worker' 'job --parallel 0' 'pin' 'cluster pin add --wait' 'cluster pin rm')
 export IPFS_KIT_WORKERS=2
 slow_link
+if [ -n "${SYNC_MS:-}" ]; then
+  cc -shared -fPIC -DDELAY_MS="$SYNC_MS" -o "$SCRATCH/slow_sync.so" "$ROOT/benches/slow_sync.c" || exit 1
+  export LD_PRELOAD=$SCRATCH/slow_sync.so
+fi
 
 # member NAME [ROLE]: starts a daemon that the others reach over the slow link only.
 member() {
@@ -35,6 +40,6 @@ for ((round = 0, seed = 0; round < ${1:-3}; round++)); do
   row 5 w1 cluster pin rm "${CIDS[@]}"
 done
 
-echo "<!-- $(machine); $RTT ms -->"
+echo "<!-- $(machine); $RTT ms; syncs ${SYNC_MS:-0} ms slower -->"
 printf '| %s files of 1 KiB, each a task or a pin | ms, median (range) |\n|---|---|\n' "$FILES"
 for name in "${ROWS[@]}"; do echo "| $name | $(shown "$name/kit") |"; done
