@@ -163,6 +163,10 @@ async fn a_dag_beyond_the_budget_is_left_to_its_reader() {
     let reader = connected_to(&net, &tasks).await;
     tokio::time::timeout(LIMIT, reader.content.prefetch(root, &PrefetchBudget::default())).await.unwrap().unwrap();
     assert!(reader.content.repo().blocks().has(&root).await.unwrap());
-    assert_eq!(reader.content.exchange.as_ref().unwrap().stat().blocks_received, 1);
+    let leaves: Vec<_> = provider.content.refs(vec![root], RefsOptions::default()).try_collect().await.unwrap();
+    assert!(!leaves.is_empty());
+    for leaf in leaves {
+        assert!(!reader.content.repo().blocks().has(&leaf.to).await.unwrap());
+    }
     tasks.stop();
 }
