@@ -10,6 +10,8 @@ async fn submit(node: &Node, kind: &str, via: Via) -> Result<Submitted, ClusterE
 async fn an_unknown_kind_is_refused_with_a_list_of_known_kinds() {
     let master = Node::start().await;
     master.cluster.init().await.unwrap();
+    // The leader knows the master's own kinds once it has run a task there.
+    master.cluster.wait_outcome(submit(&master, "noop", Via::Direct).await.unwrap().id, TIMEOUT).await.unwrap();
     // Without any worker only a kind that looks like a misspelling is refused.
     let error = submit(&master, "nop", Via::Direct).await.unwrap_err();
     assert!(error.kind() == Kind::Invalid && error.to_string().contains("did you mean 'noop'?"), "{error}");
@@ -30,7 +32,7 @@ async fn an_unknown_kind_is_refused_with_a_list_of_known_kinds() {
     };
     assert!(error.contains("did you mean 'noop'?") && error.contains("noop, own"), "{error}");
     assert_eq!(leecher.cluster.task(task).await.unwrap().attempts, 1);
-    assert_eq!(worker.data.runs.load(Ordering::SeqCst) + master.data.runs.load(Ordering::SeqCst), 1);
+    assert_eq!(worker.data.runs.load(Ordering::SeqCst) + master.data.runs.load(Ordering::SeqCst), 2);
 
     // The task waits for a worker that is briefly offline.
     let dir = worker.stop().await;
