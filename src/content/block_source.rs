@@ -1,7 +1,10 @@
 //! [`BlockSource`]: reads blocks from the local store, then from the network if there is one.
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -41,6 +44,8 @@ pub(crate) struct BlockSource {
     request: Option<Arc<str>>,
     pace: Option<Arc<Pace>>,
     prefetch: Option<Arc<BlockPrefetch>>,
+    /// The bytes fetched so far, and their limit.
+    fetched: Option<Arc<(AtomicU64, u64)>>,
 }
 
 impl BlockSource {
@@ -51,7 +56,13 @@ impl BlockSource {
         timeout: Duration,
         request: Option<Arc<str>>,
     ) -> Self {
-        BlockSource { blocks, exchange, session: Arc::default(), root, timeout, request, pace: None, prefetch: None }
+        let (session, pace, prefetch, fetched) = Default::default();
+        BlockSource { blocks, exchange, session, root, timeout, request, pace, prefetch, fetched }
+    }
+
+    /// The same source, which fails once it has fetched more than `bytes`.
+    pub(super) fn with_fetch_limit(self, bytes: u64) -> Self {
+        BlockSource { fetched: Some(Arc::new((AtomicU64::new(0), bytes))), ..self }
     }
 
     /// The same source, which fetches blocks at this pace.
@@ -129,6 +140,12 @@ impl BlockSource {
         let bytes = session.get_within(cid, self.timeout).await?;
         if let Some(pace) = &self.pace {
             pace.pass(bytes.len(), requested);
+        }
+        if let Some(&(ref fetched, limit)) = self.fetched.as_deref() {
+            let count = fetched.fetch_add(bytes.len() as u64, Ordering::Relaxed) + bytes.len() as u64;
+            if count > limit {
+                return Err(DagError::TooLarge { what: "bytes fetched ahead", count, limit }.into());
+            }
         }
         Ok(bytes)
     }

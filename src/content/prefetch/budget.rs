@@ -26,7 +26,7 @@ impl Default for PrefetchBudget {
 
 impl Content {
     /// Fetches the block `root`, and the DAG below it if its missing part is known to fit the budget; a link to a stored
-    /// block counts as complete. Nothing is synced or protected.
+    /// block counts as complete. Errors when more arrives than the links declare. Nothing is synced or protected.
     pub(crate) async fn prefetch(&self, root: Cid, budget: &PrefetchBudget) -> Result<(), ContentError> {
         let (source, mut missing) = (self.source(root), 0u64);
         for (cid, bytes) in open(&source, root, Follow::Links).await?.1 {
@@ -38,6 +38,6 @@ impl Content {
             return Ok(());
         }
         let _share = budget.0.acquire_many(missing as u32).await;
-        fetch_all(&source, root, None, &PinProgress::default()).await
+        fetch_all(&source.with_fetch_limit(missing), root, None, &PinProgress::default()).await
     }
 }

@@ -170,3 +170,16 @@ async fn a_dag_beyond_the_budget_is_left_to_its_reader() {
     }
     tasks.stop();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dag_that_understates_its_size_is_left_to_its_reader() {
+    let tasks = Tasks::new();
+    let (provider, net) = online(&tasks).await;
+    let (blocks, reader) = (tree(&provider.content).await, connected_to(&net, &tasks).await);
+    let entry = dag::read::DirEntry { name: b"small".into(), cid: blocks[0], tsize: 200 };
+    let (root, _) = provider.content.put_directory(&[entry], &ImportParams::default()).await.unwrap();
+    let ended = tokio::time::timeout(LIMIT, reader.content.prefetch(root, &PrefetchBudget::default())).await.unwrap();
+    assert!(ended.unwrap_err().to_string().contains("fetched ahead"));
+    assert!(!reader.content.repo().blocks().has(blocks.last().unwrap()).await.unwrap());
+    tasks.stop();
+}
