@@ -68,7 +68,7 @@ Examples:
   ipfs-kit cluster transfer-leader
   ipfs-kit cluster transfer-leader 12D3Koo..."))]
     TransferLeader {
-        /// Peer ID or node ID of the next leader [default: the master with the newest log]
+        /// Peer ID or node ID of the next leader [default: the master that answers first]
         #[arg(value_name = "MEMBER")]
         member: Option<String>,
     },

@@ -114,11 +114,11 @@ impl Cluster {
         Ok(Member { state, ..member })
     }
 
-    /// Passes the leadership to the master with this peer id or node id, or to the voter with the newest log; returns the
+    /// Passes the leadership to the master with this peer id or node id, or to the voter that answers first; returns the
     /// new leader. On masters only.
     ///
     /// # Errors
-    /// [`ClusterError::Refused`] when that master does not vote, or no other does; [`ClusterError::Timeout`].
+    /// [`ClusterError::Refused`] when that master does not vote or answer, or no other does; [`ClusterError::Timeout`].
     pub async fn transfer_leader(&self, to: Option<&str>) -> Result<PeerId, ClusterError> {
         let ctx = self.ctx()?;
         let side = ctx.master("transfer the leadership")?;
@@ -424,7 +424,7 @@ async fn hand_over(ctx: &Arc<Ctx>, side: &MasterSide, node: NodeId) -> Result<()
     Ok(())
 }
 
-/// Has the leader pass the leadership to `to`, or to its [`successor`].
+/// Has the leader pass the leadership to `to`, or to one of its [`successors`].
 pub(super) async fn transfer_leader(ctx: &Arc<Ctx>, to: Option<NodeId>) -> Result<(), ClusterError> {
     let side = ctx.master("transfer the leadership")?;
     let status = side.raft.status();
@@ -440,21 +440,22 @@ pub(super) async fn transfer_leader(ctx: &Arc<Ctx>, to: Option<NodeId>) -> Resul
             _ => Err(ClusterError::NoLeader { reason: format!("{} is no longer the leader", leader.peer) }),
         };
     }
-    let Some(to) = to.or_else(|| successor(side, status.node)) else {
+    let candidates = to.map_or_else(|| successors(side, status.node), |to| vec![to]);
+    if candidates.is_empty() {
         return Err(refused(Kind::Conflict, "no other master that votes can be reached".into()));
-    };
-    side.raft.transfer_leader(to).await.map_err(|e| refused(e.kind(), e.to_string()))
+    }
+    side.raft.transfer_to_any(&candidates).await.map_err(|e| refused(e.kind(), e.to_string()))
 }
 
-/// The live voter with the newest log; a drained one only if there is no other. A removed master may still vote, but
-/// the others refuse its messages.
-fn successor(side: &MasterSide, leader: NodeId) -> Option<NodeId> {
+/// The other live voters; drained ones only if there are no others. A removed master may still vote, but the others refuse
+/// its messages.
+fn successors(side: &MasterSide, leader: NodeId) -> Vec<NodeId> {
     let others = side.raft.group().peers.into_iter().filter(|peer| peer.votes && peer.live && peer.node != leader);
-    let ranked = others.filter_map(|peer| match side.raft.state().member(peer.node).ok()??.state {
-        MemberState::Removed => None,
-        state => Some((state != MemberState::Draining, peer.stored, peer.node)),
-    });
-    ranked.max().map(|(.., node)| node)
+    let members = others.filter_map(|peer| side.raft.state().member(peer.node).ok()?);
+    let (drained, active): (Vec<_>, Vec<_>) =
+        members.filter(|m| m.state != MemberState::Removed).partition(|m| m.state == MemberState::Draining);
+    let chosen = if active.is_empty() { drained } else { active };
+    chosen.iter().map(|member| member.node).collect()
 }
 
 /// The token for a switch of roles, as the member checks it before it gives up its old role.

@@ -29,6 +29,7 @@ mod stored;
 mod succession;
 #[cfg(test)]
 mod tests;
+mod transfer;
 mod types;
 mod wire;
 
@@ -298,22 +299,6 @@ impl Raft {
         let wait = self.inner.raft.wait(Some(CHANGE_LIMIT));
         let settled = wait.metrics(|m| status::settled(m) || !m.state.is_leader(), "no change of the voters");
         settled.await.map(drop).map_err(|_| ProposeError::Timeout)
-    }
-
-    /// Transfers the leadership to another voter; returns when this node has seen it lead. A change of the voters is
-    /// completed first.
-    pub async fn transfer_leader(&self, to: NodeId) -> Result<(), ProposeError> {
-        self.settled().await?;
-        let status = self.status();
-        if !status.is_leader {
-            return Err(ProposeError::NotLeader { leader: status.leader.zip(status.leader_info) });
-        }
-        if !status.voters.iter().any(|(n, _)| *n == to) {
-            return Err(ProposeError::Membership(format!("node {to} is not a voter")));
-        }
-        self.inner.raft.trigger().transfer_leader(to.0).await.map_err(|e| ProposeError::Stopped(status::reason(&e)))?;
-        let limit = Duration::from_millis(4 * self.inner.timing.election_max_ms);
-        self.wait(limit, |s| s.leader == Some(to)).await
     }
 
     /// Builds a snapshot now and purges the log up to it; returns when that is done.

@@ -52,7 +52,7 @@ pub struct RoleRequest {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LeaderRequest {
-    /// The next leader's peer id or node id; `None` = the master with the newest log.
+    /// The next leader's peer id or node id; `None` = the master that answers first.
     pub member: Option<String>,
 }
 

@@ -37,3 +37,24 @@ async fn a_leader_that_one_follower_cannot_reach_stays() {
     assert!(status.is_leader && status.term == term, "{status:?}");
     masters.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn the_leadership_is_not_transferred_to_a_master_that_has_just_died() {
+    let mut masters = Masters::timed(3, SnapshotPolicy::default(), PATIENT).await;
+    masters.agree().await;
+    masters.stop(2).await;
+    let writing = async {
+        for _ in 0..20 {
+            masters.write_at(1, "meanwhile", "1").await.unwrap();
+        }
+    };
+    tokio::select! {
+        biased;
+        ended = masters.raft(1).transfer_leader(node(2)) => panic!("{ended:?}"),
+        () = writing => {}
+    }
+    let both = [node(2), node(3)];
+    tokio::time::timeout(PATIENCE, masters.raft(1).transfer_to_any(&both)).await.unwrap().unwrap();
+    assert_eq!(masters.leader(&[1, 3]).await, 3);
+    masters.end().await;
+}
