@@ -36,7 +36,8 @@ impl Default for Timing {
 }
 
 /// When snapshots are built and how many log entries are kept behind them. There are limits in bytes too: a snapshot
-/// after 64 MiB of entries at the latest; 128 MiB of the log are kept, or 512 MiB while a follower lags.
+/// after 64 MiB of entries; 128 MiB of the log are kept, or 512 MiB while a follower lags. A state of many megabytes is
+/// only synced at these intervals, and gets snapshots at longer ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotPolicy {
     /// A snapshot is made this many entries after the last one.

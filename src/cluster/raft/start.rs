@@ -71,8 +71,9 @@ fn config(timing: Timing, snapshots: SnapshotPolicy) -> Result<Config, ClusterEr
         // A leader without a majority pauses its heartbeats, so that the followers it still reaches may vote for another.
         quorum_loss_probe_interval: Some(timing.election_max_ms.saturating_mul(3)),
         max_payload_entries: 256,
-        snapshot_policy: RaftSnapshotPolicy::LogsSinceLast(snapshots.every),
-        // `maintain_log` purges: by bytes too, and not before slow followers have the entries.
+        // `maintain_log` triggers them, by the size of the state too.
+        snapshot_policy: RaftSnapshotPolicy::Never,
+        // It also purges: by bytes too, and not before slow followers have the entries.
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: snapshots.every.saturating_mul(2),
         purge_batch_size: 256,

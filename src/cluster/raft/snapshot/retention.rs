@@ -1,4 +1,4 @@
-//! Log retention: how many entries are kept behind a snapshot, and when to build one beyond openraft's own policy.
+//! Log retention: how many entries are kept behind a snapshot, and when to build one.
 
 use std::{
     collections::VecDeque,
@@ -20,11 +20,13 @@ const LAGGING_BYTES: u64 = 512 << 20;
 const LAGGING_ENTRIES: u64 = 1_000_000;
 /// Entries kept while no snapshot can be written.
 const DISK_FULL_ENTRIES: u64 = 1_000;
-/// Bytes applied since the last snapshot after which another is built, however few entries they are.
-const SNAPSHOT_BYTES: u64 = 64 << 20;
+/// Bytes of entries that end an interval of the [`SnapshotPolicy`], however few entries they are.
+const INTERVAL_BYTES: u64 = 64 << 20;
+/// A snapshot waits an interval of entries for each such part of the last one.
+const STATE_BYTES: u64 = 8 << 20;
 /// Entries purged at once: each purge is a write to the log.
 const PURGE_ENTRIES: u64 = 256;
-/// The longest interval between checks, and the shortest between two triggers of a snapshot.
+/// The longest interval between checks, and the shortest between two triggers of the same snapshot.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest interval between checks: the metrics change several times with each entry.
 const CHECK_PAUSE: Duration = Duration::from_millis(10);
@@ -102,11 +104,18 @@ fn purge_upto(sizes: &LogSizes, log: RetentionState) -> u64 {
     }
 }
 
-/// Purges the log and retries failed snapshots until Raft stops.
+/// Whether the log since a snapshot of `state_bytes` is worth another, which writes the whole state: at fixed intervals an
+/// entry would cost more the larger the state is. A receiver of the snapshot has to apply that log.
+fn is_worth_a_snapshot(state_bytes: u64, intervals: u64, log_bytes: u64) -> bool {
+    intervals >= state_bytes / STATE_BYTES || log_bytes >= state_bytes / 2
+}
+
+/// Syncs the state, triggers snapshots, also after failed ones, and purges the log, until Raft stops.
 pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: SnapshotPolicy) {
     let snapshots = machine.snapshots().clone();
     let mut metrics = raft.metrics();
-    let (mut asked_upto, mut asked_at) = (0, None::<Instant>);
+    let (mut asked_upto, mut asked_at) = (0, None::<(u64, Instant)>);
+    let mut synced = 0;
     loop {
         let (log, purged, applied) = {
             let seen = metrics.borrow_watched();
@@ -118,10 +127,11 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
             let log = RetentionState { snapshot: covered, keep: policy.keep, lagging, disk_full };
             (log, purged, seen.last_applied.map_or(0, |id| id.index))
         };
-        let (upto, unsaved) = {
+        synced = log.snapshot.max(synced);
+        let (upto, unsaved, unsynced) = {
             let mut sizes = machine.sizes();
             sizes.purged(purged);
-            (purge_upto(&sizes, log), sizes.after(log.snapshot))
+            (purge_upto(&sizes, log), sizes.after(log.snapshot), sizes.after(synced))
         };
         let mut running = true;
         if upto >= purged.max(asked_upto) + PURGE_ENTRIES.min(policy.every) {
@@ -129,10 +139,21 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
             snapshots.log_purged(upto);
             running &= raft.trigger().purge_log(upto).await.is_ok();
         }
-        let due = snapshots.is_due() || unsaved >= SNAPSHOT_BYTES && !log.disk_full;
-        if due && applied > 0 && asked_at.is_none_or(|at| time::now() >= at + CHECK_INTERVAL) {
-            asked_at = Some(time::now());
-            running &= raft.trigger().snapshot().await.is_ok();
+        let intervals = |since: u64| applied.saturating_sub(since) / policy.every.max(1);
+        let (retry, interval_ended) =
+            (snapshots.is_due(), !log.disk_full && (intervals(synced) > 0 || unsynced >= INTERVAL_BYTES));
+        let just_asked = asked_at.is_some_and(|(after, at)| after == log.snapshot && time::now() < at + CHECK_INTERVAL);
+        if (retry || interval_ended) && applied > 0 && !just_asked {
+            // A sync limits the entries to apply after a crash. If it fails, the snapshot reports the error.
+            if retry
+                || is_worth_a_snapshot(snapshots.current_bytes(), intervals(log.snapshot), unsaved)
+                || machine.sync().await.is_err()
+            {
+                asked_at = Some((log.snapshot, time::now()));
+                running &= raft.trigger().snapshot().await.is_ok();
+            } else {
+                synced = applied;
+            }
         }
         if !running {
             return;

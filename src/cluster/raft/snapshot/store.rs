@@ -237,8 +237,7 @@ impl SnapshotStore {
     }
 
     fn build_at(&self, path: &Path) -> io::Result<(SnapshotMetaOf, SnapshotContent)> {
-        let current = fs::metadata(self.folder.join(CURRENT)).map_or(0, |found| found.len());
-        self.check_free_space(current)?;
+        self.check_free_space(self.current_bytes())?;
         // The state the snapshot covers becomes durable first: the log behind it may be purged.
         self.kv.sync().map_err(io::Error::other)?;
         tracing::debug!(snapshot_step = "the state is synced");
@@ -247,6 +246,11 @@ impl SnapshotStore {
         let content = open(path)?;
         self.replace_current(path, &meta)?;
         Ok((meta, content))
+    }
+
+    /// The size of the current snapshot's file; 0 without one.
+    pub fn current_bytes(&self) -> u64 {
+        fs::metadata(self.folder.join(CURRENT)).map_or(0, |found| found.len())
     }
 
     /// Errors when `more` bytes would leave too little disk space to the log. A failed write to the log stops Raft on

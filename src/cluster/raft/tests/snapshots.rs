@@ -173,3 +173,21 @@ async fn a_master_starts_despite_a_damaged_snapshot_that_it_does_not_need() {
         assert!(super::super::check_snapshot(&current(dir.path())).is_ok());
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_state_gets_snapshots_at_longer_intervals() {
+    const EVERY: u64 = 250;
+    let masters = masters::Masters::new(1, SnapshotPolicy { every: EVERY, keep: 3 }).await;
+    let raft = masters.raft(1);
+    // Over 16 MiB.
+    fill(raft, 235).await;
+    raft.snapshot_now().await.unwrap();
+    let first = raft.status().snapshot;
+    while raft.status().applied < first + 3 * EVERY {
+        masters.write_at(1, "key", "value").await.unwrap();
+        let snapshot = raft.status().snapshot;
+        assert!(snapshot == first || snapshot >= first + 2 * EVERY, "{snapshot} follows {first}");
+    }
+    masters.until(1, |status| status.snapshot > first).await;
+    masters.end().await;
+}
