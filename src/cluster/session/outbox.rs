@@ -32,8 +32,8 @@ const ACCEPTED: &str = "cluster_accepted";
 const MAX_BYTES: usize = 16 * 1024;
 /// The most pending outcomes; at this number the worker takes no new tasks.
 pub const MAX_WAITING: usize = 1_024;
-/// Accepted outcomes sent again at once: so few that their responses do not delay the leader's heartbeats.
-const MAX_RESENT: usize = 32;
+/// Accepted outcomes sent again at once: a quarter of those that a leader takes before it stops reading heartbeats.
+const MAX_RESENT: usize = 256;
 /// Accepted outcomes read at once.
 const PAGE: usize = 1_024;
 /// The leader deletes old tasks once a minute, and clocks may differ by another.
@@ -193,6 +193,11 @@ impl Outbox {
     /// Whether an outcome waits for a write before it can be sent.
     pub(super) fn withholds(&self) -> bool {
         !self.withheld.is_empty()
+    }
+
+    /// Whether the outcomes that were sent again are all decided, and the next ones wait until that is written.
+    pub(super) fn resend_awaits_write(&self) -> bool {
+        self.again.is_empty() && !self.removed.is_empty()
     }
 
     /// Takes the staged changes, if any. Pass them to [`Outbox::end_write`] before taking the next.

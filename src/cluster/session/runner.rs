@@ -240,7 +240,8 @@ impl Runner {
 
     /// Waits until an attempt ends, a write of the outbox ends, or a verdict is applied, and returns the messages for
     /// the leader that this has made. Never blocks on the disk, and may be cancelled.
-    pub(super) async fn advance(&mut self, ends: &mut mpsc::Receiver<PendingOutcome>) -> Vec<ToLeader> {
+    pub(in crate::cluster) async fn advance(&mut self, ends: &mut mpsc::Receiver<PendingOutcome>) -> Vec<ToLeader> {
+        let resending = self.outbox.resend_awaits_write();
         let sendable = tokio::select! {
             biased;
             Some((seq, verdict)) = self.settled.recv() => {
@@ -255,10 +256,13 @@ impl Runner {
                 if has_output { BTreeSet::new() } else { [seq].into() }
             }
         };
-        if self.outbox.withholds() {
+        // Outputs have to be released as fast as they were made, so the next ones wait for no timer. The next heartbeat
+        // reads them again after an error.
+        let again = if resending { self.tell_again().unwrap_or_default() } else { Vec::new() };
+        if self.outbox.withholds() || self.outbox.resend_awaits_write() && !self.failing {
             self.begin_write();
         }
-        sendable.into_iter().filter_map(|seq| self.message(seq)).collect()
+        sendable.into_iter().filter_map(|seq| self.message(seq)).chain(again).collect()
     }
 
     fn stage(&mut self, mut ended: PendingOutcome) -> u64 {
@@ -334,7 +338,7 @@ impl Runner {
 
     /// Begins to apply the leader's decision on an outcome: first in the data plane, then in the outbox, so that a
     /// crash in between repeats it.
-    pub(super) fn settle(&mut self, seq: u64, verdict: Verdict) {
+    pub(in crate::cluster) fn settle(&mut self, seq: u64, verdict: Verdict) {
         // A new session sends the outcome again meanwhile.
         if self.settling.contains(&seq) {
             return;

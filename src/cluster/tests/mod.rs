@@ -12,6 +12,7 @@ mod leader_failure;
 mod leechers;
 mod malformed_streams;
 mod manage;
+mod old_outputs;
 mod pipeline;
 mod prefetch;
 mod recovery;
@@ -188,7 +189,7 @@ impl Node {
     }
 
     /// Starts a node that runs these task kinds.
-    async fn with_kinds(kinds: &[&str]) -> Node {
+    pub(super) async fn with_kinds(kinds: &[&str]) -> Node {
         let data = CountingDataPlane {
             kinds: kinds.iter().map(|kind| (*kind).to_owned()).collect(),
             ..CountingDataPlane::default()
@@ -258,7 +259,7 @@ async fn open_repo(dir: &tempfile::TempDir) -> Repo {
 }
 
 /// Repeats `ask` until it returns a value.
-pub(super) async fn poll<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
+pub(crate) async fn poll<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     let mut pause = tokio::time::interval(Duration::from_millis(50));
     let asking = async {
         loop {
