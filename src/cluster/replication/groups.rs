@@ -14,12 +14,12 @@ use tokio::sync::{
 };
 
 use crate::{
-    base::NodeId,
+    base::{Cid, NodeId},
     cluster::{
         ctx::Ctx,
         raft::{Raft, State},
         settings,
-        state::{Event, StateError},
+        state::{Event, PinId, StateError},
     },
 };
 
@@ -197,6 +197,12 @@ fn reload(groups: &watch::Sender<Groups>, raft: &Raft) -> Result<(), StateError>
     Ok(())
 }
 
+/// Whether a pin, which may be removed by now, is that of a task's result. The ids of other pins follow from their CIDs.
+fn is_result(state: &State, id: &PinId, cid: &Cid) -> Result<bool, StateError> {
+    let pool = Group::of(id).pool;
+    Ok(pool.is_default() && pool.pin_id(cid) != *id && state.pin(id)?.is_none_or(|pin| pin.task.is_some()))
+}
+
 /// Takes events that belong together; returns whether one of them needs the whole state to be read again.
 fn follow(groups: &watch::Sender<Groups>, state: &State, events: Vec<(u64, Event)>) -> Result<bool, StateError> {
     let (mut used, results) = {
@@ -206,6 +212,8 @@ fn follow(groups: &watch::Sender<Groups>, state: &State, events: Vec<(u64, Event
     let (mut changed, mut placed) = (BTreeMap::new(), Vec::new());
     for (index, event) in events {
         match event {
+            // A new version has every holder read the whole group again.
+            Event::PinChanged { id, cid } if !results && is_result(state, &id, &cid)? => {}
             Event::PinChanged { id, .. } => {
                 used = used || state.pin(&id)?.is_some_and(|pin| pin.task.is_none() || results);
                 changed.insert(Group::of(&id), index);
@@ -281,5 +289,30 @@ pub async fn follow_log(ctx: Arc<Ctx>) {
             Ok(reload) => stale = reload,
             Err(e) => return tracing::error!("the placement of pins cannot be read: {e}"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::cluster::tests::Node;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn results_change_their_group_only_if_they_are_copied() {
+        let (master, limit) = (Node::with_kinds(&["echo"]).await, Duration::from_secs(60));
+        master.cluster.init().await.unwrap();
+        let (raft, cid) = (master.cluster.raft().unwrap(), Cid::try_from("bafkqaaa").unwrap());
+        let task = master.cluster.submit_and_wait(0, "echo", Some(cid), [].into(), limit, limit).await.unwrap();
+        let changes = |id, results| {
+            let groups = watch::Sender::new(Groups { results, ..Groups::default() });
+            follow(&groups, raft.state(), vec![(7, Event::PinChanged { id, cid })]).unwrap();
+            groups.borrow().version(Group::of(&id)) == Some(7)
+        };
+        let (result, deleted_result, removed_pin) = (PinId(task.id.0), PinId([9; 32]), Pool::default().pin_id(&cid));
+        assert_eq!([result, deleted_result, removed_pin].map(|id| changes(id, false)), [false, false, true]);
+        assert_eq!([result, deleted_result, removed_pin].map(|id| changes(id, true)), [true; 3]);
+        master.stop().await;
     }
 }
