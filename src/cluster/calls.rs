@@ -101,7 +101,8 @@ impl Ctx {
         }
     }
 
-    /// Calls masters in turn until one answers; on a master, answers locally.
+    /// Calls masters in turn until one answers; on a master, answers locally. A submission waits for room until `limit`,
+    /// and then fails with the masters' reason.
     pub async fn call_any_master(
         self: &Arc<Self>,
         ask: RpcRequest,
@@ -117,6 +118,7 @@ impl Ctx {
         }
         let patience = ASK_LIMIT + Duration::from_millis(u64::from(ask.wait_ms().unwrap_or(0)));
         let tried = Mutex::new("no master is known".to_owned());
+        let mut refusal = None;
         let asking = async {
             'rounds: loop {
                 let (mut round, mut outdated) = (Round::default(), Vec::new());
@@ -136,6 +138,11 @@ impl Ctx {
                             *lock(&tried) = e.to_string();
                         }
                         Err(e) if is_final(&e) => return Err(e),
+                        Err(e @ ClusterError::Refused { kind: Kind::Busy, .. })
+                            if matches!(ask, RpcRequest::Submit(_)) =>
+                        {
+                            refusal = Some(e)
+                        }
                         Err(e) => {
                             self.forget_leader(peer);
                             if e.kind() != Kind::Timeout {
@@ -155,7 +162,7 @@ impl Ctx {
         };
         match tokio::time::timeout(limit, asking).await {
             Ok(answer) => answer,
-            Err(_) => Err(ClusterError::NoLeader { reason: lock(&tried).clone() }),
+            Err(_) => Err(refusal.unwrap_or_else(|| ClusterError::NoLeader { reason: lock(&tried).clone() })),
         }
     }
 

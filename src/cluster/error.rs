@@ -68,7 +68,9 @@ pub enum ClusterError {
     #[error(transparent)]
     Spec(#[from] SpecError),
     /// The task is not known.
-    #[error("no task {task} is known to the cluster")]
+    #[error(
+        "no task {task} is known to the cluster: check the id; the records of ended tasks are deleted after a time"
+    )]
     NoTask {
         /// Its id.
         task: TaskId,

@@ -56,7 +56,7 @@ pub mod tokens;
 pub mod view;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use alert_events::AlertEvent;
 pub use error::ClusterError;

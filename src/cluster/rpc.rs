@@ -97,7 +97,7 @@ pub enum RpcRequest {
     Leave,
     /// From a master: the leader passes the leadership on.
     TransferLeader {
-        /// The next leader; `None` = the voter with the newest log.
+        /// The next leader; `None` = the voter that answers first.
         to: Option<NodeId>,
     },
     /// From a master: the called member gives up its role and joins again in another one.
@@ -159,8 +159,8 @@ pub enum RpcRequest {
     Tasks {
         /// The state.
         state: TaskState,
-        /// The last task of the page before.
-        after: Option<TaskId>,
+        /// The last task of the page before, behind the log index that accepted it: its record may be deleted by now.
+        after: Option<(u64, TaskId)>,
     },
     /// Cancels a task, for its author or a master.
     Cancel(TaskId),

@@ -277,7 +277,7 @@ pub async fn answer(
         RpcRequest::Task(task) => Ok(RpcResponse::Task(tasks::record(ctx, side, task).await?.map(Box::new))),
         RpcRequest::Outcome { task, wait_ms } => tasks::outcome(ctx, side, task, wait_ms.min(MAX_WAIT_MS)).await,
         RpcRequest::Waits(task) => tasks::waits(ctx, side, task).await,
-        RpcRequest::Tasks { state, after } => tasks::page(side, state, after.as_ref()),
+        RpcRequest::Tasks { state, after } => tasks::page(side, state, after),
         RpcRequest::Cancel(task) => tasks::cancel(ctx, side, from, task).await,
         RpcRequest::TaskChange { task, after, wait_ms } => {
             let record = tasks::changed(ctx, side, task, after, wait_ms.min(MAX_WAIT_MS)).await?;

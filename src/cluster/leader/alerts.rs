@@ -100,6 +100,7 @@ impl Leader {
                 out.push(failed_copies(member.peer, count, reason));
             }
         }
+        out.extend(self.retention.problem());
         out.extend(self.unreached.update(unreached, now));
         let groups = side.progress.groups().borrow().clone();
         if groups.used {

@@ -31,7 +31,7 @@ use crate::{
 
 use super::{
     LeaderMsg, NewSession, alerts::Takeovers, assignment::PendingTasks, boot_ms, eviction::Eviction, level::Levels,
-    placement::Placement, quota::Quota,
+    placement::Placement, quota::Quota, retention::Retention,
 };
 
 /// Proposals and other background work at once; specs beyond it are dropped.
@@ -62,6 +62,8 @@ pub(super) enum Completion {
     Returned,
     /// Old records were forgotten.
     Forgotten,
+    /// Task records were pruned; if the state is still full, the authors to refuse.
+    Pruned(Option<Vec<PeerId>>),
     /// A higher feature level was proposed.
     Level,
     /// The holders of pins were proposed.
@@ -132,6 +134,7 @@ pub(super) struct Leader {
     pub eviction: Eviction,
     pub placement: Placement,
     pub quota: Quota,
+    pub retention: Retention,
     pub reliability: Reliability,
     pub prefetch: Prefetch,
     pub alerts: Alerts,
@@ -175,6 +178,7 @@ impl Leader {
             eviction: Eviction::default(),
             placement: Placement::default(),
             quota: Quota::default(),
+            retention: Retention::default(),
             reliability: Reliability::default(),
             prefetch: Prefetch::default(),
             alerts: Alerts::default(),
@@ -319,6 +323,7 @@ impl Leader {
             Completion::Placement => self.placement.busy = false,
             Completion::Counted(live) => self.counted(live),
             Completion::Forgotten => self.forgetting = false,
+            Completion::Pruned(refused) => self.retention.checked(refused),
             Completion::Refused(task) => self.pending.forget(&task),
         }
     }

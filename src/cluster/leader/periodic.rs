@@ -57,6 +57,7 @@ impl Leader {
         self.raise_feature_level(now);
         self.find_evictable(now);
         self.place_pins(now);
+        self.check_records(now);
         if !self.forgetting && now.saturating_sub(self.last_forget_ms) >= FORGET_MS {
             self.forget(now);
         }

@@ -71,6 +71,9 @@ impl Leader {
 
     /// Why another task of this author is refused, if it is.
     pub(super) fn over_quota(&mut self, author: &PeerId) -> Option<String> {
+        if let Some(why) = self.retention.refusal(author) {
+            return Some(why);
+        }
         // Authors who were not counted have few.
         let live = self.quota.live.get_mut(author)?;
         if *live < self.quota.limit {

@@ -45,7 +45,7 @@ pub struct TaskSpec {
     pub cluster: ClusterId,
     /// The peer that submits and signs it.
     pub author: PeerId,
-    /// Random, so that two equal tasks have different ids.
+    /// Random, so that two equal tasks have different ids. See [`TaskSpec::transient_since`] for its first half.
     #[serde(with = "serde_bytes")]
     pub nonce: [u8; 16],
     /// The kind of work: lower-case letters, digits, `-`, `_` and `.`, at most 64 bytes.
@@ -69,6 +69,20 @@ impl TaskSpec {
     /// The content whose holders should run the task: the parameter [`NEAR`], or else the input.
     pub fn near(&self) -> Option<Cid> {
         self.params.get(NEAR).and_then(|cid| cid.parse().ok()).or(self.input)
+    }
+
+    /// When a transient task was created, in milliseconds since 1970; `None` for other tasks. The author of a transient
+    /// task waits for its outcome, so a busy cluster may delete its record early. Its nonce begins with this time, as a
+    /// big-endian u64 at most 24 hours before the deadline.
+    pub fn transient_since(&self) -> Option<u64> {
+        let created_ms = u64::from_be_bytes(*self.nonce.first_chunk()?);
+        (self.not_after_ms.checked_sub(created_ms)? <= MAX_LIFE_MS).then_some(created_ms)
+    }
+
+    /// Makes the task transient.
+    pub(crate) fn transient(mut self, now_ms: u64) -> Self {
+        self.nonce[..8].copy_from_slice(&now_ms.to_be_bytes());
+        self
     }
 
     /// Checks the limits that need no key and no clock.

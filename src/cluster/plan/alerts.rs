@@ -27,7 +27,7 @@ pub struct Alert {
 }
 
 /// The names of all alerts.
-pub const NAMES: [&str; 11] = [
+pub const NAMES: [&str; 12] = [
     "no-leader",
     "member-lost",
     "member-silent",
@@ -39,6 +39,7 @@ pub const NAMES: [&str; 11] = [
     "member-duplicated",
     "master-unreachable",
     "member-outdated",
+    "tasks-full",
 ];
 /// Those that [`problems`] does not find.
 pub const OF_THE_LEADER: &[&str] = NAMES.split_at(4).1;
@@ -90,6 +91,17 @@ pub(in crate::cluster) fn duplicated(peer: PeerId) -> Alert {
 pub(in crate::cluster) fn outdated(peer: PeerId) -> Alert {
     let message = format!("the worker {peer} runs an earlier ipfs-kit, which keeps no copies of pins: upgrade it");
     alert("member-outdated", Some(peer), message)
+}
+
+/// The problem of a cluster that has its maximum of task records, many of them of `author`.
+pub(in crate::cluster) fn tasks_full(author: Option<PeerId>) -> Alert {
+    let refused =
+        author.map(|peer| format!(", and refuses tasks of {peer}, which has many of them")).unwrap_or_default();
+    let message = format!(
+        "the cluster has its maximum of task records{refused}: each goes an hour after its task's deadline; submit large \
+         numbers of tasks as jobs or with wait_ms, whose records go sooner"
+    );
+    alert("tasks-full", None, message)
 }
 
 /// Since when members have no connection to masters that the leader hears from, by master and member.

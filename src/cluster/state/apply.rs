@@ -100,6 +100,7 @@ impl EntryContext<'_, '_> {
             Command::RaiseLevel { level, admission } => self.raise_level(*level, *admission),
             Command::Return { attempts } => self.end_attempts(attempts, "its worker was stopped").map(|()| self.done()),
             Command::Supersede { pins } => self.supersede(pins),
+            Command::Prune { authors, results } => self.prune(authors, *results),
             // `apply` refuses the whole entry before its first request runs.
             Command::Unknown(_) => Err(StateError::Newer { index: self.index, reason: "an unknown command".into() }),
         }

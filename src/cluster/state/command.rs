@@ -245,6 +245,14 @@ pub enum Command {
         /// Pairs of an old pin and its replacement; ignored unless the replacement exists and was written later.
         pins: Vec<(PinId, PinId)>,
     },
+    /// Deletes the oldest records of completed [transient](TaskSpec::transient_since) tasks early, a limited number at
+    /// once; from feature level 4 on. Those that it passes over are kept for the usual time.
+    Prune {
+        /// The authors whose records are deleted.
+        authors: Vec<PeerId>,
+        /// Whether tasks with a result are deleted too, with its pin.
+        results: bool,
+    },
     /// A command of a newer version. The leader refuses to log it; a node that reads one from the log stops, because
     /// its state would diverge.
     #[serde(skip)]

@@ -13,17 +13,20 @@ use super::{
 };
 
 /// The highest feature level this build supports.
-pub const FEATURE_LEVEL: u32 = 3;
+pub const FEATURE_LEVEL: u32 = 4;
 /// From this level on a task's row lists its failed attempts.
 pub(super) const FAILURES_LEVEL: u32 = 2;
 /// From this level on the log may hold [`Command::Return`] and [`Command::Supersede`].
 const RETURN_LEVEL: u32 = 3;
+/// From this level on transient tasks are indexed for [`Command::Prune`], and the task records have a reserve.
+pub(super) const PRUNE_LEVEL: u32 = 4;
 
 impl Command {
     /// The lowest feature level at which the command may be logged.
     pub(crate) fn level(&self) -> u32 {
         match self {
             Command::Return { .. } | Command::Supersede { .. } => RETURN_LEVEL,
+            Command::Prune { .. } => PRUNE_LEVEL,
             _ => 0,
         }
     }

@@ -11,6 +11,7 @@ mod error;
 mod level;
 mod members;
 mod pins;
+mod pruning;
 pub mod reader;
 pub mod records;
 pub mod tables;
@@ -25,6 +26,7 @@ pub use command::{Command, Entry, Event, PinChange, Reply, Request};
 pub use error::StateError;
 pub use level::FEATURE_LEVEL;
 pub(crate) use members::{NewEpoch, begin_epoch};
+pub(crate) use pruning::PRUNE_ABOVE;
 pub use reader::StateReader;
 pub use records::{Meta, PinId, STATE_TABLES, SettingRecord};
 pub use tables::KvTables;
@@ -40,8 +42,10 @@ pub const FIRST_EPOCH: u16 = 1;
 
 /// Most tasks that have not ended; further submissions are refused as busy.
 pub const MAX_LIVE_TASKS: u64 = 100_000;
-/// Most task records, ended tasks included.
+/// Most task records, ended tasks included, without the reserve for authors that have few of them.
 pub const MAX_TASKS: u64 = 1_000_000;
+/// That reserve.
+const RESERVED_TASKS: u64 = 100_000;
 /// Most pins.
 pub const MAX_PINS: u64 = 10_000_000;
 /// Most members.

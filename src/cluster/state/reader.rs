@@ -26,7 +26,7 @@ const PAGE: usize = 1_000;
 /// Typed reads of the state. Two calls may see different versions of it.
 #[derive(Clone, Debug)]
 pub struct StateReader<R> {
-    tables: R,
+    pub(super) tables: R,
     tasks: TaskCache,
 }
 
@@ -123,21 +123,36 @@ impl<R: StateRead> StateReader<R> {
             let rows = self.tables.range(TASKS, &from, None, limit)?;
             return rows.iter().map(|(_, v)| Ok(records::decode::<TaskRow>(TASKS, v)?.record)).collect();
         };
-        let from = match after {
-            Some(id) => match self.task(id)? {
-                Some(record) => next_key(&state_key(state, record.accepted_index, id)),
-                None => state_prefix(state).to_vec(),
-            },
-            None => state_prefix(state).to_vec(),
-        };
-        let to = [state_prefix(state)[0] + 1];
-        let mut out = Vec::new();
-        for (key, _) in self.tables.range(TASK_STATES, &from, Some(&to), limit)? {
-            let id = id_of(TASK_STATES, key.get(9..).unwrap_or_default())?;
-            let row = self.tasks.read(&self.tables, &TaskId(id))?;
-            out.push(row.ok_or_else(|| damaged(TASK_STATES, "names a task that is not there"))?.record);
+        let after = after.map(|id| self.task(id)).transpose()?.flatten();
+        self.tasks_in(state, after.map(|record| (record.accepted_index, record.id)), limit)
+    }
+
+    /// At most `limit` tasks in `state`, after the one with this index of acceptance and id, which need not exist.
+    pub(crate) fn tasks_in(
+        &self,
+        state: TaskState,
+        after: Option<(u64, TaskId)>,
+        limit: usize,
+    ) -> Result<Vec<TaskRecord>, StateError> {
+        let (prefix, mut out) = (state_prefix(state), Vec::new());
+        let mut from = after.map_or(prefix.to_vec(), |(accepted, id)| next_key(&state_key(state, accepted, &id)));
+        loop {
+            let (rows, before) =
+                (self.tables.range(TASK_STATES, &from, Some(&[prefix[0] + 1]), limit - out.len())?, out.len());
+            for (key, _) in &rows {
+                match self.task(&TaskId(id_of(TASK_STATES, key.get(9..).unwrap_or_default())?))? {
+                    Some(record) => out.push(record),
+                    // Deleted since the index was read.
+                    None if self.tables.get(TASK_STATES, key)?.is_none() => {}
+                    None => return Err(damaged(TASK_STATES, "names a task that is not there")),
+                }
+            }
+            // Callers take a short page for the last one.
+            match rows.last() {
+                Some((key, _)) if out.len() - before < rows.len() => from = next_key(key),
+                _ => return Ok(out),
+            }
         }
-        Ok(out)
     }
 
     /// The commands that remove records expired at `now_ms`, as many as one entry may; none if there are no such
@@ -219,8 +234,12 @@ impl<R: StateRead> StateReader<R> {
                 return Ok(false);
             }
             let id = PinId(id_of(PIN_CIDS, &key[prefix.len()..])?);
-            let pin = self.pin(&id)?.ok_or_else(|| damaged(PIN_CIDS, "names a pin that is not there"))?;
-            out.push((id, pin));
+            match self.pin(&id)? {
+                Some(pin) => out.push((id, pin)),
+                // Removed since the index was read.
+                None if self.tables.get(PIN_CIDS, key)?.is_none() => {}
+                None => return Err(damaged(PIN_CIDS, "names a pin that is not there")),
+            }
             Ok(true)
         })?;
         Ok(out)
@@ -267,7 +286,7 @@ fn damaged(table: &'static str, reason: &str) -> StateError {
     StateError::Damaged { table, reason: reason.into() }
 }
 
-fn id_of(table: &'static str, bytes: &[u8]) -> Result<[u8; 32], StateError> {
+pub(super) fn id_of(table: &'static str, bytes: &[u8]) -> Result<[u8; 32], StateError> {
     bytes.try_into().map_err(|_| damaged(table, "a key that is no id"))
 }
 

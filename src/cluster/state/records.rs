@@ -19,7 +19,7 @@ pub const MEMBER_PEERS: &str = "member_peers";
 pub const SETTINGS: &str = "settings";
 /// Tasks by id.
 pub const TASKS: &str = "tasks";
-/// Index: task ids by state and order of submission.
+/// Index: task ids by state and order of submission; behind them, completed transient tasks by age.
 pub const TASK_STATES: &str = "task_states";
 /// Index: ids of ended tasks by the time at which their records may be removed.
 pub const TASK_ENDS: &str = "task_ends";

@@ -12,11 +12,12 @@ use crate::{
 };
 
 use super::{
-    FORGET_BATCH, MAX_ATTEMPTS, MAX_LIVE_TASKS, MAX_PINS, MAX_TASKS, MAX_TRIED, TASK_KEPT_MS,
+    FORGET_BATCH, MAX_ATTEMPTS, MAX_LIVE_TASKS, MAX_PINS, MAX_TASKS, MAX_TRIED, RESERVED_TASKS, TASK_KEPT_MS,
     apply::EntryContext,
     command::{Event, Reply},
     error::StateError,
-    level::FAILURES_LEVEL,
+    level::{FAILURES_LEVEL, PRUNE_LEVEL},
+    pruning::prune_key,
     reader::{get, member_row},
     records::{PINS, PinId, TASK_ENDS, TASK_STATES, TASKS, TaskRow},
     view::StateRead,
@@ -63,7 +64,7 @@ fn digest(node: NodeId, outcome: &Outcome) -> [u8; 8] {
 }
 
 impl EntryContext<'_, '_> {
-    fn task_row(&self, id: &TaskId) -> Result<Option<TaskRow>, StateError> {
+    pub(super) fn task_row(&self, id: &TaskId) -> Result<Option<TaskRow>, StateError> {
         self.view.tasks.read(self.view, id)
     }
 
@@ -79,6 +80,9 @@ impl EntryContext<'_, '_> {
         if record.state.is_final() {
             self.view.put(TASK_ENDS, end_key(record), Vec::new());
             self.meta.live_tasks = self.meta.live_tasks.saturating_sub(1);
+        }
+        if let Some(key) = prune_key(record).filter(|_| self.level >= PRUNE_LEVEL) {
+            self.view.put(TASK_STATES, key, Vec::new());
         }
         let (id, bytes) = (record.id, self.view.tasks.encode(row));
         self.view.put(TASKS, id.0, bytes);
@@ -123,7 +127,14 @@ impl EntryContext<'_, '_> {
         if spec.not_after_ms > now.saturating_add(MAX_LIFE_MS + CLOCK_SKEW_MS) {
             return Ok(Reply::refused(Kind::Invalid, "the spec is valid for more than 24 hours"));
         }
-        if self.meta.live_tasks >= MAX_LIVE_TASKS || self.meta.tasks >= MAX_TASKS {
+        if self.may_be_pruned(spec)? {
+            let why = format!(
+                "task {task} was created minutes ago, and the cluster no longer knows whether it has run; submit a new one"
+            );
+            return Ok(Reply::refused(Kind::Conflict, why));
+        }
+        let reserve = if self.level >= PRUNE_LEVEL { RESERVED_TASKS } else { 0 };
+        if self.meta.live_tasks >= MAX_LIVE_TASKS || self.meta.tasks >= MAX_TASKS + reserve {
             return Ok(Reply::refused(Kind::Busy, "too many tasks; try again later"));
         }
         let record = TaskRecord {
@@ -292,6 +303,22 @@ impl EntryContext<'_, '_> {
         Ok(self.done())
     }
 
+    /// Deletes an ended task with its index rows and the pin of its result.
+    pub(super) fn delete_task(&mut self, record: &TaskRecord) -> Result<(), StateError> {
+        self.view.delete(TASK_STATES, state_key(record.state, record.accepted_index, &record.id));
+        if let Some(key) = prune_key(record) {
+            self.view.delete(TASK_STATES, key);
+        }
+        self.view.delete(TASK_ENDS, end_key(record));
+        self.view.delete(TASKS, record.id.0);
+        self.meta.tasks = self.meta.tasks.saturating_sub(1);
+        let pin = PinId(record.id.0);
+        if let Some(result) = get::<PinRecord>(self.view, PINS, &pin.0)?.filter(|p| p.task == Some(record.id)) {
+            self.remove_pin(pin, &result);
+        }
+        Ok(())
+    }
+
     pub(super) fn forget_tasks(&mut self, before_ms: u64) -> Result<Reply, StateError> {
         let before = before_ms.min(self.meta.time_ms).to_be_bytes();
         for (key, _) in self.view.range(TASK_ENDS, &[], Some(&before), FORGET_BATCH)? {
@@ -300,14 +327,7 @@ impl EntryContext<'_, '_> {
                 .and_then(|id| id.try_into().ok())
                 .ok_or_else(|| StateError::Damaged { table: TASK_ENDS, reason: "a key that is no id".into() })?;
             if let Some(row) = self.task_row(&TaskId(id))? {
-                let TaskRecord { state, accepted_index, id, .. } = row.record;
-                self.view.delete(TASK_STATES, state_key(state, accepted_index, &id));
-                self.view.delete(TASKS, id.0);
-                self.meta.tasks = self.meta.tasks.saturating_sub(1);
-                let pin = PinId(id.0);
-                if let Some(result) = get::<PinRecord>(self.view, PINS, &pin.0)?.filter(|p| p.task == Some(id)) {
-                    self.remove_pin(pin, &result);
-                }
+                self.delete_task(&row.record)?;
             }
             self.view.delete(TASK_ENDS, key);
         }

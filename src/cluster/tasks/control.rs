@@ -6,7 +6,7 @@ use crate::{
     base::{Cid, Kind},
     cluster::{
         Cluster, ClusterError, MIN_TASK_LIFETIME, Submitted, Via,
-        model::{Fence, TaskId, TaskRecord, TaskState},
+        model::{Fence, TaskId, TaskRecord, TaskState, spec::IN_JOB},
         rpc::{RpcRequest, RpcResponse, unexpected},
         rpc_server::MAX_WAIT_MS,
     },
@@ -27,6 +27,7 @@ fn wait_ms(wait: Duration) -> u32 {
 impl Cluster {
     /// Submits a task to a master and returns its record as soon as it has ended, or as it is after `wait` (20 s at most).
     /// The fastest way to run a short task: one call, and no receipts to sign. `timeout` is that of [`Cluster::submit`].
+    /// The task is [transient](crate::cluster::TaskSpec::transient_since).
     ///
     /// # Errors
     /// As [`Cluster::submit`].
@@ -42,15 +43,15 @@ impl Cluster {
         let ctx = self.ctx()?;
         ctx.clock.settled().await;
         let spec = submit::spec(&ctx, priority, kind, input, params, timeout.max(MIN_TASK_LIFETIME));
-        submit::run(&ctx, spec, timeout, wait_ms(wait)).await
+        submit::run(&ctx, spec.transient(ctx.log_ms()), timeout, wait_ms(wait)).await
     }
 
-    /// A page of the tasks in one state, in the order of their acceptance; `after` is the last one of the page before. The
-    /// last page is empty.
+    /// A page of the tasks in one state, in the order of their acceptance; `after` has the `accepted_index` and the id of
+    /// the last one of the page before. The last page is empty.
     ///
     /// # Errors
     /// [`ClusterError::NoLeader`] when no master can be reached.
-    pub async fn tasks(&self, state: TaskState, after: Option<TaskId>) -> Result<Vec<TaskRecord>, ClusterError> {
+    pub async fn tasks(&self, state: TaskState, after: Option<(u64, TaskId)>) -> Result<Vec<TaskRecord>, ClusterError> {
         let ctx = self.ctx()?;
         match ctx.call_any_master(RpcRequest::Tasks { state, after }, LIMIT).await? {
             RpcResponse::Tasks(tasks) => Ok(tasks),
@@ -75,11 +76,13 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError::Refused`] for a task that has not ended; those of [`Cluster::task`] and [`Cluster::submit`].
     pub async fn retry_task(&self, task: TaskId, timeout: Duration) -> Result<Submitted, ClusterError> {
-        let TaskRecord { spec, state, .. } = self.task(task).await?;
+        let TaskRecord { mut spec, state, .. } = self.task(task).await?;
         if !state.is_final() {
             let message = format!("task {task} has not ended: it is {state}; cancel it first");
             return Err(ClusterError::Refused { kind: Kind::Conflict, message });
         }
+        // No job waits for the new task.
+        spec.params.remove(IN_JOB);
         self.submit_with_priority(spec.priority, &spec.kind, spec.input, spec.params, Via::Direct, timeout).await
     }
 

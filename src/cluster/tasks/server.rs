@@ -209,9 +209,9 @@ pub async fn changed(
 }
 
 /// A page of the tasks in one state, in the order of their acceptance.
-pub fn page(side: &MasterSide, state: TaskState, after: Option<&TaskId>) -> Result<RpcResponse, ClusterError> {
+pub fn page(side: &MasterSide, state: TaskState, after: Option<(u64, TaskId)>) -> Result<RpcResponse, ClusterError> {
     let (mut page, mut bytes) = (Vec::new(), 0);
-    for record in side.raft.state().tasks(Some(state), after, PAGE).map_err(storage)? {
+    for record in side.raft.state().tasks_in(state, after, PAGE).map_err(storage)? {
         bytes += cbor::to_vec(&record).len();
         page.push(record);
         if bytes >= PAGE_BYTES {

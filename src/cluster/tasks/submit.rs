@@ -8,7 +8,10 @@ use crate::{
         ctx::Ctx,
         error::ClusterError,
         leader::LeaderMsg,
-        model::{Receipt, SignedSpec, TaskId, TaskRecord, TaskSpec, spec::MAX_LIFE_MS},
+        model::{
+            Receipt, SignedSpec, TaskId, TaskRecord, TaskSpec,
+            spec::{IN_JOB, MAX_LIFE_MS},
+        },
         rpc::{RpcRequest, RpcResponse, unexpected},
         rpc_server,
         view::Submitted,
@@ -47,7 +50,9 @@ pub fn sign_with_priority(
     params: BTreeMap<String, String>,
     life: Duration,
 ) -> Result<SignedSpec, ClusterError> {
-    Ok(spec(ctx, priority, kind, input, params, life).sign(ctx.certificate(), ctx.repo.keypair())?)
+    let spec = spec(ctx, priority, kind, input, params, life);
+    let spec = if spec.params.contains_key(IN_JOB) { spec.transient(ctx.log_ms()) } else { spec };
+    Ok(spec.sign(ctx.certificate(), ctx.repo.keypair())?)
 }
 
 /// Creates a spec with this node as its author.
@@ -237,6 +242,10 @@ pub async fn outcome(
 
 /// As [`Ctx::call_any_master`], but repeats the request until `limit` while there is no leader.
 async fn ask(ctx: &Arc<Ctx>, question: RpcRequest, limit: Duration) -> Result<RpcResponse, ClusterError> {
+    // Other members repeat their calls anyway, and know the last error.
+    if ctx.master.is_none() {
+        return ctx.call_any_master(question, limit).await;
+    }
     let mut leaderless = "no master has answered".to_owned();
     let asking = async {
         loop {

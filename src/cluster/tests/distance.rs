@@ -116,9 +116,9 @@ async fn large_tasks_are_listed_over_a_slow_link() {
     while listed.len() < submitted.len() {
         let page = leecher.cluster.tasks(TaskState::Completed, listed.last().copied()).await.unwrap();
         assert!(!page.is_empty());
-        listed.extend(page.iter().map(|record| record.id));
+        listed.extend(page.iter().map(|record| (record.accepted_index, record.id)));
     }
-    assert_eq!(listed, submitted);
+    assert_eq!(listed.into_iter().map(|(_, id)| id).collect::<Vec<_>>(), submitted);
     for node in [leecher, master] {
         node.stop().await;
     }

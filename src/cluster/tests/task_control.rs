@@ -46,7 +46,9 @@ async fn members_follow_tasks_and_only_their_authors_and_masters_cancel_them() {
 
     let pending = other.cluster.tasks(TaskState::Pending, None).await.unwrap();
     assert_eq!(pending.iter().map(|task| task.id).collect::<Vec<_>>(), [waiting]);
-    assert!(other.cluster.tasks(TaskState::Pending, Some(waiting)).await.unwrap().is_empty());
+    assert!(
+        other.cluster.tasks(TaskState::Pending, Some((pending[0].accepted_index, waiting))).await.unwrap().is_empty()
+    );
     assert_eq!(other.cluster.cancel_task(waiting).await.unwrap_err().kind(), Kind::Denied);
     assert_eq!(author.cluster.retry_task(waiting, TIMEOUT).await.unwrap_err().kind(), Kind::Conflict);
     assert_eq!(author.cluster.cancel_task(waiting).await.unwrap().state, TaskState::Cancelled);

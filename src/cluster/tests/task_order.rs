@@ -53,7 +53,14 @@ async fn an_author_with_too_many_tasks_waits_and_others_do_not() {
     let one = async || master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, limit).await;
     let refused = poll("a refusal", async || one().await.err()).await;
     assert!(refused.to_string().contains("tasks.per_author"), "{refused}");
-    submit(&leecher, 0, 1).await;
+    submit(&leecher, 0, 12).await;
+    // A member that calls a master learns the same reason.
+    let further = async || leecher.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, limit / 5).await;
+    poll("the leecher's refusal", async || match further().await {
+        Err(ClusterError::Refused { message, .. }) => message.contains("tasks.per_author").then_some(()),
+        _ => None,
+    })
+    .await;
     worker.data.gate.send_replace(true);
     poll("there is room again", async || one().await.ok()).await;
     for node in [leecher, worker, master] {

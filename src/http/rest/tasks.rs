@@ -312,15 +312,15 @@ pub async fn list(State(node): State<Node>, params: Params) -> Result<axum::Json
     let mut after = None;
     if let Some(text) = params.text("after") {
         let wrong = || HttpError::invalid("'after' is no 'next' of an earlier page");
-        let (state, task) = text.split_once('/').ok_or_else(wrong)?;
+        let [state, accepted, task] = text.split('/').collect::<Vec<_>>()[..] else { return Err(wrong()) };
         let state = named(state).ok_or_else(wrong)?;
         states.drain(..states.iter().position(|other| *other == state).ok_or_else(wrong)?);
-        after = Some(task.parse::<TaskId>().map_err(|_| wrong())?);
+        after = Some(accepted.parse().ok().zip(task.parse().ok()).ok_or_else(wrong)?);
     }
     for state in states {
         let page = node.online()?.cluster.tasks(state, after.take()).await?;
         if let Some(last) = page.last() {
-            let next = Some(format!("{state}/{}", last.id));
+            let next = Some(format!("{state}/{}/{}", last.accepted_index, last.id));
             return Ok(axum::Json(TasksReply { tasks: page.into_iter().map(record_reply).collect(), next }));
         }
     }

@@ -37,7 +37,9 @@ const FETCHES: usize = 64;
 const CHECK_WORKER: Duration = Duration::from_secs(2);
 /// How often a stage in which no task ends asks why.
 const CHECK_WAITING: Duration = Duration::from_secs(3);
-/// Most tasks for one chunk whose results cannot be fetched.
+/// The pause before a task is submitted again that the cluster had no room for.
+const BUSY_PAUSE: Duration = Duration::from_secs(1);
+/// Most tasks for one chunk whose results cannot be fetched, or whose records are deleted.
 const MAX_RUNS: usize = 3;
 /// Time limit for the acceptance of a task, and of one wait for its outcome.
 const RECEIPT_LIMIT: Duration = Duration::from_secs(60);
@@ -53,6 +55,8 @@ pub struct Stage<'a> {
     results: Mutex<Results>,
     fetches: Semaphore,
     unfinished: Unfinished<'a>,
+    /// Why the cluster has lately had no room for a task.
+    refusal: Mutex<Option<String>>,
 }
 
 /// The tasks that have not ended; they are cancelled when the job stops.
@@ -88,7 +92,8 @@ type Fetched = Result<Option<Cid>, String>;
 impl<'a> Stage<'a> {
     pub fn new(node: &'a Node, job: &'a Job, kind: &'a str, shared: &'a [DirEntry]) -> Self {
         let unfinished = Unfinished { node, ids: Default::default(), running: node.inner.jobs.stages.token() };
-        Stage { node, job, kind, shared, results: Mutex::default(), fetches: Semaphore::new(FETCHES), unfinished }
+        let (results, refusal) = Default::default();
+        Stage { node, job, kind, shared, results, refusal, fetches: Semaphore::new(FETCHES), unfinished }
     }
 
     /// Returns the CID of all results, and the tasks that failed.
@@ -123,10 +128,11 @@ impl<'a> Stage<'a> {
         loop {
             tokio::time::sleep(CHECK_WAITING).await;
             let task = self.unfinished.ids().first().copied();
+            let mut waiting = self.refusal.lock().await.take();
             if let (Some(task), Ok(online)) = (task, self.node.online()) {
-                let waiting = Box::pin(online.cluster.task_waits(task)).await.ok().flatten();
-                progress.send_modify(|progress| progress.waiting = waiting);
+                waiting = Box::pin(online.cluster.task_waits(task)).await.ok().flatten().or(waiting);
             }
+            progress.send_modify(|progress| progress.waiting = waiting);
         }
     }
 
@@ -180,13 +186,23 @@ impl<'a> Stage<'a> {
         }
         // For workers without a connection to this node.
         self.node.content().announce(&input).await;
-        let mut limit = RECEIPT_LIMIT;
-        loop {
+        let (mut limit, mut runs) = (RECEIPT_LIMIT, 1);
+        'submit: loop {
             let (priority, params) = (self.job.priority, params.clone());
             let submitting = cluster.submit_with_priority(priority, self.kind, Some(input), params, Via::Direct, limit);
             let id = match Box::pin(submitting).await {
                 Ok(submitted) => submitted.id,
                 Err(error) if matches!(error.kind(), Kind::Invalid | Kind::Denied) => return Err(error.into()),
+                Err(error) if error.kind() == Kind::Busy => {
+                    *self.refusal.lock().await = Some(error.to_string());
+                    tokio::time::sleep(BUSY_PAUSE).await;
+                    continue;
+                }
+                // The submission took so long that tasks of its age are pruned.
+                Err(error) if error.kind() == Kind::Conflict && runs < MAX_RUNS => {
+                    runs += 1;
+                    continue;
+                }
                 Err(error) => return Ok((None, Err(error.to_string()))),
             };
             self.unfinished.ids().insert(id);
@@ -200,6 +216,12 @@ impl<'a> Stage<'a> {
                     }
                     Ok(ReceiptBody::Accepted { .. })
                     | Err(ClusterError::Timeout { .. } | ClusterError::NoLeader { .. }) => {}
+                    // Its record was deleted while this node was suspended or cut off.
+                    Err(error) if error.kind() == Kind::NotFound && runs < MAX_RUNS => {
+                        self.unfinished.ids().remove(&id);
+                        runs += 1;
+                        continue 'submit;
+                    }
                     Err(error) => return Ok((Some(id), Err(error.to_string()))),
                 }
             };

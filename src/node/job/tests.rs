@@ -6,13 +6,14 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::*;
 use crate::{
-    cluster::{BoxFuture, TaskId, TaskState},
+    cluster::{BoxFuture, TaskId, TaskState, Via, state::PRUNE_ABOVE, tests::poll},
     config::Config,
     content::AddOptions,
     work::{TaskContext, TaskHandler, TaskResult, WorkError},
 };
 
 const HOUR_MS: i64 = 3_600_000;
+const LIMIT: Duration = Duration::from_secs(60);
 
 /// Reports each attempt, and completes it when the test says so.
 struct Gated(mpsc::Sender<(TaskId, oneshot::Sender<()>)>);
@@ -28,16 +29,24 @@ impl TaskHandler for Gated {
     }
 }
 
+type Attempts = mpsc::Receiver<(TaskId, oneshot::Sender<()>)>;
+
+/// A cluster of one node, a job of one [`Gated`] task, and its attempts.
+async fn gated_job(folder: &tempfile::TempDir) -> (Node, Job, Attempts) {
+    let (handler, attempts) = mpsc::channel(64);
+    let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+    let node = builder.task_handler("gated", Gated(handler)).start().await.unwrap();
+    node.online().unwrap().cluster.init().await.unwrap();
+    let list = node.content().add_bytes("one line\n", AddOptions::default()).await.unwrap().cid;
+    (node, Job::new("gated", list), attempts)
+}
+
 /// Runs a job of one task. While each of its tasks runs, the clock jumps to the next of `hours_ahead`; a further task
 /// completes. Returns the output and the tasks that ran.
 async fn run_with_jumps(hours_ahead: &[i64]) -> (JobOutput, Vec<TaskId>) {
-    let (folder, (handler, mut attempts)) = (tempfile::tempdir().unwrap(), mpsc::channel(4));
-    let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
-    let node = builder.task_handler("gated", Gated(handler)).start().await.unwrap();
+    let (folder, progress) = (tempfile::tempdir().unwrap(), watch::Sender::default());
+    let (node, job, mut attempts) = gated_job(&folder).await;
     let cluster = &node.online().unwrap().cluster;
-    cluster.init().await.unwrap();
-    let list = node.content().add_bytes("one line\n", AddOptions::default()).await.unwrap().cid;
-    let (job, (progress, _)) = (Job::new("gated", list), watch::channel(JobProgress::default()));
     let (mut ran, mut gates) = (Vec::new(), Vec::new());
     let steer = async {
         while let Some((task, open)) = attempts.recv().await {
@@ -111,6 +120,53 @@ async fn the_result_of_one_entry_has_its_name() {
     let output = node.run_job(&job, &watch::channel(JobProgress::default()).0).await.unwrap();
     let results = node.content().directory_links(output.cid.parse().unwrap()).await.unwrap();
     assert_eq!(results.iter().map(|entry| &entry.name[..]).collect::<Vec<_>>(), [&b"c"[..], b"result-0"]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_job_waits_for_its_quota_and_says_so() {
+    let (folder, (progress, mut reported)) = (tempfile::tempdir().unwrap(), watch::channel(JobProgress::default()));
+    let (node, job, mut attempts) = gated_job(&folder).await;
+    let cluster = &node.online().unwrap().cluster;
+    cluster.set_setting("tasks.per_author", "1").await.unwrap();
+    let submit = async |kind| cluster.submit(kind, None, [].into(), Via::Direct, LIMIT).await;
+    submit("gated").await.unwrap();
+    poll("the quota is used up", async || submit("noop").await.err()).await;
+    let steer = async {
+        reported.wait_for(|now| now.waiting.as_ref().is_some_and(|why| why.contains("per_author"))).await.unwrap();
+        for _ in 0..2 {
+            attempts.recv().await.unwrap().1.send(()).unwrap();
+        }
+    };
+    let run = async { assert!(node.run_job(&job, &progress).await.unwrap().failed.is_empty()) };
+    tokio::time::timeout(LIMIT, async { tokio::join!(run, steer) }).await.unwrap();
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_task_runs_again_whose_record_was_pruned_while_its_job_was_suspended() {
+    let (folder, progress) = (tempfile::tempdir().unwrap(), watch::Sender::default());
+    let (node, job, mut attempts) = gated_job(&folder).await;
+    let cluster = &node.online().unwrap().cluster;
+    poll("records can be pruned", async || {
+        cluster.submit_and_wait(0, "noop", None, [].into(), LIMIT, LIMIT).await.unwrap();
+        let state = cluster.raft().unwrap().state().clone();
+        (state.can_prune(u64::MAX).unwrap() && state.meta().unwrap().tasks > PRUNE_ABOVE).then_some(())
+    })
+    .await;
+    let mut running = Box::pin(node.run_job(&job, &progress));
+    let (task, open) = tokio::select! {
+        output = &mut running => panic!("{output:?}"),
+        attempt = attempts.recv() => attempt.unwrap(),
+    };
+    open.send(()).unwrap();
+    poll("it is completed", async || cluster.task(task).await.unwrap().result).await;
+    cluster.set_clock_wrong(HOUR_MS / 10);
+    poll("it is pruned", async || cluster.task(task).await.err()).await;
+    let run = async { assert!(running.await.unwrap().failed.is_empty()) };
+    let steer = async { attempts.recv().await.unwrap().1.send(()).unwrap() };
+    tokio::time::timeout(LIMIT, async { tokio::join!(run, steer) }).await.unwrap();
     node.stop().await;
 }
 

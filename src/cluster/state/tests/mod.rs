@@ -2,6 +2,7 @@
 
 mod formats;
 mod histories;
+mod pruning;
 mod task_cache;
 
 use std::{collections::BTreeMap, sync::Arc};

@@ -1,0 +1,85 @@
+//! Sans-IO: deletes the records of completed transient tasks early, so that a steady flow of them never fills the state.
+//!
+//! A record also keeps a repeated spec from running again. For deleted ones a watermark does that: the latest time at
+//! which one of them was created. An unknown transient task that is no newer is refused.
+
+use super::{
+    StateReader,
+    apply::EntryContext,
+    command::Reply,
+    error::StateError,
+    reader::{get, id_of},
+    records::{self, META, TASK_STATES},
+    view::{Row, StateRead},
+};
+use crate::{
+    base::PeerId,
+    cluster::model::{TaskId, TaskRecord, TaskSpec, TaskState},
+};
+
+/// The leader prunes while there are more task records than this.
+pub(crate) const PRUNE_ABOVE: u64 = if cfg!(test) { 20 } else { 250_000 };
+/// A record is kept at least this long after the task's creation and end, in milliseconds: twice the default time for
+/// which an author repeats its submission.
+pub(super) const TRANSIENT_KEPT_MS: u64 = 120_000;
+/// Most tasks of one command; later entries wait while it is applied.
+const BATCH: usize = 500;
+/// The first byte of the index in [`TASK_STATES`]; no state has it.
+const PREFIX: u8 = 0x80;
+/// The key of the watermark in [`META`].
+const WATERMARK: &[u8] = b"pruned";
+
+fn key(due_ms: u64, id: &[u8]) -> Vec<u8> {
+    [&[PREFIX][..], &due_ms.to_be_bytes(), id].concat()
+}
+
+/// The key of a completed transient task in the index. A time of creation in the future counts, or the watermark would
+/// refuse new tasks.
+pub(super) fn prune_key(record: &TaskRecord) -> Option<Vec<u8>> {
+    let created_ms = record.spec.transient_since().filter(|_| record.state == TaskState::Completed)?;
+    Some(key(created_ms.max(record.changed_ms).saturating_add(TRANSIENT_KEPT_MS), &record.id.0))
+}
+
+fn due(tables: &dyn StateRead, now_ms: u64, limit: usize) -> Result<Vec<Row>, StateError> {
+    tables.range(TASK_STATES, &[PREFIX], Some(&key(now_ms, &[])), limit)
+}
+
+impl<R: StateRead> StateReader<R> {
+    /// Whether a record is old enough to be pruned at `now_ms`.
+    pub(crate) fn can_prune(&self, now_ms: u64) -> Result<bool, StateError> {
+        Ok(!due(&self.tables, now_ms, 1)?.is_empty())
+    }
+}
+
+impl EntryContext<'_, '_> {
+    fn watermark(&self) -> Result<Option<u64>, StateError> {
+        get(self.view, META, WATERMARK)
+    }
+
+    /// Whether a task without a record may have had one.
+    pub(super) fn may_be_pruned(&self, spec: &TaskSpec) -> Result<bool, StateError> {
+        match spec.transient_since() {
+            // The watermark is older than that, so new tasks need no read.
+            Some(ms) if ms.saturating_add(TRANSIENT_KEPT_MS) < self.meta.time_ms => Ok(Some(ms) <= self.watermark()?),
+            _ => Ok(false),
+        }
+    }
+
+    pub(super) fn prune(&mut self, authors: &[PeerId], results: bool) -> Result<Reply, StateError> {
+        let mut watermark = self.watermark()?;
+        for (key, _) in due(self.view, self.meta.time_ms, BATCH)? {
+            let id = TaskId(id_of(TASK_STATES, key.get(9..).unwrap_or_default())?);
+            match self.task_row(&id)?.map(|row| row.record) {
+                Some(record) if authors.contains(&record.spec.author) && (results || record.result.is_none()) => {
+                    watermark = watermark.max(record.spec.transient_since());
+                    self.delete_task(&record)?;
+                }
+                _ => self.view.delete(TASK_STATES, key),
+            }
+        }
+        if let Some(created_ms) = watermark {
+            self.view.put(META, WATERMARK, records::encode(&created_ms));
+        }
+        Ok(self.done())
+    }
+}
