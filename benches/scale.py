@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Measures a large cluster state on this machine: the repair after a lost worker, a million pins, a full queue of tasks.
+"""Measures a large cluster state on this machine: the repair after a lost worker, a million pins, a full queue, a long job.
 
-    scale.py repair|pins|queue [COUNT]     IPFS_KIT_BIN names the binary (target/release/ipfs-kit)
+    scale.py repair|pins|queue|job [COUNT]     IPFS_KIT_BIN names the binary (target/release/ipfs-kit)
 """
 
 import concurrent.futures
@@ -33,6 +33,11 @@ def until(condition):
 def memory(node):
     """Anonymous memory in bytes."""
     return int(pathlib.Path(f"/proc/{node.process.pid}/status").read_text().split("RssAnon:")[1].split()[0]) * 1024
+
+
+def cpu(node):
+    """CPU time in seconds."""
+    return sum(map(int, pathlib.Path(f"/proc/{node.process.pid}/stat").read_text().split()[13:15])) / os.sysconf("SC_CLK_TCK")
 
 
 def repair(master, join, count=100_000):
@@ -69,6 +74,8 @@ def many_pins(master, join, count=1_000_000):
     before = memory(master)
     print(f"| {count} pins, 1,000 at a time, one master: a second | {pins(master, 1_000, count):.0f} |")
     print(f"| the master's anonymous memory, bytes a pin | {(memory(master) - before) / count:.0f} |")
+    before = cpu(master)
+    print(f"| 30,000 more, one by one: a second; the master's CPU, s | {pins(master, 1, 30_000):.0f}; {cpu(master) - before:.1f} |")
     began = time.monotonic()
     join("master"), join("master")
     until(lambda: sum(member["voter"] for member in master.kit("cluster", "status")["members"]) == 3)
@@ -98,8 +105,20 @@ def queue(master, join, count=100_000):
     print(f"| all are completed after, s | {seconds:.1f} |")
 
 
+def long_job(master, join, count=30_000):
+    """A task with a result for each line of a list, which the cluster pins."""
+    join("worker"), join("worker")
+    leecher, file = join("leecher"), master.repo.parent / "file"
+    file.write_text("".join(f"{number}\n" for number in range(count)))
+    lines = master.kit("add", file)["cid"]
+    master.kit("cluster", "pin", "add", lines, "--wait")
+    began = time.monotonic()
+    leecher.kit("job", "run", "hash", "--over", lines, "--chunk", "1")
+    print(f"| a job of {count} tasks with results, s; the master's CPU, s | {time.monotonic() - began:.1f}; {cpu(master):.1f} |")
+
+
 def main():
-    measure = {"repair": repair, "pins": many_pins, "queue": queue}[sys.argv[1]]
+    measure = {"repair": repair, "pins": many_pins, "queue": queue, "job": long_job}[sys.argv[1]]
     with tempfile.TemporaryDirectory() as scratch, contextlib.ExitStack() as running:
 
         def start(*args):
