@@ -28,6 +28,7 @@ const STATES: [&str; 7] = ["all", "pending", "assigned", "completed", "failed", 
 pub enum ControlCommand {
     /// List tasks, those that have not ended first
     #[command(after_help = json_help::<Listing<TaskReply>>("Ended tasks are listed until an hour after they expire.
+A busy cluster deletes completed tasks of jobs and of wait_ms sooner.
 
 Examples:
   ipfs-kit task list

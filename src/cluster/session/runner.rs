@@ -239,7 +239,7 @@ impl Runner {
     }
 
     /// Waits until an attempt ends, a write of the outbox ends, or a verdict is applied, and returns the messages for
-    /// the leader that this has made. Never blocks on the disk, and may be cancelled.
+    /// the leader that this has made. Writes run on another thread; it may be cancelled.
     pub(in crate::cluster) async fn advance(&mut self, ends: &mut mpsc::Receiver<PendingOutcome>) -> Vec<ToLeader> {
         let resending = self.outbox.resend_awaits_write();
         let sendable = tokio::select! {
