@@ -26,7 +26,9 @@ fn parse(stat: &str) -> Option<Process> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     let state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;
-    Some(Process { parent, dead: matches!(state, "Z" | "X") })
+    // The state is that of the main thread, which other threads may outlive. Field 20 counts them.
+    let threads = fields.nth(15).and_then(|threads| threads.parse::<u64>().ok()).unwrap_or(1);
+    Some(Process { parent, dead: matches!(state, "Z" | "X") && threads <= 1 })
 }
 
 /// Which processes are meant, each with its descendants.
@@ -54,8 +56,9 @@ fn living(roots: Roots<'_>, stop: bool) -> io::Result<Vec<Pid>> {
     let (mut all, mut tops) = (HashMap::new(), HashSet::new());
     for entry in fs::read_dir("/proc")? {
         let Some(pid) = entry?.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else { continue };
-        // It may have ended meanwhile.
-        if let Some(process) = fs::read_to_string(format!("/proc/{pid}/stat")).ok().and_then(|stat| parse(&stat)) {
+        // It may have ended meanwhile. The kernel cuts its name at 15 bytes, also inside a character.
+        let stat = fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
+        if let Some(process) = parse(&String::from_utf8_lossy(&stat)) {
             if roots.include(pid, &process, own) {
                 if let (true, Some(root)) = (stop, Pid::from_raw(pid)) {
                     send(root, Signal::STOP);
@@ -127,5 +130,27 @@ mod tests {
             assert_eq!((process.parent, process.dead), (7, false), "{name}");
         }
         assert!(parse("12 (sh) Z 7 1").unwrap().dead && parse("12 (sh) S").is_none() && parse("").is_none());
+    }
+
+    #[test]
+    fn a_process_lives_on_after_the_end_of_its_main_thread() {
+        let dead =
+            |threads| parse(&format!("12 (a) Z 7 1 1 0 -1 4194560 0 0 0 0 0 0 0 0 20 0 {threads} 0 9")).unwrap().dead;
+        assert!(dead(1) && !dead(2));
+    }
+
+    #[test]
+    fn a_process_is_killed_whose_name_is_cut_inside_a_character() {
+        use std::{
+            io::Read,
+            process::{Command, Stdio},
+        };
+        let mark = getpid().as_raw_nonzero().to_string();
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", "printf миниатюры.sh >/proc/$$/comm; echo; read line"]).env("CUT_NAME", &mark);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        let killed = kill(Roots::Environment(&[format!("CUT_NAME={mark}").into()])).unwrap();
+        assert_eq!((killed, child.wait().unwrap().code()), (1, None));
     }
 }

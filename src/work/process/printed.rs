@@ -43,10 +43,18 @@ pub fn prepare(repo: &Path, task: &TaskId, fence: &Fence) -> io::Result<PathBuf>
         let mut files: Vec<_> = files.into_iter().filter_map(age).collect();
         files.sort();
         for (_, file) in &files[..files.len().saturating_sub(MAX_FILES)] {
-            fs::remove_file(file)?;
+            remove(file)?;
         }
     }
     std::path::absolute(folder.join(prefix(task, fence)))
+}
+
+/// Removes a file, unless the [`prepare`] of another attempt has.
+fn remove(file: &Path) -> io::Result<()> {
+    match fs::remove_file(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 /// Writes what a handler in this process prints, from its first line on. Clones share the files.
@@ -93,7 +101,7 @@ impl Writer {
         let full = self.file.as_ref().is_none_or(|(offset, _)| self.printed - offset >= FILE_BYTES);
         if full {
             if let Some(before) = self.before.take() {
-                fs::remove_file(self.path(before))?;
+                remove(&self.path(before))?;
             }
             self.before = self.file.take().map(|(offset, _)| offset);
             self.file = Some((self.printed, File::create(self.path(self.printed))?));
@@ -200,5 +208,19 @@ mod tests {
         let files = fs::read_dir(repo.path().join(FOLDER)).unwrap().count();
         assert!(files <= MAX_FILES + SPARE_FILES + 1, "{files}");
         assert_eq!(part(Fence { epoch: 2, index: 1_099 }, 0).await.data, b"x");
+    }
+
+    #[test]
+    fn attempts_go_on_when_another_has_removed_the_same_old_files() {
+        let repo = tempfile::tempdir().unwrap();
+        let start = || prepare(repo.path(), &TaskId([7; 32]), &Fence { epoch: 1, index: 5 }).unwrap();
+        let mut writer = Writer::new(start());
+        let part = vec![0; FILE_BYTES as usize];
+        (0..2).for_each(|_| writer.write(&part).unwrap());
+        fs::remove_file(writer.path(0)).unwrap();
+        writer.write(&part).unwrap();
+
+        (0..2 * MAX_FILES).for_each(|n| fs::write(repo.path().join(FOLDER).join(n.to_string()), "").unwrap());
+        std::thread::scope(|threads| (0..4).for_each(|_| drop(threads.spawn(start))));
     }
 }
