@@ -5,7 +5,7 @@
 [ -z "${IN_NAMESPACE:-}" ] && IN_NAMESPACE=1 exec unshare --net "$0" "$@"
 . "$(dirname "$0")/kubo.sh"
 RTT=${RTT:-100} FILES=300 FOLDERS=1 port=4000
-ROWS=('job, inputs on the leecher' 'job, inputs on a worker' 'job --parallel 0' 'pin' 'cluster pin add --wait' 'cluster pin rm')
+ROWS=('job, inputs on the leecher' 'job, inputs on a worker' 'job --parallel 0' 'pin' 'cluster pin add --wait' 'cluster pin rm' 'cat of 200' 'dag stat of 200')
 export IPFS_KIT_WORKERS=2
 slow_link
 if [ -n "${SYNC_MS:-}" ]; then
@@ -38,6 +38,8 @@ for ((round = 0, seed = 0; round < ${1:-3}; round++)); do
   new_files m1 && row 3 w1 pin "${CIDS[@]}"
   new_files m1 && row 4 w1 cluster pin add --wait "${CIDS[@]}"
   row 5 w1 cluster pin rm "${CIDS[@]}"
+  new_files m1 && row 6 l1 cat "${CIDS[@]:0:200}"
+  new_files m1 && row 7 l1 dag stat "${CIDS[@]:0:200}"
 done
 
 echo "<!-- $(machine); $RTT ms; syncs ${SYNC_MS:-0} ms slower -->"

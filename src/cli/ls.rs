@@ -1,8 +1,11 @@
 //! `ls`: lists folders.
 
 use clap::{ArgAction, Args};
+use futures::{FutureExt, StreamExt, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
+use tokio::sync::oneshot;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     files::mode_letters,
@@ -12,10 +15,16 @@ use super::{
     schema::json_help,
     several::Errors,
 };
-use crate::http::{
-    client::{ClientError, Listing as Entries},
-    model::LsLink,
+use crate::{
+    base::Tasks,
+    http::{
+        client::{ClientError, Listing as Entries},
+        model::LsLink,
+    },
 };
+
+/// Folders that are requested at once: each may take round trips to a peer.
+const CONCURRENT_LISTINGS: usize = 16;
 
 /// Lists the entries of folders, or the parts of large files.
 #[derive(Args, Debug)]
@@ -83,9 +92,18 @@ pub async fn run(args: LsArgs, context: &Context) -> Result<(), Failure> {
     let mut errors = Errors::new(paths.len());
     let mut out = Out { listing: Listing::new(context), args: &args, quiet: context.common.quiet };
     let look = args.size || args.resolve_type;
-    // One after the other: a reply that waits while another is printed could time out.
+    // In tasks of their own: a request that stands still while another reply is printed could time out.
+    let tasks = Tasks::new();
+    let request = |path: String| {
+        let (client, (reply, replied)) = (client.clone(), oneshot::channel());
+        let task = tasks.spawn("ls", async move { drop(reply.send(client.ls(&[path], look).await)) });
+        let task = AbortOnDropHandle::new(task);
+        replied.inspect(move |_| drop(task))
+    };
+    let mut replies = stream::iter(paths.clone()).map(request).buffered(CONCURRENT_LISTINGS);
     for (number, path) in paths.iter().enumerate() {
-        let listed = match client.ls(std::slice::from_ref(path), look).await {
+        let reply = replies.next().await.and_then(Result::ok);
+        let listed = match reply.ok_or_else(|| Failure::new(format!("the request for {path} has failed")))? {
             Ok(entries) => {
                 out.begin(path, number, paths.len());
                 out.entries(path, entries).await?
@@ -96,6 +114,7 @@ pub async fn run(args: LsArgs, context: &Context) -> Result<(), Failure> {
             errors.add(path, error);
         }
     }
+    drop(replies);
     node.close().await;
     if !errors.all_failed() {
         out.listing.end()?;

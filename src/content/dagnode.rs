@@ -6,13 +6,13 @@ use futures::{Stream, StreamExt, stream::FuturesUnordered};
 
 use super::{
     Content, ContentError,
-    block_source::{BlockSource, channel_stream, check_pending_links, stream_closed},
+    block_source::{BlockSource, Sender, channel_stream, check_pending_links, stream_closed},
     cid_set::CidSet,
     prefetch::Follow,
     read::find,
 };
 use crate::{
-    base::{Block, Cid, Codec, Hash, LinkedBlock, time},
+    base::{Block, Cid, Codec, Hash, LinkedBlock, alongside, time},
     dag::{
         self, DagError, DagPath,
         codec::{self, Ipld},
@@ -84,7 +84,8 @@ impl Content {
         roots: Vec<Cid>,
     ) -> impl Stream<Item = Result<DagStats, ContentError>> + Send + Unpin + 'static {
         let content = self.clone();
-        channel_stream(1, move |sender| async move {
+        let ahead = self.prefetch_roots(&roots, true);
+        let read = move |sender: Sender<DagStats>| async move {
             let mut stats = DagStats::default();
             // Roots may share blocks; a single root visits each block once anyway.
             let mut all = (roots.len() > 1).then(CidSet::default);
@@ -121,7 +122,8 @@ impl Content {
             }
             stats.done = true;
             sender.send(Ok(stats)).await.map_err(stream_closed)
-        })
+        };
+        channel_stream(1, move |sender| alongside(read(sender), ahead))
     }
 }
 

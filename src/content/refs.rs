@@ -18,7 +18,7 @@ use super::{
     prefetch::Follow,
 };
 use crate::{
-    base::{Cid, Codec},
+    base::{Cid, Codec, alongside},
     dag::{self, pb},
     store::Cursor,
 };
@@ -73,7 +73,8 @@ impl Content {
         options: RefsOptions,
     ) -> impl Stream<Item = Result<Reference, ContentError>> + Send + Unpin + 'static {
         let content = self.clone();
-        channel_stream(64, move |sender| async move {
+        let ahead = self.prefetch_roots(&roots, options.max_depth.is_none());
+        let read = move |sender: Sender<Reference>| async move {
             let mut seen = VisitedCids::default();
             for root in roots {
                 let source =
@@ -85,7 +86,8 @@ impl Content {
                 }
             }
             Ok(())
-        })
+        };
+        channel_stream(64, move |sender| alongside(read(sender), ahead))
     }
 
     /// The CIDs of all blocks stored here.

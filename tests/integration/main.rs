@@ -25,6 +25,7 @@ mod pins;
 mod programs;
 mod progress;
 mod released;
+mod remote_reads;
 mod replication;
 mod repo;
 mod rolling;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use tokio::sync::Semaphore;
 
 use super::{Follow, open};
@@ -14,6 +15,9 @@ use crate::{
 /// slow link they do.
 pub(super) const BUDGET_BYTES: u32 = 512 * 1024;
 
+/// Roots that [`Content::prefetch_roots`] fetches at once.
+const CONCURRENT_ROOTS: usize = 32;
+
 /// The budget of concurrent calls of [`Content::prefetch`], which get it in their order. Clones share it.
 #[derive(Clone)]
 pub(crate) struct PrefetchBudget(pub(super) Arc<Semaphore>);
@@ -25,6 +29,24 @@ impl Default for PrefetchBudget {
 }
 
 impl Content {
+    /// For a reader of several roots: fetches the missing ones after the first, with the small DAGs below them if it reads
+    /// those `whole`. The reader meets every error itself.
+    pub(in crate::content) fn prefetch_roots(&self, roots: &[Cid], whole: bool) -> Option<BoxFuture<'static, ()>> {
+        let later = roots.get(1..).filter(|later| !later.is_empty() && self.exchange.is_some())?.to_vec();
+        let (content, budget) = (self.clone(), PrefetchBudget::default());
+        let fetch = move |root: Cid| {
+            let (content, budget) = (content.clone(), budget.clone());
+            async move {
+                match content.repo.blocks().has(&root).await {
+                    Ok(false) if whole => drop(content.prefetch(root, &budget).await),
+                    Ok(false) => drop(content.source(root).get(&root).await),
+                    _ => {}
+                }
+            }
+        };
+        Some(stream::iter(later).for_each_concurrent(CONCURRENT_ROOTS, fetch).boxed())
+    }
+
     /// Fetches the block `root`, and the DAG below it if its missing part is known to fit the budget; a link to a stored
     /// block counts as complete. Errors when more arrives than the links declare. Nothing is synced or protected.
     pub(crate) async fn prefetch(&self, root: Cid, budget: &PrefetchBudget) -> Result<(), ContentError> {

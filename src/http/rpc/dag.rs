@@ -11,12 +11,12 @@ use futures::{StreamExt, TryStreamExt, stream};
 use super::{
     content,
     form::{self, Args, Form},
+    resolve_all,
 };
 use crate::{
     base::{Codec, Hash},
     content::{CONCURRENT_PINS, DagStats, ExportOptions},
     dag::{
-        DagPath,
         cids::CidText,
         codec::{MAX_INPUT_BYTES, names},
     },
@@ -158,10 +158,8 @@ async fn stat(State(node): State<Node>, Args(params): Args) -> Result<Response<B
     let text = params.cid_text()?;
     let progress = params.flag("progress")?.unwrap_or(true);
     params.arg("root")?;
-    let mut roots = Vec::new();
-    for arg in params.args() {
-        roots.push(content.resolve(&DagPath::parse(arg)?).await?);
-    }
+    let content = &content;
+    let roots = resolve_all(&params, |path| async move { content.resolve(&path).await })?.boxed().try_collect().await?;
     let lines = content.dag_stat(roots).map_err(HttpError::from).try_filter_map(move |stats| {
         let line = (progress || stats.done).then(|| reply::line(&summary(&stats, text)));
         futures::future::ready(Ok(line))

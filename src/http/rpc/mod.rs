@@ -28,11 +28,17 @@ pub mod routing;
 pub mod swarm;
 
 use axum::{Router, extract::DefaultBodyLimit, middleware};
+use futures::{Stream, StreamExt, stream};
 
 pub use part::go_mode;
 
 use super::{BODY_LIMIT_BYTES, HttpError, error, params::Params, rest::waits, route::post};
-use crate::{base::MAX_BLOCK_BYTES, content::Content, node::Node};
+use crate::{
+    base::MAX_BLOCK_BYTES,
+    content::{Content, ContentError},
+    dag::DagPath,
+    node::Node,
+};
 
 /// The body limit of `block/put`, in blocks of the largest size.
 const PUT_BLOCKS: usize = 8;
@@ -115,4 +121,16 @@ pub(super) fn content(node: &Node, params: &Params) -> Result<Content, HttpError
         content = content.for_request(request);
     }
     Ok(if params.flag("offline")?.unwrap_or(false) { content.offline() } else { content })
+}
+
+/// Paths of one request that are resolved at once: each may take round trips to a peer.
+const CONCURRENT_PATHS: usize = 32;
+
+/// Runs `resolve` for the arguments, which are paths, some at a time; the results keep their order.
+fn resolve_all<T, F: Future<Output = Result<T, ContentError>>>(
+    params: &Params,
+    resolve: impl FnMut(DagPath) -> F,
+) -> Result<impl Stream<Item = Result<T, ContentError>>, HttpError> {
+    let paths = params.args().map(DagPath::parse).collect::<Result<Vec<_>, _>>()?;
+    Ok(stream::iter(paths).map(resolve).buffered(CONCURRENT_PATHS))
 }

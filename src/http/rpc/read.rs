@@ -8,10 +8,9 @@ use axum::{
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 
-use super::{content, form::Args};
+use super::{content, form::Args, resolve_all};
 use crate::{
     content::{EntryKind, TarMetadata},
-    dag::DagPath,
     http::{
         HttpError, gzip,
         reply::{self, StreamType},
@@ -30,17 +29,14 @@ pub async fn cat(State(node): State<Node>, Args(params): Args) -> Result<Respons
     };
     let (mut skip, limit) = (number("offset")?.unwrap_or(0), number("length")?);
     params.arg("ipfs-path")?;
-    let mut paths = Vec::new();
-    for arg in params.args() {
-        paths.push(DagPath::parse(arg)?);
-    }
+    let mut files = resolve_all(&params, |path| content.open(path))?.boxed();
     let (mut parts, mut total) = (Vec::new(), 0u64);
-    for path in paths {
+    loop {
         let room = limit.map_or(u64::MAX, |limit| limit - total);
         if room == 0 {
             break;
         }
-        let file = content.open(path).await?;
+        let Some(file) = files.try_next().await? else { break };
         if skip > file.size() {
             skip -= file.size();
             continue;
@@ -50,6 +46,7 @@ pub async fn cat(State(node): State<Node>, Args(params): Args) -> Result<Respons
         parts.push((file, skip..skip + take));
         skip = 0;
     }
+    drop(files);
     let bytes = stream::iter(parts).flat_map(|(file, range)| file.range(range)).map_err(HttpError::from);
     let mut response = reply::stream(StreamType::Bytes, params.trailers, bytes.boxed()).await?;
     response.headers_mut().insert(LENGTH, HeaderValue::from(total));

@@ -1,9 +1,9 @@
 //! `refs`, `refs/local` and `resolve`.
 
 use axum::{Json, Router, body::Body, extract::State, response::Response};
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt};
 
-use super::{content, form::Args};
+use super::{content, form::Args, resolve_all};
 use crate::{
     base::{Cid, Codec},
     content::{Reference, RefsOptions},
@@ -41,10 +41,9 @@ async fn refs(State(node): State<Node>, Args(params): Args) -> Result<Response<B
     let unique = params.flag("unique")?.unwrap_or(false);
     let options = RefsOptions { unique, max_depth, names: format.contains("<linkname>") };
     params.arg("ipfs-path")?;
-    let mut roots = Vec::new();
-    for arg in params.args() {
-        roots.push(content.resolve_path(&DagPath::parse(arg)?).await?.cid);
-    }
+    let content = &content;
+    let resolved = resolve_all(&params, |path| async move { Ok(content.resolve_path(&path).await?.cid) })?;
+    let roots = resolved.boxed().try_collect().await?;
     let lines = content.refs(roots, options).map(move |found| {
         Ok(reply::line(&match found {
             Ok(found) => RefLine { reference: edge(&found, &format, text), err: String::new() },
