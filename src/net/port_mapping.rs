@@ -3,6 +3,7 @@
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::LazyLock,
     time::Duration,
 };
 
@@ -13,8 +14,10 @@ use crate::base::{Multiaddr, random};
 
 /// The port on which routers answer.
 const PORT: u16 = 5351;
-/// How long a port stays open; it is renewed after half of that.
+/// How long a port is to stay open, in seconds. It is renewed after half of what the router grants.
 const LIFETIME: u32 = 3600;
+/// The shortest time between two renewals.
+const MIN_RENEWAL: Duration = Duration::from_secs(30);
 /// How long to wait for an answer, each time twice as long.
 const WAITS: [Duration; 4] =
     [Duration::from_millis(250), Duration::from_millis(500), Duration::from_secs(1), Duration::from_secs(2)];
@@ -24,6 +27,9 @@ const RETRY: Duration = Duration::from_secs(900);
 const LOOK: Duration = Duration::from_secs(5);
 /// The largest answer of either protocol.
 const MAX_ANSWER: usize = 1100;
+
+/// A router renews a mapping only for the nonce that has made it (RFC 6887, section 11.3).
+static NONCE: LazyLock<[u8; 12]> = LazyLock::new(random::bytes);
 
 /// A transport protocol, with its number in IP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,19 +110,25 @@ async fn ask<T>(socket: &UdpSocket, request: &[u8], read: impl Fn(&[u8]) -> Opti
     Err(io::ErrorKind::TimedOut.into())
 }
 
-/// Opens a port; returns its external address.
-async fn open(router: SocketAddr, transport: Transport, port: u16) -> io::Result<SocketAddr> {
+/// When to renew a mapping whose lifetime is at this offset of the answer.
+fn renewal(answer: &[u8], offset: usize) -> Option<Duration> {
+    let granted = u32::from_be_bytes(*answer.get(offset..)?.first_chunk()?).min(LIFETIME);
+    Some(MIN_RENEWAL.max(Duration::from_secs(granted.into()) / 2))
+}
+
+/// Opens a port; returns its external address, and when to renew it.
+async fn open(router: SocketAddr, transport: Transport, port: u16) -> io::Result<(SocketAddr, Duration)> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
     socket.connect(router).await?;
     let IpAddr::V4(client) = socket.local_addr()?.ip() else { return Err(io::ErrorKind::Unsupported.into()) };
-    let nonce = random::bytes();
-    let request = pcp_request(client, &nonce, transport, port);
-    if let Ok(external) = ask(&socket, &request, |answer| pcp_answer(answer, &nonce)).await {
-        return Ok(external);
+    let request = pcp_request(client, &NONCE, transport, port);
+    if let Ok(opened) = ask(&socket, &request, |answer| pcp_answer(answer, &NONCE).zip(renewal(answer, 4))).await {
+        return Ok(opened);
     }
-    let port = ask(&socket, &pmp_request(transport, port), |answer| pmp_port(answer, transport)).await?;
+    let read = |answer: &[u8]| pmp_port(answer, transport).zip(renewal(answer, 12));
+    let (port, renew) = ask(&socket, &pmp_request(transport, port), read).await?;
     let ip = ask(&socket, &[0, 0], pmp_address).await?;
-    Ok(SocketAddr::new(ip.into(), port))
+    Ok((SocketAddr::new(ip.into(), port), renew))
 }
 
 fn external_address(listen: &Multiaddr, external: SocketAddr) -> Multiaddr {
@@ -134,15 +146,15 @@ pub(super) async fn run(listen_addrs: impl Fn() -> Vec<Multiaddr>, opened: mpsc:
     loop {
         let listen = listen_addrs();
         let routes = tokio::fs::read_to_string("/proc/net/route").await.unwrap_or_default();
-        let mut wait = RETRY;
+        let mut renewals = Vec::new();
         if let Some(router) = router(&routes).filter(|ip| ip.is_private() || ip.is_link_local()) {
             let mut asked = Vec::new();
             for address in &listen {
                 let Some(port) = port_of(address).filter(|port| !asked.contains(port)) else { continue };
                 asked.push(port);
                 match open((router, PORT).into(), port.0, port.1).await {
-                    Ok(external) => {
-                        wait = Duration::from_secs(LIFETIME.into()) / 2;
+                    Ok((external, renew)) => {
+                        renewals.push(renew);
                         tracing::debug!(%address, %external, "the router has opened a port");
                         if opened.send(external_address(address, external)).await.is_err() {
                             return;
@@ -158,7 +170,7 @@ pub(super) async fn run(listen_addrs: impl Fn() -> Vec<Multiaddr>, opened: mpsc:
                 tokio::time::sleep(LOOK).await;
             }
         };
-        let _ = tokio::time::timeout(wait, changed).await;
+        let _ = tokio::time::timeout(renewals.into_iter().min().unwrap_or(RETRY), changed).await;
     }
 }
 
@@ -193,13 +205,15 @@ mod tests {
         let address = socket.local_addr().unwrap();
         #[allow(clippy::disallowed_methods)]
         tokio::spawn(async move {
-            let mut buffer = [0; MAX_ANSWER];
+            let (mut buffer, mut nonce) = ([0; MAX_ANSWER], None);
             while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
                 let request = &buffer[..length];
                 let answer = match request[..2] {
-                    [2, 1] if pcp => {
+                    // Only the nonce that has opened a port renews it.
+                    [2, 1] if pcp && *nonce.get_or_insert(request[24..36].to_vec()) == request[24..36] => {
                         let external = Ipv4Addr::new(198, 18, 0, 9).to_ipv6_mapped().octets();
-                        [&[2, 0x81, 0, 0][..], &[0; 20], &request[24..42], &7001u16.to_be_bytes(), &external].concat()
+                        let head = [&[2, 0x81, 0, 0][..], &600u32.to_be_bytes(), &[0; 16]].concat();
+                        [&head[..], &request[24..42], &7001u16.to_be_bytes(), &external].concat()
                     }
                     [2, _] => vec![0, 0x81, 0, 1, 0, 0, 0, 0],
                     [0, 0] => vec![0, 128, 0, 0, 0, 0, 0, 1, 198, 18, 0, 8],
@@ -218,9 +232,14 @@ mod tests {
     async fn ports_are_opened_by_either_protocol() {
         let listen: Multiaddr = "/ip4/192.168.0.5/udp/4001/quic-v1".parse().unwrap();
         let (transport, port) = port_of(&listen).unwrap();
-        let external = open(mock(true).await, transport, port).await.unwrap();
+        let router = mock(true).await;
+        let (external, _) = open(router, transport, port).await.unwrap();
+        assert_eq!(open(router, transport, port).await.unwrap(), (external, Duration::from_secs(300)), "it is renewed");
         assert_eq!(external_address(&listen, external).to_string(), "/ip4/198.18.0.9/udp/7001/quic-v1");
-        assert_eq!(open(mock(false).await, Transport::Tcp, 4001).await.unwrap(), "198.18.0.8:7002".parse().unwrap());
+        assert_eq!(
+            open(mock(false).await, Transport::Tcp, 4001).await.unwrap(),
+            ("198.18.0.8:7002".parse().unwrap(), Duration::from_secs(1800))
+        );
         assert_eq!(port_of(&"/ip4/127.0.0.1/tcp/1".parse().unwrap()), None);
     }
 
