@@ -45,6 +45,15 @@ impl WallClock {
         unix_ms().saturating_add_signed(self.wrong_by_ms.load(Ordering::Relaxed))
     }
 
+    /// Sleeps for hours. Unlike a timer, it counts the time in which the machine is suspended.
+    pub(crate) async fn sleep(&self, duration: Duration) {
+        const CHECK: Duration = Duration::from_secs(60);
+        let (deadline, until_ms) = (timer_now() + duration, self.unix_ms() + duration.as_millis() as u64);
+        while timer_now() < deadline && self.unix_ms() < until_ms {
+            tokio::time::sleep_until(deadline.min(timer_now() + CHECK)).await;
+        }
+    }
+
     /// Sets the clock ahead by `by_ms`, or back if negative.
     #[cfg(test)]
     pub fn set_wrong(&self, by_ms: i64) {

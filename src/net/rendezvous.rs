@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use super::{Dht, NetError};
-use crate::base::{PeerId, backoff::Backoff, cid::Hash, random};
+use crate::base::{PeerId, backoff::Backoff, cid::Hash, random, time::WallClock};
 
 /// How often a node announces itself; records expire after 48 hours.
 const ANNOUNCE: Duration = Duration::from_secs(12 * 3600);
@@ -29,7 +29,7 @@ pub fn rendezvous_key(kind: &str, name: &[u8]) -> Vec<u8> {
 impl Dht {
     /// Announces this node under a key until the future is dropped, also after its address has changed.
     pub async fn stay_announced(&self, key: &[u8]) {
-        let (mut failures, mut moved) = (0, self.peers.address_changes());
+        let (mut failures, mut moved, clock) = (0, self.peers.address_changes(), WallClock::default());
         loop {
             let wait = match self.provide(key).await {
                 Ok(()) => {
@@ -43,8 +43,11 @@ impl Dht {
                     RETRY.wait(failures, random::fraction())
                 }
             };
-            if let Ok(Err(_)) = tokio::time::timeout(wait, moved.changed()).await {
-                return;
+            tokio::select! {
+                () = clock.sleep(wait) => {}
+                changed = moved.changed() => if changed.is_err() {
+                    return;
+                },
             }
         }
     }

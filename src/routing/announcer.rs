@@ -63,6 +63,8 @@ pub(super) struct Progress {
     pub(super) stat: Arc<Mutex<ProvideStat>>,
     /// Changes with this node's addresses.
     pub(super) addresses: watch::Receiver<u64>,
+    /// The clock by which records expire.
+    pub(super) clock: time::WallClock,
 }
 
 const SWEEP_TABLE: &str = "sweep";
@@ -170,10 +172,9 @@ pub(super) async fn announcer(
     let mut sweep = Sweep::default();
     let mut announcing: Option<BoxFuture<'_, Vec<(Cid, bool)>>> = None;
     let mut resume = progress.load().await;
-    let mut rounds = tokio::time::interval(REANNOUNCE);
-    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     // The first sweep begins when the list of roots is set.
-    rounds.reset();
+    let clock = progress.clock.clone();
+    let mut round = clock.sleep(REANNOUNCE).boxed();
     let mut met = false;
     let mut moved = false;
     // A sweep is due, or the queue was full: one begins when the last has ended.
@@ -259,7 +260,8 @@ pub(super) async fn announcer(
                 progress.stat(|stat| stat.swept = 0);
                 sweep = Sweep { after: Some(resume.take()), ..Sweep::default() };
             }
-            _ = rounds.tick() => {
+            () = &mut round => {
+                round = clock.sleep(REANNOUNCE).boxed();
                 progress.stat(|stat| stat.swept = 0);
                 owed = true;
             }
@@ -309,7 +311,8 @@ mod tests {
     };
 
     fn progress() -> Progress {
-        Progress { soft: Arc::new(MemoryKv::new()), stat: Arc::default(), addresses: watch::channel(0).1 }
+        let (stat, clock) = Default::default();
+        Progress { soft: Arc::new(MemoryKv::new()), stat, addresses: watch::channel(0).1, clock }
     }
 
     #[derive(Clone)]
@@ -509,6 +512,24 @@ mod tests {
         for cid in all[6..].iter().chain(&all) {
             assert_eq!(published.recv().await.unwrap(), cid.hash().to_bytes());
         }
+        tasks.stop();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sweep_begins_soon_after_a_long_suspend() {
+        let root = *Block::new(Codec::Raw, Hash::Sha2_256, vec![1]).unwrap().cid();
+        let list: RootPages =
+            Arc::new(move |after, _| std::future::ready(Vec::from_iter(after.xor(Some(root)))).boxed());
+        let ((sizes, mut published), progress) = (mpsc::channel(64), progress());
+        let (_announce, intake) = mpsc::channel(64);
+        let (_events, events) = broadcast::channel(1);
+        let ((lists, roots), clock, tasks) = (watch::channel(None), progress.clock.clone(), Tasks::new());
+        tasks.spawn("announce", announcer(CountingPublisher(sizes), events, intake, roots, progress));
+        lists.send(Some(list)).unwrap();
+        assert_eq!(published.recv().await, Some(1));
+        assert!(tokio::time::timeout(REANNOUNCE / 4, published.recv()).await.is_err());
+        clock.set_wrong(4 * REANNOUNCE.as_millis() as i64);
+        assert_eq!(tokio::time::timeout(Duration::from_secs(90), published.recv()).await, Ok(Some(1)));
         tasks.stop();
     }
 }

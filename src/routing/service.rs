@@ -92,7 +92,8 @@ impl Routing {
         let (roots, roots_seen) = watch::channel(None);
         let events = net.peers().subscribe();
         let provide_stat = Arc::new(Mutex::new(ProvideStat::default()));
-        let progress = Progress { soft, stat: provide_stat.clone(), addresses: net.peers().address_changes() };
+        let (addresses, clock) = (net.peers().address_changes(), Default::default());
+        let progress = Progress { soft, stat: provide_stat.clone(), addresses, clock };
         tasks.spawn("announce", announcer(net.dht().separate(), events, intake, roots_seen, progress));
         let inner = Inner {
             dht: net.dht().separate(),
