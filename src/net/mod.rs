@@ -6,6 +6,7 @@
 //! then `streams/`.
 
 mod address;
+mod autonat_client;
 mod boxed;
 mod certificate;
 mod dht;

@@ -174,6 +174,7 @@ impl Driver {
             SwarmEvent::ListenerClosed { listener_id, reason, .. } => {
                 if let Some(relay) = self.relays.remove(listener_id) {
                     tracing::debug!(%relay, ?reason, "a reservation has ended");
+                    swarm.behaviour_mut().streams.relays.remove(&relay);
                     self.backoffs.insert(relay, time::now() + RELAY_BACKOFF);
                     self.state.findings(|findings| findings.relays.retain(|other| *other != relay));
                 }
@@ -185,6 +186,17 @@ impl Driver {
                 swarm.add_external_address(address::split(address).0);
                 self.state.add_external_addr(address::split(address).0);
                 self.update();
+            }
+            SwarmEvent::ExpiredListenAddr { address, .. } if self.profile == Profile::Server => {
+                swarm.remove_external_address(&address::split(address).0);
+                self.state.remove_external_addr(&address::split(address).0);
+            }
+            // The node may be behind another router now.
+            SwarmEvent::ExternalAddrExpired { address }
+                if self.profile != Profile::Server && !address::is_relayed(address) =>
+            {
+                self.met_stranger = false;
+                self.state.findings(|findings| findings.met_stranger = false);
             }
             SwarmEvent::ConnectionEstablished {
                 endpoint: ConnectedPoint::Listener { local_addr, send_back_addr },
@@ -299,6 +311,9 @@ impl Driver {
     pub(super) fn tick(&mut self, swarm: &mut NetSwarm) {
         self.update();
         self.relay_for_others(swarm);
+        if let Some(autonat) = swarm.behaviour_mut().autonat_client.as_mut() {
+            autonat.tick(time::since_boot());
+        }
         while let Ok(address) = self.opened.try_recv() {
             self.state.findings(|findings| findings.port_mapping = PortMapping::Open(address.clone()));
             swarm.behaviour_mut().observed.add(address);
@@ -325,7 +340,10 @@ impl Driver {
             let Some(address) = self.state.dialled(&relay).filter(direct) else { continue };
             let circuit = address.with(Protocol::P2p(relay)).with(Protocol::P2pCircuit);
             match swarm.listen_on(circuit) {
-                Ok(listener) => drop(self.relays.insert(listener, relay)),
+                Ok(listener) => {
+                    swarm.behaviour_mut().streams.relays.insert(relay);
+                    self.relays.insert(listener, relay);
+                }
                 Err(error) => {
                     tracing::debug!(%relay, %error, "the relay cannot be used");
                     self.backoffs.insert(relay, now + RELAY_BACKOFF);

@@ -12,7 +12,7 @@ use libp2p::{
 use prometheus_client::registry::Registry;
 
 use super::{
-    address,
+    address, autonat_client,
     boxed::BoxedHandlers,
     error::NetError,
     identify, mdns, observed,
@@ -23,8 +23,6 @@ use super::{
 };
 use crate::base::{PeerId, Tasks};
 
-/// How often AutoNAT asks a peer to test an address.
-const AUTONAT_INTERVAL: Duration = Duration::from_secs(2);
 /// Topics one peer may subscribe to.
 const MAX_TOPICS: usize = 100;
 
@@ -48,7 +46,7 @@ pub(super) struct Behaviour {
     pub(super) gossip: Gossipsub,
     pub(super) mdns: mdns::Behaviour,
     pub(super) observed: observed::Behaviour,
-    pub(super) autonat_client: Toggle<autonat::v2::client::Behaviour>,
+    pub(super) autonat_client: Toggle<autonat_client::Behaviour>,
     pub(super) autonat_server: Toggle<autonat::v2::server::Behaviour>,
     pub(super) upnp: Toggle<upnp::tokio::Behaviour>,
     pub(super) relay_client: Toggle<relay::client::Behaviour>,
@@ -95,7 +93,7 @@ pub(super) fn build(
         gossip: gossipsub(options, registry)?,
         mdns: mdns::Behaviour::new(local, !options.listen.iter().all(address::is_loopback)),
         observed: observed::Behaviour::default(),
-        autonat_client: profile.is_public().then(autonat_client).into(),
+        autonat_client: profile.is_public().then(autonat_client::Behaviour::default).into(),
         autonat_server: serves.then(autonat::v2::server::Behaviour::default).into(),
         // A server's ports need no router.
         upnp: (profile.is_public() && profile != Profile::Server).then(upnp::tokio::Behaviour::default).into(),
@@ -119,11 +117,6 @@ fn relay_server(local: PeerId) -> relay::Behaviour {
     let mut server = relay::Behaviour::new(local, relay::Config::default());
     server.set_status(Some(relay::Status::Disable));
     server
-}
-
-fn autonat_client() -> autonat::v2::client::Behaviour {
-    let config = autonat::v2::client::Config::default().with_probe_interval(AUTONAT_INTERVAL);
-    autonat::v2::client::Behaviour::new(rand::make_rng(), config)
 }
 
 fn gossipsub(options: &NetOptions, registry: &mut Registry) -> Result<Gossipsub, NetError> {

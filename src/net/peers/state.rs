@@ -281,7 +281,7 @@ impl SwarmState {
         self.external_changes.subscribe()
     }
 
-    pub(super) fn remove_external_addr(&self, address: &Multiaddr) {
+    pub(in super::super) fn remove_external_addr(&self, address: &Multiaddr) {
         self.inner().external.retain(|other| other != address);
     }
 

@@ -1,7 +1,7 @@
 //! The `NetworkBehaviour` of raw streams: maintains the connection table and trims connections.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     convert::Infallible,
     sync::{Arc, atomic::Ordering},
     task::{Context, Poll},
@@ -32,13 +32,15 @@ pub(crate) struct Behaviour {
     shared: Arc<SharedState>,
     fresh: HashMap<ConnectionId, Arc<Connection>>,
     pub(in crate::net) protected: super::ProtectedPeers,
+    /// The relays that this node has asked for a reservation. Their connections look idle, but are not trimmed.
+    pub(in crate::net) relays: HashSet<PeerId>,
     /// The most inbound connections of one [`address::origin`].
     per_address: usize,
 }
 
 impl Behaviour {
     pub(super) fn new(shared: Arc<SharedState>, protected: super::ProtectedPeers, per_address: usize) -> Self {
-        Behaviour { shared, fresh: HashMap::new(), protected, per_address }
+        Behaviour { shared, fresh: HashMap::new(), protected, relays: HashSet::new(), per_address }
     }
 
     /// The connections to close after `fresh` was opened, when the limit of `connections` is near.
@@ -50,7 +52,7 @@ impl Behaviour {
                 let (opened, used) = conn.times();
                 TrimCandidate {
                     id,
-                    protected: self.protected.has(peer),
+                    protected: self.protected.has(peer) || self.relays.contains(peer),
                     dialled,
                     ours: conn.outbound.load(Ordering::Relaxed) > 0,
                     theirs: conn.inbound.load(Ordering::Relaxed) > 0,

@@ -1,0 +1,82 @@
+//! Lets the `ConnectionHandler` of libp2p's AutoNAT client tell a new client that its peer is a server. It does so only when
+//! the peer's protocols change, so this one reports the protocol as removed and added.
+
+use std::{
+    collections::HashSet,
+    task::{Context, Poll},
+};
+
+use libp2p::swarm::{
+    ConnectionHandler, ConnectionHandlerEvent, StreamProtocol, SubstreamProtocol,
+    handler::{ConnectionEvent, ProtocolSupport, ProtocolsChange},
+};
+
+const DIAL_REQUEST: StreamProtocol = StreamProtocol::new("/libp2p/autonat/2/dial-request");
+
+/// From the behaviour to its handler.
+#[derive(Debug)]
+pub(in crate::net) enum HandlerCommand<T> {
+    Inner(T),
+    RepeatSupport,
+}
+
+/// See the module.
+pub(in crate::net) struct Handler<H> {
+    inner: H,
+    is_server: bool,
+    /// The next one is last.
+    reports: Vec<ProtocolSupport>,
+}
+
+impl<H> Handler<H> {
+    pub(super) fn new(inner: H) -> Self {
+        Handler { inner, is_server: false, reports: Vec::new() }
+    }
+}
+
+impl<H: ConnectionHandler> ConnectionHandler for Handler<H> {
+    type FromBehaviour = HandlerCommand<H::FromBehaviour>;
+    type ToBehaviour = H::ToBehaviour;
+    type InboundProtocol = H::InboundProtocol;
+    type OutboundProtocol = H::OutboundProtocol;
+    type InboundOpenInfo = H::InboundOpenInfo;
+    type OutboundOpenInfo = H::OutboundOpenInfo;
+
+    fn listen_protocol(&self) -> SubstreamProtocol<H::InboundProtocol, H::InboundOpenInfo> {
+        self.inner.listen_protocol()
+    }
+
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<ConnectionHandlerEvent<H::OutboundProtocol, H::OutboundOpenInfo, H::ToBehaviour>> {
+        match self.reports.pop() {
+            Some(report) => Poll::Ready(ConnectionHandlerEvent::ReportRemoteProtocols(report)),
+            None => self.inner.poll(cx),
+        }
+    }
+
+    fn on_behaviour_event(&mut self, command: Self::FromBehaviour) {
+        let protocols = || HashSet::from([DIAL_REQUEST]);
+        match command {
+            HandlerCommand::Inner(event) => self.inner.on_behaviour_event(event),
+            HandlerCommand::RepeatSupport if self.is_server => {
+                self.reports = vec![ProtocolSupport::Added(protocols()), ProtocolSupport::Removed(protocols())];
+            }
+            HandlerCommand::RepeatSupport => {}
+        }
+    }
+
+    fn on_connection_event(
+        &mut self,
+        event: ConnectionEvent<'_, H::InboundProtocol, H::OutboundProtocol, H::InboundOpenInfo, H::OutboundOpenInfo>,
+    ) {
+        if let ConnectionEvent::RemoteProtocolsChange(change) = &event {
+            match change.clone() {
+                ProtocolsChange::Added(mut added) => self.is_server |= added.any(|name| *name == DIAL_REQUEST),
+                ProtocolsChange::Removed(mut removed) => self.is_server &= !removed.any(|name| *name == DIAL_REQUEST),
+            }
+        }
+        self.inner.on_connection_event(event);
+    }
+}

@@ -1,0 +1,170 @@
+//! The AutoNAT v2 client. libp2p's tests each address once and for all, so a new one takes its place in every round of tests.
+//! [`rounds`] decides when a round begins and which addresses expire.
+
+mod handler;
+mod rounds;
+
+use std::{
+    collections::{HashMap, VecDeque},
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use libp2p::{
+    autonat::v2::client,
+    core::{ConnectedPoint, Endpoint, transport::PortUse},
+    swarm::{
+        CloseConnection, ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, THandler,
+        THandlerInEvent, THandlerOutEvent, ToSwarm,
+        behaviour::{ConnectionEstablished, NewExternalAddrCandidate},
+    },
+};
+
+use self::{
+    handler::{Handler, HandlerCommand},
+    rounds::{Round, Rounds},
+};
+use super::address;
+use crate::base::{Multiaddr, PeerId, time};
+
+/// How often a server is asked to test an address that the round has no result for.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The `NetworkBehaviour` of the client.
+pub(super) struct Behaviour {
+    inner: client::Behaviour,
+    rounds: Rounds,
+    connections: HashMap<ConnectionId, (PeerId, ConnectedPoint)>,
+    /// The connections that servers have opened for tests, and whether the test has ended. Between protected peers they
+    /// would stay open for ever.
+    dial_backs: HashMap<ConnectionId, (PeerId, bool)>,
+    events: VecDeque<ToSwarm<client::Event, THandlerInEvent<Self>>>,
+}
+
+fn new_client() -> client::Behaviour {
+    client::Behaviour::new(rand::make_rng(), client::Config::default().with_probe_interval(PROBE_INTERVAL))
+}
+
+impl Default for Behaviour {
+    fn default() -> Self {
+        let (connections, dial_backs, events) = Default::default();
+        Behaviour { inner: new_client(), rounds: Rounds::new(time::since_boot()), connections, dial_backs, events }
+    }
+}
+
+impl Behaviour {
+    /// Begins a round if one is due at this time since boot. The swarm has to be polled afterwards.
+    pub(super) fn tick(&mut self, now: Duration) {
+        let Some(Round { tested, expired }) = self.rounds.begin(now) else { return };
+        for address in expired {
+            tracing::info!(%address, "others no longer reach this node at an address");
+            self.events.push_back(ToSwarm::ExternalAddrExpired(address));
+        }
+        self.close_dial_backs(|_| true);
+        self.inner = new_client();
+        for addr in &tested {
+            self.inner.on_swarm_event(FromSwarm::NewExternalAddrCandidate(NewExternalAddrCandidate { addr }));
+        }
+        for (&connection_id, &(peer_id, ref endpoint)) in &self.connections {
+            let established =
+                ConnectionEstablished { peer_id, connection_id, endpoint, failed_addresses: &[], other_established: 0 };
+            self.inner.on_swarm_event(FromSwarm::ConnectionEstablished(established));
+            if endpoint.is_dialer() {
+                let (handler, event) = (NotifyHandler::One(connection_id), HandlerCommand::RepeatSupport);
+                self.events.push_back(ToSwarm::NotifyHandler { peer_id, handler, event });
+            }
+        }
+    }
+
+    /// A test of this server has passed. Which of its connections that was is unknown, so they close after its last test.
+    fn end_dial_back(&mut self, server: PeerId) {
+        let mut running = self.dial_backs.values_mut().filter(|(peer, ended)| *peer == server && !ended);
+        if let Some((_, ended)) = running.next() {
+            *ended = true;
+        }
+        if running.next().is_none() {
+            self.close_dial_backs(|peer| peer == server);
+        }
+    }
+
+    fn close_dial_backs(&mut self, of: impl Fn(PeerId) -> bool) {
+        for (id, (peer_id, _)) in self.dial_backs.extract_if(|_, (peer, _)| of(*peer)) {
+            self.events.push_back(ToSwarm::CloseConnection { peer_id, connection: CloseConnection::One(id) });
+        }
+    }
+}
+
+impl NetworkBehaviour for Behaviour {
+    type ConnectionHandler = Handler<THandler<client::Behaviour>>;
+    type ToSwarm = client::Event;
+
+    fn handle_established_inbound_connection(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        local: &Multiaddr,
+        remote: &Multiaddr,
+    ) -> Result<THandler<Self>, ConnectionDenied> {
+        self.inner.handle_established_inbound_connection(id, peer, local, remote).map(Handler::new)
+    }
+
+    fn handle_established_outbound_connection(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        remote: &Multiaddr,
+        role: Endpoint,
+        port_use: PortUse,
+    ) -> Result<THandler<Self>, ConnectionDenied> {
+        self.inner.handle_established_outbound_connection(id, peer, remote, role, port_use).map(Handler::new)
+    }
+
+    fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
+        let bare = |addr| address::split(addr).0;
+        match event {
+            FromSwarm::NewExternalAddrCandidate(NewExternalAddrCandidate { addr }) => {
+                let addr = &bare(addr);
+                if self.rounds.observed(addr, time::since_boot()) {
+                    self.inner.on_swarm_event(FromSwarm::NewExternalAddrCandidate(NewExternalAddrCandidate { addr }));
+                }
+                return;
+            }
+            FromSwarm::ConnectionEstablished(ConnectionEstablished { peer_id, connection_id, endpoint, .. }) => {
+                self.connections.insert(connection_id, (peer_id, endpoint.clone()));
+            }
+            FromSwarm::ConnectionClosed(closed) => {
+                self.connections.remove(&closed.connection_id);
+                self.dial_backs.remove(&closed.connection_id);
+            }
+            FromSwarm::ExternalAddrConfirmed(confirmed) => self.rounds.added(bare(confirmed.addr)),
+            FromSwarm::ExternalAddrExpired(expired) => self.rounds.removed(&bare(expired.addr)),
+            FromSwarm::ExpiredListenAddr(expired) if !address::is_relayed(expired.addr) => {
+                self.rounds.changed(time::since_boot());
+            }
+            _ => {}
+        }
+        self.inner.on_swarm_event(event);
+    }
+
+    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: THandlerOutEvent<Self>) {
+        // The handler of an inbound connection reports nothing but the nonce of a test.
+        if event.is_right() {
+            self.dial_backs.insert(id, (peer, false));
+        }
+        self.inner.on_connection_handler_event(peer, id, event);
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<client::Event, THandlerInEvent<Self>>> {
+        if let Some(event) = self.events.pop_front() {
+            return Poll::Ready(event);
+        }
+        let event = ready!(self.inner.poll(cx));
+        match &event {
+            ToSwarm::ExternalAddrConfirmed(address) => self.rounds.passed(address, time::since_boot()),
+            ToSwarm::GenerateEvent(client::Event { server, result: Ok(()), .. }) => self.end_dial_back(*server),
+            ToSwarm::GenerateEvent(event) => self.rounds.failed(&event.tested_addr, time::since_boot()),
+            _ => {}
+        }
+        Poll::Ready(event.map_in(HandlerCommand::Inner))
+    }
+}
