@@ -20,7 +20,7 @@ use crate::base::{HasKind, Kind, NodeId, PeerId, random, time};
 const ASK_LIMIT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The least time that is worth another call to the leader.
-const LAST_ATTEMPT: Duration = Duration::from_secs(1);
+pub(super) const LAST_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// One pass over the masters. Their order is decided anew before each call, because a call to a dead master takes long.
 #[derive(Default)]
@@ -101,8 +101,8 @@ impl Ctx {
         }
     }
 
-    /// Calls masters in turn until one answers; on a master, answers locally. A submission waits for room until `limit`,
-    /// and then fails with the masters' reason.
+    /// Calls masters in turn until one answers; on a master, answers locally. A submission that a master has no room
+    /// for fails at once: the leader has decided so, or this member has too many calls.
     pub async fn call_any_master(
         self: &Arc<Self>,
         ask: RpcRequest,
@@ -118,7 +118,6 @@ impl Ctx {
         }
         let patience = ASK_LIMIT + Duration::from_millis(u64::from(ask.wait_ms().unwrap_or(0)));
         let tried = Mutex::new("no master is known".to_owned());
-        let mut refusal = None;
         let asking = async {
             'rounds: loop {
                 let (mut round, mut outdated) = (Round::default(), Vec::new());
@@ -141,7 +140,7 @@ impl Ctx {
                         Err(e @ ClusterError::Refused { kind: Kind::Busy, .. })
                             if matches!(ask, RpcRequest::Submit(_)) =>
                         {
-                            refusal = Some(e)
+                            return Err(e);
                         }
                         Err(e) => {
                             self.forget_leader(peer);
@@ -162,7 +161,7 @@ impl Ctx {
         };
         match tokio::time::timeout(limit, asking).await {
             Ok(answer) => answer,
-            Err(_) => Err(refusal.unwrap_or_else(|| ClusterError::NoLeader { reason: lock(&tried).clone() })),
+            Err(_) => Err(ClusterError::NoLeader { reason: lock(&tried).clone() }),
         }
     }
 

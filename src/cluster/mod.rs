@@ -475,12 +475,9 @@ impl Cluster {
         via: Via,
         timeout: Duration,
     ) -> Result<Submitted, ClusterError> {
-        let ctx = self.ctx()?;
-        ctx.clock.settled().await;
-        let signed =
-            tasks::submit::sign_with_priority(&ctx, priority, kind, input, params, timeout.max(MIN_TASK_LIFETIME))?;
+        let signed = self.sign_task(priority, kind, input, params, timeout).await?;
         match via {
-            Via::Direct => tasks::submit::send(&ctx, signed, timeout).await,
+            Via::Direct => tasks::submit::send(&self.ctx()?, signed, timeout).await,
             Via::Gossip => self.submit_signed(signed, via, timeout).await,
         }
     }

@@ -2,16 +2,15 @@
 
 use std::{
     borrow::Cow,
-    collections::{BTreeMap, BTreeSet, HashMap},
-    time::Duration,
+    collections::{BTreeMap, BTreeSet},
 };
 
 use crate::{
     base::{Cid, NodeId, Role},
     cluster::{
-        model::{Needs, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState, spec::BULK},
+        model::{Needs, ReceiptBody, TaskId, TaskSpec, spec::BULK},
         plan::{
-            prefetch::{MAX_WINDOW, RETURNED},
+            prefetch::MAX_WINDOW,
             scheduler::{PATIENCE_MS, TaskRequirements, WorkerView},
         },
         raft::ProposeError,
@@ -24,182 +23,17 @@ use super::{
     boot_ms,
     candidates::{AbsentWorkers, Candidates},
     leader_core::{Completion, Leader, MemberSession, Submission, SubmitReply},
+    queue::{InputHolders, PendingTask},
     round::Round,
-    turns::Turns,
 };
 
 /// Timeout of a query for holders of an input, in milliseconds. Only busy machines need that long, and waiting costs
 /// less than moving the input.
 const HOLDERS_TIMEOUT_MS: u64 = 1_000;
-/// Most new tasks in the queue; more stay in the replicated state. A refill may add as many again, so that new tasks do
-/// not always come first.
-const MAX_QUEUE: usize = 2_000;
-/// Most queued tasks whose kind no connected member runs, so that they do not block the others.
-const MAX_IDLE: usize = MAX_QUEUE / 2;
 /// Slots of a session's queue that holder queries leave free for other messages.
 const RESERVED_SLOTS: usize = 3 * MAX_WINDOW;
 /// Most assignments in one proposal.
 const MAX_ASSIGN: usize = MAX_WINDOW;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum InputHolders {
-    Unasked,
-    Asked { query: u64, until_ms: u64, missing: BTreeSet<NodeId> },
-    Known,
-}
-
-#[derive(Clone, Debug)]
-struct PendingTask {
-    kind: String,
-    needs: Needs,
-    input: Option<Cid>,
-    attempts: u32,
-    avoid: Option<NodeId>,
-    not_before_ms: u64,
-    since_ms: u64,
-    asked: InputHolders,
-    holders: BTreeSet<NodeId>,
-}
-
-/// By turn, then in the order of acceptance.
-type QueueKey = (i64, u64, TaskId);
-
-/// The queue of pending tasks, and the assignments being proposed.
-#[derive(Debug, Default)]
-pub(super) struct PendingTasks {
-    queue: BTreeMap<QueueKey, PendingTask>,
-    turns: Turns,
-    keys: HashMap<TaskId, QueueKey>,
-    queries: HashMap<u64, TaskId>,
-    next_query: u64,
-    /// Assignments being proposed, by task.
-    in_flight: HashMap<TaskId, NodeId>,
-    /// For assigned tasks with an input, whether the chosen member held it.
-    held: HashMap<TaskId, bool>,
-    /// Whether tasks that could run were left in the replicated state for lack of room.
-    overflowed: bool,
-}
-
-impl PendingTasks {
-    fn add(&mut self, record: &TaskRecord, tried: Option<NodeId>) {
-        if self.keys.contains_key(&record.id) || self.in_flight.contains_key(&record.id) {
-            return;
-        }
-        let key = (self.turns.give(record), record.accepted_index, record.id);
-        let input = record.spec.near();
-        let waiting = PendingTask {
-            kind: record.spec.kind.clone(),
-            // A spec of the first release may have another use for the parameter.
-            needs: Needs::of(&record.spec.params).unwrap_or_default(),
-            input,
-            attempts: record.attempts,
-            avoid: tried.filter(|_| record.error.as_deref() != Some(RETURNED)),
-            not_before_ms: record.not_before_ms,
-            since_ms: boot_ms(),
-            asked: if input.is_some() { InputHolders::Unasked } else { InputHolders::Known },
-            holders: BTreeSet::new(),
-        };
-        self.keys.insert(record.id, key);
-        self.queue.insert(key, waiting);
-        // The next refills find it again.
-        if self.queue.len() > 2 * MAX_QUEUE
-            && let Some((.., last)) = self.queue.last_key_value().map(|(key, _)| *key)
-        {
-            self.unqueue(&last);
-        }
-    }
-
-    /// Whether a task would have its turn before the last one in the queue.
-    fn precedes_last(&self, record: &TaskRecord) -> bool {
-        self.queue.last_key_value().is_some_and(|((turn, ..), _)| self.turns.next(record) < *turn)
-    }
-
-    /// Removes a task that needs no assignment any more.
-    pub fn forget(&mut self, task: &TaskId) {
-        self.in_flight.remove(task);
-        self.unqueue(task);
-    }
-
-    /// The task has ended.
-    pub fn ended(&mut self, task: &TaskId) {
-        self.forget(task);
-        self.held.remove(task);
-    }
-
-    /// Marks the task's assignment to `node` as being proposed.
-    pub fn take(&mut self, task: TaskId, node: NodeId) {
-        if let Some((turn, ..)) = self.keys.get(&task) {
-            self.turns.had(*turn);
-        }
-        self.unqueue(&task);
-        self.in_flight.insert(task, node);
-    }
-
-    /// The nodes of the assignments being proposed, once for each task.
-    pub fn in_flight(&self) -> impl Iterator<Item = NodeId> {
-        self.in_flight.values().copied()
-    }
-
-    /// Whether an assignment of the task is being proposed.
-    fn is_in_flight(&self, task: &TaskId) -> bool {
-        self.in_flight.contains_key(task)
-    }
-
-    /// Whether the member held the input to which the task was assigned; `None` without an input, and if an earlier
-    /// leader assigned it.
-    pub fn was_held(&self, task: &TaskId) -> Option<bool> {
-        self.held.get(task).copied()
-    }
-
-    /// The assignment is in the log.
-    pub fn placed(&mut self, task: &TaskId) {
-        self.forget(task);
-    }
-
-    /// After missed events: drops the assignments of tasks that are neither `pending` nor being submitted.
-    pub fn settle(&mut self, pending: impl Fn(&TaskId) -> bool) {
-        self.in_flight.retain(|task, _| pending(task));
-        self.held.clear();
-    }
-
-    fn unqueue(&mut self, task: &TaskId) {
-        if let Some(key) = self.keys.remove(task)
-            && let Some(PendingTask { asked: InputHolders::Asked { query, .. }, .. }) = self.queue.remove(&key)
-        {
-            self.queries.remove(&query);
-        }
-    }
-
-    /// Records a worker's answer to a query.
-    pub fn answer(&mut self, query: u64, node: NodeId, held: bool) {
-        let Some(key) = self.queries.get(&query).and_then(|task| self.keys.get(task)) else { return };
-        let Some(waiting) = self.queue.get_mut(key) else { return };
-        if let InputHolders::Asked { query: asked, missing, .. } = &mut waiting.asked
-            && *asked == query
-            && missing.remove(&node)
-            && held
-        {
-            waiting.holders.insert(node);
-        }
-    }
-
-    /// Repeats the holder queries, because a member connected.
-    pub fn query_holders_again(&mut self) {
-        for waiting in self.queue.values_mut().filter(|w| w.input.is_some()) {
-            waiting.asked = InputHolders::Unasked;
-        }
-        self.queries.clear();
-    }
-
-    /// Whether the queue should be refilled before the regular time.
-    pub fn runs_dry(&self) -> bool {
-        self.overflowed && self.queue.len() < MAX_QUEUE
-    }
-
-    pub fn len(&self) -> usize {
-        self.queue.len()
-    }
-}
 
 /// The candidates that run this kind on a machine with what the task needs. Without needs all candidates, and also if none
 /// runs the kind: then the scheduler lets one fail the task.
@@ -212,80 +46,6 @@ fn fitting<'a, 'b>(candidates: &'b [WorkerView<'a>], kind: &str, needs: &Needs) 
 }
 
 impl Leader {
-    /// Adds a pending task to the queue.
-    pub fn enqueue(&mut self, task: TaskId) {
-        let state = self.raft.state().clone();
-        match state.task(&task) {
-            Ok(Some(record)) if !record.state.is_final() => {
-                self.deadlines.insert((record.spec.not_after_ms, task));
-                if record.state == TaskState::Pending
-                    && let Some(why) = self.refusal(&record.spec.kind)
-                    && self.refuse(&record, why)
-                {
-                    return;
-                }
-                let kind = &record.spec.kind;
-                let room = record.attempts > 0
-                    || self.has_room(kind, MAX_QUEUE)
-                    || self.runs(kind) && self.pending.precedes_last(&record);
-                self.pending.overflowed |= !room && self.runs(kind);
-                if record.state == TaskState::Pending && room {
-                    self.pending.add(&record, self.last_tried(&record));
-                }
-            }
-            Ok(_) => {}
-            Err(e) => tracing::error!("a task cannot be read: {e}"),
-        }
-    }
-
-    /// The member on which the task's last attempt failed.
-    fn last_tried(&self, record: &TaskRecord) -> Option<NodeId> {
-        if record.attempts == 0 { None } else { self.raft.state().task_tried(&record.id).ok()?.pop() }
-    }
-
-    fn has_room(&self, kind: &str, most: usize) -> bool {
-        let len = self.pending.len();
-        len < MAX_IDLE || len < most && self.runs(kind)
-    }
-
-    /// Fills the queue with pending tasks of the replicated state; the next call continues where this one stopped.
-    pub fn refill(&mut self) {
-        self.last_refill_ms = boot_ms();
-        self.pending.turns.tidy();
-        let idle = self.pending.queue.iter().filter(|(_, waiting)| !self.runs(&waiting.kind));
-        let idle: Vec<TaskId> = idle.skip(MAX_IDLE).map(|((.., task), _)| *task).collect();
-        idle.iter().for_each(|task| self.pending.unqueue(task));
-        match self.raft.state().tasks(Some(TaskState::Pending), self.refill_cursor.as_ref(), MAX_QUEUE) {
-            Ok(page) => {
-                let (more, mut full) = (page.len() == MAX_QUEUE, false);
-                let mut refusals: HashMap<String, Option<String>> = HashMap::new();
-                for record in page {
-                    self.deadlines.insert((record.spec.not_after_ms, record.id));
-                    let kind = &record.spec.kind;
-                    let refusal = refusals.entry(kind.clone()).or_insert_with(|| self.refusal(kind)).clone();
-                    if refusal.is_some_and(|why| !self.pending.is_in_flight(&record.id) && self.refuse(&record, why)) {
-                        continue;
-                    }
-                    let room = self.has_room(&record.spec.kind, 2 * MAX_QUEUE);
-                    full |= !room && self.runs(&record.spec.kind);
-                    if full {
-                        continue;
-                    }
-                    self.refill_cursor = Some(record.id);
-                    if !room {
-                        continue;
-                    }
-                    self.pending.add(&record, self.last_tried(&record));
-                }
-                self.pending.overflowed = full || more && self.pending.len() > MAX_IDLE;
-                if !more && !full {
-                    self.refill_cursor = None;
-                }
-            }
-            Err(e) => tracing::error!("the tasks cannot be read: {e}"),
-        }
-    }
-
     /// Proposes a spec. When a worker is free for a task without input, the same entry assigns it, which saves one
     /// round of disk writes.
     pub(super) fn submit(&mut self, task: TaskId, spec: TaskSpec, answer: Option<SubmitReply>) {
@@ -341,7 +101,10 @@ impl Leader {
             (None, Ok(Reply::Task { id, index, .. })) => {
                 self.receipt(ReceiptBody::Accepted { task: id, log_index: index });
             }
-            (None, Ok(Reply::Refused { message, .. })) => tracing::info!(%task, "a spec is refused: {message}"),
+            (None, Ok(Reply::Refused { message, .. })) => {
+                tracing::info!(%task, "a spec is refused: {message}");
+                self.refused_specs.put(task, message);
+            }
             (None, Ok(_)) => {}
             (None, Err(e)) => tracing::debug!(%task, "a spec was not proposed: {e}"),
         }
@@ -469,11 +232,10 @@ impl Leader {
     }
 }
 
-/// The interval between refills of the queue from the replicated state.
-pub(super) const REFILL: Duration = Duration::from_secs(5);
-
 #[cfg(test)]
 mod tests {
+    use std::{collections::HashMap, time::Duration};
+
     use super::*;
     use crate::cluster::{Fence, Via, tests::Node};
 

@@ -2,10 +2,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
+    num::NonZeroUsize,
     sync::Arc,
 };
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use lru::LruCache;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
@@ -30,12 +32,14 @@ use crate::{
 };
 
 use super::{
-    LeaderMsg, NewSession, alerts::Takeovers, assignment::PendingTasks, boot_ms, eviction::Eviction, level::Levels,
-    placement::Placement, quota::Quota, retention::Retention,
+    LeaderMsg, NewSession, alerts::Takeovers, boot_ms, eviction::Eviction, level::Levels, placement::Placement,
+    queue::PendingTasks, quota::Quota, retention::Retention,
 };
 
 /// Proposals and other background work at once; specs beyond it are dropped.
 pub(super) const MAX_WORK: usize = 2_048;
+/// Most refused specs whose reasons are remembered.
+const MAX_REFUSED_SPECS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero");
 /// An assignment sent this long ago that the worker does not list as running is sent again, in milliseconds.
 const RESEND_MS: u64 = 3_000;
 /// Heartbeats are acknowledged this long after a majority confirmed the leader, in milliseconds. With the worker's 7.5
@@ -126,6 +130,8 @@ pub(super) struct Leader {
     pub deadlines: BTreeSet<(u64, TaskId)>,
     /// How the tasks that this leader proposed were submitted, until they end.
     pub submitted_via: HashMap<TaskId, Via>,
+    /// Why the latest specs from the tasks topic were refused, which no receipt says.
+    pub refused_specs: LruCache<TaskId, String>,
     pub draining: BTreeSet<NodeId>,
     /// Members that said that they stop, until their next session.
     pub stopped: BTreeSet<NodeId>,
@@ -152,8 +158,6 @@ pub(super) struct Leader {
     pub caught_up: CaughtUp,
     pub last_forget_ms: u64,
     pub last_refill_ms: u64,
-    /// The next refill starts after this pending task; `None` starts at the first.
-    pub refill_cursor: Option<TaskId>,
     work: FuturesUnordered<BoxFuture<'static, Completion>>,
 }
 
@@ -171,6 +175,7 @@ impl Leader {
             pending: PendingTasks::default(),
             deadlines: BTreeSet::new(),
             submitted_via: HashMap::new(),
+            refused_specs: LruCache::new(MAX_REFUSED_SPECS),
             draining: BTreeSet::new(),
             stopped: BTreeSet::new(),
             heard_masters: HashMap::new(),
@@ -194,7 +199,6 @@ impl Leader {
             caught_up: CaughtUp::default(),
             last_forget_ms: boot_ms(),
             last_refill_ms: 0,
-            refill_cursor: None,
             work: FuturesUnordered::new(),
         }
     }
@@ -258,7 +262,7 @@ impl Leader {
         // Attempts whose end was missed must not count as load for ever.
         self.leases = Leases::default();
         self.pending.settle(|task| state.task(task).is_ok_and(|r| r.is_none_or(|r| r.state == TaskState::Pending)));
-        self.refill_cursor = None;
+        self.pending.cursor = None;
         state.members()?.into_iter().for_each(|m| self.watch(m.node, m.state));
         let mut after = None;
         loop {
@@ -357,7 +361,8 @@ impl Leader {
                     return tracing::debug!(%task, "a spec is dropped: its author was removed");
                 }
                 if let Some(why) = self.over_quota(&signed.spec.author) {
-                    return tracing::debug!(%task, "a spec is dropped: {why}");
+                    tracing::debug!(%task, "a spec is dropped: {why}");
+                    return drop(self.refused_specs.put(task, why));
                 }
                 self.submitted_via.insert(task, Via::Gossip);
                 self.submit(task, signed.spec, None);
@@ -427,7 +432,7 @@ impl Leader {
         self.heard(node);
         self.pending.query_holders_again();
         // Tasks skipped because no member ran their kind are read again.
-        (self.refill_cursor, self.last_refill_ms) = (None, 0);
+        (self.pending.cursor, self.last_refill_ms) = (None, 0);
         if self.ready {
             self.reconcile(node, &running, false);
         }

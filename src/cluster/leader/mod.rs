@@ -16,6 +16,7 @@ mod level;
 mod pending_reason;
 mod periodic;
 mod placement;
+mod queue;
 mod quota;
 mod receipts;
 mod retention;

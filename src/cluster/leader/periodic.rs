@@ -15,9 +15,9 @@ use crate::{
 };
 
 use super::{
-    assignment::REFILL,
     boot_ms,
     leader_core::{Completion, Leader},
+    queue::REFILL,
 };
 
 /// The interval of [`Leader::tick`].

@@ -6,7 +6,7 @@ use crate::{
     base::{Cid, Kind},
     cluster::{
         Cluster, ClusterError, MIN_TASK_LIFETIME, Submitted, Via,
-        model::{Fence, TaskId, TaskRecord, TaskState, spec::IN_JOB},
+        model::{Fence, SignedSpec, TaskId, TaskRecord, TaskState, spec::IN_JOB},
         rpc::{RpcRequest, RpcResponse, unexpected},
         rpc_server::MAX_WAIT_MS,
     },
@@ -44,6 +44,27 @@ impl Cluster {
         ctx.clock.settled().await;
         let spec = submit::spec(&ctx, priority, kind, input, params, timeout.max(MIN_TASK_LIFETIME));
         submit::run(&ctx, spec.transient(ctx.log_ms()), timeout, wait_ms(wait)).await
+    }
+
+    /// Signs a task of this node whose deadline is `life` from now, but at least an hour.
+    pub(crate) async fn sign_task(
+        &self,
+        priority: u8,
+        kind: &str,
+        input: Option<Cid>,
+        params: BTreeMap<String, String>,
+        life: Duration,
+    ) -> Result<SignedSpec, ClusterError> {
+        let ctx = self.ctx()?;
+        ctx.clock.settled().await;
+        submit::sign_with_priority(&ctx, priority, kind, input, params, life.max(MIN_TASK_LIFETIME))
+    }
+
+    /// Submits a task of [`Cluster::sign_task`] to a master, without waiting for room.
+    pub(crate) async fn offer_task(&self, signed: &SignedSpec) -> Result<Submitted, ClusterError> {
+        let ctx = self.ctx()?;
+        signed.spec.check(&ctx.cluster, ctx.log_ms())?;
+        submit::offer(&ctx, signed, LIMIT).await
     }
 
     /// A page of the tasks in one state, in the order of their acceptance; `after` has the `accepted_index` and the id of

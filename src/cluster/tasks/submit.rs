@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
-    base::{Cid, Kind, backoff::Backoff, random},
+    base::{Cid, Kind, backoff::Backoff, random, time},
     cluster::{
+        calls::LAST_ATTEMPT,
         ctx::Ctx,
         error::ClusterError,
         leader::LeaderMsg,
@@ -25,6 +26,8 @@ use super::topics::{Payload, tasks_topic};
 const REPEAT: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(15) };
 /// The retry interval while no peer subscribes to the topic or no leader is known.
 const RETRY: Duration = Duration::from_millis(100);
+/// The backoff between calls while the cluster has no room for a task.
+const NO_ROOM: Backoff = Backoff { base: RETRY, max: Duration::from_secs(1) };
 /// Timeout of the question why a task is pending; masters of version 1.0 never answer it.
 const WAITS_LIMIT: Duration = Duration::from_millis(1_500);
 /// How long a master may hold one request for an outcome.
@@ -96,7 +99,8 @@ pub async fn publish(ctx: &Ctx, signed: &SignedSpec) -> Result<bool, ClusterErro
     Ok(received)
 }
 
-/// Submits by gossip: publishes the spec until the accepted receipt arrives. Opens no stream to a master.
+/// Submits by gossip: publishes the spec until the accepted receipt arrives. Calls a master only shortly before `limit`, to
+/// learn why none has arrived.
 pub async fn by_gossip(ctx: &Arc<Ctx>, signed: &SignedSpec, limit: Duration) -> Result<Submitted, ClusterError> {
     let id = signed.verify(&ctx.cluster, ctx.log_ms())?;
     let repeating = async {
@@ -111,13 +115,22 @@ pub async fn by_gossip(ctx: &Arc<Ctx>, signed: &SignedSpec, limit: Duration) -> 
             tokio::time::sleep(wait).await;
         }
     };
+    let timing_out = async {
+        let (deadline, asking) = (tokio::time::sleep(limit), WAITS_LIMIT.min(limit / 2));
+        tokio::time::sleep(limit - asking).await;
+        let why = tokio::time::timeout(asking, Box::pin(waits(ctx, id))).await.ok().flatten();
+        deadline.await;
+        let what = match why {
+            Some(why) => format!("{why}. The accepted receipt of task {id}"),
+            None => format!("the accepted receipt of task {id}"),
+        };
+        ClusterError::Timeout { what, limit }
+    };
     tokio::select! {
         accepted = ctx.receipts.wait(&id, |r| r.accepted) => Ok(Submitted { id, accepted }),
         failed = repeating => failed,
         ended = membership_ended(ctx) => Err(ended),
-        () = tokio::time::sleep(limit) => {
-            Err(ClusterError::Timeout { what: format!("the accepted receipt of task {id}"), limit })
-        }
+        timed_out = timing_out => Err(timed_out),
     }
 }
 
@@ -140,14 +153,43 @@ pub async fn direct(ctx: &Arc<Ctx>, signed: SignedSpec, limit: Duration) -> Resu
     send(ctx, signed, limit).await
 }
 
-/// As [`direct`], for a spec that this node has just signed or verified.
+/// As [`direct`], for a spec that this node has just signed or verified. Workers and leechers wait for room until `limit`.
 pub(in crate::cluster) async fn send(
     ctx: &Arc<Ctx>,
     signed: SignedSpec,
     limit: Duration,
 ) -> Result<Submitted, ClusterError> {
+    let (began, mut refusals) = (time::timer_now(), 0);
+    let unsure = || {
+        let id = signed.spec.id();
+        format!("'ipfs-kit task status {id}' shows later whether the task was accepted all the same")
+    };
+    loop {
+        let called = time::timer_now();
+        let error = match offer(ctx, &signed, limit.saturating_sub(called - began)).await {
+            Err(error @ ClusterError::Refused { kind: Kind::Busy, .. }) if ctx.master.is_none() => error,
+            Err(ClusterError::NoLeader { reason }) => {
+                return Err(ClusterError::NoLeader { reason: format!("{reason}; {}", unsure()) });
+            }
+            Err(ClusterError::Timeout { what, .. }) => {
+                return Err(ClusterError::Timeout { what: format!("{what} ({})", unsure()), limit });
+            }
+            ended => return ended,
+        };
+        refusals += 1;
+        let pause = NO_ROOM.wait(refusals, random::fraction());
+        // A call that the limit cuts short could be accepted unseen.
+        if began.elapsed() + pause + called.elapsed() + LAST_ATTEMPT >= limit {
+            return Err(error);
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// As [`send`], without waiting for room.
+pub(super) async fn offer(ctx: &Arc<Ctx>, signed: &SignedSpec, limit: Duration) -> Result<Submitted, ClusterError> {
     let id = signed.spec.id();
-    let RpcResponse::Receipt(receipt) = ask(ctx, RpcRequest::Submit(Box::new(signed)), limit).await? else {
+    let RpcResponse::Receipt(receipt) = ask(ctx, RpcRequest::Submit(Box::new(signed.clone())), limit).await? else {
         return Err(unexpected(ctx.peer));
     };
     check(ctx, &receipt)?;

@@ -16,6 +16,7 @@ mod old_outputs;
 mod pipeline;
 mod prefetch;
 mod recovery;
+mod refusals;
 mod replication;
 mod settings;
 mod task_control;

@@ -1,6 +1,6 @@
 //! Divides the folder or list of a job into the inputs of its tasks.
 
-use std::num::NonZeroUsize;
+use std::{collections::HashSet, num::NonZeroUsize};
 
 use super::{Job, JobError, Node};
 use crate::{
@@ -41,11 +41,11 @@ impl Chunk {
         }
     }
 
-    /// The name of its result, if that is a file: that of its only entry, or else `result-NUMBER`.
-    pub fn result_name(&self, number: usize) -> Vec<u8> {
+    /// The name of its entry, if it has only one.
+    fn only_name(&self) -> Option<&[u8]> {
         match self {
-            Chunk::Entries(entries) if entries.len() == 1 => entries[0].name.clone(),
-            _ => format!("result-{number}").into(),
+            Chunk::Entries(entries) if entries.len() == 1 => Some(&entries[0].name),
+            _ => None,
         }
     }
 
@@ -59,6 +59,27 @@ impl Chunk {
                 Ok(vec![node.link(LIST, file.cid).await?.0])
             }
         }
+    }
+}
+
+/// Names the results that are files. It has the names of entries that a numbered one could equal, as in a second stage.
+pub struct ResultNames<'a>(HashSet<&'a [u8]>);
+
+impl<'a> ResultNames<'a> {
+    pub fn of(chunks: &'a [Chunk]) -> Self {
+        ResultNames(chunks.iter().filter_map(Chunk::only_name).filter(|name| name.starts_with(b"result-")).collect())
+    }
+
+    /// The name of the chunk's only entry, or else `result-NUMBER`, with underscores behind it until it is unique.
+    pub fn name(&self, number: usize, chunk: &Chunk) -> Vec<u8> {
+        if let Some(name) = chunk.only_name() {
+            return name.to_vec();
+        }
+        let mut name = format!("result-{number}").into_bytes();
+        while self.0.contains(&name[..]) {
+            name.push(b'_');
+        }
+        name
     }
 }
 

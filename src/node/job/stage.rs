@@ -13,13 +13,17 @@ use futures::{
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::{FailedTask, Job, JobError, JobProgress, Node, chunks::Chunk, results::Results};
+use super::{
+    FailedTask, Job, JobError, JobProgress, Node,
+    chunks::{Chunk, ResultNames},
+    results::Results,
+};
 use crate::{
     base::{Cid, HasKind, Kind, PeerId, time},
     cluster::{
-        Cluster, ClusterError, MemberStatus, ReceiptBody, TaskId, TaskState, Via,
+        Cluster, ClusterError, MemberStatus, ReceiptBody, TaskId, TaskState,
         model::{
-            MemberState,
+            MemberState, SignedSpec, SpecError,
             spec::{BULK, IN_JOB, NEAR},
         },
     },
@@ -37,11 +41,13 @@ const FETCHES: usize = 64;
 const CHECK_WORKER: Duration = Duration::from_secs(2);
 /// How often a stage in which no task ends asks why.
 const CHECK_WAITING: Duration = Duration::from_secs(3);
-/// The pause before a task is submitted again that the cluster had no room for.
-const BUSY_PAUSE: Duration = Duration::from_secs(1);
+/// The pause before a task is submitted again that the cluster has not accepted.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Most tasks that are submitted again at a time; the others wait behind them, and cost the masters nothing.
+const RETRIES: usize = 32;
 /// Most tasks for one chunk whose results cannot be fetched, or whose records are deleted.
 const MAX_RUNS: usize = 3;
-/// Time limit for the acceptance of a task, and of one wait for its outcome.
+/// Time limit of one wait for a task's outcome.
 const RECEIPT_LIMIT: Duration = Duration::from_secs(60);
 /// The lifetime of a task that has expired once. Not the first choice, because masters keep its record for so long.
 const LONG_LIFE: Duration = Duration::from_secs(24 * 3600);
@@ -55,7 +61,8 @@ pub struct Stage<'a> {
     results: Mutex<Results>,
     fetches: Semaphore,
     unfinished: Unfinished<'a>,
-    /// Why the cluster has lately had no room for a task.
+    retries: Semaphore,
+    /// Why the last submission was not accepted.
     refusal: Mutex<Option<String>>,
 }
 
@@ -93,7 +100,8 @@ impl<'a> Stage<'a> {
     pub fn new(node: &'a Node, job: &'a Job, kind: &'a str, shared: &'a [DirEntry]) -> Self {
         let unfinished = Unfinished { node, ids: Default::default(), running: node.inner.jobs.stages.token() };
         let (results, refusal) = Default::default();
-        Stage { node, job, kind, shared, results, refusal, fetches: Semaphore::new(FETCHES), unfinished }
+        let (fetches, retries) = (Semaphore::new(FETCHES), Semaphore::new(RETRIES));
+        Stage { node, job, kind, shared, results, refusal, fetches, retries, unfinished }
     }
 
     /// Returns the CID of all results, and the tasks that failed.
@@ -103,7 +111,7 @@ impl<'a> Stage<'a> {
         progress: &watch::Sender<JobProgress>,
     ) -> Result<(Cid, Vec<FailedTask>), JobError> {
         let (tasks, began) = (chunks.len(), time::now());
-        let (mut running, mut failed) = (FuturesUnordered::new(), Vec::new());
+        let (mut running, mut failed, names) = (FuturesUnordered::new(), Vec::new(), ResultNames::of(chunks));
         for ended in 0..tasks {
             let per_second = ended as f64 / began.elapsed().as_secs_f64().max(0.001);
             let seconds_left = (ended > 0).then(|| ((tasks - ended) as f64 / per_second) as u64);
@@ -111,7 +119,7 @@ impl<'a> Stage<'a> {
             let default = AT_ONCE + (per_second * AHEAD.as_secs_f64()) as usize;
             let at_once = self.job.parallel.filter(|most| *most > 0).unwrap_or(default).min(MAX_AT_ONCE);
             for (number, chunk) in chunks.iter().enumerate().take(ended + at_once).skip(ended + running.len()) {
-                running.push(self.run_chunk(number, chunk));
+                running.push(self.run_chunk(chunk, names.name(number, chunk)));
             }
             let next = tokio::select! {
                 next = running.next() => next,
@@ -128,7 +136,7 @@ impl<'a> Stage<'a> {
         loop {
             tokio::time::sleep(CHECK_WAITING).await;
             let task = self.unfinished.ids().first().copied();
-            let mut waiting = self.refusal.lock().await.take();
+            let mut waiting = self.refusal.lock().await.clone();
             if let (Some(task), Ok(online)) = (task, self.node.online()) {
                 waiting = Box::pin(online.cluster.task_waits(task)).await.ok().flatten().or(waiting);
             }
@@ -137,7 +145,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Runs the task of a chunk and merges its result. Errors that every task would have end the job.
-    async fn run_chunk(&self, number: usize, chunk: &Chunk) -> Result<Option<FailedTask>, JobError> {
+    async fn run_chunk(&self, chunk: &Chunk, name: Vec<u8>) -> Result<Option<FailedTask>, JobError> {
         let mut entries = Box::pin(chunk.entries(self.node)).await?;
         // No worker stores the new folder, but one may store its entries. Shared ones are fetched once at most.
         let largest = entries.iter().max_by_key(|entry| entry.tsize).map(|entry| entry.cid);
@@ -150,9 +158,7 @@ impl<'a> Stage<'a> {
             self.run_and_fetch(input, largest).await?
         };
         let error = match result {
-            Ok(Some(result)) => {
-                Box::pin(self.merge(chunk.result_name(number), result)).await.err().map(|e| e.to_string())
-            }
+            Ok(Some(result)) => Box::pin(self.merge(name, result)).await.err().map(|e| e.to_string()),
             result => result.err(),
         };
         Ok(error.map(|error| FailedTask { id: id.map(|id| id.to_string()), error, entries: chunk.names() }))
@@ -186,18 +192,12 @@ impl<'a> Stage<'a> {
         }
         // For workers without a connection to this node.
         self.node.content().announce(&input).await;
-        let (mut limit, mut runs) = (RECEIPT_LIMIT, 1);
+        let (mut life, mut runs) = (Duration::ZERO, 1);
         'submit: loop {
-            let (priority, params) = (self.job.priority, params.clone());
-            let submitting = cluster.submit_with_priority(priority, self.kind, Some(input), params, Via::Direct, limit);
-            let id = match Box::pin(submitting).await {
-                Ok(submitted) => submitted.id,
+            let sign = || Box::pin(cluster.sign_task(self.job.priority, self.kind, Some(input), params.clone(), life));
+            let id = match Box::pin(self.submit(cluster, sign)).await {
+                Ok(id) => id,
                 Err(error) if matches!(error.kind(), Kind::Invalid | Kind::Denied) => return Err(error.into()),
-                Err(error) if error.kind() == Kind::Busy => {
-                    *self.refusal.lock().await = Some(error.to_string());
-                    tokio::time::sleep(BUSY_PAUSE).await;
-                    continue;
-                }
                 // The submission took so long that tasks of its age are pruned.
                 Err(error) if error.kind() == Kind::Conflict && runs < MAX_RUNS => {
                     runs += 1;
@@ -205,7 +205,6 @@ impl<'a> Stage<'a> {
                 }
                 Err(error) => return Ok((None, Err(error.to_string()))),
             };
-            self.unfinished.ids().insert(id);
             let (state, ended) = loop {
                 match Box::pin(cluster.wait_outcome(id, RECEIPT_LIMIT)).await.map(|receipt| receipt.body) {
                     Ok(ReceiptBody::Outcome { state: state @ TaskState::Completed, result, worker, .. }) => {
@@ -226,10 +225,48 @@ impl<'a> Stage<'a> {
                 }
             };
             self.unfinished.ids().remove(&id);
-            if state != TaskState::TimedOut || limit == LONG_LIFE {
+            if state != TaskState::TimedOut || life == LONG_LIFE {
                 return Ok((Some(id), ended));
             }
-            limit = LONG_LIFE;
+            life = LONG_LIFE;
+        }
+    }
+
+    /// Submits a task; waits while the cluster has no room for it or cannot be reached.
+    async fn submit<F>(&self, cluster: &Cluster, sign: impl Fn() -> F) -> Result<TaskId, ClusterError>
+    where
+        F: Future<Output = Result<SignedSpec, ClusterError>>,
+    {
+        let (mut unanswered, mut permit) = (None, None);
+        loop {
+            // The same spec is the same task, which may have been accepted already.
+            let was_unanswered = unanswered.is_some();
+            let signed = match unanswered.take() {
+                Some(signed) => signed,
+                None => sign().await?,
+            };
+            let id = signed.spec.id();
+            self.unfinished.ids().insert(id);
+            let Err(error) = cluster.offer_task(&signed).await else {
+                *self.refusal.lock().await = None;
+                return Ok(id);
+            };
+            let is_busy = error.kind() == Kind::Busy;
+            if matches!(error, ClusterError::NoLeader { .. } | ClusterError::Timeout { .. })
+                || is_busy && was_unanswered
+            {
+                unanswered = Some(signed);
+            } else {
+                self.unfinished.ids().remove(&id);
+                if !is_busy && !matches!(error, ClusterError::Spec(SpecError::Expired { .. })) {
+                    return Err(error);
+                }
+            }
+            *self.refusal.lock().await = Some(error.to_string());
+            match permit {
+                None => permit = self.retries.acquire().await.ok(),
+                Some(_) => tokio::time::sleep(RETRY_PAUSE).await,
+            }
         }
     }
 

@@ -6,6 +6,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::*;
 use crate::{
+    base::Role,
     cluster::{BoxFuture, TaskId, TaskState, Via, state::PRUNE_ABOVE, tests::poll},
     config::Config,
     content::AddOptions,
@@ -110,7 +111,8 @@ async fn the_result_of_one_entry_has_its_name() {
     let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
     let node = builder.start().await.unwrap();
     let mut entries = Vec::new();
-    for name in ["a", "b", "c"] {
+    // As the results of a stage before.
+    for name in ["a", "b", "result-0"] {
         let file = node.content().add_bytes(name, AddOptions::default()).await.unwrap().cid;
         entries.push(node.link(name, file).await.unwrap().0);
     }
@@ -119,20 +121,55 @@ async fn the_result_of_one_entry_has_its_name() {
     (job.parallel, job.chunk) = (Some(0), std::num::NonZeroUsize::new(2));
     let output = node.run_job(&job, &watch::channel(JobProgress::default()).0).await.unwrap();
     let results = node.content().directory_links(output.cid.parse().unwrap()).await.unwrap();
-    assert_eq!(results.iter().map(|entry| &entry.name[..]).collect::<Vec<_>>(), [&b"c"[..], b"result-0"]);
+    assert_eq!(results.iter().map(|entry| &entry.name[..]).collect::<Vec<_>>(), [&b"result-0"[..], b"result-0_"]);
     node.stop().await;
+}
+
+/// A leecher in the cluster of `master`.
+async fn leecher_of(master: &Node, folder: &tempfile::TempDir) -> Node {
+    let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+    let (leecher, master) = (builder.start().await.unwrap(), master.online().unwrap());
+    let token = master.cluster.token_create(Role::Leecher, LIMIT).await.unwrap();
+    leecher.online().unwrap().cluster.join(master.net.peers().listen_addrs(), &token, Role::Leecher).await.unwrap();
+    leecher
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_job_waits_for_its_masters_and_says_so() {
+    let (folders, (progress, mut reported)) =
+        ([(); 2].map(|()| tempfile::tempdir().unwrap()), watch::channel(JobProgress::default()));
+    let (master, job, mut attempts) = gated_job(&folders[0]).await;
+    let node = leecher_of(&master, &folders[1]).await;
+    node.content().fetch(&job.over.parse().unwrap()).await.unwrap();
+    let peers = master.online().unwrap().net.peers();
+    peers.block(node.peer_id());
+    poll("the cut", async || (!peers.is_connected(&node.peer_id())).then_some(())).await;
+    let steer = async {
+        reported.wait_for(|now| now.waiting.as_ref().is_some_and(|why| why.contains("no leader"))).await.unwrap();
+        peers.unblock(node.peer_id());
+        attempts.recv().await.unwrap().1.send(()).unwrap();
+    };
+    let run = async { assert!(node.run_job(&job, &progress).await.unwrap().failed.is_empty()) };
+    tokio::time::timeout(2 * LIMIT, async { tokio::join!(run, steer) }).await.unwrap();
+    assert!(attempts.is_empty());
+    node.stop().await;
+    master.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_job_waits_for_its_quota_and_says_so() {
-    let (folder, (progress, mut reported)) = (tempfile::tempdir().unwrap(), watch::channel(JobProgress::default()));
-    let (node, job, mut attempts) = gated_job(&folder).await;
+    let (folders, (progress, mut reported)) =
+        ([(); 2].map(|()| tempfile::tempdir().unwrap()), watch::channel(JobProgress::default()));
+    let (master, job, mut attempts) = gated_job(&folders[0]).await;
+    master.online().unwrap().cluster.set_setting("tasks.per_author", "1").await.unwrap();
+    let node = leecher_of(&master, &folders[1]).await;
     let cluster = &node.online().unwrap().cluster;
-    cluster.set_setting("tasks.per_author", "1").await.unwrap();
-    let submit = async |kind| cluster.submit(kind, None, [].into(), Via::Direct, LIMIT).await;
-    submit("gated").await.unwrap();
-    poll("the quota is used up", async || submit("noop").await.err()).await;
+    let submit = async |kind, limit| cluster.submit(kind, None, [].into(), Via::Direct, limit).await;
+    submit("gated", LIMIT).await.unwrap();
+    let refusal = async || submit("noop", Duration::from_secs(1)).await.err().filter(|e| e.kind() == Kind::Busy);
+    poll("the quota is used up", refusal).await;
     let steer = async {
         reported.wait_for(|now| now.waiting.as_ref().is_some_and(|why| why.contains("per_author"))).await.unwrap();
         for _ in 0..2 {
@@ -142,6 +179,7 @@ async fn a_job_waits_for_its_quota_and_says_so() {
     let run = async { assert!(node.run_job(&job, &progress).await.unwrap().failed.is_empty()) };
     tokio::time::timeout(LIMIT, async { tokio::join!(run, steer) }).await.unwrap();
     node.stop().await;
+    master.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

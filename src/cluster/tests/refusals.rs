@@ -1,0 +1,49 @@
+//! A submitter learns why its task is not accepted, and is not told of a refusal when the task may have been accepted.
+
+use super::*;
+
+/// A master, and a leecher that has as many unfinished tasks as it may.
+async fn at_quota() -> (Node, Node) {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    master.data.gate.send_replace(false);
+    master.cluster.set_setting("tasks.per_author", "1").await.unwrap();
+    let leecher = Node::joined(&master, Role::Leecher).await;
+    let submit = async || leecher.cluster.submit("noop", None, [].into(), Via::Direct, Duration::from_secs(1)).await;
+    poll("a refusal", async || submit().await.err().filter(|error| error.kind() == Kind::Busy)).await;
+    (master, leecher)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_submission_by_gossip_names_the_quota_that_refuses_it() {
+    let (master, leecher) = at_quota().await;
+    poll("the reason", async || {
+        let submitting = leecher.cluster.submit("noop", None, [].into(), Via::Gossip, Duration::from_secs(1));
+        let error = submitting.await.unwrap_err();
+        assert!(matches!(error, ClusterError::Timeout { .. }), "{error}");
+        error.to_string().contains("tasks.per_author").then_some(())
+    })
+    .await;
+    for node in [leecher, master] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_submission_without_an_answer_names_its_task_and_no_earlier_refusal() {
+    let (master, leecher) = at_quota().await;
+    let signed = tasks::submit::sign(&leecher.cluster.ctx().unwrap(), "noop", None, [].into(), TIMEOUT).unwrap();
+    let (task, calls) = (signed.spec.id(), || master.cluster.inner.parts.metrics.calls("submit"));
+    let before = calls();
+    let cut = async {
+        poll("it was refused", async || (calls() > before + 1).then_some(())).await;
+        master.net.peers().block(leecher.net.local_peer());
+    };
+    let (sent, ()) = tokio::join!(leecher.cluster.submit_signed(signed, Via::Direct, Duration::from_secs(6)), cut);
+    let error = sent.unwrap_err();
+    assert!(error.kind() == Kind::Offline && error.to_string().contains(&format!("task status {task}")), "{error}");
+    for node in [leecher, master] {
+        node.stop().await;
+    }
+}
