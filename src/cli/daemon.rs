@@ -17,8 +17,8 @@ use super::{
     throw_away::ThrowAway,
 };
 use crate::{
-    base::Multiaddr,
-    cluster::Cluster,
+    base::{Multiaddr, time},
+    cluster::{Cluster, Token},
     config::{Config, DEFAULT_API, Join, TaskPrograms, address, keys, repo, value::Value},
     http,
     net::Profile,
@@ -112,6 +112,10 @@ impl DaemonArgs {
             config.join = Some(Join { addresses, token: token.clone(), role: config.role });
         } else if !config.join_addresses.is_empty() && Cluster::role_on_disk(&config.repo)?.is_none() {
             config.join = Some(join_from_settings(&config)?);
+        } else if !config.join_addresses.is_empty() && Cluster::has_expired_on_disk(&config.repo)? {
+            // With the token of its first join, which has expired too, the node starts as a plain peer.
+            let is_valid = |token: Token| token.expires_ms > time::unix_ms();
+            config.join = join_from_settings(&config).ok().filter(|join| join.token.parse().is_ok_and(is_valid));
         }
         Ok(config)
     }

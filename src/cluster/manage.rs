@@ -350,7 +350,8 @@ async fn leave(ctx: &Arc<Ctx>) -> Result<(), ClusterError> {
         (Role::Master, Some(node)) => remove(ctx, node).await,
     };
     match left {
-        Err(error) if error.is_member_removed() => Ok(()),
+        // A master that has missed the reply to its removal is refused as removed, and goes on asking for the leader.
+        Err(error) if error.is_member_removed() || ctx.removed.is_cancelled() => Ok(()),
         left => left,
     }
 }

@@ -329,6 +329,12 @@ impl Cluster {
         Ok(member_file::load(dir)?.map(|file| file.role))
     }
 
+    /// Whether the repo at `dir` has a membership whose certificate has expired, by this machine's clock.
+    pub(crate) fn has_expired_on_disk(dir: &Path) -> Result<bool, ClusterError> {
+        let expires_ms = member_file::load(dir)?.and_then(|file| file.certificate.expires_ms);
+        Ok(expires_ms.is_some_and(|end| end <= crate::base::time::unix_ms()))
+    }
+
     /// Checks the cluster's files in the repo at `dir`; returns each damaged file with the reason. Blocks the thread.
     pub fn check_files(dir: &Path, storage_id: [u8; 16]) -> Vec<(String, String)> {
         let mut out = Vec::new();

@@ -145,9 +145,13 @@ impl Document {
         Some(since.iter().rev().flat_map(|change| change.before.clone()).collect())
     }
 
+    /// Drops the proposals that were not decided in time.
+    pub fn expire_proposals(&mut self, now_ms: u64) {
+        self.proposals.retain(|proposal| now_ms.saturating_sub(proposal.time_ms) < PROPOSAL_MS);
+    }
+
     /// Proposes a value, with its author's vote; returns the number. `None` when there are too many proposals.
     pub fn propose(&mut self, key: &str, value: Option<u64>, author: Author) -> Option<u64> {
-        self.proposals.retain(|proposal| author.time_ms.saturating_sub(proposal.time_ms) < PROPOSAL_MS);
         let same = |proposal: &&mut Proposal| proposal.key == key && proposal.value == value;
         if let Some(known) = self.proposals.iter_mut().find(same) {
             known.votes.insert(author.node, true);

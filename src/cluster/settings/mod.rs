@@ -231,7 +231,8 @@ impl Cluster {
         let ctx = self.ctx()?;
         let rows = log_value::read(&ctx, CHANGE_LIMIT).await?;
         let text = rows.iter().find(|(name, ..)| name == KEY).map(|(_, value, _)| value.as_str());
-        let document = parse(text)?;
+        let mut document = parse(text)?;
+        document.expire_proposals(ctx.clock.now_ms());
         let of_members = ctx.data.member_keys().iter().filter(|key| document.values.contains_key(key.name));
         let settings = KEYS.iter().chain(of_members).map(|key| ClusterSetting::of(key, &document)).collect();
         let Document { revision, changes, proposals, .. } = document;
@@ -260,6 +261,7 @@ impl Cluster {
         log_value::change(&ctx, KEY, CHANGE_LIMIT, |old| {
             let before = parse(old)?;
             let mut document = before.clone();
+            document.expire_proposals(ctx.clock.now_ms());
             let done = edit(&mut document, &masters, Author { node, time_ms: ctx.clock.now_ms() })?;
             check(&document)?;
             Ok((done, (document != before).then(|| document.text())))

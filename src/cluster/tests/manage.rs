@@ -248,6 +248,24 @@ async fn a_switch_of_roles_goes_on_after_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
+async fn a_master_switches_roles_that_has_missed_its_own_removal() {
+    let [first, second, third] = three().await;
+    let name = peer(&third);
+    let dir = third.stop().await;
+    let mut file = member_file::load(dir.path()).unwrap().unwrap();
+    let token = first.cluster.token_create(Role::Worker, 4 * TIMEOUT).await.unwrap();
+    file.next = Some(member_file::NextRole { role: Role::Worker, token, removed: false });
+    member_file::save(dir.path(), &file).unwrap();
+    first.cluster.remove(&name, true).await.unwrap();
+    let third = Node::start_in(dir).await;
+    poll("it is a worker", async || (third.cluster.membership()?.role == Role::Worker).then_some(())).await;
+    for node in [third, second, first] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
 async fn members_hear_of_alerts_that_open_and_close_and_of_a_missing_leader() {
     use futures::StreamExt;
 

@@ -442,7 +442,9 @@ async fn a_member_with_an_expired_certificate_can_join_again() {
     let Certificate { node, role, epoch, issued_ms, .. } = file.certificate.clone();
     let peer_key = libp2p::identity::PublicKey::try_decode_protobuf(&file.certificate.peer_key).unwrap();
     file.certificate = key.certify_until(Subject { peer_key, node, role, epoch }, issued_ms, Some(issued_ms + 1));
+    assert!(!Cluster::has_expired_on_disk(dir.path()).unwrap());
     member_file::save(dir.path(), &file).unwrap();
+    assert!(Cluster::has_expired_on_disk(dir.path()).unwrap());
 
     let worker = Node::start_in(dir).await;
     assert!(worker.cluster.membership().is_none());

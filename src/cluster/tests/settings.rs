@@ -79,3 +79,20 @@ async fn revoked_tokens_admit_no_more() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_proposal_ends_after_a_week() {
+    let first = Node::start().await;
+    first.cluster.init().await.unwrap();
+    let second = Node::joined(&first, Role::Master).await;
+    let (proposal, _) = first.cluster.propose_setting("pins.min_copies", "2").await.unwrap();
+    assert_eq!(second.cluster.all_settings().await.unwrap().proposals.len(), 1);
+    [&first, &second].iter().for_each(|master| master.cluster.set_clock_wrong(8 * 24 * 3_600_000));
+    poll("it is not listed", async || second.cluster.all_settings().await.ok()?.proposals.is_empty().then_some(()))
+        .await;
+    assert_eq!(second.cluster.vote_on_setting(proposal.id, true).await.unwrap_err().kind(), Kind::NotFound);
+    for node in [second, first] {
+        node.stop().await;
+    }
+}
