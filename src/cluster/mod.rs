@@ -65,7 +65,7 @@ pub use model::{
     Certificate, ClusterId, Fence, Outcome, PinRecord, Receipt, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState,
     Token, task::FailedAttempt, token::TOKEN_MS,
 };
-pub use options::{Assignment, BoxFuture, ClusterOptions, DataPlane, NoData, SUSPENDED, TaskOutcome};
+pub use options::{Assignment, BoxFuture, ClusterOptions, CopyError, DataPlane, NoData, SUSPENDED, TaskOutcome};
 pub use plan::alerts::{Alert, problems};
 pub use raft::Timing;
 pub use recovery::Recovery;

@@ -53,6 +53,15 @@ pub type TaskOutcome = Outcome;
 /// The first character of a kind that a worker has suspended. No kind of a task begins with it.
 pub const SUSPENDED: char = '!';
 
+/// Why [`DataPlane::keep`] has made no copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyError {
+    /// The reason, with its remedy at the end.
+    pub reason: String,
+    /// Whether this node lacks the space, so that another member should make the copy.
+    pub full: bool,
+}
+
 /// What the cluster needs from the node's data side; implemented by the layer above.
 pub trait DataPlane: Send + Sync + 'static {
     /// Whether the whole DAG under `cid` is stored locally.
@@ -94,10 +103,10 @@ pub trait DataPlane: Send + Sync + 'static {
     }
 
     /// Fetches the whole DAG under `cid` and protects it on behalf of `owner`; returns once it is durable, or the reason
-    /// why it could not be fetched.
-    fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), String>> {
+    /// why it could not be fetched. Dropping the future ends the fetch.
+    fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), CopyError>> {
         let _ = (owner, cid);
-        Box::pin(async { Err("this node stores no content".into()) })
+        Box::pin(async { Err(CopyError { reason: "this node stores no content".into(), full: false }) })
     }
 
     /// Names a member that probably has `cid`, before [`DataPlane::keep`] is called for it.

@@ -145,6 +145,11 @@ pub enum ContentError {
 }
 
 impl ContentError {
+    /// Whether the store or its disk has no room, or fails to store what is fetched.
+    pub(crate) fn is_full(&self) -> bool {
+        matches!(self, Self::NotStored { .. } | Self::Store(StoreError::Full { .. } | StoreError::Limit { .. }))
+    }
+
     pub(crate) fn io(path: impl Into<PathBuf>, source: impl Into<io::Error>) -> Self {
         ContentError::Io { path: path.into(), source: source.into() }
     }

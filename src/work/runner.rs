@@ -19,8 +19,8 @@ use super::{Registry, TaskContext, TaskResult, WorkError, process, suspension::S
 use crate::{
     base::{Cid, PeerId, alongside, pace::Pace, time},
     cluster::{
-        Assignment, BoxFuture, ClusterId, DataPlane, Fence, Outcome, SUSPENDED, TaskId, TaskOutcome, TaskOutput,
-        TaskSpec,
+        Assignment, BoxFuture, ClusterId, CopyError, DataPlane, Fence, Outcome, SUSPENDED, TaskId, TaskOutcome,
+        TaskOutput, TaskSpec,
         model::{
             needs::{FEATURE, Feature},
             spec::{BULK, IN_JOB, NEAR},
@@ -334,15 +334,16 @@ impl DataPlane for TaskRunner {
         self.copies.set_rate(rate);
     }
 
-    fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), String>> {
+    fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), CopyError>> {
+        let failed = |error: ContentError| CopyError { full: error.is_full(), reason: error.to_string() };
         let (content, dags) = (self.content.with_pace(self.copies.clone()), self.copied_dags.clone());
         Box::pin(async move {
             // Until the hold is written.
             let _adding = content.repo().blocks().adding();
-            let has_links = content.has_links(&cid).await.map_err(|error| error.to_string())?;
+            let has_links = content.has_links(&cid).await.map_err(failed)?;
             let _permit = if has_links { dags.acquire().await.ok() } else { None };
-            content.fetch(&cid).await.map_err(|error| error.to_string())?;
-            content.repo().pins().hold(&owner, &cid).await.map_err(|error| error.to_string())?;
+            content.fetch(&cid).await.map_err(failed)?;
+            content.repo().pins().hold(&owner, &cid).await.map_err(|error| failed(error.into()))?;
             content.announce_later(&cid).await;
             Ok(())
         })

@@ -91,15 +91,23 @@ impl Leader {
         });
     }
 
-    /// Removes as many of `nodes` as needed, if they are still lost and run nothing.
+    /// The holders of the groups of pins that no member is known to have completely.
+    fn needed_holders(&self, now: u64) -> BTreeSet<NodeId> {
+        let Some(side) = &self.ctx.master else { return BTreeSet::new() };
+        let (complete, groups) = (side.progress.complete(now), side.progress.groups().borrow().clone());
+        groups.all().filter(|group| complete.of(*group).is_empty()).flat_map(|group| groups.holders(group)).collect()
+    }
+
+    /// Removes as many of `nodes` as needed, if they are still lost, run nothing and have no only copy.
     pub(super) fn evict(&mut self, mut nodes: Vec<NodeId>) {
         let now = boot_ms();
         // Reading millions of pins takes a while: at most a tenth of the time goes into it.
         self.eviction.next_ms = now + CHECK_MS.max(10 * now.saturating_sub(self.eviction.began_ms));
+        let needed = self.needed_holders(now);
         nodes.retain(|node| {
             let lost = matches!(self.raft.state().member(*node), Ok(Some(m)) if m.state == MemberState::Lost);
             let away = !self.sessions.contains_key(node) && self.health.standing(*node, now) == MemberHealth::Lost;
-            lost && away && self.leases.load(*node) == 0
+            lost && away && self.leases.load(*node) == 0 && !needed.contains(node)
         });
         nodes.truncate(self.excess_members().min(MAX_CHANGES));
         if nodes.is_empty() {
@@ -130,8 +138,9 @@ mod tests {
         cluster::{
             Via,
             model::MemberInfo,
+            replication::group::{self, Group},
             state::{PinChange, PinId, Reply},
-            tests::Node,
+            tests::{Node, poll},
         },
     };
 
@@ -185,6 +194,39 @@ mod tests {
         assert_eq!(removed(), [first]);
         look(FREE_SLOTS).await;
         assert_eq!(removed(), [first, second], "the others are needed");
+        master.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_lost_holder_of_pins_that_no_other_member_has_is_not_evicted() {
+        let master = Node::start().await;
+        master.cluster.init().await.unwrap();
+        let ctx = master.cluster.ctx().unwrap();
+        let propose = async |command| ctx.propose_one(command, TIMEOUT).await.unwrap();
+        let mut nodes = Vec::new();
+        for n in 1..=2 {
+            let member =
+                MemberInfo { peer: PeerId::random(), storage_id: [n; 16], role: Role::Worker, addrs: Vec::new() };
+            let Reply::Admitted { node, .. } = propose(Command::Admit { member, token_id: [0; 16] }).await else {
+                panic!("it is not admitted")
+            };
+            propose(Command::Lost { node }).await;
+            nodes.push(node);
+        }
+        let group = Group::of(&PinId([0; 32]));
+        let value = group::to_text(&[(group, vec![nodes[0]])].into());
+        propose(Command::SetSetting { key: group::key(0), value, expect: None }).await;
+        let groups = ctx.master.as_ref().unwrap().progress.groups();
+        poll("the holder is known", async || groups.borrow().holders(group).pop()).await;
+
+        let mut leader = Leader::new(ctx, tokio::sync::mpsc::channel(1).0);
+        leader.reload();
+        leader.eviction.most = FREE_SLOTS;
+        leader.evict(nodes.clone());
+        leader.next_completion().await;
+        let removed: Vec<_> = nodes.iter().map(|node| leader.raft.state().is_removed(*node).unwrap()).collect();
+        assert_eq!(removed, [false, true]);
+        drop(leader);
         master.stop().await;
     }
 }

@@ -1,6 +1,6 @@
 //! Assigns the groups of pins to members ([`next_holders`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     base::{HasKind, NodeId, Role, cbor},
@@ -20,6 +20,8 @@ use super::leader_core::{Completion, Leader};
 
 /// The interval between checks, in milliseconds.
 const CHECK_MS: u64 = 500;
+/// So many times a group's target of holders get substitutes when they are full, since substitutes fill up too.
+const FULL_TARGETS: usize = 3;
 
 /// The leader's work on the placement of pins.
 #[derive(Debug, Default)]
@@ -102,18 +104,26 @@ impl Leader {
         let unavailable = side.progress.unavailable(&members, now);
         let (complete, failing) =
             (side.progress.complete_without(&unavailable, now), side.progress.failing(&unavailable, now));
+        let (full, all_failing) = (side.progress.full(now), side.progress.failing(&BTreeSet::new(), now));
         let mut commands = Vec::new();
         let mut step = |group: Group, holders: &[NodeId]| {
             if !groups.is_needed(group) {
                 return Vec::new();
             }
             let (copies, complete) = (group.pool.copies(copies), complete.of(group));
-            // Content that no holder has is no fault of theirs. The limit keeps a group from spreading to all members.
-            let is_fit = |node: &NodeId| holders.contains(node) && members.get(node) == Some(&Fitness::Fit);
-            let substitutes = if complete.is_empty() { 0 } else { copies.target };
-            let mut failing: Vec<NodeId> = failing.of(group).iter().copied().filter(is_fit).collect();
-            failing.sort_unstable();
-            failing.truncate(substitutes);
+            let is_fit = |node: &NodeId| members.get(node) == Some(&Fitness::Fit);
+            let no_room = |node: &NodeId| full.contains(node) && all_failing.of(group).contains(node);
+            // Content that no holder has is no fault of theirs, unless they are full.
+            let fails = |node: &NodeId| no_room(node) || !complete.is_empty() && failing.of(group).contains(node);
+            let is_full = holders.iter().any(no_room);
+            // The limit keeps a group from spreading to all members.
+            let most = if is_full { FULL_TARGETS * copies.target } else { copies.target };
+            let mut failing: Vec<NodeId> =
+                holders.iter().copied().filter(|node| is_fit(node) && fails(node)).take(most).collect();
+            // A full member is no substitute for another.
+            if is_full {
+                failing.extend(full.iter().filter(|node| is_fit(node) && !holders.contains(node)));
+            }
             members.extend(failing.iter().map(|node| (*node, Fitness::Failing)));
             let next = next_holders(group.byte, holders, &members, |node| complete.contains(&node), copies);
             members.extend(failing.iter().map(|node| (*node, Fitness::Fit)));

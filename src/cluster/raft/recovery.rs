@@ -13,7 +13,7 @@ use openraft::{LogId, Membership, RaftLogReader, StoredMembership, storage::Raft
 use tokio::sync::broadcast;
 
 use crate::{
-    base::NodeId,
+    base::{NodeId, random},
     cluster::{
         error::{ClusterError, storage},
         model::{MasterInfo, MemberInfo},
@@ -65,7 +65,7 @@ pub(crate) async fn renew(repo: &Repo, me: MemberInfo, node: Option<NodeId>) -> 
     let base = KvTables(kv.clone());
     let mut view = Overlay::new(&base);
     let info = MasterInfo { peer: me.peer, addrs: me.addrs.clone() };
-    let renewed = begin_epoch(&mut view, last.index + 1, &me).map_err(storage)?;
+    let renewed = begin_epoch(&mut view, last.index + 1, &me, random::u64()).map_err(storage)?;
     if node.is_some_and(|node| node != renewed.node) {
         let reason = "it is no master of this cluster any more".into();
         return Err(ClusterError::Identity { node: renewed.node, reason });

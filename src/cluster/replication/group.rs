@@ -63,7 +63,7 @@ impl Pool {
     }
 
     /// The id of the pin of `cid` in this pool.
-    pub(super) fn pin_id(self, cid: &Cid) -> PinId {
+    pub(in crate::cluster) fn pin_id(self, cid: &Cid) -> PinId {
         let mut id: [u8; 32] =
             Sha256::new().chain_update(b"ipfs-kit pin v1").chain_update(cid.to_bytes()).finalize().into();
         if !self.is_default() {

@@ -100,7 +100,7 @@ impl Groups {
     pub fn of(&self, node: NodeId) -> HeldGroups {
         let held = self.groups.iter().filter(|(_, state)| state.holders.iter().any(|(holder, _)| *holder == node));
         let groups = held.map(|(group, state)| GroupVersion { group: *group, version: state.version }).collect();
-        HeldGroups { groups, retries: self.retries, copy_rate: 0, covered: BTreeSet::new() }
+        HeldGroups { groups, retries: self.retries, copy_rate: 0, covered: BTreeSet::new(), log: 0 }
     }
 
     /// Whether the groups with this first byte are as in the replicated state, which this view follows with a delay.

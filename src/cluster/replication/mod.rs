@@ -12,6 +12,7 @@ pub mod group;
 pub(super) mod groups;
 mod origins;
 pub(super) mod progress;
+mod replicas;
 pub(super) mod replicator;
 pub(super) mod server;
 pub(super) mod superseded;

@@ -122,13 +122,13 @@ impl Progress {
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         let mut out = MembersByGroup::default();
         for (node, (at, report)) in reports.iter() {
-            let listed = report.missing.len() + report.failed.len();
-            if now_ms.saturating_sub(*at) >= VALID_MS || listed as u64 != report.open {
+            if now_ms.saturating_sub(*at) >= VALID_MS {
                 continue;
             }
             let open: BTreeSet<Group> = report.missing.iter().chain(failed(report, ignored)).map(Group::of).collect();
             for GroupVersion { group, version } in &report.groups {
-                if groups.version(*group) == Some(*version) && !open.contains(group) {
+                let is_open = open.contains(group) || report.unlisted_until(*group).is_some();
+                if groups.version(*group) == Some(*version) && !is_open {
                     out.0.entry(*group).or_default().push(*node);
                 }
             }
@@ -154,14 +154,22 @@ impl Progress {
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         let mut out = MembersByGroup::default();
         for (node, (_, report)) in reports.iter().filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS) {
-            let failed: BTreeSet<Group> = match report.failed.len() < MAX_FAILED {
-                true => failed(report, ignored).map(Group::of).collect(),
-                // The list is cut off.
-                false => report.groups.iter().map(|held| held.group).collect(),
-            };
+            let mut failed: BTreeSet<Group> = failed(report, ignored).map(Group::of).collect();
+            // The list is cut off.
+            if report.failed.len() == MAX_FAILED {
+                let groups = report.groups.iter().map(|held| held.group);
+                failed.extend(groups.filter(|group| report.unlisted_until(*group).is_some()));
+            }
             failed.into_iter().for_each(|group| out.0.entry(group).or_default().push(*node));
         }
         out
+    }
+
+    /// The members that have no room for a copy.
+    pub fn full(&self, now_ms: u64) -> BTreeSet<NodeId> {
+        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let full = reports.iter().filter(|(_, (at, report))| report.full && now_ms.saturating_sub(*at) < VALID_MS);
+        full.map(|(node, _)| *node).collect()
     }
 }
 

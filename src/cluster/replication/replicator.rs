@@ -8,14 +8,14 @@ use std::{
 
 use futures::{
     FutureExt, StreamExt,
-    future::{BoxFuture, join_all},
+    future::{AbortHandle, BoxFuture, abortable, join_all},
     stream::FuturesUnordered,
 };
 
 use crate::{
-    base::{Cid, PeerId, alongside, random, time},
+    base::{Cid, alongside, random, time},
     cluster::{
-        ClusterError,
+        ClusterError, CopyError,
         ctx::Ctx,
         resources,
         rpc::{RpcRequest, RpcResponse, unexpected},
@@ -26,12 +26,11 @@ use crate::{
 use super::{
     audit,
     group::Group,
-    wire::{GroupVersion, HeldGroups, MAX_FAILED, MAX_LISTED, MAX_REASON_BYTES, ReplicaReport},
+    replicas::{PARALLEL, Replicas, Root},
+    wire::{GroupVersion, HeldGroups, ReplicaReport},
 };
 
-/// Pins that are copied at once, so that small ones share their syncs.
-const PARALLEL: usize = 64;
-/// Copies that are dropped at once, for the same reason.
+/// Copies that are dropped at once, so that they share their syncs.
 const PARALLEL_DROPS: usize = 256;
 /// With fewer missing pins each copy is reported at once.
 const FEW: usize = 8;
@@ -51,8 +50,6 @@ const MAX_READS: usize = 32;
 const QUICK: Duration = Duration::from_secs(2);
 /// Pause after a failed call.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Shortest and longest pause before a failed copy is tried again.
-const RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
 /// The start of the owners of all copies.
 const OWNERS: &str = "pin:";
 
@@ -71,154 +68,39 @@ async fn kept(ctx: &Ctx, group: Group) -> BTreeSet<PinId> {
     owners.iter().filter_map(|owner| pin_of(owner)).filter(|pin| Group::of(pin) == group).collect()
 }
 
+/// The groups that this member has copies in.
+async fn kept_groups(ctx: &Ctx) -> BTreeSet<Group> {
+    ctx.data.kept(OWNERS.into()).await.iter().filter_map(|owner| pin_of(owner)).map(|pin| Group::of(&pin)).collect()
+}
+
 fn pin_of(owner: &str) -> Option<PinId> {
     let bytes = data_encoding::HEXLOWER.decode(owner.strip_prefix(OWNERS)?.as_bytes()).ok()?;
     Some(PinId(bytes.try_into().ok()?))
-}
-
-/// The content of a pin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Root {
-    cid: Cid,
-    /// The member to ask first. The DHT knows neither the results of jobs nor the files inside a folder.
-    source: Option<PeerId>,
-}
-
-/// A pin that is not copied yet.
-#[derive(Debug)]
-struct Missing {
-    root: Root,
-    failures: u32,
-    reason: Option<String>,
-    /// When it may be tried, in milliseconds since boot.
-    next_ms: u64,
-    running: bool,
-    /// It was unpinned while it was being copied: the copy is dropped when it is complete.
-    unpinned: bool,
-}
-
-/// The member's copies: what it has read of its groups, and what is missing.
-#[derive(Default)]
-struct Replicas {
-    groups: BTreeMap<Group, u64>,
-    missing: BTreeMap<PinId, Missing>,
-    /// The missing pins that are not being copied, by [`Missing::next_ms`].
-    queue: BTreeSet<(u64, PinId)>,
-    retries: u64,
-    /// See [`ReplicaReport::orphans`]. After a switch of roles they may be the only copies.
-    orphans: BTreeSet<Group>,
-}
-
-impl Replicas {
-    fn add(&mut self, pin: PinId, root: Root) {
-        let new = Missing { root, failures: 0, reason: None, next_ms: 0, running: false, unpinned: false };
-        if !self.missing.contains_key(&pin) {
-            self.queue.insert((new.next_ms, pin));
-        }
-        self.missing.entry(pin).or_insert(new).unpinned = false;
-    }
-
-    fn remove(&mut self, pin: &PinId) {
-        match self.missing.get_mut(pin) {
-            Some(missing) if missing.running => missing.unpinned = true,
-            Some(missing) => {
-                self.queue.remove(&(missing.next_ms, *pin));
-                self.missing.remove(pin);
-            }
-            None => {}
-        }
-    }
-
-    fn retry_now(&mut self) {
-        self.missing.values_mut().for_each(|missing| missing.next_ms = 0);
-        self.queue = self.queue.iter().map(|(_, pin)| (0, *pin)).collect();
-    }
-
-    /// The pins that are missing in a group.
-    fn missing_in(&self, of: Group) -> BTreeSet<PinId> {
-        let (before, last) = of.bounds();
-        let missing = self.missing.range(before..=last).filter(|(_, missing)| !missing.unpinned);
-        missing.map(|(pin, _)| *pin).collect()
-    }
-
-    fn report(&self) -> ReplicaReport {
-        let groups = self.groups.iter().map(|(group, version)| GroupVersion { group: *group, version: *version });
-        let (failed, missing): (Vec<_>, Vec<_>) = self
-            .missing
-            .iter()
-            .filter(|(_, missing)| !missing.unpinned)
-            .partition(|(_, missing)| missing.reason.is_some());
-        let open = (failed.len() + missing.len()) as u64;
-        let reason = |missing: &Missing| missing.reason.clone().unwrap_or_default();
-        let failed: Vec<_> =
-            failed.into_iter().take(MAX_FAILED).map(|(pin, missing)| (*pin, reason(missing))).collect();
-        let rest = MAX_LISTED - failed.len();
-        ReplicaReport {
-            groups: groups.collect(),
-            missing: missing.into_iter().take(rest).map(|(pin, _)| *pin).collect(),
-            failed,
-            open,
-            orphans: self.orphans.clone(),
-            retries: self.retries,
-            ..ReplicaReport::default()
-        }
-    }
-
-    /// The next copies to make, while `running` are being made.
-    fn due(&mut self, running: usize, now_ms: u64) -> Vec<(PinId, Root)> {
-        let due = self.queue.extract_if(..=(now_ms, PinId([u8::MAX; 32])), |_| true);
-        let mut out = Vec::new();
-        for (_, pin) in due.take(PARALLEL.saturating_sub(running)) {
-            let Some(missing) = self.missing.get_mut(&pin) else { continue };
-            missing.running = true;
-            out.push((pin, missing.root));
-        }
-        out
-    }
-
-    /// The time until a copy can be tried again.
-    fn next_try(&self, now_ms: u64) -> Duration {
-        self.queue.first().map_or(WAIT, |(next, _)| Duration::from_millis(next.saturating_sub(now_ms)))
-    }
-
-    /// Takes the result of a copy; returns whether the copy is to be dropped.
-    fn done(&mut self, pin: &PinId, result: Result<(), String>, now_ms: u64, jitter: f64) -> bool {
-        let unpinned = self.missing.get(pin).is_some_and(|missing| missing.unpinned);
-        match result {
-            _ if unpinned => drop(self.missing.remove(pin)),
-            Ok(()) => drop(self.missing.remove(pin)),
-            Err(reason) => {
-                let Some(missing) = self.missing.get_mut(pin) else { return false };
-                missing.failures += 1;
-                missing.running = false;
-                missing.reason = Some(shortened(reason));
-                let pause = RETRY.0 * 2u32.saturating_pow(missing.failures.min(10) - 1);
-                missing.next_ms = now_ms + pause.min(RETRY.1).mul_f64(1.0 + jitter / 4.0).as_millis() as u64;
-                self.queue.insert((missing.next_ms, *pin));
-            }
-        }
-        unpinned
-    }
 }
 
 fn now_ms() -> u64 {
     time::since_boot().as_millis() as u64
 }
 
+/// A pin, and the result of its copy unless that was aborted.
+type EndedCopy = (PinId, Option<Result<(), CopyError>>);
+
 /// The copies that are being made.
 #[derive(Default)]
 struct Copies {
-    running: FuturesUnordered<BoxFuture<'static, (PinId, Result<(), String>)>>,
+    running: FuturesUnordered<BoxFuture<'static, EndedCopy>>,
+    aborts: BTreeMap<PinId, AbortHandle>,
     /// Their pins count as missing until [`Copies::advance`].
-    ended: Vec<(PinId, Result<(), String>)>,
+    ended: Vec<EndedCopy>,
 }
 
 impl Copies {
-    /// Records the copies that have ended, and starts those that are due.
+    /// Records the copies that have ended, aborts those of removed pins, and starts those that are due.
     async fn advance(&mut self, ctx: &Ctx, replicas: &mut Replicas) {
         let mut unwanted = Vec::new();
         for (pin, result) in self.ended.drain(..) {
-            if let Err(reason) = &result {
+            self.aborts.remove(&pin);
+            if let Some(Err(CopyError { reason, .. })) = &result {
                 tracing::debug!(%pin, reason, "a pin could not be copied yet");
             }
             if replicas.done(&pin, result, now_ms(), random::fraction()) {
@@ -226,11 +108,14 @@ impl Copies {
             }
         }
         drop_copies(ctx, &mut unwanted).await;
+        self.aborts.iter().filter(|(pin, _)| replicas.is_unpinned(pin)).for_each(|(_, copy)| copy.abort());
         for (pin, Root { cid, source }) in replicas.due(self.running.len(), now_ms()) {
             if let Some(source) = source {
                 ctx.data.hint(cid, source);
             }
-            self.running.push(Box::pin(ctx.data.keep(owner(&pin), cid).map(move |result| (pin, result))));
+            let (copy, abort) = abortable(ctx.data.keep(owner(&pin), cid));
+            self.aborts.insert(pin, abort);
+            self.running.push(Box::pin(copy.map(move |result| (pin, result.ok()))));
         }
     }
 
@@ -247,15 +132,8 @@ impl Copies {
 
 /// Copies pins until the membership ends.
 pub async fn run(ctx: Arc<Ctx>) {
-    let orphans = ctx
-        .data
-        .kept(OWNERS.into())
-        .await
-        .iter()
-        .filter_map(|owner| pin_of(owner))
-        .map(|pin| Group::of(&pin))
-        .collect();
-    let mut replicas = Replicas { orphans, ..Replicas::default() };
+    let mut replicas = Replicas::default();
+    replicas.orphans = kept_groups(&ctx).await;
     let mut copies = Copies::default();
     let mut asking = ask(&ctx, replicas.report());
     // Blocks may have been lost while the daemon was stopped.
@@ -279,7 +157,7 @@ pub async fn run(ctx: Arc<Ctx>) {
                     auditing = audit::now(&ctx, OWNERS);
                 }
                 asking = ask(&ctx, replicas.report());
-                if replicas.missing.len() >= FEW {
+                if replicas.len() >= FEW {
                     let rest = tokio::time::sleep(MAX_REST.min(began.elapsed() * REST_FACTOR));
                     asking = rest.then(|()| asking).boxed();
                 }
@@ -288,7 +166,7 @@ pub async fn run(ctx: Arc<Ctx>) {
                 copies.ended.push(ended);
                 copies.advance(&ctx, &mut replicas).await;
                 // The leader and `cluster pin add --wait` learn of complete copies at once, and of others in batches.
-                if replicas.missing.len() < FEW {
+                if replicas.len() < FEW {
                     asking = ask(&ctx, replicas.report());
                 }
             }
@@ -324,16 +202,6 @@ async fn copy_again(ctx: &Ctx, replicas: &mut Replicas, incomplete: Vec<(String,
     copies > 0
 }
 
-/// The end of a long reason, where its remedy is.
-fn shortened(reason: String) -> String {
-    const CUT: &str = "… ";
-    if reason.len() <= MAX_REASON_BYTES {
-        return reason;
-    }
-    let end = &reason[reason.ceil_char_boundary(reason.len() - (MAX_REASON_BYTES - CUT.len()))..];
-    format!("{CUT}{}", end.split_once(' ').map_or(end, |(_, words)| words))
-}
-
 /// Reports to the leader and asks for this member's groups; the answer waits for a change.
 fn ask(ctx: &Arc<Ctx>, report: ReplicaReport) -> BoxFuture<'static, Result<HeldGroups, ClusterError>> {
     let ctx = ctx.clone();
@@ -363,12 +231,17 @@ async fn follow(
         replicas.retry_now();
     }
     let wanted: BTreeSet<Group> = held.groups.iter().map(|held| held.group).collect();
+    if ![0, held.log].contains(&std::mem::replace(&mut replicas.log, held.log)) {
+        // The placement of a backup may name members that have long passed their copies on to this one.
+        let groups = std::mem::take(&mut replicas.groups);
+        groups.into_keys().filter(|group| !wanted.contains(group)).for_each(|group| replicas.release(group));
+        replicas.orphans = kept_groups(ctx).await;
+    }
     let had: BTreeSet<Group> = replicas.groups.keys().chain(&held.covered).copied().collect();
     let mut unwanted = Vec::new();
     for group in had.difference(&wanted) {
-        replicas.groups.remove(group);
+        replicas.release(*group);
         replicas.orphans.remove(group);
-        replicas.missing_in(*group).iter().for_each(|pin| replicas.remove(pin));
         unwanted.extend(kept(ctx, *group).await);
         if unwanted.len() >= PARALLEL_DROPS {
             drop_copies(ctx, &mut unwanted).await;
@@ -386,12 +259,11 @@ async fn follow(
         let read = copies.during(join_all(reads)).await;
         at_once = if began.elapsed() < QUICK { MAX_READS.min(2 * at_once) } else { at_once.div_ceil(2) };
         let applied = read.into_iter().try_for_each(|read| {
-            let (group, version, GroupChanges { added, removed }) = read?;
+            let (group, version, GroupChanges { added, changed, removed }) = read?;
             removed.iter().for_each(|pin| replicas.remove(pin));
             unwanted.extend(removed);
             added.into_iter().for_each(|(pin, root)| replicas.add(pin, root));
-            replicas.groups.insert(group, version);
-            replicas.orphans.remove(&group);
+            replicas.mark_read(group, version, &changed);
             Ok::<_, ClusterError>(())
         });
         drop_copies(ctx, &mut unwanted).await;
@@ -411,6 +283,8 @@ async fn drop_copies(ctx: &Ctx, pins: &mut Vec<PinId>) {
 /// How the pins of a group differ from this member's copies, complete or missing.
 struct GroupChanges {
     added: BTreeMap<PinId, Root>,
+    /// The pins that were logged since the last read, known ones too.
+    changed: Vec<PinId>,
     removed: Vec<PinId>,
 }
 
@@ -427,7 +301,7 @@ async fn read_group(
     let (mut pins, scanned) = read_pins(ctx, of, since, version).await?;
     let known: BTreeSet<PinId> = kept.union(&replicas.missing_in(of)).copied().collect();
     let new = pins.keys().filter(|pin| !known.contains(pin)).count();
-    let mut removed = Vec::new();
+    let (changed, mut removed) = (pins.keys().copied().collect(), Vec::new());
     if known.len() + new != scanned {
         if since > 0 {
             pins = read_pins(ctx, of, 0, version).await?.0;
@@ -435,7 +309,7 @@ async fn read_group(
         removed.extend(known.iter().filter(|pin| !pins.contains_key(pin)));
     }
     pins.retain(|pin, _| !known.contains(pin));
-    Ok(GroupChanges { added: pins, removed })
+    Ok(GroupChanges { added: pins, changed, removed })
 }
 
 /// The pins of a group that changed after `since`, and the number of all, from a master that has applied `version`.
@@ -468,52 +342,10 @@ async fn read_pins(
 mod tests {
     use super::*;
 
-    fn root() -> Root {
-        Root { cid: Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(b"x").unwrap()), source: None }
-    }
-
     #[test]
-    fn failed_copies_are_tried_again_ever_later() {
-        let (pin, mut replicas) = (PinId([7; 32]), Replicas::default());
+    fn an_owner_names_its_pin_and_begins_with_its_group() {
+        let pin = PinId([7; 32]);
         assert_eq!(pin_of(&owner(&pin)), Some(pin));
         assert!(owner(&pin).starts_with(&group_prefix(Group::of(&pin))));
-        replicas.add(pin, root());
-        let mut now = 0;
-        for (nth, pause) in [5_000, 10_000, 20_000].into_iter().enumerate() {
-            assert_eq!(replicas.due(0, now), [(pin, root())]);
-            assert!(replicas.due(0, now).is_empty(), "it is running");
-            replicas.done(&pin, Err("no provider".into()), now, 0.0);
-            assert_eq!(replicas.next_try(now), Duration::from_millis(pause), "failure {nth}");
-            let report = replicas.report();
-            assert_eq!((report.open, report.missing.len(), &report.failed[0].1[..]), (1, 0, "no provider"));
-            now += pause;
-        }
-        assert!(replicas.due(PARALLEL, now).is_empty());
-        assert!(!replicas.done(&pin, Ok(()), now, 0.0));
-        assert_eq!(replicas.report(), ReplicaReport::default());
-    }
-
-    #[test]
-    fn a_long_reason_keeps_its_remedy() {
-        let reason = shortened(format!("{}; raise storage.max", "voll ä ".repeat(40)));
-        assert!(reason.len() <= MAX_REASON_BYTES && reason.ends_with("; raise storage.max"), "{reason}");
-        assert!(shortened("ä".repeat(200)).len() <= MAX_REASON_BYTES);
-    }
-
-    #[test]
-    fn a_pin_that_is_removed_and_added_while_it_is_copied_keeps_its_copy() {
-        let (pin, mut replicas) = (PinId([7; 32]), Replicas::default());
-        for (again, dropped) in [(false, true), (true, false)] {
-            replicas.add(pin, root());
-            assert_eq!(replicas.due(0, 0).len(), 1);
-            replicas.remove(&pin);
-            assert_eq!((replicas.report(), replicas.missing_in(Group::of(&pin)).len()), (ReplicaReport::default(), 0));
-            if again {
-                replicas.add(pin, root());
-            }
-            assert!(replicas.due(0, 0).is_empty(), "one copy at a time");
-            assert_eq!(replicas.done(&pin, Ok(()), 0, 0.0), dropped);
-            assert!(replicas.missing.is_empty());
-        }
     }
 }

@@ -165,8 +165,15 @@ pub async fn replicas(
     let most_groups = 2 * GROUPS * (MAX_POOLS + 1);
     if report.missing.len() + report.failed.len() > MAX_LISTED
         || report.groups.len() + report.orphans.len() > most_groups
+        || report.unlisted.len() > most_groups
     {
         return Err(ClusterError::Protocol { peer: from.peer, why: "its report is too long".into() });
+    }
+    let log = side.raft.state().log_id().map_err(storage)?;
+    // Its versions count a log that is lost.
+    if ![0, log].contains(&report.log) {
+        let copy_rate = settings::copy_rate(side.raft.state()).map_err(storage)?;
+        return Ok(RpcResponse::Replicas(HeldGroups { copy_rate, log, ..side.progress.groups.borrow().of(node) }));
     }
     let (known, orphans, retries) = (report.groups.clone(), report.orphans.clone(), report.retries);
     side.progress.report(node, report, now_ms());
@@ -186,12 +193,19 @@ pub async fn replicas(
     let held = side.progress.groups().borrow().of(node);
     let (copies, _) = settings::placement(side.raft.state()).map_err(storage)?;
     let mut covered = side.progress.covered(orphans.clone(), copies, now_ms());
+    covered.retain(|group| groups.borrow().holders(*group).into_iter().all(|holder| is_present(side, holder)));
     let holds: BTreeSet<Group> = held.groups.iter().map(|held| held.group).collect();
     let released: Vec<Group> = known.iter().map(|held| held.group).filter(|group| !holds.contains(group)).collect();
     let emptied: Vec<Group> = orphans.into_iter().filter(|group| !groups.borrow().is_needed(*group)).collect();
     confirm_release(side, node, &released, &emptied).await?;
     covered.extend(emptied);
-    Ok(RpcResponse::Replicas(HeldGroups { copy_rate, covered, ..held }))
+    Ok(RpcResponse::Replicas(HeldGroups { copy_rate, covered, log, ..held }))
+}
+
+/// Whether a holder's report counts. That of a removed or lost one is still recent, and the placement follows later.
+fn is_present(side: &MasterSide, node: NodeId) -> bool {
+    let member = side.raft.state().member(node).ok().flatten();
+    member.is_some_and(|member| matches!(member.state, MemberState::Alive | MemberState::Draining))
 }
 
 /// A member drops the copies of groups that an answer takes from it, and of groups without pins. A master that has just
@@ -231,7 +245,8 @@ pub fn check_copies_elsewhere(ctx: &Ctx, side: &MasterSide, node: NodeId) -> Res
     let (groups, complete) = (side.progress.groups().borrow().clone(), side.progress.complete(now_ms()));
     let own = side.progress.reported(node, now_ms()).unwrap_or_default();
     for of in groups.all().filter(|of| groups.holders(*of).contains(&node) || own.orphans.contains(of)) {
-        let others = || groups.holders_since(of).iter().copied().filter(|(holder, _)| *holder != node);
+        let is_other = |(holder, _): &(NodeId, u64)| *holder != node && is_present(side, *holder);
+        let others = || groups.holders_since(of).iter().copied().filter(is_other);
         if others().any(|(holder, _)| complete.of(of).contains(&holder)) {
             continue;
         }
@@ -239,8 +254,8 @@ pub fn check_copies_elsewhere(ctx: &Ctx, side: &MasterSide, node: NodeId) -> Res
             others().filter_map(|(holder, since)| Some((side.progress.reported(holder, now_ms())?, since))).collect();
         let is_safe = |id: &PinId| {
             let index = side.raft.state().pin(id).ok().flatten().map_or(u64::MAX, |pin| pin.index);
-            state_of(&own, id, index).0 == "failed"
-                || reports.iter().any(|(report, since)| state_of(report, id, index.max(*since)).0 == "pinned")
+            state_of(&own, id, index, 0).0 == "failed"
+                || reports.iter().any(|(report, since)| state_of(report, id, index, *since).0 == "pinned")
         };
         let mut after = None;
         loop {
@@ -283,7 +298,7 @@ pub(super) fn status_of(side: &MasterSide, id: &PinId, pin: &PinRecord) -> Resul
         let (state, reason) = match report {
             _ if away => ("away", None),
             None => ("away", Some("it has not reported its copies yet".into())),
-            Some(report) => state_of(&report, id, pin.index.max(since)),
+            Some(report) => state_of(&report, id, pin.index, since),
         };
         replicas.push(ReplicaStatus { peer: member.peer, node, state: state.into(), reason });
     }
@@ -291,15 +306,18 @@ pub(super) fn status_of(side: &MasterSide, id: &PinId, pin: &PinRecord) -> Resul
     Ok(PinStatus { cid: pin.cid, time_ms: pin.time_ms, min, target, replicas })
 }
 
-/// The state of a pin by its holder's report.
-pub(super) fn state_of(report: &ReplicaReport, id: &PinId, index: u64) -> (&'static str, Option<String>) {
+/// The state of the pin logged at `index`, by the report of a member that is its holder `since` another index.
+pub(super) fn state_of(report: &ReplicaReport, id: &PinId, index: u64, since: u64) -> (&'static str, Option<String>) {
     if let Some((_, reason)) = report.failed.iter().find(|(pin, _)| pin == id) {
         return ("failed", Some(reason.clone()));
     }
-    let read = report.groups.iter().any(|held| held.group == Group::of(id) && held.version >= index);
-    let all_listed = (report.missing.len() + report.failed.len()) as u64 == report.open;
-    match read && all_listed && !report.missing.contains(id) {
-        true => ("pinned", None),
-        false => ("copying", None),
+    let read = report.groups.iter().any(|held| held.group == Group::of(id) && held.version >= index.max(since));
+    match report.unlisted_until(Group::of(id)) {
+        _ if !read || report.missing.contains(id) => ("copying", None),
+        Some(until) if index <= until => {
+            let why = "it has failed to copy more pins than it can list; 'ipfs-kit cluster alerts' says why";
+            ("copying", (!report.unlisted.is_empty()).then(|| why.into()))
+        }
+        _ => ("pinned", None),
     }
 }

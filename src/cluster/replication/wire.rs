@@ -41,7 +41,14 @@ pub struct ReplicaReport {
     pub failed: Vec<(PinId, String)>,
     /// How many pins are missing or failed, beyond those listed too.
     pub open: u64,
-    /// Groups of which it has copies from before its start, and that it was not told to hold.
+    /// If only `failed` is cut off: the groups of the pins that it leaves out, in their order, each with a version after
+    /// which none of those has changed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unlisted: Vec<GroupVersion>,
+    /// Whether a copy has failed for lack of space.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub full: bool,
+    /// Groups of which it has copies from before its start or a restore, and that it was not told to hold.
     pub orphans: BTreeSet<Group>,
     /// What the member's machine has left.
     pub resources: Resources,
@@ -49,12 +56,27 @@ pub struct ReplicaReport {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreached: Vec<PeerId>,
     /// The latest [`HeldGroups::retries`] that it has seen.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub retries: u64,
+    /// The latest [`HeldGroups::log`] that it has seen, whose entries the versions count.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub log: u64,
 }
 
-fn is_zero(number: &u64) -> bool {
-    *number == 0
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl ReplicaReport {
+    /// The highest log index that a pin of this group may have which is missing or failed, but not listed; `None` if all
+    /// are listed.
+    pub(super) fn unlisted_until(&self, group: Group) -> Option<u64> {
+        if self.unlisted.is_empty() && (self.missing.len() + self.failed.len()) as u64 != self.open {
+            return Some(u64::MAX);
+        }
+        let at = self.unlisted.binary_search_by_key(&group, |unlisted| unlisted.group).ok()?;
+        Some(self.unlisted[at].version)
+    }
 }
 
 /// The groups that a member has to hold.
@@ -68,6 +90,9 @@ pub struct HeldGroups {
     pub copy_rate: u64,
     /// Those of its [`ReplicaReport::orphans`] that are complete elsewhere.
     pub covered: BTreeSet<Group>,
+    /// The id of the cluster's log. A restored one may place the groups as they were long ago.
+    #[serde(default)]
+    pub log: u64,
 }
 
 /// A part of the cluster's pins.

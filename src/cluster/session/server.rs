@@ -14,12 +14,12 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{
-    base::{HasKind, Kind, NodeId, PeerId, Role, frame, time},
+    base::{Kind, NodeId, PeerId, Role, frame, time},
     cluster::{
         ctx::{Ctx, MasterSide},
-        error::ClusterError,
+        error::{ClusterError, storage},
         leader::{LeaderMsg, NewSession},
-        model::{Fence, MemberState, Outcome, TaskId},
+        model::{Fence, Outcome, TaskId},
         peer_limits::{PeerLimits, Permit},
         plan::prefetch::MAX_WINDOW,
         raft::ProposeError,
@@ -163,18 +163,12 @@ fn authenticate(
     certificate.require(Role::Master).or_else(|_| certificate.require(Role::Worker))?;
     let refused = |message: String| ClusterError::Refused { kind: Kind::Denied, message };
     let node = certificate.node.ok_or_else(|| refused("the certificate of a worker has no node id".into()))?;
-    let member = side.raft.state().member(node);
-    let member = member.map_err(|e| ClusterError::Storage { kind: e.kind(), message: e.to_string() })?;
-    match member {
-        // This master may not have applied the admission yet; the certificate suffices.
-        None => {}
-        Some(m) if m.state == MemberState::Removed => {
-            return Err(refused(format!("member {node} was removed from the cluster")));
-        }
-        Some(m) if m.storage_id != storage_id => {
-            return Err(ClusterError::Identity { node, reason: "another disk was admitted under this number".into() });
-        }
-        Some(_) => {}
+    if side.raft.state().was_removed(&peer, node).map_err(storage)? {
+        return Err(refused(format!("member {node} was removed from the cluster")));
+    }
+    // This master may not have applied the admission yet; the certificate suffices.
+    if side.raft.state().member(node).map_err(storage)?.is_some_and(|member| member.storage_id != storage_id) {
+        return Err(ClusterError::Identity { node, reason: "another disk was admitted under this number".into() });
     }
     let id = SESSIONS.fetch_add(1, Ordering::Relaxed);
     Ok(NewSession { id, node, peer, role: certificate.role, kinds, capacity, running, down })

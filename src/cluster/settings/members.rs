@@ -104,7 +104,8 @@ async fn changed(events: &mut Receiver<(u64, Event)>) -> bool {
     }
 }
 
-/// The leader's answer to a member that knows the revision `known`: the values once they differ, or none in `wait_ms`.
+/// The leader's answer to a member that knows the revision `known`: the values once it differs, or after `wait_ms`,
+/// because a restored cluster counts its revisions again.
 pub async fn answer(side: &MasterSide, known: Option<u64>, wait_ms: u32) -> Result<RpcResponse, ClusterError> {
     let mut values = side.member_values.subscribe();
     let new = values.wait_for(|values| values.as_ref().is_some_and(|values| Some(values.revision) != known));
@@ -113,7 +114,7 @@ pub async fn answer(side: &MasterSide, known: Option<u64>, wait_ms: u32) -> Resu
         biased;
         new = new => new.map_err(|_| ClusterError::Stopped)?.clone(),
         lost = leads.wait_for(|leads| !leads) => lost.map(|_| None).map_err(|_| ClusterError::Stopped)?,
-        () = tokio::time::sleep(Duration::from_millis(u64::from(wait_ms.min(WAIT_MS)))) => None,
+        () = tokio::time::sleep(Duration::from_millis(u64::from(wait_ms.min(WAIT_MS)))) => side.member_values.borrow().clone(),
     };
     Ok(new.map_or(RpcResponse::Done, |values| RpcResponse::MemberValues(Box::new(values))))
 }

@@ -10,8 +10,8 @@ use super::{
     apply::EntryContext,
     command::{Event, Reply},
     error::StateError,
-    reader::{self, StateReader, member_row, node_of_peer},
-    records::{self, MEMBER_PEERS, MEMBERS, META, META_KEY, MemberRow, node_key},
+    reader::{self, LOG_ID, StateReader, member_row, node_of_peer},
+    records::{self, MEMBER_PEERS, MEMBERS, META, META_KEY, MemberRow, SETTINGS, SettingRecord, node_key},
     view::Overlay,
 };
 
@@ -27,8 +27,13 @@ pub struct NewEpoch {
 }
 
 /// Begins a new epoch with `master` as the only master, after the loss of a majority or of all masters. This is no command:
-/// the log before `index` is replaced by a snapshot of the changed state.
-pub fn begin_epoch(view: &mut Overlay<'_>, index: u64, master: &MemberInfo) -> Result<NewEpoch, StateError> {
+/// the log before `index` is replaced by a snapshot of the changed state. `log_id` is random: see [`StateReader::log_id`].
+pub fn begin_epoch(
+    view: &mut Overlay<'_>,
+    index: u64,
+    master: &MemberInfo,
+    log_id: u64,
+) -> Result<NewEpoch, StateError> {
     let (mut meta, level) = reader::meta(view)?;
     meta.epoch = meta.epoch.checked_add(1).ok_or(StateError::IndexOverflow(index))?;
     let members = StateReader::new(&*view).members()?;
@@ -54,6 +59,8 @@ pub fn begin_epoch(view: &mut Overlay<'_>, index: u64, master: &MemberInfo) -> R
     let epoch = context.meta.epoch;
     let record = records::encode_meta(&context.meta, level);
     context.view.put(META, META_KEY, record);
+    let record = SettingRecord { value: log_id.to_string(), revision: index };
+    context.view.put(SETTINGS, LOG_ID.as_bytes(), records::encode(&record));
     Ok(NewEpoch { epoch, node, removed })
 }
 

@@ -20,6 +20,9 @@ use super::{
     view::StateRead,
 };
 
+/// The setting with [`StateReader::log_id`].
+pub(super) const LOG_ID: &str = "log.id";
+
 /// Rows per read while scanning a table.
 const PAGE: usize = 1_000;
 
@@ -91,9 +94,21 @@ impl<R: StateRead> StateReader<R> {
         Ok(self.member(node)?.is_some_and(|m| m.state == MemberState::Removed))
     }
 
-    /// As [`StateReader::is_removed`]; for a current member it reads only the index.
+    /// As [`StateReader::is_removed`], and whether its admission was lost with the log of an earlier epoch. For a current
+    /// member it reads only the index.
     pub(in crate::cluster) fn was_removed(&self, peer: &PeerId, node: NodeId) -> Result<bool, StateError> {
-        Ok(node_of_peer(&self.tables, peer)? != Some(node) && self.is_removed(node)?)
+        if node_of_peer(&self.tables, peer)? == Some(node) {
+            return Ok(false);
+        }
+        Ok(match self.member(node)? {
+            Some(member) => member.state == MemberState::Removed,
+            None => node.epoch() < self.meta()?.epoch,
+        })
+    }
+
+    /// A number, not 0, that changes whenever the log is replaced. The epoch does not if a backup is older than a recovery.
+    pub(in crate::cluster) fn log_id(&self) -> Result<u64, StateError> {
+        Ok(self.setting(LOG_ID)?.and_then(|record| record.value.parse().ok()).unwrap_or(0).max(1))
     }
 
     /// A task.

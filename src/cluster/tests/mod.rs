@@ -5,6 +5,7 @@ mod direct_submission;
 mod disk_faults;
 mod distance;
 mod elections;
+mod failed_copies;
 mod feature_level;
 mod gossip;
 mod introductions;
@@ -66,6 +67,10 @@ struct CountingDataPlane {
     hints: Mutex<BTreeMap<Cid, PeerId>>,
     /// Whether copies fail.
     broken: AtomicBool,
+    /// Whether they fail for lack of space.
+    full: AtomicBool,
+    /// Cloned by each running copy of [`endless`].
+    endless: Arc<()>,
     left: AtomicUsize,
 }
 
@@ -84,13 +89,22 @@ impl Default for CountingDataPlane {
             incomplete: Mutex::default(),
             hints: Mutex::default(),
             broken: AtomicBool::new(false),
+            full: AtomicBool::new(false),
+            endless: Arc::default(),
             left,
         }
     }
 }
 
 /// Content that no member can copy.
-fn unavailable() -> Cid {
+fn unavailable(number: u32) -> Cid {
+    Cid::new_v1(UNAVAILABLE_CODEC, crate::base::cid::Hash::Sha2_256.digest(&number.to_be_bytes()).unwrap())
+}
+
+const UNAVAILABLE_CODEC: u64 = 0x71;
+
+/// Content whose copies never end.
+fn endless() -> Cid {
     Cid::try_from("bafkqaaa").unwrap()
 }
 
@@ -139,13 +153,36 @@ impl DataPlane for CountingDataPlane {
         Box::pin(async move { TaskOutput { offset, data, printed: 7, ..TaskOutput::default() } })
     }
 
-    fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), String>> {
-        let broken = self.broken.load(Ordering::SeqCst) || cid == unavailable();
+    fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), CopyError>> {
+        if cid == endless() {
+            let running = self.endless.clone();
+            return Box::pin(async move {
+                let _running = running;
+                std::future::pending().await
+            });
+        }
+        if self.full.load(Ordering::SeqCst) {
+            return Box::pin(async { Err(CopyError { reason: "no room".into(), full: true }) });
+        }
+        let broken = self.broken.load(Ordering::SeqCst) || cid.codec() == UNAVAILABLE_CODEC;
         if !broken {
             self.incomplete.lock().unwrap().remove(&owner);
             self.copies.lock().unwrap().insert(owner, cid);
         }
-        Box::pin(async move { if broken { Err("no provider".into()) } else { Ok(()) } })
+        Box::pin(
+            async move { if broken { Err(CopyError { reason: "no provider".into(), full: false }) } else { Ok(()) } },
+        )
+    }
+
+    fn member_keys(&self) -> &'static [super::settings::ClusterKey] {
+        use super::settings::{Allowed, ClusterKey};
+        &[ClusterKey {
+            name: "network.upload",
+            default: 0,
+            allowed: Allowed::Range(0, u64::MAX),
+            guarded: false,
+            about: "",
+        }]
     }
 
     fn hint(&self, cid: Cid, holder: PeerId) {

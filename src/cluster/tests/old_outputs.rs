@@ -14,7 +14,7 @@ async fn all_old_outputs_are_released_after_one_heartbeat() {
     let mut outbox = Outbox::open(node.repo.state().clone()).unwrap();
     for _ in 0..COUNT {
         let (task, fence) = (TaskId(crate::base::random::bytes()), Fence { epoch: 1, index: 1 });
-        let outcome = Outcome::Success { result: Some(unavailable()), bytes: 0 };
+        let outcome = Outcome::Success { result: Some(unavailable(0)), bytes: 0 };
         let seq = outbox.put(PendingOutcome::new(task, fence, outcome, 0)).unwrap();
         outbox.decided(seq, true, 0).unwrap();
     }

@@ -96,3 +96,105 @@ async fn a_new_master_is_made_from_a_backup() {
         node.stop().await;
     }
 }
+
+/// A new master, made from a backup.
+async fn restored(backup: &std::path::Path) -> Node {
+    let dir = Arc::new(tempfile::tempdir().unwrap());
+    let repo = open_repo(&dir).await;
+    Cluster::restore(&repo, backup).await.unwrap();
+    repo.close().await;
+    drop(repo);
+    Node::start_in(dir).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_that_a_restored_backup_does_not_know_is_no_member_and_joins_again() {
+    let (lost, folder) = (Node::start().await, tempfile::tempdir().unwrap());
+    lost.cluster.init().await.unwrap();
+    let backup = folder.path().join("backup");
+    lost.cluster.backup(&backup).await.unwrap();
+    let worker = Node::joined(&lost, Role::Worker).await;
+    lost.stop().await;
+    let master = restored(&backup).await;
+    // It may learn of its removal here already.
+    let _ = worker.cluster.meet(master.addrs()).await;
+    poll("it is no member", async || worker.cluster.membership().is_none().then_some(())).await;
+    let worker = worker.join(&master, Role::Worker).await;
+    noop(&worker).await;
+    for node in [worker, master] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_member_takes_the_settings_of_a_restored_cluster_whose_revision_it_knows() {
+    let (lost, folder) = (Node::start().await, tempfile::tempdir().unwrap());
+    lost.cluster.init().await.unwrap();
+    let (worker, backup) = (Node::joined(&lost, Role::Worker).await, folder.path().join("backup"));
+    lost.cluster.backup(&backup).await.unwrap();
+    let values = worker.cluster.watch_member_values();
+    let upload = async |bytes: u64| {
+        let has = async || values.borrow().values.get("network.upload").filter(|(value, _)| *value == bytes).map(drop);
+        poll("the worker has the value", has).await;
+    };
+    lost.cluster.set_setting("network.upload", "1000000").await.unwrap();
+    upload(1_000_000).await;
+    lost.stop().await;
+    let master = restored(&backup).await;
+    master.cluster.set_setting("network.upload", "2000000").await.unwrap();
+    worker.cluster.meet(master.addrs()).await.unwrap();
+    upload(2_000_000).await;
+    for node in [worker, master] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one() {
+    use super::replication::{cid, copied, holds};
+    let lost = Node::start().await;
+    lost.cluster.init().await.unwrap();
+    lost.cluster.set_setting("pins.target_copies", "1").await.unwrap();
+    let (former, worker) = (Node::joined(&lost, Role::Worker).await, Node::joined(&lost, Role::Worker).await);
+    let pins: Vec<Cid> = (0..20).map(cid).collect();
+    lost.cluster.pin_add(pins.clone()).await.unwrap();
+    poll("each has a part", async || {
+        let shared = pins.iter().all(|pin| holds(&former, pin) != holds(&worker, pin));
+        (shared && pins.iter().any(|pin| holds(&former, pin))).then_some(())
+    })
+    .await;
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("backup");
+    lost.cluster.backup(&backup).await.unwrap();
+    let own = *pins.iter().find(|pin| holds(&worker, pin)).unwrap();
+    lost.cluster.drain(&former.net.local_peer().to_string(), true).await.unwrap();
+    poll("the copies have moved", async || former.data.copies.lock().unwrap().is_empty().then_some(())).await;
+    former.stop().await;
+    let follow = async |master: &Node| {
+        worker.cluster.meet(master.addrs()).await.unwrap();
+        poll("it has followed the new leader", async || {
+            master.cluster.retry_pins().await.ok()?;
+            (master.cluster.inner.parts.metrics.calls("replicas") > 3).then_some(())
+        })
+        .await;
+        copied(master, &[own], "its copy is known", |status| status.complete() == 1).await;
+    };
+    // After a recovery the restored cluster has the epoch that the worker knows.
+    let dir = lost.stop().await;
+    let repo = open_repo(&dir).await;
+    Cluster::recover(&repo).await.unwrap();
+    repo.close().await;
+    drop(repo);
+    let lost = Node::start_in(dir).await;
+    follow(&lost).await;
+    lost.stop().await;
+
+    let master = restored(&backup).await;
+    follow(&master).await;
+    assert_eq!(pins.iter().filter(|pin| holds(&worker, pin)).count(), pins.len());
+    for node in [worker, master] {
+        node.stop().await;
+    }
+}

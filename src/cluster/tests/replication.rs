@@ -9,18 +9,18 @@ use crate::cluster::replication::{
     wire::{HeldGroups, ReplicaReport},
 };
 
-fn cid(n: u8) -> Cid {
+pub(super) fn cid(n: u8) -> Cid {
     Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(&[n]).unwrap())
 }
 
 /// Waits until `wanted` accepts the status of every pin.
-async fn copied(node: &Node, pins: &[Cid], what: &str, wanted: impl Fn(&PinStatus) -> bool) {
+pub(super) async fn copied(node: &Node, pins: &[Cid], what: &str, wanted: impl Fn(&PinStatus) -> bool) {
     for pin in pins {
         poll(what, async || node.cluster.pin_status(*pin).await.ok().flatten().filter(|status| wanted(status))).await;
     }
 }
 
-fn holds(node: &Node, pin: &Cid) -> bool {
+pub(super) fn holds(node: &Node, pin: &Cid) -> bool {
     node.data.copies.lock().unwrap().values().any(|cid| cid == pin)
 }
 
@@ -235,6 +235,23 @@ async fn the_only_copy_stays_until_another_member_has_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_copy_of_a_member_that_was_just_removed_does_not_count() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let workers = [Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await];
+    master.cluster.pin_add(vec![cid(1)]).await.unwrap();
+    copied(&master, &[cid(1)], "two copies", |status| status.complete() == 2).await;
+    master.data.broken.store(true, Ordering::SeqCst);
+    let [first, second] = workers.each_ref().map(|worker| worker.net.local_peer().to_string());
+    master.cluster.remove(&first, false).await.unwrap();
+    let error = master.cluster.remove(&second, false).await.unwrap_err();
+    assert!(error.to_string().contains("the only copy"), "{error}");
+    for node in workers.into_iter().chain([master]) {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_holder_that_cannot_copy_gets_a_substitute() {
     let master = Node::start().await;
@@ -340,7 +357,7 @@ async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
 async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
     let master = Node::start().await;
     master.cluster.init().await.unwrap();
-    let (drained, pins) = (Node::joined(&master, Role::Worker).await, [unavailable()]);
+    let (drained, pins) = (Node::joined(&master, Role::Worker).await, [unavailable(0)]);
     master.cluster.pin_add(pins.to_vec()).await.unwrap();
     let fails_at = |status: &PinStatus, node: &Node| matches!(&status.replicas[..], [copy] if copy.peer == node.net.local_peer() && copy.state == "failed");
     copied(&master, &pins, "it has failed", |status| fails_at(status, &drained)).await;

@@ -38,7 +38,7 @@ fn a_holder_that_was_taken_back_is_not_shown_as_pinned_by_its_old_report() {
     let states = |version| {
         let report =
             ReplicaReport { groups: vec![GroupVersion { group: group(), version }], ..ReplicaReport::default() };
-        let state = |(_, since)| crate::cluster::replication::server::state_of(&report, &PIN, since).0;
+        let state = |(_, since)| crate::cluster::replication::server::state_of(&report, &PIN, 0, since).0;
         groups.holders_since(group()).iter().copied().map(state).collect::<Vec<_>>()
     };
     assert_eq!([states(5), states(7)], [["pinned", "copying"], ["pinned", "pinned"]]);
