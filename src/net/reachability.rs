@@ -313,6 +313,12 @@ impl Driver {
         self.relay_for_others(swarm);
         if let Some(autonat) = swarm.behaviour_mut().autonat_client.as_mut() {
             autonat.tick(time::since_boot());
+            // Between protected peers they would stay open for ever.
+            for connection in autonat.ended_dial_backs(time::since_boot()) {
+                if swarm.behaviour().streams.is_unused(connection) {
+                    swarm.close_connection(connection);
+                }
+            }
         }
         while let Ok(address) = self.opened.try_recv() {
             self.state.findings(|findings| findings.port_mapping = PortMapping::Open(address.clone()));

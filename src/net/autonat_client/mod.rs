@@ -14,8 +14,8 @@ use libp2p::{
     autonat::v2::client,
     core::{ConnectedPoint, Endpoint, transport::PortUse},
     swarm::{
-        CloseConnection, ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, THandler,
-        THandlerInEvent, THandlerOutEvent, ToSwarm,
+        ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, NotifyHandler, THandler, THandlerInEvent,
+        THandlerOutEvent, ToSwarm,
         behaviour::{ConnectionEstablished, NewExternalAddrCandidate},
     },
 };
@@ -29,15 +29,16 @@ use crate::base::{Multiaddr, PeerId, time};
 
 /// How often a server is asked to test an address that the round has no result for.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a server may need the connection of a test after its nonce has come.
+const DIAL_BACK_TIME: Duration = Duration::from_secs(3);
 
 /// The `NetworkBehaviour` of the client.
 pub(super) struct Behaviour {
     inner: client::Behaviour,
     rounds: Rounds,
     connections: HashMap<ConnectionId, (PeerId, ConnectedPoint)>,
-    /// The connections that servers have opened for tests, and whether the test has ended. Between protected peers they
-    /// would stay open for ever.
-    dial_backs: HashMap<ConnectionId, (PeerId, bool)>,
+    /// The connections that servers have opened for tests, and when their nonces came.
+    dial_backs: HashMap<ConnectionId, Duration>,
     events: VecDeque<ToSwarm<client::Event, THandlerInEvent<Self>>>,
 }
 
@@ -60,7 +61,6 @@ impl Behaviour {
             tracing::info!(%address, "others no longer reach this node at an address");
             self.events.push_back(ToSwarm::ExternalAddrExpired(address));
         }
-        self.close_dial_backs(|_| true);
         self.inner = new_client();
         for addr in &tested {
             self.inner.on_swarm_event(FromSwarm::NewExternalAddrCandidate(NewExternalAddrCandidate { addr }));
@@ -76,21 +76,9 @@ impl Behaviour {
         }
     }
 
-    /// A test of this server has passed. Which of its connections that was is unknown, so they close after its last test.
-    fn end_dial_back(&mut self, server: PeerId) {
-        let mut running = self.dial_backs.values_mut().filter(|(peer, ended)| *peer == server && !ended);
-        if let Some((_, ended)) = running.next() {
-            *ended = true;
-        }
-        if running.next().is_none() {
-            self.close_dial_backs(|peer| peer == server);
-        }
-    }
-
-    fn close_dial_backs(&mut self, of: impl Fn(PeerId) -> bool) {
-        for (id, (peer_id, _)) in self.dial_backs.extract_if(|_, (peer, _)| of(*peer)) {
-            self.events.push_back(ToSwarm::CloseConnection { peer_id, connection: CloseConnection::One(id) });
-        }
+    /// The connections that servers have opened for tests which have ended by now, each once.
+    pub(super) fn ended_dial_backs(&mut self, now: Duration) -> Vec<ConnectionId> {
+        self.dial_backs.extract_if(|_, at| now >= *at + DIAL_BACK_TIME).map(|(id, _)| id).collect()
     }
 }
 
@@ -149,7 +137,7 @@ impl NetworkBehaviour for Behaviour {
     fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: THandlerOutEvent<Self>) {
         // The handler of an inbound connection reports nothing but the nonce of a test.
         if event.is_right() {
-            self.dial_backs.insert(id, (peer, false));
+            self.dial_backs.insert(id, time::since_boot());
         }
         self.inner.on_connection_handler_event(peer, id, event);
     }
@@ -161,8 +149,9 @@ impl NetworkBehaviour for Behaviour {
         let event = ready!(self.inner.poll(cx));
         match &event {
             ToSwarm::ExternalAddrConfirmed(address) => self.rounds.passed(address, time::since_boot()),
-            ToSwarm::GenerateEvent(client::Event { server, result: Ok(()), .. }) => self.end_dial_back(*server),
-            ToSwarm::GenerateEvent(event) => self.rounds.failed(&event.tested_addr, time::since_boot()),
+            ToSwarm::GenerateEvent(client::Event { tested_addr, result: Err(_), .. }) => {
+                self.rounds.failed(tested_addr, time::since_boot());
+            }
             _ => {}
         }
         Poll::Ready(event.map_in(HandlerCommand::Inner))

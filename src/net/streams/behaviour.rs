@@ -71,6 +71,13 @@ impl Behaviour {
         surplus
     }
 
+    /// Whether a connection has no stream, and is not the one for a class of streams.
+    pub(crate) fn is_unused(&self, id: ConnectionId) -> bool {
+        let streams =
+            |conn: &Arc<Connection>| conn.outbound.load(Ordering::Relaxed) + conn.inbound.load(Ordering::Relaxed);
+        self.shared.table().without_class(id).is_some_and(|conn| streams(conn) == 0)
+    }
+
     /// Whether an IP address has all the inbound connections that it may have.
     fn is_crowded(&self, remote: &Multiaddr) -> bool {
         let Some(origin) = address::ip(remote).and_then(address::origin) else { return false };

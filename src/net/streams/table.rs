@@ -108,6 +108,11 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
         Some((entry.id, &entry.conn))
     }
 
+    /// A connection, unless it has a class.
+    pub(super) fn without_class(&self, id: K) -> Option<&C> {
+        self.peers.values().flatten().find(|entry| entry.id == id && entry.class.is_none()).map(|entry| &entry.conn)
+    }
+
     /// The connections to a peer.
     pub(super) fn of(&self, peer: &PeerId) -> impl Iterator<Item = &C> {
         self.peers.get(peer).into_iter().flatten().map(|entry| &entry.conn)
