@@ -67,6 +67,8 @@ type QueueKey = (i64, u64, TaskId);
 pub(super) struct PendingTasks {
     pub queue: BTreeMap<QueueKey, PendingTask>,
     turns: Turns,
+    /// How many classes have more than their share of the queue.
+    large_classes: usize,
     pub keys: HashMap<TaskId, QueueKey>,
     pub queries: HashMap<u64, TaskId>,
     pub next_query: u64,
@@ -104,26 +106,29 @@ impl PendingTasks {
         };
         self.keys.insert(record.id, key);
         self.queue.insert(key, waiting);
+        self.large_classes += usize::from(self.turns.waiting(turn.class) == CLASS_SHARE + 1);
         if self.queue.len() > 2 * MAX_QUEUE
-            && let Some((_, index, last)) = self.last_beyond_share().or(self.queue.keys().next_back()).copied()
+            && let Some((&(_, index, last), &PendingTask { turn, .. })) = self.next_to_displace()
         {
+            self.turns.give_back(turn);
             self.unqueue(&last);
             // It comes back before the tasks that were accepted later.
             self.cursor = self.cursor.min(Some((index, TaskId([0; 32]))));
         }
     }
 
-    /// The last task of a class that has more than its share of the queue.
-    fn last_beyond_share(&self) -> Option<&QueueKey> {
-        let mut from_end = self.queue.iter().rev();
-        from_end.find(|(_, waiting)| self.turns.waiting(waiting.turn.class) > CLASS_SHARE).map(|(key, _)| key)
+    /// The last task of a class that has more than its share of the queue, or else the last of all.
+    fn next_to_displace(&self) -> Option<(&QueueKey, &PendingTask)> {
+        let is_large = |waiting: &PendingTask| self.turns.waiting(waiting.turn.class) > CLASS_SHARE;
+        self.queue.iter().rfind(|(_, waiting)| self.large_classes == 0 || is_large(waiting))
     }
 
-    /// Whether a task gets into a full queue: its class has less than its share, or its turn is before that of the task
-    /// that it displaces.
+    /// Whether a task gets into a full queue: its class has less than its share and another has more, or its turn is before
+    /// that of the task that it displaces.
     fn displaces(&self, record: &TaskRecord) -> bool {
-        self.turns.waiting(TaskClass::of(record)) < CLASS_SHARE
-            || self.last_beyond_share().is_some_and(|(last, ..)| self.turns.next(record).position < *last)
+        let turn = self.turns.next(record);
+        self.large_classes > 0 && self.turns.waiting(turn.class) < CLASS_SHARE
+            || self.next_to_displace().is_some_and(|((last, ..), _)| turn.position < *last)
     }
 
     /// Removes a task that needs no assignment any more.
@@ -177,6 +182,7 @@ impl PendingTasks {
     fn unqueue(&mut self, task: &TaskId) {
         let Some(waiting) = self.keys.remove(task).and_then(|key| self.queue.remove(&key)) else { return };
         self.turns.end(*task, waiting.turn);
+        self.large_classes -= usize::from(self.turns.waiting(waiting.turn.class) == CLASS_SHARE);
         if let InputHolders::Asked { query, .. } = waiting.asked {
             self.queries.remove(&query);
         }
@@ -435,6 +441,42 @@ mod tests {
         leader.enqueue(third);
         log_tasks(&leader, author, "slow", "", 10).await.into_iter().for_each(|task| leader.enqueue(task));
         assert_eq!(position(&leader, third), Some(52));
+        drop(leader);
+        master.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "slow; .ci/run slow runs it"]
+    async fn a_displaced_task_gives_its_turn_back() {
+        let master = Node::start().await;
+        let (mut leader, [author, other]) = (leader_beside(&master).await, [(); 2].map(|()| PeerId::random()));
+        log_tasks(&leader, author, "slow", "", 2 * MAX_QUEUE).await;
+        (0..2).for_each(|_| leader.refill());
+        let of_other = log_tasks(&leader, other, "slow", "", MAX_QUEUE + 100).await;
+        of_other.iter().for_each(|task| leader.enqueue(*task));
+        let first: Vec<_> = leader.pending.queue.keys().take(100).map(|(.., task)| *task).collect();
+        for task in first {
+            leader.pending.take(task, NodeId::new(1, 98));
+            leader.propose(vec![Command::Cancel { task }]).await.unwrap();
+        }
+        (0..4).for_each(|_| leader.refill());
+        let queued = of_other.iter().filter(|task| leader.pending.keys.contains_key(task)).count();
+        assert!(queued.abs_diff(MAX_QUEUE) <= 1, "{queued}");
+        drop(leader);
+        master.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn tasks_with_many_different_needs_share_the_turns_of_their_author() {
+        let master = Node::start().await;
+        let (mut leader, [author, other]) = (leader_beside(&master).await, [(); 2].map(|()| PeerId::random()));
+        for cores in 1..20 {
+            let task = log_tasks(&leader, author, "slow", &format!("cores={cores}"), 1).await[0];
+            leader.enqueue(task);
+        }
+        let of_other = log_tasks(&leader, other, "slow", "", 1).await[0];
+        leader.enqueue(of_other);
+        assert_eq!(position(&leader, of_other), Some(1));
         drop(leader);
         master.stop().await;
     }

@@ -1,12 +1,13 @@
 //! Sans-IO: the order of pending tasks. Authors take turns, and a priority is worth some turns.
 //!
 //! A task gets the turn after its author's last one, but none that has passed. So an author with one task waits for one
-//! task of each other author, however many these have queued; and as turns pass, every task comes to the front. Both hold
-//! within a [`TaskClass`], because tasks of another class may pass it on other workers.
+//! task of each other author, however many these have queued; and as turns pass, every task comes to the front. An author has
+//! turns for each kind, and a turn has not passed while a task of the same [`TaskClass`] waits with it: other classes may run
+//! ahead on other workers.
 
 use std::{
     collections::{BTreeSet, HashMap},
-    hash::{DefaultHasher, Hash, Hasher},
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
 };
 
 use crate::{
@@ -17,15 +18,17 @@ use crate::{
 /// How many turns earlier a task comes for each step of its priority.
 const TURNS_PER_STEP: i64 = 10;
 
-/// Tasks that the same workers can run: a hash of their kind and needs.
+/// Tasks that the same workers can run: hashes of their kind and needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct TaskClass(u64);
+pub struct TaskClass {
+    kind: u64,
+    needs: u64,
+}
 
 impl TaskClass {
     pub fn of(task: &TaskRecord) -> Self {
-        let mut hasher = DefaultHasher::new();
-        (&task.spec.kind, task.spec.params.get(NEEDS)).hash(&mut hasher);
-        TaskClass(hasher.finish())
+        let hasher = BuildHasherDefault::<DefaultHasher>::new();
+        TaskClass { kind: hasher.hash_one(&task.spec.kind), needs: hasher.hash_one(task.spec.params.get(NEEDS)) }
     }
 }
 
@@ -33,6 +36,7 @@ impl TaskClass {
 #[derive(Clone, Copy, Debug)]
 pub struct Turn {
     pub class: TaskClass,
+    author: PeerId,
     number: i64,
     /// Its number, brought forward by the task's priority.
     pub position: i64,
@@ -43,8 +47,8 @@ pub struct Turn {
 pub struct Turns {
     /// The latest turn that a task has had.
     now: i64,
-    /// The last turn given to each author in a class, if it is still to come.
-    last: HashMap<(PeerId, TaskClass), i64>,
+    /// The last turn given to each author for a kind, if it is still to come.
+    last: HashMap<(PeerId, u64), i64>,
     /// The tasks that wait, by the numbers of their turns.
     waiting: HashMap<TaskClass, BTreeSet<(i64, TaskId)>>,
 }
@@ -65,25 +69,30 @@ impl Turns {
 
     /// The turn that a task would get. One whose attempt failed does not wait again.
     pub fn next(&self, task: &TaskRecord) -> Turn {
-        let class = TaskClass::of(task);
+        let (class, author) = (TaskClass::of(task), task.spec.author);
         let current = self.current(class);
         let number = match task.attempts {
-            0 => {
-                self.after(class, self.last.get(&(task.spec.author, class)).map_or(current, |last| current.max(*last)))
-            }
+            0 => self.after(class, self.last.get(&(author, class.kind)).map_or(current, |last| current.max(*last))),
             _ => current,
         };
-        Turn { class, number, position: number - i64::from(task.spec.priority) * TURNS_PER_STEP }
+        Turn { class, author, number, position: number - i64::from(task.spec.priority) * TURNS_PER_STEP }
     }
 
     /// Gives a task the turn of [`Turns::next`]; it waits until [`Turns::end`].
     pub fn give(&mut self, task: &TaskRecord) -> Turn {
         let turn = self.next(task);
         if task.attempts == 0 {
-            self.last.insert((task.spec.author, turn.class), turn.number);
+            self.last.insert((turn.author, turn.class.kind), turn.number);
         }
         self.waiting.entry(turn.class).or_default().insert((turn.number, task.id));
         turn
+    }
+
+    /// Returns a turn to its author, whose task has left the queue for lack of room.
+    pub fn give_back(&mut self, turn: Turn) {
+        if let Some(last) = self.last.get_mut(&(turn.author, turn.class.kind)).filter(|last| **last == turn.number) {
+            *last -= 1;
+        }
     }
 
     /// A task at this position has had its turn.
@@ -106,8 +115,7 @@ impl Turns {
     /// Forgets classes without tasks, and authors without turns to come.
     pub fn tidy(&mut self) {
         self.waiting.retain(|_, waiting| !waiting.is_empty());
-        let mut last = std::mem::take(&mut self.last);
-        last.retain(|(_, class), last| *last > self.current(*class));
-        self.last = last;
+        let passed = self.waiting.keys().map(|class| self.current(*class)).fold(self.now, i64::min);
+        self.last.retain(|_, last| *last > passed);
     }
 }
