@@ -100,9 +100,11 @@ impl<R: StateRead> StateReader<R> {
         if node_of_peer(&self.tables, peer)? == Some(node) {
             return Ok(false);
         }
+        // First, since a snapshot may replace an empty state between the two reads.
+        let epoch = self.meta()?.epoch;
         Ok(match self.member(node)? {
             Some(member) => member.state == MemberState::Removed,
-            None => node.epoch() < self.meta()?.epoch,
+            None => node.epoch() < epoch,
         })
     }
 
