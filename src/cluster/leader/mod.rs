@@ -1,7 +1,7 @@
 //! The leader task: scheduling, failure detection and Raft membership. Runs on every master, acts on the leader only.
 //!
 //! Sessions, heartbeats, leases and input holders live in memory only: a new leader gathers them anew and first renews
-//! every lease. Start with [`leader_core`]. [`quota`], [`turns`], [`candidates`], [`round`] and [`assignment`] schedule tasks, [`periodic`] is timed
+//! every lease. Start with [`leader_core`]. [`quota`], [`turns`], [`queue`], [`candidates`], [`round`] and [`assignment`] schedule tasks, [`periodic`] is timed
 //! work, [`voters`] keeps the Raft membership in step with the masters, [`placement`] assigns pins to members, [`level`]
 //! raises the feature level, [`retention`] keeps room for task records,
 //! [`eviction`] removes lost workers from a full cluster, [`alerts`] tells of problems, [`receipts`], [`pending_reason`] and [`explanation`] answer submitters.
