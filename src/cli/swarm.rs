@@ -287,10 +287,18 @@ async fn disconnect(peers: &[String], context: &Context) -> Result<(), Failure> 
     let node = reach::node(context, Need::Daemon).await?;
     let query: Vec<_> = peers.iter().map(|peer| ("arg", peer.as_str())).collect();
     let reply: Strings = node.client().call_kubo("/api/v0/swarm/disconnect", &query).await?.json().await?;
-    // Kubo's sentence: disconnect PEER success
-    let disconnected = reply.strings.iter().filter_map(|line| Some(line.split(' ').nth(1)?.to_owned())).collect();
-    let output = DisconnectOutput { disconnected };
-    context.show(&output, || reply.strings.join("\n"))
+    // Kubo's sentences: disconnect PEER success, or disconnect PEER failure: WHY
+    let (done, failed): (Vec<_>, Vec<_>) = reply.strings.into_iter().partition(|line| line.ends_with(" success"));
+    let peers = |lines: &[String]| lines.iter().filter_map(|line| Some(line.split(' ').nth(1)?.to_owned())).collect();
+    let (disconnected, absent): (_, Vec<String>) = (peers(&done), peers(&failed));
+    if !done.is_empty() {
+        context.show(&DisconnectOutput { disconnected }, || done.join("\n"))?;
+    }
+    if absent.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(format!("there is no connection to {}", absent.join(", "))))
+    }
 }
 
 async fn addrs(whose: Whose, with_id: bool, context: &Context) -> Result<(), Failure> {

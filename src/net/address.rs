@@ -76,6 +76,14 @@ pub(super) fn is_tunnel(address: &Multiaddr) -> bool {
     matches!(address.iter().next(), Some(Protocol::P2p(_))) && is_relayed(address)
 }
 
+/// Whether the address begins with a DNS name.
+pub(super) fn is_named(address: &Multiaddr) -> bool {
+    matches!(
+        address.iter().next(),
+        Some(Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_) | Protocol::Dnsaddr(_))
+    )
+}
+
 /// Splits off a trailing `/p2p/…`.
 pub(super) fn split(address: &Multiaddr) -> (Multiaddr, Option<PeerId>) {
     let mut rest = address.clone();

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use tokio::sync::{Notify, broadcast::error::RecvError};
 
 use super::{Dht, NetError, Peers, address};
-use crate::base::{Multiaddr, PeerId, Tasks, backoff::Backoff, random};
+use crate::base::{Multiaddr, PeerId, Tasks, backoff::Backoff, random, time};
 
 /// While the DHT has fewer servers, bootstrap peers are dialled.
 const ENOUGH_SERVERS: usize = 4;
@@ -22,6 +22,8 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: INTERVAL };
 /// Between two tries to reach a peer that this node is to stay connected to.
 const PEERING_RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(600) };
+/// A shorter connection counts as a failed try: a peer that bans this node, or has no room, refuses after the handshake.
+const STABLE: Duration = Duration::from_secs(10);
 /// The tag that keeps the connections of such peers open.
 const TAG: &str = "peering";
 /// The most peers of each list.
@@ -51,14 +53,15 @@ pub struct Discovery {
     lists: Arc<Mutex<Lists>>,
     changed: Arc<Notify>,
     peers: Peers,
+    dht: Dht,
     tasks: Tasks,
 }
 
 impl Discovery {
     /// Starts without any peer.
     pub(super) fn start(peers: Peers, dht: Dht, tasks: &Tasks) -> Self {
-        let discovery = Discovery { lists: Arc::default(), changed: Arc::default(), peers, tasks: tasks.clone() };
-        tasks.spawn("bootstrap", discovery.clone().bootstrap(dht));
+        let discovery = Discovery { lists: Arc::default(), changed: Arc::default(), peers, dht, tasks: tasks.clone() };
+        tasks.spawn("bootstrap", discovery.clone().bootstrap());
         discovery
     }
 
@@ -78,23 +81,24 @@ impl Discovery {
         self.changed.notify_one();
     }
 
-    async fn bootstrap(self, dht: Dht) {
+    async fn bootstrap(self) {
         let mut tries = 0;
         loop {
             let mut listed = self.bootstrap_peers();
-            if !listed.is_empty() && dht.routing_table_size() < ENOUGH_SERVERS {
+            if !listed.is_empty() && self.dht.routing_table_size() < ENOUGH_SERVERS {
                 // Another selection at each try.
                 let start = random::u64() as usize % listed.len();
                 listed.rotate_left(start);
                 let peers = &self.peers;
                 let dialled = listed.into_iter().take(MAX_DIALS).map(|address| async move {
+                    peers.dialer.book.trust_bootstrap(&address);
                     if let Err(error) = peers.connect(address.clone()).await {
                         tracing::debug!(%address, %error, "a bootstrap peer was not reached");
                     }
                 });
                 join_all(dialled).await;
             }
-            tries = if dht.is_alone() { tries + 1 } else { 0 };
+            tries = if self.dht.is_alone() { tries + 1 } else { 0 };
             let wait = if tries == 0 { INTERVAL } else { RETRY.wait(tries, random::fraction()) };
             let _ = tokio::time::timeout(wait, self.changed.notified()).await;
         }
@@ -124,12 +128,12 @@ impl Discovery {
             return Err(NetError::Busy { what: "peering" });
         }
         let (addrs, tasks) = lists.peering.entry(peer).or_insert_with(|| (Vec::new(), self.tasks.child()));
-        if addrs.is_empty() {
-            self.peers.protect(peer, TAG);
-            tasks.spawn("peering", self.clone().stay_connected(peer));
-        }
         if !addrs.contains(&bare) {
             addrs.push(bare);
+            self.peers.protect(peer, TAG);
+            // A new address is tried at once.
+            std::mem::replace(tasks, self.tasks.child()).stop();
+            tasks.spawn("peering", self.clone().stay_connected(peer));
         }
         Ok(peer)
     }
@@ -150,21 +154,22 @@ impl Discovery {
             let Some((addrs, _)) = self.lists().peering.get(&peer).cloned() else { return };
             if !self.peers.is_connected(&peer) {
                 self.peers.add_address(peer, addrs);
-                match self.peers.connect_peer(peer, Vec::new()).await {
-                    Ok(()) => tries = 0,
-                    Err(error) => {
-                        tries += 1;
-                        tracing::debug!(%peer, %error, "a peer to stay connected to was not reached");
-                        let wait = PEERING_RETRY.wait(tries, random::fraction());
-                        tokio::time::sleep(wait).await;
-                        continue;
-                    }
+                if let Err(error) = self.dht.connect(peer).await {
+                    tracing::debug!(%peer, %error, "a peer to stay connected to was not reached");
                 }
             }
-            match events.recv().await {
-                Err(RecvError::Closed) => return,
-                // Also after missed events: the connection is checked anew.
-                _ => continue,
+            let since = time::now();
+            // Also after missed events the connection is checked anew.
+            while self.peers.is_connected(&peer) {
+                if events.recv().await == Err(RecvError::Closed) {
+                    return;
+                }
+            }
+            if since.elapsed() < STABLE {
+                tries += 1;
+                tokio::time::sleep(PEERING_RETRY.wait(tries, random::fraction())).await;
+            } else {
+                tries = 0;
             }
         }
     }

@@ -47,7 +47,7 @@ impl AddressFilter {
         (len <= most).then_some(AddressFilter { network: network & mask, mask, is_v4, text })
     }
 
-    fn matches(&self, ip: IpAddr) -> bool {
+    pub(super) fn matches(&self, ip: IpAddr) -> bool {
         let (ip, is_v4) = bits(ip);
         is_v4 == self.is_v4 && ip & self.mask == self.network
     }

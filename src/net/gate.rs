@@ -8,7 +8,7 @@ use std::{
     io,
     net::IpAddr,
     pin::Pin,
-    sync::{Arc, Weak},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     task::{Context, Poll, ready},
 };
 
@@ -145,8 +145,15 @@ impl Transport for Gate {
 
 /// See the module.
 pub(super) struct Resolved<O> {
-    pub(super) inner: Boxed<O>,
+    /// Shared by successive resolvers.
+    pub(super) inner: Arc<Mutex<Boxed<O>>>,
     pub(super) book: Arc<AddressBook>,
+}
+
+impl<O> Resolved<O> {
+    fn inner(&self) -> MutexGuard<'_, Boxed<O>> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl<O> Transport for Resolved<O> {
@@ -156,19 +163,19 @@ impl<O> Transport for Resolved<O> {
     type Dial = <Boxed<O> as Transport>::Dial;
 
     fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
-        self.inner.listen_on(id, address)
+        self.inner().listen_on(id, address)
     }
 
     fn remove_listener(&mut self, id: ListenerId) -> bool {
-        self.inner.remove_listener(id)
+        self.inner().remove_listener(id)
     }
 
     fn dial(&mut self, address: Multiaddr, opts: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
         check(&self.book, &address, PURPOSE.try_get().unwrap_or(Purpose { trusted: false, autonat: false }))?;
-        self.inner.dial(address, opts)
+        self.inner().dial(address, opts)
     }
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
-        Pin::new(&mut self.inner).poll(cx)
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
+        Pin::new(&mut *self.inner()).poll(cx)
     }
 }

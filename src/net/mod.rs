@@ -21,6 +21,7 @@ mod gossip;
 mod identify;
 mod mdns;
 mod muxer;
+mod names;
 mod observed;
 mod options;
 mod peers;

@@ -11,7 +11,7 @@ use libp2p::{
         transport::{Boxed, map::Map, timeout::TransportTimeout},
         upgrade::Version,
     },
-    dns, relay,
+    relay,
     tcp::{self, tokio::TcpStream},
     websocket,
 };
@@ -19,8 +19,9 @@ use libp2p::{
 use super::{
     dnsaddr::Dnsaddr,
     error::NetError,
-    gate::{Gate, Resolved},
+    gate::Gate,
     muxer::Yamux,
+    names::named,
     options::{Connectivity, NetOptions},
     peers::AddressBook,
     quic::{Handshakes, Quic},
@@ -43,20 +44,17 @@ pub(super) fn build(
     let inner = match &connectivity.swarm_key {
         Some(key) => {
             let key = key.config();
-            let tcp = move || tcp().and_then(move |socket, _| key.handshake(socket));
-            named(&book, || encrypted(tcp(), &security))
+            named(&book, encrypted(tcp().and_then(move |socket, _| key.handshake(socket)), &security))
         }
         None => {
             let handshakes = Handshakes::new(&options.keypair, options.limits.streams_per_connection)
                 .map_err(|error| NetError::Setup { reason: error.to_string() })?;
-            let direct = named(&book, || {
-                let quic = Quic::new(&options.keypair, handshakes.clone());
-                let quic = quic.map(|(peer, muxer), _| (peer, StreamMuxerBox::new(RawStreams(muxer)))).boxed();
-                let both = encrypted(tcp(), &security).or_transport(quic);
-                both.map(|either, _| either.into_inner()).boxed()
-            });
+            let quic = Quic::new(&options.keypair, handshakes);
+            let quic = quic.map(|(peer, muxer), _| (peer, StreamMuxerBox::new(RawStreams(muxer)))).boxed();
+            let direct = encrypted(tcp(), &security).or_transport(quic);
+            let direct = named(&book, direct.map(|either, _| either.into_inner()).boxed());
             // It takes names itself, which it needs for certificates.
-            let mut websocket = websocket::Config::new(named(&book, || tcp().boxed()));
+            let mut websocket = websocket::Config::new(named(&book, tcp().boxed()));
             if let Some(certificate) = &connectivity.certificate {
                 websocket.set_tls_config(certificate.config());
             }
@@ -106,42 +104,4 @@ where
         .authenticate(security.clone())
         .multiplex_ext(|_, endpoint| Yamux { relayed: endpoint.is_relayed() });
     upgraded.map(|(peer, muxer), _| (peer, StreamMuxerBox::new(RawStreams(muxer)))).boxed()
-}
-
-/// Resolves DNS names for a transport. Without /etc/resolv.conf names in /etc/hosts still resolve.
-fn named<O: 'static>(book: &Arc<AddressBook>, make: impl Fn() -> Boxed<O>) -> Boxed<O> {
-    let make = || Resolved { inner: make(), book: book.clone() }.boxed();
-    match dns::tokio::Transport::system(make()) {
-        Ok(transport) => transport.boxed(),
-        Err(error) => {
-            tracing::warn!(%error, "no resolver is configured; only names in /etc/hosts are found");
-            without_resolver(make())
-        }
-    }
-}
-
-fn without_resolver<O: 'static>(transport: Boxed<O>) -> Boxed<O> {
-    dns::tokio::Transport::custom(transport, dns::ResolverConfig::default(), dns::ResolverOpts::default()).boxed()
-}
-
-#[cfg(test)]
-mod tests {
-    use libp2p::core::{
-        Endpoint,
-        transport::{DialOpts, PortUse},
-    };
-
-    use super::*;
-    use crate::base::Keypair;
-
-    #[tokio::test]
-    async fn hosts_file_names_resolve_without_a_configured_resolver() {
-        let security = Security::new(&Keypair::generate_ed25519()).unwrap();
-        let mut transport = without_resolver(encrypted(tcp(), &security));
-        let dial = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
-        let address = "/dns4/localhost/tcp/1".parse().unwrap();
-        let error = transport.dial(address, dial).unwrap().await.map(drop).unwrap_err();
-        // The name was resolved from /etc/hosts; the port is closed.
-        assert!(format!("{error:?} {error}").to_lowercase().contains("refused"), "{error:?}");
-    }
 }

@@ -120,3 +120,25 @@ fn a_daemon_without_enough_open_files_names_the_remedy_once() {
     let lines = |text: &str| log.lines().filter(|line| line.contains(text)).count();
     assert_eq!((lines("only 64 files"), lines("failed to accept"), lines("LimitNOFILE")), (1, 1, 2), "{log}");
 }
+
+#[test]
+fn peers_are_named_in_any_spelling() {
+    let folder = tempfile::tempdir().unwrap();
+    let start = |name: &str| Daemon::start(&folder.path().join(name), &Start::default());
+    let (daemon, other) = (start("own"), start("other"));
+    let (address, id) = (other.address(), &other.peer);
+    let old = address.replace("/p2p/", "/ipfs/");
+    for spelling in [&old, &format!("/ipfs/{id}"), &format!("/p2p/{id}"), id] {
+        daemon.json(&["bootstrap", "add", &old]);
+        assert_eq!(daemon.json(&["bootstrap", "rm", spelling])["peers"], serde_json::json!([address]), "{spelling}");
+    }
+    assert!(daemon.fails(&["bootstrap", "rm", address.split_once("/p2p/").unwrap().0]).contains("names no peer"));
+    // One without a connection does not keep the next connected.
+    daemon.json(&["connect", &address]);
+    let absent = PeerId::random().to_string();
+    let out = daemon.run(&["swarm", "disconnect", &absent, &old]);
+    assert!(!out.status.success() && String::from_utf8_lossy(&out.stderr).contains(&absent));
+    assert_eq!(String::from_utf8_lossy(&out.stdout), format!("disconnect {id} success\n"));
+    let (_, _, body) = http(&daemon, &format!("POST /api/v0/swarm/connect?arg=/p2p/{absent}"), &[], "");
+    assert!(body.contains("DHT") || body.contains("not found"), "{body}");
+}

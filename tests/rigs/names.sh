@@ -29,6 +29,11 @@ reaches() { restart && rpc reader swarm/connect "$1$PEER" && connected; }
 fails() { ! rpc reader swarm/connect "$1$PEER" >"$SCRATCH/said" && cat "$SCRATCH/said" && grep "$2" "$SCRATCH/said"; } # ADDRESS WORDS
 unreachable() { restart && fails "$@"; }
 filtered() { restart && rpc reader swarm/filters/add $HOST/ipcidr/32 && fails "$1" 'address filter'; }
+# As DHCP does after the daemon's start, or in another network.
+learns_name_server() { # FORMER CONTENT
+  echo "$1" >"$SCRATCH/reader/resolv.conf" && restart && echo "nameserver 11.18.3.1" >"$SCRATCH/reader/resolv.conf" &&
+    rpc reader swarm/connect "/dns4/host.example.org/tcp/4001$PEER" && connected
+}
 bootstraps() { BOOTSTRAP=$1$PEER restart && within 30 connected; }
 check "dns over TCP" reaches /dns/host.example.org/tcp/4001
 check "dns4 over QUIC" reaches /dns4/host.example.org/udp/4001/quic-v1
@@ -40,4 +45,6 @@ check "dnsaddr with addresses that never answer" reaches /dnsaddr/firewalled.exa
 check "an unknown name is named in the error" unreachable /dnsaddr/none.example.org _dnsaddr.none.example.org
 check "a dnsaddr that leads to itself is an error" unreachable /dnsaddr/loop.example.org 'no address'
 check "address filters hold behind a dnsaddr" filtered /dnsaddr/all.example.org
+check "a name server that is configured after the start" learns_name_server ""
+check "a name server that replaces another" learns_name_server "nameserver 11.18.1.1"
 verdict "DNS names"

@@ -1,12 +1,12 @@
 //! `bootstrap`: the peers at which the node begins to look for others.
 
 use axum::{Json, extract::State};
+use libp2p::multiaddr::Protocol;
 use serde::{Deserialize, Serialize};
 
-use super::form::Args;
+use super::{form::Args, swarm::peer_in};
 use crate::{
     base::Multiaddr,
-    dag::cids,
     http::HttpError,
     node::{Node, public_bootstrap_peers},
 };
@@ -44,8 +44,7 @@ pub async fn add(State(node): State<Node>, Args(params): Args) -> Result<Json<Bo
             continue;
         }
         let address: Multiaddr = text.parse().map_err(|e| HttpError::invalid(format!("'{text}': {e}")))?;
-        let named = text.rsplit_once("/p2p/").is_some_and(|(before, _)| !before.is_empty());
-        if !named {
+        if !matches!(address.iter().skip(1).last(), Some(Protocol::P2p(_))) {
             let how = "give an address that ends in /p2p/PEER, such as /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...";
             return Err(HttpError::invalid(format!("'{text}' names no peer; {how}")));
         }
@@ -71,19 +70,19 @@ pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Json
         return remove_all(State(node)).await;
     }
     params.arg("peer")?;
-    let given: Vec<String> = params.args().map(str::to_owned).collect();
-    for text in &given {
-        let id = text.strip_prefix("/p2p/").unwrap_or(text);
-        if text.parse::<Multiaddr>().is_err() && cids::peer_named(id).is_none() {
-            return Err(HttpError::invalid(format!("'{text}' is neither an address nor a peer ID")));
-        }
+    let (now, mut given) = (node.bootstrap_peers()?, Vec::new());
+    for text in params.args() {
+        given.push(match text.parse::<Multiaddr>() {
+            // The settings may list an address without a peer.
+            Ok(address) if now.contains(&address) || matches!(address.iter().last(), Some(Protocol::P2p(_))) => address,
+            _ => Protocol::P2p(peer_in(text)?).into(),
+        });
     }
     let listed = move |peer: &Multiaddr| {
-        let (text, id) = (peer.to_string(), peer.iter().last().map(|part| part.to_string()).unwrap_or_default());
-        given.iter().any(|given| *given == text || *given == id || id.strip_prefix("/p2p/") == Some(given.as_str()))
+        given.iter().any(|given| given == peer || peer.iter().last().is_some_and(|id| *given == Multiaddr::from(id)))
     };
     // Without a change no file is written, which would replace the profile's defaults.
-    if !node.bootstrap_peers()?.iter().any(&listed) {
+    if !now.iter().any(&listed) {
         return Ok(reply(&[]));
     }
     let remove = move |peers: &mut Vec<Multiaddr>| peers.extract_if(.., |peer| listed(peer)).collect::<Vec<_>>();

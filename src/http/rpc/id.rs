@@ -58,7 +58,7 @@ async fn other(node: &Node, peer: PeerId, params: &Params) -> Result<IdReply, Ht
     if known().is_none() && !params.flag("offline")?.unwrap_or(false) {
         let mut news = peers.subscribe();
         if !peers.is_connected(&peer) {
-            peers.connect_peer(peer, net.dht().find_peer(peer).await?).await?;
+            net.dht().connect(peer).await?;
         }
         let identified = async { while known().is_none() && !matches!(news.recv().await, Err(RecvError::Closed)) {} };
         // Without an identify message its fields stay empty.

@@ -6,13 +6,13 @@ use axum::{body::Body, extract::State, response::Response};
 use futures::{AsyncReadExt, AsyncWriteExt, stream};
 use serde::{Deserialize, Serialize};
 
-use super::form::Args;
+use super::{form::Args, swarm};
 use crate::{
     base::{Kind, PeerId, random, time},
     config::address,
     dag::cids,
     http::{HttpError, reply},
-    net::{Class, Net},
+    net::Net,
     node::Node,
 };
 
@@ -44,10 +44,10 @@ pub async fn ping(State(node): State<Node>, Args(params): Args) -> Result<Respon
     let net = node.online()?.net.clone();
     let peer = match cids::peer_named(text) {
         Some(peer) => {
-            net.peers().connect_peer(peer, net.dht().find_peer(peer).await?).await?;
+            net.dht().connect(peer).await?;
             peer
         }
-        None => net.peers().connect(address::peer(text)?).await?,
+        None => swarm::connect_to(&net, address::peer(text)?).await?,
     };
     let remark = |text| PingLine { success: true, time: 0, text };
     let lines = stream::unfold((0, Vec::new()), move |(number, mut times)| {
@@ -93,7 +93,8 @@ async fn round_trip(net: &Net, peer: PeerId) -> Result<Duration, String> {
 }
 
 async fn echo(net: &Net, peer: PeerId) -> Result<Duration, String> {
-    let (_, mut stream) = net.streams().open(peer, &[PROTOCOL], Class::Bulk).await.map_err(|e| e.to_string())?;
+    // Without a class, so that it does not wait for a limit of bandwidth.
+    let (_, mut stream) = net.streams().open_on(peer, &[PROTOCOL], None).await.map_err(|e| e.to_string())?;
     let (sent, mut received) = (random::bytes::<32>(), [0; 32]);
     let started = time::now();
     let exchange = async {

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use axum::{Json, extract::State};
+use libp2p::multiaddr::Protocol;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -18,7 +19,7 @@ use crate::{
         model::{PeerIdentify, Strings, SwarmPeer, SwarmPeers},
         params::Params,
     },
-    net::{AddressFilter, Direction, Resource},
+    net::{AddressFilter, Direction, Net, NetError, Resource},
     node::Node,
 };
 
@@ -66,14 +67,30 @@ fn without_peer(address: &str) -> String {
     }
 }
 
+/// Connects to an address; a peer that is given as `/p2p/PEER` alone is searched in the DHT.
+pub(super) async fn connect_to(net: &Net, address: Multiaddr) -> Result<PeerId, NetError> {
+    match address.iter().collect::<Vec<_>>()[..] {
+        [Protocol::P2p(peer)] => net.dht().connect(peer).await.map(|()| peer),
+        _ => net.peers().connect(address.clone()).await,
+    }
+}
+
+/// The peer that a text names: its ID, or a multiaddress that ends in it.
+pub(super) fn peer_in(text: &str) -> Result<PeerId, HttpError> {
+    let last = text.rsplit_once("/p2p/").or(text.rsplit_once("/ipfs/")).map_or(text, |(_, peer)| peer);
+    cids::peer_named(last).ok_or_else(|| {
+        HttpError::invalid(format!("'{text}' names no peer: give a peer ID, or an address that ends in /p2p/PEER"))
+    })
+}
+
 /// Connects to the given addresses.
 pub async fn connect(State(node): State<Node>, Args(params): Args) -> Result<Json<Strings>, HttpError> {
-    let peers = node.online()?.net.peers();
+    let net = &node.online()?.net;
     params.arg("address")?;
     let mut strings = Vec::new();
     for text in params.args() {
         let address = address::peer(text)?;
-        let connecting = peers.connect(address);
+        let connecting = connect_to(net, address);
         let peer = match params.timeout()? {
             None => connecting.await?,
             Some(limit) => tokio::time::timeout(limit, connecting).await.map_err(|_| {
@@ -93,16 +110,12 @@ const DISCONNECT_LIMIT: Duration = Duration::from_secs(10);
 pub async fn disconnect(State(node): State<Node>, Args(params): Args) -> Result<Json<Strings>, HttpError> {
     let peers = node.online()?.net.peers();
     params.arg("address")?;
-    let named = params.args().map(|text| {
-        let unknown = || {
-            HttpError::invalid(format!("'{text}' names no peer: give a peer ID, or an address that ends in /p2p/PEER"))
-        };
-        cids::peer_named(text.rsplit_once("/p2p/").map_or(text, |(_, peer)| peer)).ok_or_else(unknown)
-    });
     let mut strings = Vec::new();
-    for peer in named.collect::<Result<Vec<PeerId>, _>>()? {
+    for peer in params.args().map(peer_in).collect::<Result<Vec<PeerId>, _>>()? {
         if !peers.is_connected(&peer) {
-            return Err(HttpError::new(Kind::NotFound, format!("there is no connection to {peer}")));
+            // Kubo's words.
+            strings.push(format!("disconnect {peer} failure: conn not found"));
+            continue;
         }
         let mut events = peers.subscribe();
         peers.disconnect(peer);

@@ -44,7 +44,6 @@ impl<R: Remote> Kademlia<R> {
 
     /// Stores a value at the closest servers; returns how many have accepted it.
     pub(super) async fn put_value(&self, key: &[u8], value: &Bytes) -> usize {
-        let _ = self.records.values().put(key, value, time::unix_ms());
         self.put_at(self.closest(key).await, key, value).await
     }
 

@@ -204,12 +204,15 @@ impl<R: Remote> Kademlia<R> {
     /// Sends messages to a server, and records in the routing table whether it answers.
     pub(super) fn exchange(&self, peer: PeerId, messages: Vec<Message>) -> BoxFuture<'_, Result<Message, NetError>> {
         Box::pin(async move {
+            let puts = messages.iter().any(|message| message.record.is_some());
             let done = self.remote.exchange(peer, messages).await;
             match &done {
                 Ok(_) => self.met(peer),
                 Err(NetError::Unsupported { .. }) => self.table().remove(&peer),
                 // This node's own state says nothing about the server.
                 Err(NetError::Stopped | NetError::Busy { .. } | NetError::Refused { .. }) => {}
+                // That is how a server refuses a value.
+                Err(NetError::Closed { .. }) if puts => {}
                 // A reset stream costs no time, and the server may take the next.
                 Err(NetError::Closed { .. }) => self.table().failed(&peer),
                 Err(_) => self.failed(peer),

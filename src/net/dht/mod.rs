@@ -219,13 +219,13 @@ impl Dht {
         }
     }
 
-    /// The addresses of a peer, from the address book or else from the DHT.
+    /// The addresses of a peer, from the DHT; those of the address book if it is connected or not found.
     ///
     /// # Errors
     /// [`NetError::NotFound`], [`NetError::NoPeers`], [`NetError::Stopped`].
     pub async fn find_peer(&self, peer: PeerId) -> Result<Vec<Multiaddr>, NetError> {
         let known = self.peers.addresses_of(&peer);
-        if !known.is_empty() || peer == self.peers.local {
+        if (!known.is_empty() && self.peers.is_connected(&peer)) || peer == self.peers.local {
             return Ok(if known.is_empty() { self.peers.announce_addrs() } else { known });
         }
         let _permit = self.limits.other.acquire().await.map_err(|_| NetError::Stopped)?;
@@ -238,8 +238,25 @@ impl Dht {
             answers += answered;
         }
         match answers {
+            _ if !known.is_empty() => Ok(known),
             0 => Err(NetError::NoPeers { what: "the DHT".into() }),
             _ => Err(NetError::NotFound { what: format!("peer {peer}") }),
+        }
+    }
+
+    /// Connects to a peer at its known addresses, or else at those that the DHT has: it may have moved.
+    pub(crate) async fn connect(&self, peer: PeerId) -> Result<(), NetError> {
+        let tried = self.peers.addresses_of(&peer);
+        let error = match self.peers.connect_peer(peer, Vec::new()).await {
+            Err(error) if !matches!(error, NetError::OwnAddress | NetError::Refused { .. }) => error,
+            done => return done,
+        };
+        match self.find_peer(peer).await {
+            Ok(found) if self.peers.is_connected(&peer) || found.iter().any(|address| !tried.contains(address)) => {
+                self.peers.connect_peer(peer, found).await
+            }
+            Err(unknown) if tried.is_empty() => Err(unknown),
+            _ => Err(error),
         }
     }
 
@@ -272,13 +289,18 @@ impl Dht {
     /// Stores a value at the closest DHT servers; returns how many have accepted it.
     ///
     /// # Errors
-    /// [`NetError::BadValue`] for one that is not valid, [`NetError::NoPeers`], [`NetError::Stopped`].
+    /// [`NetError::BadValue`] for one that is not valid or not the newest, [`NetError::NoPeers`], [`NetError::Stopped`].
     pub async fn put_value(&self, key: &[u8], value: Vec<u8>) -> Result<usize, NetError> {
         let _permit = self.limits.other.acquire().await.map_err(|_| NetError::Stopped)?;
         values::validate(key, &value, time::unix_ms()).map_err(|e| NetError::BadValue { reason: e.to_string() })?;
         let value = bytes::Bytes::from(value);
+        // The DHTs share their records.
+        if let Some(Err(error)) = self.dhts.first().map(|dht| dht.records.values().put(key, &value, time::unix_ms())) {
+            return Err(NetError::BadValue { reason: error.to_string() });
+        }
         match join_all(self.dhts.iter().map(|dht| dht.put_value(key, &value))).await.into_iter().sum() {
-            0 => Err(NetError::NoPeers { what: "the DHT".into() }),
+            0 if self.is_alone() => Err(NetError::NoPeers { what: "the DHT".into() }),
+            0 => Err(NetError::BadValue { reason: "no DHT server has taken it; they may have a newer record".into() }),
             stored => Ok(stored),
         }
     }

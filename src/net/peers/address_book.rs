@@ -10,7 +10,7 @@ use lru::LruCache;
 
 use super::super::{
     address::{self, DialPolicy},
-    filters::Filters,
+    filters::{AddressFilter, Filters},
     options::Profile,
 };
 use crate::base::{Multiaddr, PeerId};
@@ -56,13 +56,24 @@ struct Entry {
     failures: u32,
 }
 
+/// Why an address may be dialled in any profile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trust {
+    /// The operator or the cluster gave it.
+    Given,
+    /// The cluster has introduced its peer.
+    Introduced,
+    /// It is on the bootstrap list, which may be another at the next start.
+    Bootstrap,
+}
+
 #[derive(Debug)]
 struct Inner {
     /// Peers by their best source: claimed, proven, trusted. Each group has its own limit, so that unverified peers
     /// evict each other only.
     groups: [LruCache<PeerId, Vec<Entry>>; 3],
-    /// The addresses that may be dialled in any profile; true for those of an introduction.
-    trusted: LruCache<Multiaddr, bool>,
+    /// The addresses that may be dialled in any profile.
+    trusted: LruCache<Multiaddr, Trust>,
     own: Vec<Multiaddr>,
 }
 
@@ -142,6 +153,11 @@ impl AddressBook {
         self.dialled.lock().unwrap_or_else(PoisonError::into_inner).contains(ip)
     }
 
+    /// Whether this node has dialled an IP address of the range lately.
+    pub(super) fn has_dialled_in(&self, range: &AddressFilter) -> bool {
+        self.dialled.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|(ip, ())| range.matches(*ip))
+    }
+
     /// Whether this node may dial the address.
     pub(in super::super) fn may_dial(&self, address: &Multiaddr) -> bool {
         !self.filters.deny(address) && (self.policy.allows(address) || self.is_trusted(address))
@@ -159,17 +175,29 @@ impl AddressBook {
 
     /// Allows dialling an address whose peer id is unknown.
     pub(in super::super) fn trust(&self, address: &Multiaddr) {
-        self.inner().trusted.get_or_insert(address::split(address).0, || false);
+        self.inner().trusted.get_or_insert(address::split(address).0, || Trust::Given);
     }
 
     /// Allows dialling an address of an introduced peer.
     pub(super) fn trust_introduced(&self, address: &Multiaddr) {
-        self.inner().trusted.put(address::split(address).0, true);
+        self.inner().trusted.put(address::split(address).0, Trust::Introduced);
+    }
+
+    /// Allows dialling the address of a bootstrap peer until this node stops.
+    pub(in super::super) fn trust_bootstrap(&self, address: &Multiaddr) {
+        if !self.is_introduced(address) {
+            self.inner().trusted.put(address::split(address).0, Trust::Bootstrap);
+        }
+    }
+
+    /// Whether the address is to be trusted after a restart too.
+    pub(super) fn stays_trusted(&self, address: &Multiaddr) -> bool {
+        self.inner().trusted.peek(&address::split(address).0).is_some_and(|trust| *trust != Trust::Bootstrap)
     }
 
     /// Whether an introduction gave the address.
     pub(in super::super) fn is_introduced(&self, address: &Multiaddr) -> bool {
-        self.inner().trusted.peek(&address::split(address).0) == Some(&true)
+        self.inner().trusted.peek(&address::split(address).0) == Some(&Trust::Introduced)
     }
 
     /// Adds addresses of a peer.

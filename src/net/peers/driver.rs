@@ -28,7 +28,7 @@ use super::{
     saved_peers::SavedPeers,
     state::SwarmState,
 };
-use crate::base::{Multiaddr, PeerId, time};
+use crate::base::{Multiaddr, PeerId, random, time};
 
 /// Consecutive ping timeouts after which a connection is closed.
 const MISSED_PINGS: u32 = 2;
@@ -154,10 +154,14 @@ impl Driver {
             }
             SwarmEvent::ConnectionClosed { peer_id, connection_id, cause, .. } => {
                 self.missed.remove(connection_id);
+                let was_server = self.state.speaks(peer_id, &self.protocol);
                 self.state.closed(*peer_id, *connection_id);
                 // Peers may close connections at will; only the loss of the last DHT server triggers a redial.
                 if matches!(cause, Some(ConnectionError::IO(_))) && self.state.speaking(&self.protocol).is_empty() {
-                    self.mark_unreachable(peer_id);
+                    match was_server {
+                        true => self.saved_peers.mark_lost(peer_id, time::now(), random::fraction()),
+                        false => self.mark_unreachable(peer_id),
+                    }
                 }
             }
             SwarmEvent::OutgoingConnectionError { connection_id, peer_id, error } => {

@@ -256,10 +256,14 @@ impl Peers {
     /// Neither dials nor accepts peers in this IP range from now on, and closes their connections. False when there are
     /// too many filters.
     pub fn add_filter(&self, filter: AddressFilter) -> bool {
-        let added = self.dialer.book.filters.add(filter);
-        let denied = self.connected().into_iter().filter(|info| self.dialer.book.filters.deny(&info.address));
-        denied.for_each(|info| self.disconnect(info.peer));
-        added
+        if !self.dialer.book.filters.add(filter.clone()) {
+            return false;
+        }
+        // A connection that was dialled by a name does not know its IP address; the next dial checks it.
+        let named = self.dialer.book.has_dialled_in(&filter);
+        let denied = |at: &Multiaddr| address::ip(at).map_or(named && address::is_named(at), |ip| filter.matches(ip));
+        self.dialer.state.connected_at(denied).into_iter().for_each(|peer| self.disconnect(peer));
+        true
     }
 
     /// Reverts [`Peers::add_filter`]; false when there was no such filter.

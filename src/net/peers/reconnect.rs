@@ -101,7 +101,7 @@ impl Driver {
             let change = self.saved_peers.forget(&peer);
             self.write(change);
         } else if let Some(address) = self.state.dialled(&peer).filter(|address| !is_tunnel(address)) {
-            let trusted = self.book.is_trusted(&address);
+            let trusted = self.book.stays_trusted(&address);
             let changes = self.saved_peers.record_success(peer, (address, trusted), time::unix_ms(), time::now());
             self.write(changes);
         }

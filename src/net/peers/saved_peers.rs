@@ -142,6 +142,14 @@ impl SavedPeers {
         }
     }
 
+    /// Records that the connection to the last DHT server is lost: those that closed before it count no longer either.
+    pub(super) fn mark_lost(&mut self, last: &PeerId, now: Instant, jitter: f64) {
+        let lost = self.peers.iter().filter(|(peer, known)| known.is_connected() || *peer == last);
+        for peer in lost.map(|(peer, _)| *peer).collect::<Vec<_>>() {
+            self.mark_unreachable(&peer, now, jitter);
+        }
+    }
+
     /// The peers to dial now; none while enough are connected.
     pub(super) fn due(&mut self, now: Instant) -> Vec<PeerId> {
         if self.peers.values().filter(|known| known.is_connected()).count() >= MIN_CONNECTED {

@@ -118,6 +118,13 @@ impl SwarmState {
         connections.into_iter().any(|(_, address, _)| address::is_loopback(address))
     }
 
+    /// The peers with a connection whose remote address matches.
+    pub(super) fn connected_at(&self, matches: impl Fn(&Multiaddr) -> bool) -> Vec<PeerId> {
+        let inner = self.inner();
+        let all = inner.connected.iter();
+        all.filter(|(_, peer)| peer.connections.iter().any(|(_, at, _)| matches(at))).map(|(peer, _)| *peer).collect()
+    }
+
     /// Whether the peer is connected, but not within the local network.
     pub(in super::super) fn is_far(&self, peer: &PeerId) -> bool {
         let is_near = |(_, address, _): &(_, Multiaddr, _)| address::Scope::Local.admits(address);

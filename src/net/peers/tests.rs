@@ -4,12 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     super::{
-        Class, DhtStore, MemoryDhtStore, NetOptions,
+        Class, Connectivity, DhtStore, MemoryDhtStore, Net, NetOptions, Profile,
         tests::{Node, ask, soon, until},
     },
     *,
 };
-use crate::base::Keypair;
+use crate::base::{Keypair, Tasks};
 
 const ECHO: &str = "/test/echo/1.0.0";
 
@@ -38,6 +38,26 @@ async fn a_restarted_node_reconnects_to_saved_peers() {
     // The other node had an inbound connection only, so it saved no peer.
     assert!(other.tasks.shutdown(Duration::from_secs(30)).await);
     assert!(saved_peers(&others).is_empty());
+}
+
+/// Otherwise one run with the profile `public` would let every later one dial the public network.
+#[tokio::test]
+async fn a_former_bootstrap_peer_is_dialled_only_where_the_profile_allows_it() {
+    // Both have one DHT; the profile `server` excludes loopback addresses.
+    let options = || NetOptions { kad_protocol: "/test/kad/1.0.0".into(), ..options() };
+    let (own, store) = (options(), Arc::new(MemoryDhtStore::default()));
+    let start = async |bootstrap| {
+        let (tasks, connectivity) =
+            (Tasks::new(), Connectivity { profile: Profile::Server, bootstrap, ..Default::default() });
+        Node { net: Net::start_with(own.clone(), connectivity, store.clone(), &tasks).await.unwrap(), tasks }
+    };
+    let other = Node::with(options(), Arc::new(MemoryDhtStore::default())).await;
+    let node = start(vec![other.address()]).await;
+    until(&mut node.net.peers().subscribe(), PeerEvent::Identified(other.id())).await;
+    assert!(node.tasks.shutdown(Duration::from_secs(30)).await);
+    assert_eq!(saved_peers(&store), [other.id().to_bytes()]);
+    let again = start(Vec::new()).await;
+    assert_eq!(again.net.peers().addresses_of(&other.id()), []);
 }
 
 #[tokio::test]
@@ -69,6 +89,26 @@ async fn the_routing_table_refills_after_an_outage() {
     let back = Node::with(far, store).await;
     until(&mut events, PeerEvent::Identified(back.id())).await;
     assert_eq!(node.net.dht().routing_table_size(), 1);
+}
+
+#[tokio::test]
+async fn a_node_with_many_saved_peers_reconnects_after_an_outage() {
+    let (node, mut others) = (Node::new().await, Vec::new());
+    for _ in 0..6 {
+        let mut far = options();
+        let other = Node::with(far.clone(), Arc::new(MemoryDhtStore::default())).await;
+        node.meet(&other).await;
+        far.listen = other.net.peers().listen_addrs();
+        others.push((other, far));
+    }
+    let mut events = node.net.peers().subscribe();
+    for (other, _) in &others {
+        assert!(other.tasks.shutdown(Duration::from_secs(30)).await);
+        until(&mut events, PeerEvent::Disconnected(other.id())).await;
+    }
+    // Not the one that was lost last.
+    let back = Node::with(others[0].1.clone(), Arc::new(MemoryDhtStore::default())).await;
+    until(&mut events, PeerEvent::Identified(back.id())).await;
 }
 
 #[tokio::test]

@@ -133,7 +133,7 @@ impl Streams {
     }
 
     /// As [`Streams::open`]; without a class, any connection is used and none is assigned a class.
-    pub(super) async fn open_on(
+    pub(crate) async fn open_on(
         &self,
         peer: PeerId,
         protocols: &[&'static str],

@@ -168,6 +168,15 @@ async fn filtered_addresses_are_neither_dialled_nor_accepted() {
     soon("connect", a.net.peers().connect(b.address())).await.unwrap();
 }
 
+#[tokio::test]
+async fn a_new_filter_closes_connections_that_were_dialled_by_name() {
+    let (a, b) = (Node::new().await, Node::new().await);
+    let mut events = b.net.peers().subscribe();
+    soon("connect", b.net.peers().connect(by_name(&a))).await.unwrap();
+    assert!(b.net.peers().add_filter("/ip4/127.0.0.0/ipcidr/8".parse().unwrap()));
+    until(&mut events, PeerEvent::Disconnected(a.id())).await;
+}
+
 /// The address of a node with `localhost` in the place of its IP address.
 fn by_name(node: &Node) -> Multiaddr {
     node.address().to_string().replace("/ip4/127.0.0.1", "/dns4/localhost").parse().unwrap()
@@ -204,6 +213,39 @@ async fn a_peer_to_stay_connected_to_is_dialled_again() {
     }
     assert_eq!(a.net.discovery().peering().len(), 1);
     assert!(a.net.discovery().remove_peering(&b.id()) && !a.net.discovery().remove_peering(&b.id()));
+}
+
+#[tokio::test]
+async fn a_peer_that_refuses_after_the_handshake_is_dialled_with_pauses() {
+    let (a, b) = (Node::new().await, Node::new().await);
+    let (mut events, started) = (a.net.peers().subscribe(), crate::base::time::now());
+    b.net.peers().block(a.id());
+    a.net.discovery().add_peering(&b.address()).unwrap();
+    for _ in 0..3 {
+        until(&mut events, PeerEvent::Connected(b.id())).await;
+    }
+    assert!(started.elapsed() > Duration::from_secs(1), "{:?}", started.elapsed());
+}
+
+#[tokio::test]
+async fn a_peer_that_has_moved_is_found_through_the_dht() {
+    // Clients do not dial each other by themselves.
+    let client = || NetOptions { kad_server: false, ..NetOptions::new(Keypair::generate_ed25519()) };
+    let start = |options| Node::with(options, Arc::new(MemoryDhtStore::default()));
+    let (moving, server, asking, peering) = (client(), Node::new().await, start(client()).await, start(client()).await);
+    let before = start(moving.clone()).await;
+    let old = before.address();
+    assert!(before.tasks.shutdown(Duration::from_secs(30)).await);
+    let moved = start(moving).await;
+    for node in [&moved, &asking, &peering] {
+        node.meet(&server).await;
+    }
+    asking.net.peers().add_address(moved.id(), vec![old.clone()]);
+    let found = soon("find", asking.net.dht().find_peer(moved.id())).await.unwrap();
+    assert!(found.contains(&moved.net.peers().listen_addrs()[0]), "{found:?}");
+    let mut events = peering.net.peers().subscribe();
+    peering.net.discovery().add_peering(&old).unwrap();
+    until(&mut events, PeerEvent::Connected(moved.id())).await;
 }
 
 #[tokio::test]

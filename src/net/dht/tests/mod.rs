@@ -159,3 +159,24 @@ fn published_records_are_judged_as_by_others() {
     ];
     assert_eq!(judged, expected);
 }
+
+#[tokio::test]
+async fn an_older_value_is_refused_and_costs_no_server_its_place() {
+    let client = async || {
+        let options = NetOptions { kad_server: false, ..NetOptions::new(Keypair::generate_ed25519()) };
+        Node::with(options, Arc::new(MemoryDhtStore::default())).await
+    };
+    let (server, author, other, keypair) =
+        (Node::new().await, client().await, client().await, Keypair::generate_ed25519());
+    let [(key, old), (_, new)] =
+        [1, 2].map(|sequence| values::tests::record(&keypair, sequence, "2100-01-01T00:00:00Z"));
+    for node in [&author, &other] {
+        node.meet(&server).await;
+    }
+    soon("put", author.net.dht().put_value(&key, new)).await.unwrap();
+    for node in [&author, &other, &other, &other] {
+        let error = soon("put", node.net.dht().put_value(&key, old.clone())).await.unwrap_err();
+        assert!(error.to_string().contains("newer record"), "{error}");
+        assert_eq!(node.net.dht().routing_table_size(), 1);
+    }
+}

@@ -1,0 +1,106 @@
+//! Resolves `/dns`, `/dns4` and `/dns6` for a transport, by the system's current settings.
+//!
+//! libp2p's DNS transport reads them once, but DHCP may write them after the daemon's start, and again in every other
+//! network. So it is replaced when they have changed.
+
+use std::{
+    io,
+    pin::Pin,
+    sync::{Arc, Mutex},
+    task::{Context, Poll},
+    time::SystemTime,
+};
+
+use libp2p::{
+    Transport,
+    core::transport::{Boxed, DialOpts, ListenerId, TransportError, TransportEvent},
+    dns,
+};
+
+use super::{address, gate::Resolved, peers::AddressBook};
+use crate::base::Multiaddr;
+
+/// The time of the last change and the size of each file with the resolver's settings.
+type Version = [Option<(SystemTime, u64)>; 2];
+
+fn version() -> Version {
+    ["/etc/resolv.conf", "/etc/hosts"].map(|path| {
+        let file = std::fs::metadata(path).ok()?;
+        Some((file.modified().ok()?, file.len()))
+    })
+}
+
+struct Names<O> {
+    below: Arc<Mutex<Boxed<O>>>,
+    book: Arc<AddressBook>,
+    version: Version,
+    resolving: Boxed<O>,
+}
+
+/// Adds names to a transport.
+pub(super) fn named<O: 'static>(book: &Arc<AddressBook>, below: Boxed<O>) -> Boxed<O> {
+    let (below, version) = (Arc::new(Mutex::new(below)), version());
+    Names { resolving: resolving(&below, book), below, book: book.clone(), version }.boxed()
+}
+
+/// Without a name server, names in /etc/hosts still resolve.
+fn resolving<O: 'static>(below: &Arc<Mutex<Boxed<O>>>, book: &Arc<AddressBook>) -> Boxed<O> {
+    let below = || Resolved { inner: below.clone(), book: book.clone() }.boxed();
+    match dns::tokio::Transport::system(below()) {
+        Ok(transport) => transport.boxed(),
+        Err(error) => {
+            tracing::warn!(%error, "no resolver is configured; only names in /etc/hosts are found");
+            without_resolver(below())
+        }
+    }
+}
+
+fn without_resolver<O: 'static>(transport: Boxed<O>) -> Boxed<O> {
+    dns::tokio::Transport::custom(transport, dns::ResolverConfig::default(), dns::ResolverOpts::default()).boxed()
+}
+
+impl<O: 'static> Transport for Names<O> {
+    type Output = O;
+    type Error = io::Error;
+    type ListenerUpgrade = <Boxed<O> as Transport>::ListenerUpgrade;
+    type Dial = <Boxed<O> as Transport>::Dial;
+
+    fn listen_on(&mut self, id: ListenerId, address: Multiaddr) -> Result<(), TransportError<io::Error>> {
+        self.resolving.listen_on(id, address)
+    }
+
+    fn remove_listener(&mut self, id: ListenerId) -> bool {
+        self.resolving.remove_listener(id)
+    }
+
+    fn dial(&mut self, address: Multiaddr, opts: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
+        if let Some(version) = address::is_named(&address).then(version).filter(|now| *now != self.version) {
+            (self.version, self.resolving) = (version, resolving(&self.below, &self.book));
+        }
+        self.resolving.dial(address, opts)
+    }
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<TransportEvent<Self::ListenerUpgrade, io::Error>> {
+        Pin::new(&mut self.resolving).poll(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use libp2p::{
+        core::{Endpoint, transport::PortUse},
+        tcp,
+    };
+
+    use super::*;
+
+    #[tokio::test]
+    async fn hosts_file_names_resolve_without_a_configured_resolver() {
+        let mut transport = without_resolver(tcp::tokio::Transport::default().boxed());
+        let dial = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
+        let address = "/dns4/localhost/tcp/1".parse().unwrap();
+        let error = transport.dial(address, dial).unwrap().await.map(drop).unwrap_err();
+        // The name was resolved from /etc/hosts; the port is closed.
+        assert!(format!("{error:?} {error}").to_lowercase().contains("refused"), "{error:?}");
+    }
+}
