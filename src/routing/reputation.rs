@@ -151,6 +151,10 @@ impl Score {
 }
 
 impl Record {
+    fn ban_for(&mut self, time: Duration, now_ms: u64) {
+        self.banned_until_ms = self.banned_until_ms.max(now_ms + time.as_millis() as u64);
+    }
+
     fn decay(&mut self, now_ms: u64) {
         let past = now_ms.saturating_sub(self.at_ms) as f64;
         if past > 0.0 {
@@ -271,13 +275,13 @@ impl ReputationTable {
             Observation::Unasked { bytes } => {
                 record.unasked += bytes as f64;
                 if record.unasked > UNASKED_FREE.max(record.delivered / 10.0) {
-                    record.banned_until_ms = now_ms + BAN_UNASKED.as_millis() as u64;
+                    record.ban_for(BAN_UNASKED, now_ms);
                 }
             }
             Observation::BadBytes => {
                 record.bad += 10.0;
                 record.cap();
-                record.banned_until_ms = now_ms + BAN_BAD_BYTES.as_millis() as u64;
+                record.ban_for(BAN_BAD_BYTES, now_ms);
             }
         }
         self.dirty.insert(peer);
@@ -299,7 +303,7 @@ impl ReputationTable {
         let Some(record) = self.peers.get_mut(peer).filter(|record| record.banned_until_ms > now_ms) else {
             return false;
         };
-        (record.banned_until_ms, record.blocked) = (0, false);
+        (record.banned_until_ms, record.blocked, record.unasked) = (0, false, 0.0);
         self.dirty.insert(*peer);
         true
     }
@@ -566,5 +570,17 @@ mod tests {
                 last = last.max(now);
             }
         }
+    }
+
+    #[test]
+    fn observations_neither_shorten_a_ban_nor_undo_its_end() {
+        let (peer, mut table, until) = (PeerId::random(), ReputationTable::new(), T0 + 365 * 24 * 3_600_000);
+        table.ban(peer, until, T0);
+        table.note(peer, Observation::Unasked { bytes: 64 << 20 }, T0, 0.0);
+        table.note(peer, Observation::BadBytes, T0, 0.0);
+        assert_eq!(table.blocked(T0), [(peer, until)]);
+        assert!(table.unban(&peer, T0));
+        table.note(peer, Observation::Unasked { bytes: 1_000 }, T0, 0.0);
+        assert!(!table.unban(&peer, T0), "one stray block has banned it again");
     }
 }

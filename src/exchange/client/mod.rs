@@ -75,6 +75,8 @@ struct Want {
     sent_to: SmallVec<[PeerId; 4]>,
     have: SmallVec<[PeerId; 2]>,
     refused: SmallVec<[PeerId; 4]>,
+    /// Whether refusals of it have expired.
+    refused_before: bool,
     /// Peers that skipped the request and sent other blocks.
     skipped: SmallVec<[PeerId; 2]>,
     /// Timed-out requests, by peer.
@@ -196,6 +198,7 @@ impl BitswapClient {
                 sent_to: SmallVec::new(),
                 have: SmallVec::new(),
                 refused: SmallVec::new(),
+                refused_before: false,
                 skipped: SmallVec::new(),
                 timeouts: SmallVec::new(),
                 oversized_at: SmallVec::new(),

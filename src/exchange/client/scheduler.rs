@@ -78,13 +78,29 @@ impl BitswapClient {
         for cid in kept.into_iter().rev() {
             queue.push_front(cid);
         }
+        if let Some(session) = self.sessions.get(&id) {
+            let still = session.stuck.iter().filter(|cid| !stuck.contains(cid) && self.is_in_doubt(session, cid));
+            stuck.splice(..0, still.copied().collect::<Vec<_>>());
+        }
         if let Some(session) = self.sessions.get_mut(&id) {
+            session.stuck = stuck.iter().take(self.limits.probe_blocks).copied().collect();
             session.queue = queue;
             if full && !std::mem::replace(&mut session.blocked, true) {
                 self.blocked.push_back(id);
             }
         }
         self.search_peers(id, &stuck, now);
+    }
+
+    /// Whether a block was only requested again, from peers that are silent or after all had refused it. The search for it
+    /// goes on then, instead of beginning anew with each such request.
+    fn is_in_doubt(&self, session: &SessionState, cid: &Cid) -> bool {
+        let Some(want) = self.wants.get(cid).filter(|_| session.wants.contains(cid)) else { return false };
+        let doubtful = |id: &PeerId| {
+            let silent = self.peers.get(id).is_some_and(|peer| class(peer) >= SILENT);
+            silent || want.refused_before && !want.have.contains(id)
+        };
+        !want.requests.is_empty() && want.requests.iter().all(doubtful)
     }
 
     /// Schedules the sessions that were blocked by full windows, which may have room again. They take turns: those that
@@ -318,7 +334,7 @@ impl BitswapClient {
             session.searching = true;
             session.searches += 1;
             // The root's providers first, then those of a missing block, which may be others.
-            let missing = session.queue.front().copied().unwrap_or(session.root);
+            let missing = session.queue.front().or(session.stuck.first()).copied().unwrap_or(session.root);
             let cid = if session.searches.is_multiple_of(2) { missing } else { session.root };
             self.actions.push_back(Action::Search { session: id, cid });
         }
@@ -332,6 +348,7 @@ impl BitswapClient {
     fn forget_answers(&mut self, cid: &Cid) {
         let Some(want) = self.wants.get_mut(cid) else { return };
         let refused = std::mem::take(&mut want.refused);
+        want.refused_before |= !refused.is_empty();
         let (peers, actions) = (&mut self.peers, &mut self.actions);
         want.sent_to.retain(|id| {
             let Some(peer) = peers.get_mut(id) else { return false };

@@ -44,6 +44,8 @@ pub(super) struct SessionState {
     /// Wanted blocks without a request.
     pub(super) queue: VecDeque<Cid>,
     pub(super) wants: HashSet<Cid>,
+    /// The first of the wanted blocks for which peers are searched.
+    pub(super) stuck: Vec<Cid>,
     pub(super) partners: Vec<Partner>,
     /// Number of connected peers, the best first, that may get want-haves.
     pub(super) breadth: usize,
@@ -79,6 +81,7 @@ impl SessionState {
             root,
             queue: VecDeque::new(),
             wants: HashSet::new(),
+            stuck: Vec::new(),
             partners: Vec::new(),
             breadth: limits.probe_first,
             next_probe: None,

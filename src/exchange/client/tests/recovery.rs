@@ -240,3 +240,40 @@ fn fifteen_bad_providers_of_twenty_at_most_double_the_time() {
     let (alone, among) = (milliseconds(&all[3]), milliseconds(all.as_flattened()));
     assert!(among <= 2 * alone, "{alone} ms from good ones alone, {among} ms among bad ones");
 }
+
+/// Runs for `seconds`, in which every provider search ends without a result.
+fn run_and_find_nobody(sim: &mut Sim, seconds: u64) {
+    for _ in 0..seconds {
+        sim.run(ms(1000));
+        for (id, _) in std::mem::take(&mut sim.searches) {
+            sim.client.search_done(id, sim.now);
+        }
+    }
+}
+
+#[test]
+fn searches_go_on_beside_a_provider_that_lacks_a_block_or_is_silent() {
+    for behavior in [Behavior::Honest, Behavior::Stalls] {
+        let mut sim = Sim::new(&[behavior], 0);
+        let session = sim.client.open(cid(0));
+        sim.client.provider(session, sim.nodes[0].id, sim.now);
+        sim.want_all(session, 0..1);
+        run_and_find_nobody(&mut sim, 45);
+        let report = sim.client.report(session);
+        assert!((5..=8).contains(&report.searches), "{behavior:?}: {report:?}");
+    }
+}
+
+#[test]
+fn a_silent_provider_does_not_keep_the_last_block_from_other_peers() {
+    let behaviors: Vec<_> = std::iter::once(Behavior::Stalls).chain([Behavior::Honest; 20]).collect();
+    let mut sim = Sim::new(&behaviors, 1);
+    sim.nodes[1..20].iter_mut().for_each(|node| node.has.clear());
+    // Ranked last.
+    sim.client.rate(&sim.nodes[20].id, 0.45, true);
+    let session = sim.client.open(cid(0));
+    sim.client.provider(session, sim.nodes[0].id, sim.now);
+    sim.want_all(session, 0..1);
+    run_and_find_nobody(&mut sim, 10);
+    assert_eq!(sim.from(20), 1);
+}
