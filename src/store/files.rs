@@ -78,6 +78,8 @@ pub(crate) enum SpaceUse {
     Blocks,
     /// Compaction: it frees more than it writes, so it may use part of the reserved space.
     Compaction,
+    /// The few blocks without which others cannot become garbage. They find room after a compaction too.
+    Removal,
 }
 
 /// Fails if writing `more` bytes to `file` would use the reserved space.
@@ -87,6 +89,7 @@ pub(crate) fn check_free_space(file: &File, more: u64, usage: SpaceUse) -> io::R
     let reserved = match usage {
         SpaceUse::Blocks => reserved(total),
         SpaceUse::Compaction => reserved(total) / 4,
+        SpaceUse::Removal => reserved(total) / 8,
     };
     // Some filesystems report no sizes.
     if total == 0 || free >= more.saturating_add(reserved) {

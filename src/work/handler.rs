@@ -1,6 +1,10 @@
 //! The [`TaskHandler`] trait, and the registry of handlers by task kind.
 
-use std::{collections::BTreeMap, io, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, Mutex, PoisonError, Weak},
+};
 
 use bytes::Bytes;
 use futures::Stream;
@@ -11,6 +15,7 @@ use crate::{
     base::Cid,
     cluster::{BoxFuture, Fence, TaskId},
     content::{AddOptions, Content},
+    store::blocks::AddGuard,
 };
 
 /// The result of an attempt.
@@ -42,12 +47,28 @@ pub struct TaskContext {
     /// The owner of holds on outputs; without one the runner holds the result.
     pub(super) owner: Option<String>,
     pub(super) printed: Printer,
+    /// The runner's protection of new blocks, which lasts until the result is held.
+    pub(super) adding: Weak<Mutex<Option<AddGuard>>>,
 }
 
 impl TaskContext {
     /// Leaves it to the runner to sync and hold the result, which it does after it has freed the attempt's slot.
     pub(super) fn without_syncs(self) -> Self {
         TaskContext { content: self.content.without_syncs(), owner: None, ..self }
+    }
+
+    /// Awaits work that needs no blocks, and before which none were added. Otherwise no block that this node stores
+    /// meanwhile could be collected until the attempt ends.
+    pub(super) async fn without_blocks<T>(&self, work: impl Future<Output = T>) -> T {
+        let set = |guard| {
+            if let Some(adding) = self.adding.upgrade() {
+                *adding.lock().unwrap_or_else(PoisonError::into_inner) = guard;
+            }
+        };
+        set(None);
+        let done = work.await;
+        set(Some(self.content.repo().blocks().adding()));
+        done
     }
 
     /// The input's root, or [`WorkError::NoInput`].

@@ -169,8 +169,12 @@ impl TaskRunner {
         if let Some(input) = &spec.input {
             self.content.hint(input, spec.author);
         }
-        // Protects its input and output from garbage collection while it runs.
-        let _adding = self.content.repo().blocks().adding();
+        // These protect from garbage collection: the blocks that it adds or fetches, and its input.
+        let adding = Arc::new(Mutex::new(Some(self.content.repo().blocks().adding())));
+        let _input = spec.input.map(|input| self.content.repo().pins().under_way(&input));
+        if let Some(input) = spec.input {
+            self.content.protect(input).await?;
+        }
         let context = TaskContext {
             content: self.content.clone(),
             task,
@@ -181,6 +185,7 @@ impl TaskRunner {
             cancel: cancel.clone(),
             owner: Some(owner.to_owned()),
             printed: process::Printer::default(),
+            adding: Arc::downgrade(&adding),
         };
         let run = async move { handler.run(context).await };
         let done = tokio::select! {

@@ -177,6 +177,28 @@ async fn refused_and_stopped_attempts_hold_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_input_of_a_running_attempt_is_not_collected() {
+    let place = place();
+    let (content, unpinned) = (&place.content, AddOptions { pin: false, ..AddOptions::default() });
+    let input = content.add_bytes(vec![7; 1_000_000], unpinned).await.unwrap().cid;
+    // It was added long ago.
+    drop(content.repo().blocks().collect().unwrap());
+    let run = assignment("waits", Some(input), 5);
+    let cancel = run.cancel.clone();
+    let collect = async {
+        while owners(content).is_empty() {
+            tokio::task::yield_now().await;
+        }
+        let removed = content.collect().try_collect::<Vec<_>>().await.unwrap();
+        cancel.cancel();
+        removed
+    };
+    assert_eq!(tokio::join!(place.work.start(run), collect).1, []);
+    content.collect().try_collect::<Vec<_>>().await.unwrap();
+    assert!(!place.work.holds(input).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn failures_have_a_message_and_a_retryable_flag() {
     let place = place();
     let absent = "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e".parse().unwrap();

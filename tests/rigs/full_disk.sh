@@ -47,6 +47,7 @@ start_daemon one || exit 1
 make_file "$SCRATCH/small" 3000 1; make_file "$SCRATCH/medium" 4000000 2; make_file "$SCRATCH/huge" 200000000 3
 MEDIUM=$(add one "$SCRATCH/medium")
 check "a file is added" same one "$MEDIUM" "$SCRATCH/medium"
+for name in older newer; do kit one files write --create "/$name" "$SCRATCH/small" || exit 1; done
 # Files added and pinned from here on; a large one before the disk is full, because later only small ones may fit.
 declare -A KEPT
 make_file "$SCRATCH/fill-1000000-first" 1000000 4
@@ -66,6 +67,10 @@ echo "   ${#KEPT[@]} files more were acknowledged, $(df -h --output=avail "$DISK
 make_file "$SCRATCH/more" 500000 9
 check "in the end nothing is taken, and what to do is said" fails "free some space" kit one add "$SCRATCH/more"
 check "reading goes on" same one "$MEDIUM" "$SCRATCH/medium"
+head -c 1m /dev/zero >"$DISK/ballast"
+check "so is a new folder in the files tree, once others have used some of the reserve" fails "free some space" kit one files mkdir /more
+check "a removal from the files tree still finds room" kit one files rm /older
+rm "$DISK/ballast"
 check "unpinning still finds room" kit one unpin "$MEDIUM"
 check "pinning, too" kit one pin "$MEDIUM"
 check "stopping is clean" stop_daemon one

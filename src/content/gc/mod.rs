@@ -184,8 +184,10 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
         mut on_marked: impl FnMut(&Marker, Marked),
     ) -> Result<(), ContentError> {
         let repo = &content.repo;
-        // Read before and after the pins, so that a pin that completes in between is in one of the two.
+        // Both are read before and after the pins, so that a root that becomes a pin in between is in one of the two.
         let under_way = repo.pins().roots_under_way();
+        let holds = || repo.pins().holds("").map(|holds| holds.into_iter().map(|(_, cid)| cid).collect::<Vec<_>>());
+        let held = holds()?;
         let mut after = None;
         loop {
             let page = repo.pins().list(after.as_ref(), PAGE)?;
@@ -201,7 +203,7 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
             }
         }
         on_marked(self.marker.as_mut(), Marked::All("pinned: indirect"));
-        for (_, cid) in repo.pins().holds("")? {
+        for cid in held.into_iter().chain(holds()?) {
             self.marker.as_mut().keep(&cid);
             self.mark_reachable(&check_cancelled)?;
         }
@@ -304,8 +306,12 @@ impl CollectionRun {
                     return Ok(());
                 }
                 let sent = self.runtime.block_on(self.sender.send_timeout(item, SEND_TIMEOUT.min(left)));
-                self.send_time_left.set(left.saturating_sub(begun.elapsed()));
-                if left < SEND_TIMEOUT { Ok(()) } else { sent.map_err(stream_closed) }
+                self.send_time_left.set(if sent.is_ok() {
+                    left.saturating_sub(begun.elapsed())
+                } else {
+                    Duration::ZERO
+                });
+                self.check_cancelled()
             }
         }
     }

@@ -12,7 +12,7 @@ use std::{
 
 use futures::TryStreamExt;
 
-use super::{MarkWalk, Marked};
+use super::{CollectionRun, MarkWalk, Marked, TOTAL_SEND_TIMEOUT};
 use crate::{
     base::{Block, Codec, HasKind, Hash, Kind, random},
     content::{
@@ -312,6 +312,46 @@ async fn pins_added_while_pins_are_listed_are_kept() {
         assert!(collection.marker().keeps(&root));
     };
     crate::base::spawn_blocking(walk).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn holds_that_become_pins_while_pins_are_listed_are_kept() {
+    let fixture = fixture();
+    let content = fixture.content.clone();
+    let held = AddOptions { hold: Some("pin:x".into()), ..unpinned() };
+    let root = content.add_bytes(noise(9000), held).await.unwrap().cid;
+    let runtime = tokio::runtime::Handle::current();
+    let walk = move || {
+        let mut collection = content.repo().blocks().collect().unwrap();
+        // As when a member leaves its cluster.
+        let on_marked = |_: &_, marked| {
+            if matches!(marked, Marked::All("pinned: indirect")) {
+                runtime.block_on(content.repo().pins().pin_holds("pin:", "cluster")).unwrap();
+            }
+        };
+        MarkWalk::strict(&content, collection.marker(), runtime.clone()).roots(&content, || Ok(()), on_marked).unwrap();
+        assert!(content.repo().pins().get(&root).unwrap().is_some() && collection.marker().keeps(&root));
+    };
+    crate::base::spawn_blocking(walk).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_collection_goes_on_without_a_reader_that_pauses() {
+    let fixture = fixture();
+    let (sender, _paused) = tokio::sync::mpsc::channel(1);
+    let run = CollectionRun {
+        content: fixture.content.clone(),
+        sender,
+        runtime: tokio::runtime::Handle::current(),
+        send_time_left: TOTAL_SEND_TIMEOUT.into(),
+        _lock: fixture.content.collection_lock.clone().lock_owned().await,
+    };
+    // Not a blocking task, during which the paused clock would not advance.
+    let reports = std::thread::spawn(move || (0..10).try_for_each(|_| run.report_removed(Default::default())));
+    while !reports.is_finished() {
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    }
+    reports.join().unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -94,6 +94,8 @@ struct Transaction {
     tree: WorkingTree,
     roots: Roots,
     flush: bool,
+    /// Whether it only removes entries, which has to work on a full disk too.
+    removes: bool,
     lock: OwnedMutexGuard<()>,
     /// Protects new blocks from garbage collection until the root is updated.
     adding: AddGuard,
@@ -143,17 +145,20 @@ impl Mfs {
         let measured = self.state().measured.lock().unwrap_or_else(PoisonError::into_inner);
         tree.measured.extend(measured.iter().map(|(cid, bytes)| (*cid, *bytes)));
         drop(measured);
-        Ok(Transaction { tree, roots, flush, lock, adding: self.content.repo.blocks().adding() })
+        Ok(Transaction { tree, roots, flush, removes: false, lock, adding: self.content.repo.blocks().adding() })
     }
 
     /// Stores the blocks of a change and updates the root: in memory, or durably when it is flushed.
     async fn commit(&self, tx: Transaction) -> Result<Cid, ContentError> {
-        let Transaction { mut tree, roots, flush, lock, adding } = tx;
+        let Transaction { mut tree, roots, flush, removes, lock, adding } = tx;
         let root = tree.root();
         let measured = std::mem::take(&mut tree.measured);
         let blocks = self.content.repo.blocks();
-        // Ignores the storage limit, as removals need new directory blocks too.
-        blocks.put_needed(tree.blocks()).await?;
+        // Both ignore the storage limit.
+        match removes {
+            true => blocks.put_replacements(tree.blocks()).await?,
+            false => blocks.put_needed(tree.blocks()).await?,
+        }
         let state = self.state().clone();
         {
             let mut known = state.measured.lock().unwrap_or_else(PoisonError::into_inner);

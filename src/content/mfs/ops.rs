@@ -179,6 +179,7 @@ impl Mfs {
             }
             tx.tree.tidy();
         }
+        tx.removes = true;
         self.commit(tx).await?;
         Ok(failures)
     }
@@ -240,6 +241,7 @@ impl Mfs {
         tx.tree.add_block(node.encode()?.0);
         tx.tree.set_root(root);
         let old = tx.roots.current;
+        tx.removes = true;
         self.commit(tx).await?;
         Ok(old)
     }

@@ -121,7 +121,7 @@ impl Exporter {
         let mut already_sent: Vec<Cid> = std::mem::take(&mut self.page);
         already_sent.sort_unstable();
         while let Some(at) = from {
-            let (page, next) = blocks.list(Some(at), PAGE).await?;
+            let (mut page, next) = blocks.list(Some(at), PAGE).await?;
             let new: Vec<Cid> = page.iter().filter(|cid| already_sent.binary_search(cid).is_err()).copied().collect();
             let read = stream::iter(new).map(|cid| {
                 let blocks = blocks.clone();
@@ -132,8 +132,11 @@ impl Exporter {
                 match data {
                     Ok(Some(data)) => self.section(&cid, &data).await?,
                     // Removed meanwhile, or damaged.
-                    Ok(None) if self.gone.len() < MAX_LISTED => self.gone.push(cid),
-                    Ok(None) => {}
+                    Ok(None) => {
+                        // It may be stored again.
+                        page.retain(|listed| *listed != cid);
+                        self.gone.extend((self.gone.len() < MAX_LISTED).then_some(cid));
+                    }
                     // Skips unreadable blocks, up to a limit.
                     Err(StoreError::Io { .. }) if self.unread.len() < MAX_READ_ERRORS => drop(self.unread.insert(cid)),
                     Err(error) => return Err(error.into()),

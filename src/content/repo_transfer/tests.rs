@@ -414,6 +414,28 @@ async fn export_with_removals() -> (u32, usize, u64) {
 }
 
 #[tokio::test]
+async fn a_block_that_is_removed_and_pinned_again_during_an_export_is_in_it() {
+    const VICTIM: u8 = 40;
+    let dir = tempfile::tempdir().unwrap();
+    let from = content(&dir.path().join("repo"));
+    let put = async |n: u8, pin| from.block_put(vec![n; 256 * 1024], BlockFormat::default(), pin).await.unwrap();
+    for n in 0..80 {
+        put(n, false).await;
+    }
+    let (victim, mut pieces, mut count, mut found) = (put(VICTIM, false).await, from.export_repo(), 0, false);
+    while let Some(piece) = pieces.try_next().await.unwrap() {
+        count += 1;
+        match count {
+            1 => drop(from.block_remove(&[victim], false).await.unwrap()),
+            50 => drop(put(VICTIM, true).await),
+            _ => {}
+        }
+        found |= matches!(piece, ExportPiece::Car(bytes) if bytes.ends_with(&[VICTIM; 100]));
+    }
+    assert!(found);
+}
+
+#[tokio::test]
 async fn damaged_blocks_are_listed_and_others_exported() {
     let dir = tempfile::tempdir().unwrap();
     let from = filled(dir.path()).await;

@@ -216,6 +216,11 @@ impl Blocks {
         self.put_new(blocks, Job::Put).await
     }
 
+    /// As [`Blocks::put_needed`], also into the disk's reserved space: for directories that replace those with more entries.
+    pub(crate) async fn put_replacements(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
+        self.put_new(self.inner.core.filter_missing(blocks), Job::Replacement).await
+    }
+
     async fn put_new(
         &self,
         blocks: Vec<KeyedBlock>,

@@ -62,6 +62,8 @@ pub(super) enum Job {
     Put(Vec<KeyedBlock>, Reply),
     /// As `Put`, for blocks from other peers.
     Fetched(Vec<KeyedBlock>, Reply),
+    /// As `Put`, for [`SpaceUse::Removal`].
+    Replacement(Vec<KeyedBlock>, Reply),
     Remove(Vec<Cid>, Reply),
     /// Removes unreachable blocks, except those protected meanwhile.
     Collect(Vec<UnreachableBlock>, YoungGenerations, RemovedCids, Reply),
@@ -163,7 +165,7 @@ struct Change {
 
 /// Why a record is written.
 enum Cause {
-    New(Cid),
+    New(Cid, SpaceUse),
     Moved(Location),
     Removal,
 }
@@ -217,7 +219,10 @@ impl Writer {
                     break;
                 }
                 let (outcome, reply, last) = match job {
-                    Job::Put(blocks, reply) | Job::Fetched(blocks, reply) => (self.put(blocks), reply, false),
+                    Job::Put(blocks, reply) | Job::Fetched(blocks, reply) => {
+                        (self.put(blocks, SpaceUse::Blocks), reply, false)
+                    }
+                    Job::Replacement(blocks, reply) => (self.put(blocks, SpaceUse::Removal), reply, false),
                     Job::Remove(cids, reply) => {
                         self.core.removing.fetch_add(1, Ordering::AcqRel);
                         (self.remove(&cids), reply, false)
@@ -282,7 +287,7 @@ impl Writer {
     }
 
     /// Gathers records of blocks that are not stored.
-    fn put(&mut self, blocks: Vec<KeyedBlock>) -> Result<(), StoreError> {
+    fn put(&mut self, blocks: Vec<KeyedBlock>, usage: SpaceUse) -> Result<(), StoreError> {
         self.core.healthy()?;
         for KeyedBlock { key, hash, new: NewBlock { block, links } } in blocks {
             let cid = *block.cid();
@@ -301,7 +306,7 @@ impl Writer {
                     reason: format!("the limit is {} bytes", record::MAX_META_BYTES),
                 }
             })?;
-            self.gather(Cause::New(cid), key, hash, meta_len, data);
+            self.gather(Cause::New(cid, usage), key, hash, meta_len, data);
         }
         Ok(())
     }
@@ -421,13 +426,12 @@ impl Writer {
             (active.segment, active.end, Arc::clone(&active.file))
         };
         self.parts.push(Part::Scratch(self.scratch.len()));
-        // Tombstones may use the reserved space.
-        let has = |cause: fn(&Cause) -> bool| self.changes.iter().any(|change| cause(&change.cause));
-        let usage = match (has(|w| matches!(w, Cause::New(_))), has(|w| matches!(w, Cause::Moved(_)))) {
-            (true, _) => Some(SpaceUse::Blocks),
-            (false, true) => Some(SpaceUse::Compaction),
-            (false, false) => None,
-        };
+        // Jobs that share a write are of one kind. Tombstones may use the reserved space.
+        let usage = self.changes.iter().find_map(|change| match change.cause {
+            Cause::New(_, usage) => Some(usage),
+            Cause::Moved(_) => Some(SpaceUse::Compaction),
+            Cause::Removal => None,
+        });
         if let Some(usage) = usage {
             check_free_space(&file, self.bytes as u64, usage).map_err(StoreError::io("storing blocks"))?;
         }
@@ -454,7 +458,7 @@ impl Writer {
             let FoundRecord { offset, meta_len, data_len, .. } = *found;
             let location = Location { segment, offset, meta_len, data_len };
             match cause {
-                Cause::New(_) => index.put(*key, location, now),
+                Cause::New(..) => index.put(*key, location, now),
                 Cause::Moved(from) => index.relocate(*key, *from, location),
                 Cause::Removal => {
                     index.remove(key);
@@ -466,7 +470,7 @@ impl Writer {
         drop(index);
         if subscribed {
             let new = self.changes.iter().filter_map(|change| match change.cause {
-                Cause::New(cid) => Some(cid),
+                Cause::New(cid, _) => Some(cid),
                 _ => None,
             });
             let new: Vec<Cid> = new.collect();

@@ -89,7 +89,7 @@ impl ProcessHandler {
             }
             folder.protect_input().await?;
         }
-        let Verdict { end, tail } = self.supervise(&folder, &context).await?;
+        let Verdict { end, tail } = context.without_blocks(self.supervise(&folder, &context)).await?;
         // Progress bars end their lines with a carriage return.
         let last = printable(tail.trim_end().rsplit(['\n', '\r']).next().unwrap_or_default().trim());
         let said = if last.is_empty() { String::new() } else { format!(": {last}") };
