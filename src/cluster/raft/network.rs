@@ -5,7 +5,10 @@ use std::{
     future::Future,
     io,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -60,6 +63,8 @@ pub(crate) struct NetworkFactory {
     pub authorise: Arc<dyn Authorise>,
     /// The last index of the log.
     pub appended: watch::Receiver<u64>,
+    /// The index up to which the log is to be purged.
+    pub purging: Arc<AtomicU64>,
     /// Time limit for the response to an append, after which the stream is closed. Entries add their transfer time.
     pub response_limit: Duration,
 }
@@ -69,6 +74,11 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 
     async fn new_client(&mut self, target: u64, node: &MasterNode) -> NetworkClient {
         NetworkClient { factory: self.clone(), target: NodeId(target), info: node.info(), conn: IdleConn::default() }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &MasterNode) -> NetworkClient {
+        // Heartbeats need no entries.
+        NetworkFactory { purging: Arc::default(), ..self.clone() }.new_client(target, node).await
     }
 }
 
@@ -233,6 +243,8 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
                 late: conn.late,
                 largest: conn.largest,
                 waiting: VecDeque::new(),
+                matched: None,
+                purging: self.factory.purging.clone(),
                 response_limit,
                 closed: false,
             };
@@ -289,6 +301,10 @@ struct AppendStream<'s, S> {
     late: usize,
     /// The last log id of each request without a response.
     waiting: VecDeque<Option<LogIdOf>>,
+    /// The index after which the other master needs entries, from the first request with entries on.
+    matched: Option<u64>,
+    /// As [`NetworkFactory::purging`].
+    purging: Arc<AtomicU64>,
     /// As [`Conn::largest`].
     largest: usize,
     response_limit: Duration,
@@ -340,6 +356,10 @@ where
             let entries: Vec<ByteBuf> = request.entries.iter().map(|e| encode_entry(e).to_vec().into()).collect();
             let earlier = if self.late == 0 && self.waiting.is_empty() { 0 } else { self.largest };
             self.largest = earlier.max(entries.iter().map(|entry| entry.len()).sum());
+            // Requests without entries are sent during a snapshot too.
+            if !entries.is_empty() {
+                self.matched.get_or_insert(request.prev_log_id.map_or(0, |id| id.index));
+            }
             self.waiting.push_back(request.entries.last().map(|e| e.log_id).or(request.prev_log_id));
             let response_limit = self.limit();
             self.writer = Some(HalfStream::Busy(Box::pin(async move {
@@ -406,6 +426,12 @@ where
             this.closed = true;
             return Poll::Ready(Some(Err(broken(why))));
         }
+        // openraft purges nothing while a stream needs any of those entries, however long that lasts. After an error it
+        // sends a snapshot.
+        if this.matched.is_some_and(|matched| matched < this.purging.load(Ordering::Relaxed)) {
+            this.closed = true;
+            return Poll::Ready(Some(Err(broken("the other master is too far behind for the log"))));
+        }
         let full = this.is_full();
         if let Poll::Ready(answer) = this.poll_read(cx) {
             let sent = this.waiting.pop_front().flatten();
@@ -416,7 +442,10 @@ where
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
-                Ok(RaftResponse::Append(Ok(_))) => Ok(Ok(sent)),
+                Ok(RaftResponse::Append(Ok(_))) => {
+                    this.matched = this.matched.map(|matched| matched.max(sent.map_or(0, |id| id.index)));
+                    Ok(Ok(sent))
+                }
                 Ok(RaftResponse::Append(Err(e))) => Ok(Err(e)),
                 Ok(RaftResponse::Refused(why)) => Err(unreachable(why)),
                 Ok(_) => Err(broken("the response does not match the request")),

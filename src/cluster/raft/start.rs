@@ -167,6 +167,7 @@ async fn start_by(clock: Clock, disk: RaftFiles, settings: StartOptions, tasks: 
         node,
         link: link.clone(),
         appended: log.appended(),
+        purging: machine.snapshots().purging.clone(),
         authorise: authorise.clone(),
         response_limit: Duration::from_millis(2 * timing.election_max_ms),
     };

@@ -4,7 +4,7 @@ use std::{
     fs::{self, File, OpenOptions},
     io,
     path::{Path, PathBuf},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use tokio::sync::{Mutex, MutexGuard, watch};
@@ -49,14 +49,8 @@ impl PartialSnapshots {
     /// when they are too many or too old. Blocks.
     pub fn open(&self, name: &str) -> io::Result<(PathBuf, File, u64)> {
         let path = self.folder.join(format!("{PREFIX}{name}"));
-        let mut others = Vec::new();
-        for entry in fs::read_dir(&self.folder)? {
-            let entry = entry?;
-            if entry.file_name().to_string_lossy().starts_with(PREFIX) && entry.path() != path {
-                others.push((entry.metadata()?.modified()?, entry.path()));
-            }
-        }
-        others.sort_unstable();
+        let mut others = self.list()?;
+        others.retain(|(_, other)| *other != path);
         let now = Duration::from_millis(time::unix_ms());
         let excess = (others.len() + 1).saturating_sub(MAX_PARTS);
         for (at, (modified, path)) in others.into_iter().enumerate() {
@@ -68,6 +62,24 @@ impl PartialSnapshots {
         let file = OpenOptions::new().create(true).append(true).open(&path)?;
         let have = file.metadata()?.len();
         Ok((path, file, have))
+    }
+
+    /// Removes all partial files. Blocks.
+    pub fn clear(&self) -> io::Result<()> {
+        self.list()?.into_iter().try_for_each(|(_, path)| fs::remove_file(path))
+    }
+
+    /// The partial files with the time of their last change, the oldest first.
+    fn list(&self) -> io::Result<Vec<(SystemTime, PathBuf)>> {
+        let mut all = Vec::new();
+        for entry in fs::read_dir(&self.folder)? {
+            let entry = entry?;
+            if entry.file_name().to_string_lossy().starts_with(PREFIX) {
+                all.push((entry.metadata()?.modified()?, entry.path()));
+            }
+        }
+        all.sort_unstable();
+        Ok(all)
     }
 }
 

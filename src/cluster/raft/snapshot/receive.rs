@@ -131,7 +131,8 @@ impl RaftServer {
             let (path, file, have) = home.partial.open(&name)?;
             // The new state needs as much again, and until it has replaced the old one still more.
             if let Err(full) = home.check_free_space(bytes.saturating_mul(3).saturating_sub(have)) {
-                fs::remove_file(&path)?;
+                // Without the others there may be room for the next attempt.
+                home.partial.clear()?;
                 return Err(full);
             }
             Ok((path, file, have))
@@ -181,9 +182,9 @@ impl RaftServer {
     }
 
     async fn install(&self, vote: VoteOf, path: PathBuf, meta: SnapshotMetaOf, batch: Batch) -> Result<VoteOf, String> {
-        let vote = self.offer(vote, meta, Some((path.clone(), batch))).await;
-        // The file still has this name only if openraft did not need it.
-        let _ = fs::remove_file(path);
+        let vote = self.offer(vote, meta, Some((path, batch))).await;
+        // The file still has this name only if openraft did not need it. Other transfers will not be resumed.
+        let _ = self.machine.snapshots().partial.clear();
         vote
     }
 

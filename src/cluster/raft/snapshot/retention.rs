@@ -140,8 +140,12 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
             running &= raft.trigger().purge_log(upto).await.is_ok();
         }
         let intervals = |since: u64| applied.saturating_sub(since) / policy.every.max(1);
-        let (retry, interval_ended) =
-            (snapshots.is_due(), !log.disk_full && (intervals(synced) > 0 || unsynced >= INTERVAL_BYTES));
+        let (retry, mut interval_ended) = (snapshots.is_due(), intervals(synced) > 0 || unsynced >= INTERVAL_BYTES);
+        // The snapshot waits for its retry, which reports a failing disk; the sync does not wait.
+        if log.disk_full && std::mem::take(&mut interval_ended) {
+            let _ = machine.sync().await;
+            synced = applied;
+        }
         let just_asked = asked_at.is_some_and(|(after, at)| after == log.snapshot && time::now() < at + CHECK_INTERVAL);
         if (retry || interval_ended) && applied > 0 && !just_asked {
             // A sync limits the entries to apply after a crash. If it fails, the snapshot reports the error.

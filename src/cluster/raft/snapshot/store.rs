@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -69,6 +69,8 @@ pub(crate) struct SnapshotStore {
     file: Mutex<()>,
     /// Whether Raft runs; before that, openraft builds a missing snapshot.
     running: AtomicBool,
+    /// The index up to which the log is to be purged.
+    pub purging: Arc<AtomicU64>,
     /// Incomplete snapshots from other masters.
     pub partial: PartialSnapshots,
 }
@@ -85,6 +87,14 @@ struct Status {
     postponed: Option<FailedBuild>,
     /// Why the last snapshot from another master was refused.
     refused: Option<String>,
+}
+
+impl Status {
+    /// The snapshot in transfer; one that was abandoned, as by a change of the leader, is dropped.
+    fn outgoing(&mut self) -> Option<&Outgoing> {
+        self.outgoing.take_if(|outgoing| outgoing.moved + PART_AGE <= time::now());
+        self.outgoing.as_ref()
+    }
 }
 
 /// A snapshot in transfer. Its receivers continue with it even if there is a newer one, so that their partial files
@@ -147,6 +157,7 @@ impl SnapshotStore {
         }
         Ok(SnapshotStore {
             kv,
+            purging: Arc::default(),
             folder: folder.into(),
             status: Mutex::new(status),
             building: Mutex::default(),
@@ -301,8 +312,7 @@ impl SnapshotStore {
     pub fn current(&self) -> Option<(SnapshotMetaOf, SnapshotContent)> {
         let _file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         let mut status = self.status();
-        status.outgoing = status.outgoing.take().filter(|outgoing| outgoing.moved + PART_AGE > time::now());
-        if let Some(outgoing) = &status.outgoing {
+        if let Some(outgoing) = status.outgoing() {
             return Some((outgoing.meta.clone(), outgoing.content.clone()));
         }
         let meta = status.current.clone()?;
@@ -401,14 +411,15 @@ impl SnapshotStore {
 
     /// The last entry of the oldest snapshot in transfer, after which its receivers need the log.
     pub fn oldest_needed(&self) -> Option<u64> {
-        let status = self.status();
-        let outgoing = status.outgoing.as_ref().map(|outgoing| index(&outgoing.meta));
+        let mut status = self.status();
+        let outgoing = status.outgoing().map(|outgoing| index(&outgoing.meta));
         let arrived = status.arrived.filter(|(_, until)| *until > time::now()).map(|(index, _)| index);
         outgoing.into_iter().chain(arrived).min()
     }
 
-    /// Drops a transfer whose receiver could not continue with the log after `upto`.
+    /// Ends the transfers of snapshots and of entries whose receivers could not continue with the log after `upto`.
     pub fn log_purged(&self, upto: u64) {
+        self.purging.store(upto, Ordering::Relaxed);
         let mut status = self.status();
         status.outgoing = status.outgoing.take().filter(|outgoing| index(&outgoing.meta) >= upto);
     }
@@ -433,4 +444,21 @@ fn open(path: &Path) -> io::Result<SnapshotContent> {
     let file = File::open(path)?;
     let bytes = file.metadata()?.len();
     Ok(SnapshotContent { file: Arc::new(file), bytes })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::kv::MemoryKv;
+
+    #[test]
+    fn an_abandoned_transfer_needs_no_log_in_the_end() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = SnapshotStore::open(Arc::new(MemoryKv::default()), folder.path(), None).unwrap();
+        let content = SnapshotContent { file: Arc::new(tempfile::tempfile().unwrap()), bytes: 0 };
+        store.sending(2, &SnapshotMetaOf::default(), &content);
+        assert_eq!(store.oldest_needed(), Some(0));
+        store.status().outgoing.as_mut().unwrap().moved -= PART_AGE;
+        assert_eq!((store.oldest_needed(), Arc::strong_count(&content.file)), (None, 1));
+    }
 }

@@ -72,6 +72,7 @@ async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
         node: node(1),
         link: link.clone(),
         appended: tokio::sync::watch::channel(0).1,
+        purging: Arc::default(),
         authorise: Arc::new(masters(9, 1)),
         response_limit: PATIENCE,
     };
@@ -117,6 +118,7 @@ async fn a_master_that_refuses_connections_is_not_dialled_without_a_pause() {
         node: node(1),
         link: Arc::new(TestLink { opened: AtomicUsize::new(0), far: mpsc::channel(1).0 }),
         appended: tokio::sync::watch::channel(0).1,
+        purging: Arc::default(),
         authorise: Arc::new(masters(9, 1)),
         response_limit: PATIENCE,
     };
@@ -135,6 +137,7 @@ async fn append_slowly(pause: Duration) -> (bool, u64) {
         node: node(1),
         link: Arc::new(TestLink { opened: AtomicUsize::new(0), far }),
         appended: tokio::sync::watch::channel(0).1,
+        purging: Arc::default(),
         authorise: Arc::new(masters(9, 1)),
         response_limit: Duration::from_secs(1),
     };
@@ -178,6 +181,7 @@ async fn a_response_does_not_confirm_a_later_append_with_the_same_log_id() {
             node: node(1),
             link,
             appended: tokio::sync::watch::channel(0).1,
+            purging: Arc::default(),
             authorise: Arc::new(masters(9, 1)),
             response_limit: PATIENCE,
         };

@@ -1,10 +1,10 @@
 //! Masters keep running with damaged snapshots and with snapshots that cannot be written.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{collections::BTreeMap, ops::Bound, path::PathBuf};
 
 use futures::AsyncReadExt;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::timeout;
+use tokio::{sync::watch, time::timeout};
 
 use super::{test_network::TestNetwork, *};
 use crate::{
@@ -18,6 +18,7 @@ use crate::{
         },
         state::{Command, Reply, Request},
     },
+    store::{Batch, Durability, Kv, StoreError, kv::KvPair},
 };
 
 /// No automatic snapshots, and almost no log behind one.
@@ -127,6 +128,8 @@ async fn a_damaged_snapshot_is_refused_and_a_valid_one_installed() {
         assert!(matches!(answer, RaftResponse::Refused(_)), "{answer:?}");
         assert_eq!((receiver.status().stopped, receiver.status().applied), (None, 0));
     }
+    // Of a transfer that an earlier leader has begun.
+    std::fs::write(two.path().join("raft/snapshots/part-earlier"), b"half").unwrap();
     let answer = send(&sound).await;
     assert!(matches!(answer, RaftResponse::Installed(_)), "{answer:?}");
     assert_eq!(leader.state().state_hash().unwrap(), receiver.state().state_hash().unwrap());
@@ -136,11 +139,78 @@ async fn a_damaged_snapshot_is_refused_and_a_valid_one_installed() {
     assert!(tasks.shutdown(PATIENCE).await);
 }
 
+async fn noops(raft: &Raft, count: u64) {
+    for _ in 0..count {
+        raft.propose(vec![Request::once(Command::Noop { payload: vec![1] })]).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_master_does_not_keep_the_log_beyond_its_limit() {
+    let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (network, tasks, policy) = (TestNetwork::default(), Tasks::new(), SnapshotPolicy { every: 10, keep: 3 });
+    let leader = start(one.path(), 1, &network, policy, Timing::LAN, &tasks).await.unwrap();
+    leader.initialize(info(1)).await.unwrap();
+    until(&leader, |s| s.is_leader).await;
+    network.slow_down(peer(2));
+    let slow = start(two.path(), 2, &network, policy, Timing::LAN, &tasks).await.unwrap();
+    leader.add_learner(node(2), info(2)).await.unwrap();
+    let applied = leader.status().applied;
+    until(&slow, |s| s.applied >= applied).await;
+    // These take it minutes.
+    fill(&leader, 80).await;
+    until(&leader, |s| s.snapshot > 70).await;
+    assert!(leader.status().purged < 40, "the log is kept for it");
+    // The limit of a full disk, which is far lower than the usual one.
+    std::fs::rename(one.path().join("raft/snapshots"), one.path().join("raft/aside")).unwrap();
+    noops(&leader, 25).await;
+    until(&leader, |s| s.purged > 60).await;
+    assert!(slow.status().applied < 60);
+    assert!(tasks.shutdown(PATIENCE).await);
+}
+
+struct CountedSyncs(Arc<dyn Kv>, watch::Sender<u64>);
+
+impl Kv for CountedSyncs {
+    fn get(&self, table: &str, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.0.get(table, key)
+    }
+
+    fn scan(&self, table: &str, from: Bound<&[u8]>, to: Bound<&[u8]>, limit: usize) -> Result<Vec<KvPair>, StoreError> {
+        self.0.scan(table, from, to, limit)
+    }
+
+    fn last(&self, table: &str) -> Result<Option<KvPair>, StoreError> {
+        self.0.last(table)
+    }
+
+    fn commit(&self, batch: Batch, durability: Durability) -> Result<(), StoreError> {
+        self.0.commit(batch, durability)
+    }
+
+    fn dump(
+        &self,
+        tables: &[&str],
+        row: &mut dyn FnMut(&str, &[u8], &[u8]) -> std::io::Result<()>,
+    ) -> Result<(), StoreError> {
+        self.0.dump(tables, row)
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        self.1.send_modify(|syncs| *syncs += 1);
+        self.0.sync()
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_that_cannot_be_written_is_retried() {
     let (dir, network, tasks) = (tempfile::tempdir().unwrap(), TestNetwork::default(), Tasks::new());
     let policy = SnapshotPolicy { every: 10, keep: 3 };
-    let raft = start(dir.path(), 1, &network, policy, Timing::LAN, &tasks).await.unwrap();
+    let (mut disk, syncs) = (disk_at(dir.path(), [1; 16]), watch::Sender::new(0));
+    disk.kv = Arc::new(CountedSyncs(disk.kv, syncs.clone()));
+    let (link, authorise) = (Arc::new(network.link(peer(1))), Arc::new(masters(9, 1)));
+    let options = StartOptions { node: node(1), link, timing: Timing::LAN, snapshots: policy, authorise };
+    let raft = start_on(disk, options, &tasks).await.unwrap();
     // Without the folder no snapshot can be written.
     let (folder, aside) = (dir.path().join("raft/snapshots"), dir.path().join("raft/aside"));
     std::fs::rename(&folder, &aside).unwrap();
@@ -149,6 +219,13 @@ async fn a_snapshot_that_cannot_be_written_is_retried() {
     fill(&raft, 25).await;
     until(&raft, |s| s.applied >= 25).await;
     assert_eq!((raft.status().stopped, raft.status().snapshot), (None, 0));
+    // The state is still synced, which limits the entries to apply after a crash.
+    while raft.postponed_snapshot().is_none() {
+        noops(&raft, 1).await;
+    }
+    let before = *syncs.borrow();
+    noops(&raft, 11).await;
+    timeout(PATIENCE, syncs.subscribe().wait_for(|now| *now > before)).await.expect("no sync").unwrap();
     std::fs::rename(&aside, &folder).unwrap();
     until(&raft, |s| s.snapshot >= 25 && s.purged > 0).await;
     assert!(current(dir.path()).exists());

@@ -3,11 +3,12 @@
 use std::{
     collections::{HashMap, HashSet},
     sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
 };
 
 use futures::future::BoxFuture;
 use tokio::{
-    io,
+    io::{self, AsyncReadExt, AsyncWriteExt, DuplexStream},
     sync::{Notify, mpsc},
 };
 use tokio_util::{compat::TokioAsyncReadCompatExt, sync::CancellationToken};
@@ -34,6 +35,8 @@ struct Inner {
     partitioned: HashSet<(PeerId, PeerId)>,
     open: Vec<(PeerId, PeerId, CancellationToken)>,
     snapshots: usize,
+    /// Masters that receive 40 KiB a second on each stream.
+    slow: HashSet<PeerId>,
     /// How many streams of each master the partition has refused.
     refused: HashMap<PeerId, usize>,
 }
@@ -66,6 +69,11 @@ impl TestNetwork {
             }
             !token.is_cancelled()
         });
+    }
+
+    /// Slows the streams that are opened to `peer` from now on.
+    pub fn slow_down(&self, peer: PeerId) {
+        self.inner().slow.insert(peer);
     }
 
     /// Ends all partitions.
@@ -116,9 +124,13 @@ impl Link for TestLink {
             };
             let (near, mut a) = io::duplex(64 * 1024);
             let (mut b, far) = io::duplex(64 * 1024);
+            let slow = network.inner().slow.contains(&to.peer);
             network.tasks.spawn("pump", async move {
+                let copy = async {
+                    if slow { copy_slowly(a, b).await } else { io::copy_bidirectional(&mut a, &mut b).await.map(drop) }
+                };
                 tokio::select! {
-                    _ = io::copy_bidirectional(&mut a, &mut b) => {}
+                    _ = copy => {}
                     () = token.cancelled() => {}
                 }
             });
@@ -132,5 +144,21 @@ impl Link for TestLink {
         let (to, out) = mpsc::channel(64);
         self.network.inner().listeners.insert((self.me, kind), to);
         out
+    }
+}
+
+async fn copy_slowly(from: DuplexStream, to: DuplexStream) -> io::Result<()> {
+    let ((mut requests, mut back), (mut responses, mut on)) = (io::split(from), io::split(to));
+    let sending = async {
+        let mut piece = [0; 2048];
+        while let n @ 1.. = requests.read(&mut piece).await? {
+            on.write_all(&piece[..n]).await?;
+            tokio::time::sleep(Duration::from_micros(25) * n as u32).await;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        sent = sending => sent,
+        answered = io::copy(&mut responses, &mut back) => answered.map(drop),
     }
 }
