@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    ctx::{Ctx, lock},
+    ctx::{Ctx, MasterSide, lock},
     elections::report_overdue,
     error::ClusterError,
     raft::{ProposeError, RaftStatus},
@@ -99,6 +99,25 @@ impl Ctx {
             _ = elections.successor(peer) => None,
             never = report_overdue(self, peer, wait_ms) => never,
         }
+    }
+
+    /// Waits until this master's state has every change that was acknowledged before. That of a master that has just joined
+    /// or started may have none.
+    pub async fn catch_up(self: &Arc<Self>, side: &MasterSide, limit: Duration) -> Result<(), ClusterError> {
+        let asking = async {
+            loop {
+                match self.call_any_master(RpcRequest::Status, limit).await {
+                    Ok(RpcResponse::Status(now)) if now.leader.is_some() => return now.committed,
+                    _ => tokio::time::sleep(RETRY_PAUSE).await,
+                }
+            }
+        };
+        let reason = "without one, this master cannot tell whether it has the latest changes".into();
+        let committed = tokio::time::timeout(limit, asking).await.map_err(|_| ClusterError::NoLeader { reason })?;
+        let mut status = side.raft.watch();
+        let applied = tokio::time::timeout(limit, status.wait_for(|own| own.applied >= committed)).await;
+        let behind = ClusterError::Busy { what: "a master that has yet to catch up with the log" };
+        applied.map_err(|_| behind)?.map(drop).map_err(|_| ClusterError::Stopped)
     }
 
     /// Calls masters in turn until one answers; on a master, answers locally. A submission that a master has no room

@@ -63,10 +63,7 @@ async fn find(ctx: &Arc<Ctx>, side: &MasterSide, name: &str) -> Result<Member, C
         return Ok(member);
     }
     // Another master may have admitted it just now.
-    if let Ok(RpcResponse::Status(now)) = ctx.call_any_master(RpcRequest::Status, LOG_LIMIT).await {
-        let mut status = side.raft.watch();
-        let _ = tokio::time::timeout(LOG_LIMIT, status.wait_for(|own| own.applied >= now.committed)).await;
-    }
+    ctx.catch_up(side, LOG_LIMIT).await?;
     known()?.ok_or_else(|| {
         let message = format!("no master or worker is called {name}; 'ipfs-kit cluster peers' lists their peer ids");
         refused(Kind::NotFound, message)

@@ -109,13 +109,14 @@ impl Cluster {
     }
 
     /// Writes the cluster's state and key into a new file, from which [`Cluster::restore`] makes a master. On masters only.
-    /// The file admits its holder as a master.
+    /// The file has every change that was acknowledged before, and admits its holder as a master.
     ///
     /// # Errors
-    /// [`ClusterError::NeedsMaster`]; errors of the disk.
+    /// [`ClusterError::NeedsMaster`]; [`ClusterError::NoLeader`]; errors of the disk.
     pub async fn backup(&self, to: &Path) -> Result<u64, ClusterError> {
         let ctx = self.ctx()?;
         let side = ctx.master("make backups of the cluster")?;
+        ctx.catch_up(side, super::REQUEST_TIMEOUT).await?;
         side.raft.snapshot_now().await.map_err(storage)?;
         let head = Head { key: side.key.to_bytes(), timing: ctx.timing };
         let (snapshot, to) = (ctx.repo.dir().join(SNAPSHOT), to.to_owned());

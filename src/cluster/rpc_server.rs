@@ -428,7 +428,8 @@ async fn status(ctx: &Arc<Ctx>, side: &MasterSide) -> Result<RpcResponse, Cluste
     Ok(RpcResponse::Status(StatusResponse {
         leader: leads.then_some(ctx.peer),
         term: raft.term,
-        committed: raft.committed,
+        // A new leader has applied more by the end of its barrier.
+        committed: raft.committed.max(side.raft.applied()),
         applied: raft.applied,
         members: members.collect(),
     }))

@@ -4,10 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    placement::GROUPS,
-    resources::{MemberResources, Resources},
-};
+use super::resources::{MemberResources, Resources};
 use crate::{
     base::{PeerId, Role},
     cluster::view::MemberStatus,
@@ -136,11 +133,8 @@ pub fn failed_copies(peer: PeerId, count: usize, reason: &str) -> Alert {
 
 /// The problem of a drained member while it holds groups of pins.
 pub fn draining(peer: PeerId, groups: usize) -> Option<Alert> {
-    let message = || {
-        format!(
-            "the drained {peer} still holds {groups} of {GROUPS} groups of pins: keep it running until others have them"
-        )
-    };
+    let message =
+        || format!("the drained {peer} still holds {groups} groups of pins: keep it running until others have them");
     (groups > 0).then(|| alert("draining", Some(peer), message()))
 }
 

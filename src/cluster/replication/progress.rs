@@ -28,6 +28,8 @@ use super::{
 
 /// A report is valid this long, in milliseconds since boot: members repeat it every ten seconds.
 const VALID_MS: u64 = 30_000;
+/// How long a removal may take after its check, in milliseconds: a master first hands over its vote.
+const DEPARTURE_MS: u64 = 60_000;
 
 /// Some members for each group.
 #[derive(Debug, Default)]
@@ -48,6 +50,7 @@ pub struct Progress {
     reports: Mutex<HashMap<NodeId, (u64, Arc<ReplicaReport>)>>,
     disks: Mutex<HashMap<NodeId, DiskHistory>>,
     origins: Mutex<Origins>,
+    departures: Mutex<HashMap<NodeId, u64>>,
 }
 
 impl Progress {
@@ -58,6 +61,13 @@ impl Progress {
 
     pub(super) fn origins(&self) -> MutexGuard<'_, Origins> {
         self.origins.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The members that were allowed to leave lately, with the time since boot. The log may not have their removal yet.
+    pub(super) fn departures(&self, now_ms: u64) -> MutexGuard<'_, HashMap<NodeId, u64>> {
+        let mut departures = self.departures.lock().unwrap_or_else(PoisonError::into_inner);
+        departures.retain(|_, at| now_ms.saturating_sub(*at) < DEPARTURE_MS);
+        departures
     }
 
     /// Has all members try failed copies again.

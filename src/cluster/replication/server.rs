@@ -242,10 +242,14 @@ pub fn check_copies_elsewhere(ctx: &Ctx, side: &MasterSide, node: NodeId) -> Res
     else {
         return Ok(RpcResponse::Done);
     };
+    // Held to the end, so that two members do not each leave on the strength of the other's copy.
+    let mut departures = side.progress.departures(now_ms());
     let (groups, complete) = (side.progress.groups().borrow().clone(), side.progress.complete(now_ms()));
     let own = side.progress.reported(node, now_ms()).unwrap_or_default();
     for of in groups.all().filter(|of| groups.holders(*of).contains(&node) || own.orphans.contains(of)) {
-        let is_other = |(holder, _): &(NodeId, u64)| *holder != node && is_present(side, *holder);
+        let is_other = |(holder, _): &(NodeId, u64)| {
+            *holder != node && !departures.contains_key(holder) && is_present(side, *holder)
+        };
         let others = || groups.holders_since(of).iter().copied().filter(is_other);
         if others().any(|(holder, _)| complete.of(of).contains(&holder)) {
             continue;
@@ -261,6 +265,15 @@ pub fn check_copies_elsewhere(ctx: &Ctx, side: &MasterSide, node: NodeId) -> Res
         loop {
             let page = pins(ctx, side, Some(of), 0, after)?;
             if let Some((_, cid)) = page.pins.iter().find(|(id, _)| !is_safe(id)) {
+                let leaves =
+                    |other: &NodeId| *other != node && departures.contains_key(other) && is_present(side, *other);
+                if groups.holders(of).iter().any(leaves) {
+                    let message = format!(
+                        "{} may have the only copy of {cid}, as another holder has begun to leave; try again in a minute",
+                        member.peer
+                    );
+                    return Err(ClusterError::Refused { kind: Kind::Conflict, message });
+                }
                 let message = format!(
                     "{peer} has the only copy of {cid}; let another worker take its copies ('ipfs-kit cluster drain \
                      {peer}', until 'cluster status' is ok), or give them up by 'cluster remove --force' or 'leave --force'",
@@ -274,6 +287,7 @@ pub fn check_copies_elsewhere(ctx: &Ctx, side: &MasterSide, node: NodeId) -> Res
             }
         }
     }
+    departures.insert(node, now_ms());
     Ok(RpcResponse::Done)
 }
 

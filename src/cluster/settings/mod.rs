@@ -254,6 +254,7 @@ impl Cluster {
     ) -> Result<T, ClusterError> {
         let ctx = self.ctx()?;
         let side = ctx.master("change the cluster's settings")?;
+        ctx.catch_up(side, CHANGE_LIMIT).await?;
         let members = side.raft.state().members();
         let members = members.map_err(|e| ClusterError::Storage { kind: e.kind(), message: e.to_string() })?;
         let masters = members.iter().filter(|member| member.role == Role::Master).map(|member| member.node).collect();

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use crate::{
     base::{Cid, Kind},
     cluster::{
-        Cluster, ClusterError, MIN_TASK_LIFETIME, Submitted, Via,
+        Cluster, ClusterError, MIN_TASK_LIFETIME, Submitted,
         model::{Fence, SignedSpec, TaskId, TaskRecord, TaskState, spec::IN_JOB},
         rpc::{RpcRequest, RpcResponse, unexpected},
         rpc_server::MAX_WAIT_MS,
@@ -92,19 +92,22 @@ impl Cluster {
         }
     }
 
-    /// Submits the work of an ended task again, as a new task of this node.
+    /// Submits the work of an ended task again, as a new task of this node. It has as long as the old one had, or
+    /// `timeout` if that is longer.
     ///
     /// # Errors
     /// [`ClusterError::Refused`] for a task that has not ended; those of [`Cluster::task`] and [`Cluster::submit`].
     pub async fn retry_task(&self, task: TaskId, timeout: Duration) -> Result<Submitted, ClusterError> {
-        let TaskRecord { mut spec, state, .. } = self.task(task).await?;
+        let TaskRecord { mut spec, state, accepted_ms, .. } = self.task(task).await?;
         if !state.is_final() {
             let message = format!("task {task} has not ended: it is {state}; cancel it first");
             return Err(ClusterError::Refused { kind: Kind::Conflict, message });
         }
         // No job waits for the new task.
         spec.params.remove(IN_JOB);
-        self.submit_with_priority(spec.priority, &spec.kind, spec.input, spec.params, Via::Direct, timeout).await
+        let life = timeout.max(Duration::from_millis(spec.not_after_ms.saturating_sub(accepted_ms)));
+        let signed = self.sign_task(spec.priority, &spec.kind, spec.input, spec.params, life).await?;
+        submit::send(&self.ctx()?, signed, timeout).await
     }
 
     /// A task's record, as soon as it has changed after the log index `after`, or as it is after `wait`, 20 s at most.

@@ -198,3 +198,28 @@ async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_backup_has_all_acknowledged_changes_or_fails() {
+    let (first, folder) = (Node::start().await, tempfile::tempdir().unwrap());
+    first.cluster.init().await.unwrap();
+    let task = noop(&first).await;
+    let second = Node::joined(&first, Role::Master).await;
+    second.cluster.backup(&folder.path().join("new")).await.unwrap();
+    // It may lack the latest changes.
+    first.stop().await;
+    let error = second.cluster.backup(&folder.path().join("alone")).await.unwrap_err();
+    assert!(matches!(error, ClusterError::NoLeader { .. }) && !folder.path().join("alone").exists(), "{error}");
+    second.stop().await;
+
+    let dir = tempfile::tempdir().unwrap();
+    let repo = open_repo(&dir).await;
+    Cluster::restore(&repo, &folder.path().join("new")).await.unwrap();
+    repo.close().await;
+    drop(repo);
+    let restored = Node::start_in(dir.into()).await;
+    until(&restored, "it leads", |status| status.leader.is_some()).await;
+    assert_eq!(restored.cluster.task(task.id).await.unwrap(), task);
+    restored.stop().await;
+}

@@ -252,6 +252,22 @@ async fn the_copy_of_a_member_that_was_just_removed_does_not_count() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_two_holders_that_leave_at_once_one_stays() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    let workers = [Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await];
+    master.cluster.pin_add(vec![cid(1)]).await.unwrap();
+    copied(&master, &[cid(1)], "two copies", |status| status.complete() == 2).await;
+    master.data.broken.store(true, Ordering::SeqCst);
+    let left = futures::future::join_all(workers.iter().map(|worker| worker.cluster.leave(false))).await;
+    let refusals: Vec<String> = left.into_iter().filter_map(|left| Some(left.err()?.to_string())).collect();
+    assert!(matches!(&refusals[..], [refusal] if refusal.contains("the only copy")), "{refusals:?}");
+    for node in workers.into_iter().chain([master]) {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_holder_that_cannot_copy_gets_a_substitute() {
     let master = Node::start().await;

@@ -96,3 +96,14 @@ async fn a_proposal_ends_after_a_week() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_that_has_just_joined_changes_no_guarded_setting_alone() {
+    let first = Node::start().await;
+    first.cluster.init().await.unwrap();
+    let second = Node::joined(&first, Role::Master).await;
+    assert_eq!(second.cluster.set_setting("pins.min_copies", "2").await.unwrap_err().kind(), Kind::Denied);
+    for node in [second, first] {
+        node.stop().await;
+    }
+}
