@@ -141,7 +141,8 @@ impl Metadata {
     async fn put_at(&self, records: Vec<(Cid, Option<Record>)>, now_ms: u64) -> Result<Vec<Entry>, MetadataError> {
         let key = self.inner.repo.keypair().clone();
         let entries = self.with(move |store| {
-            let stamps = store.stamps(&key.public().to_peer_id(), now_ms, records.len())?;
+            let cids: Vec<Cid> = records.iter().map(|(cid, _)| *cid).collect();
+            let stamps = store.stamps(&key.public().to_peer_id(), now_ms, &cids)?;
             let entries = signature::sign(&key, records.into_iter().zip(stamps))?;
             store.insert(entries.clone(), &[], Durability::Immediate)?;
             Ok(entries)

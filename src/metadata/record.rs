@@ -86,8 +86,11 @@ impl Record {
     }
 }
 
+/// How far an author's clock may be ahead, in milliseconds.
+pub(super) const MAX_AHEAD_MS: u64 = 24 * 3_600_000;
+
 /// When an author wrote a record: the author's clock, or one after its newest stamp if that is ahead. So a later
-/// record of an author has a greater stamp, even if its clock goes back.
+/// record of an author about a CID has a greater stamp, even if its clock goes back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Stamp {

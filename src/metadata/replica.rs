@@ -11,6 +11,7 @@ use serde_bytes::ByteBuf;
 
 use super::{
     Entry, Metadata, MetadataError, Totals,
+    record::MAX_AHEAD_MS,
     signature::Verifier,
     sketch::{MAX_DIFFERENCE, ShortId, Sketch},
     store::{Locator, MAX_CREDENTIAL_BYTES, Store},
@@ -22,8 +23,6 @@ use crate::{
     store::Durability,
 };
 
-/// How far an author's clock may be ahead, in milliseconds.
-const MAX_AHEAD_MS: u64 = 24 * 3_600_000;
 /// Bytes of a step of the comparison.
 const STEP_BYTES: u64 = 64 * 1024;
 /// A member with this many fewer entries is far behind.

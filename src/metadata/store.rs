@@ -13,7 +13,7 @@ use serde_bytes::ByteBuf;
 use super::{
     MetadataError,
     index::{Index, Summary},
-    record::{Entry, Stamp},
+    record::{Entry, MAX_AHEAD_MS, Stamp},
     sketch::Sketch,
     tables::{self, AUTHORS, COUNTS, ENTRIES, META, PAGE, damaged, decode},
 };
@@ -149,17 +149,35 @@ impl Store {
         *locked(&self.totals)
     }
 
-    /// Stamps for `count` new entries of this node, greater than its earlier ones. The clocks of other authors have no
+    /// Stamps for new entries of this node about `cids`, greater than its earlier ones. The clocks of other authors have no
     /// effect: their entries never compete with these.
-    pub fn stamps(&self, me: &PeerId, now_ms: u64, count: usize) -> Result<Vec<Stamp>, MetadataError> {
+    pub fn stamps(&self, me: &PeerId, now_ms: u64, cids: &[Cid]) -> Result<Vec<Stamp>, MetadataError> {
         let (_, newest) = self.usage(me)?;
         let mut last = locked(&self.stamp);
         *last = newest.max(*last);
+        if last.ms > now_ms + MAX_AHEAD_MS {
+            return self.stamps_by_cid(me, now_ms, cids);
+        }
         let next = |_| {
             *last = last.next(now_ms);
             *last
         };
-        Ok((0..count).map(next).collect())
+        Ok(cids.iter().map(next).collect())
+    }
+
+    /// Stamps that only exceed those about the same CID. After one write with a clock far ahead, others would otherwise refuse
+    /// all later ones until that time.
+    fn stamps_by_cid(&self, me: &PeerId, now_ms: u64, cids: &[Cid]) -> Result<Vec<Stamp>, MetadataError> {
+        self.with_index(|index| {
+            let mut given: HashMap<Cid, Stamp> = HashMap::new();
+            let next = |cid: &Cid| {
+                let stored = index.about(&*self.kv, cid)?.into_iter().find(|(_, old)| old.author == *me);
+                let last = given.entry(*cid).or_insert(stored.map(|(_, old)| old.stamp).unwrap_or_default());
+                *last = last.next(now_ms);
+                Ok(*last)
+            };
+            cids.iter().map(next).collect()
+        })
     }
 
     /// Stores verified entries that are newer than those there, with the credentials of their authors; returns how many.

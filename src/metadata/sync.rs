@@ -134,7 +134,8 @@ impl Space {
     }
 
     async fn compare(&self) {
-        let mut in_vain = InVain::new();
+        const HOUR_MS: u64 = 3_600_000;
+        let (mut in_vain, mut hour) = (InVain::new(), 0);
         let mut requests = self.replica.metadata.inner.requests.1.lock().await;
         let mut news = None;
         loop {
@@ -149,7 +150,9 @@ impl Space {
                 () = told => None,
             };
             let others = self.net.gossip().subscribers(&self.topic).await;
-            in_vain.retain(|peer, _| others.contains(peer));
+            // Entries that were refused as ahead are taken in time, or once this node's clock is set.
+            let same_hour = std::mem::replace(&mut hour, time::unix_ms() / HOUR_MS) == hour;
+            in_vain.retain(|peer, _| same_hour && others.contains(peer));
             if let Some(reply) = asked {
                 in_vain.clear();
                 let (mut reached, mut new) = (0, 0);

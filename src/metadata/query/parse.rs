@@ -3,7 +3,7 @@
 //! `or` binds weakest, then `and`, which may be left out, then `not`. A comparison is `FIELD OPERATOR VALUE` without spaces; a
 //! value alone is searched in all texts. Values with spaces, parentheses or operators stand in double quotes.
 
-use jiff::{Timestamp, civil::Date, tz::TimeZone};
+use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 
 use super::{Condition, Field, MetadataError, Operator};
 
@@ -197,8 +197,10 @@ impl<'a> Parser<'a> {
             "d" => 86_400,
             "w" => 604_800,
             _ => {
-                let day = || TimeZone::UTC.to_timestamp(text.parse::<Date>().ok()?.at(0, 0, 0, 0)).ok();
-                let at = text.to_uppercase().parse::<Timestamp>().ok().or_else(day)?;
+                let text = text.to_uppercase();
+                // A day alone is its midnight.
+                let in_utc = || TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
+                let at = text.parse::<Timestamp>().ok().or_else(in_utc)?;
                 return Some(at.as_millisecond());
             }
         };
@@ -238,7 +240,9 @@ mod tests {
         assert_eq!(number("pages>=7"), 7);
         assert_eq!(number("time>7d"), 3 * DAY as i64);
         assert_eq!(number("time<1970-01-03"), 2 * DAY as i64);
-        assert_eq!(number("time<1970-01-03T00:00:01Z"), 2 * DAY as i64 + 1_000);
+        for time in ["1970-01-03T00:00:01Z", "1970-01-03T00:00:01", "\"1970-01-03 00:00:01\""] {
+            assert_eq!(number(&format!("time<{time}")), 2 * DAY as i64 + 1_000, "{time}");
+        }
     }
 
     #[test]

@@ -164,6 +164,15 @@ async fn a_wrong_clock_neither_ends_a_comparison_nor_moves_the_time_of_others() 
     assert_eq!(compare(&wrong, &right, &mut InVain::new()).await, (true, true));
     assert_eq!(right.metadata.totals().await.unwrap().records, 2);
     assert!(right.metadata.put(one("later")).await.unwrap()[0].stamp.ms <= time::unix_ms());
+    // The clock is right again.
+    wrong.metadata.put(one("after")).await.unwrap();
+    wrong.metadata.put(vec![(cid("taken"), None), (cid("refused"), None)]).await.unwrap();
+    compare(&wrong, &right, &mut InVain::new()).await;
+    for member in [&wrong, &right] {
+        for (name, records) in [("after", 1), ("taken", 0), ("refused", 0)] {
+            assert_eq!(member.metadata.get(cid(name)).await.unwrap().len(), records, "{name}");
+        }
+    }
 }
 
 #[tokio::test]
