@@ -222,7 +222,7 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     let options = options(&args, context)?;
     context.note_stdin(&args.paths);
     let node = reach::node(context, Need::Repo).await?;
-    let client = node.client().clone().with_timeout(context.timeout_or(None));
+    let client = node.client().clone().with_timeout(context.timeout_or(None)).without_cid_base();
     // One request for all paths when one folder wraps them, else one for each.
     let groups: Vec<&[PathBuf]> = if options.wrap { vec![&args.paths] } else { args.paths.chunks(1).collect() };
     let flag = match args.print.silent && args.print.progress.progress.is_none() {
@@ -264,6 +264,7 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     }
     node.close().await;
     if !errors.all_failed() && !args.print.silent {
+        roots.iter_mut().try_for_each(|root| context.rebase(&mut root.cid))?;
         let root = |Added { cid, name, size, files }| Root { cid, name, size, files };
         let roots: Vec<_> = roots.into_iter().map(root).collect();
         let output = AddOutput { last: roots.last().cloned(), pinned: options.pin && !options.only_hash, roots };

@@ -13,7 +13,7 @@ use super::{
     task::with_waiting_line,
 };
 use crate::{
-    base::{Kind, time},
+    base::{Cid, Codec, HasKind, Kind, cid, time},
     cluster::replication::Pool,
     http::{
         Client,
@@ -139,6 +139,20 @@ async fn status(client: &Client, cid: &str, wait_ms: u64) -> Result<ReplicasRepl
     client.get_json("/api/v1/cluster/pins/status", &[("cid", cid), ("wait_ms", &wait)]).await
 }
 
+/// The status of the pin of this CID, or else of its version 0, which `--cid-base` prints as version 1.
+async fn find(client: &Client, cid: &str) -> Result<ReplicasReply, ClientError> {
+    let v1 =
+        cid::parse(cid).ok().filter(|cid| cid.version() == ::cid::Version::V1 && cid.codec() == Codec::DagPb.code());
+    match (status(client, cid, 0).await, v1.and_then(|cid| Cid::new_v0(*cid.hash()).ok())) {
+        (Err(error @ ClientError::Refused { kind: Kind::NotFound, .. }), Some(v0)) => {
+            status(client, &v0.to_string(), 0)
+                .await
+                .map_err(|other| if other.kind() == Kind::NotFound { error } else { other })
+        }
+        (found, _) => found,
+    }
+}
+
 /// Waits until a pin has its minimum of copies, at most as long as `--timeout` says.
 async fn replicated(client: &Client, context: &Context, cid: &str) -> Result<ReplicasReply, Failure> {
     // Each request has the time limit too.
@@ -167,16 +181,17 @@ async fn cids_of(client: &Client, context: &Context, arguments: Vec<String>) -> 
 async fn remove(client: &Client, context: &Context, cids: Vec<String>) -> Result<(), Failure> {
     let (mut removed, mut unknown) = (Vec::new(), Vec::new());
     let removing = async {
-        let asked = stream::iter(&cids).map(async |cid| (cid, status(client, cid, 0).await));
+        let asked = stream::iter(&cids).map(async |cid| (cid, find(client, cid).await));
         let mut answers = asked.buffered(CONCURRENT_STATUS);
         while let Some((cid, answer)) = answers.next().await {
             match answer {
-                Ok(_) => removed.push(cid.clone()),
+                Ok(pin) => removed.push(pin.cid),
                 Err(ClientError::Refused { kind: Kind::NotFound, .. }) => unknown.push(cid.as_str()),
                 Err(error) => return Err(error),
             }
         }
-        client.post_json::<ClusterPinsReply>("/api/v1/cluster/pins/rm", &json!({"cids": cids})).await
+        let all: Vec<&str> = removed.iter().map(String::as_str).chain(unknown.iter().copied()).collect();
+        client.post_json::<ClusterPinsReply>("/api/v1/cluster/pins/rm", &json!({"cids": all})).await
     };
     with_waiting_line(context, "the cluster's log", removing).await?;
     let output = RemoveOutput { removed };
@@ -213,7 +228,7 @@ pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context)
                 let query = [("after", after.as_str())];
                 let query = if after.is_empty() { &query[..0] } else { &query[..] };
                 let page: ClusterPinsReply = client.get_json("/api/v1/cluster/pins", query).await?;
-                for cid in page.cids {
+                for cid in context.cids(&page.cids)? {
                     let pin = ClusterPin { cid };
                     listing.item(&pin, || pin.cid.clone())?;
                 }
@@ -225,7 +240,7 @@ pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context)
         }
         ClusterPinCommand::Status { cid } => {
             let cid = cid_of(client, context, cid).await?;
-            let status = with_waiting_line(context, "the leader's answer", status(client, &cid, 0)).await?;
+            let status = with_waiting_line(context, "the leader's answer", find(client, &cid)).await?;
             context.show(&status, || text(&status))
         }
         ClusterPinCommand::Recover => {
@@ -243,7 +258,7 @@ fn text(status: &ReplicasReply) -> String {
         out.push_str(&format!("\n  {} {}{reason}", copy.peer, copy.state));
     }
     if status.copies.len() < status.target as usize {
-        out.push_str("\n  no other member can hold a copy now; see 'ipfs-kit cluster peers'");
+        out.push_str("\n  no further holder is chosen; if that lasts, there are too few: 'ipfs-kit cluster peers'");
     }
     out
 }

@@ -125,13 +125,14 @@ pub async fn run(args: JobArgs, context: &Context) -> Result<(), Failure> {
             }
         }
     };
-    let output = tokio::select! {
+    let mut output = tokio::select! {
         output = running => output,
         failure = stalled => Err(failure),
         never = line.draw() => never,
         () = stop.wait() => Err(Failure::Stopped),
     }?;
     drop(line);
+    context.rebase(&mut output.cid)?;
     context.show(&output, || output.text())?;
     match output.failed.len() {
         0 => Ok(()),

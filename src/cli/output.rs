@@ -151,6 +151,14 @@ impl Context {
         cids.iter().map(one).collect()
     }
 
+    /// Converts one CID in place, see [`Context::cids`].
+    pub fn rebase(&self, cid: &mut String) -> Result<(), Failure> {
+        if self.common.cid_base.is_some() {
+            *cid = self.cids(std::slice::from_ref(cid))?.remove(0);
+        }
+        Ok(())
+    }
+
     /// Prints a command's output in the format of `--format`. `text` is its text form, a method of the output type.
     pub fn show<T: Serialize + JsonSchema>(&self, output: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
         let mut out = match self.common.format {
@@ -229,6 +237,11 @@ impl<T: Item> Listing<T> {
             at_once: std::io::stdout().is_terminal(),
             items: PhantomData,
         }
+    }
+
+    /// An empty list of events, each of which is written at once, also into a pipe.
+    pub fn live(context: &Context) -> Self {
+        Listing { at_once: true, ..Self::new(context) }
     }
 
     /// Prints the next item; `text` is its text form.

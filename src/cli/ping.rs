@@ -41,7 +41,7 @@ pub async fn run(args: PingArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let (peer, count) = (args.peer, args.count.to_string());
     let mut lines = node.client().call_kubo("/api/v0/ping", &[("arg", &peer), ("count", &count)]).await?.lines();
-    let mut listing = Listing::new(context);
+    let mut listing = Listing::live(context);
     let outcome = loop {
         match lines.next().await {
             Ok(Some(PingLine { success: true, text, .. })) if !text.is_empty() => listing.remark(&format!("{text}\n")),

@@ -38,6 +38,8 @@ pub async fn cid_of(client: &Client, context: &Context, argument: String) -> Res
     if !argument.contains('/') {
         return Ok(argument);
     }
+    // As the folder links to it: another version of a CID is another pin.
+    let client = client.clone().without_cid_base();
     let resolved = with_waiting_line(context, "the folders of the path", client.resolve(&argument)).await?;
     Ok(resolved.trim_start_matches("/ipfs/").to_owned())
 }

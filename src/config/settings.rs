@@ -228,7 +228,11 @@ impl Settings {
         chosen.sort_by_key(|(key, _)| keys::position(key.name));
         let mut text = if is_json(path) && chosen.is_empty() { "{}\n".to_owned() } else { String::new() };
         for (key, value) in &chosen {
-            text = set(path, &text, key, &value.to_string())?;
+            text = match value {
+                // Their text could not tell a comma in an item from one between two.
+                Value::List(items) => set_words(path, &text, key, items)?,
+                value => set(path, &text, key, &value.to_string())?,
+            };
         }
         Ok((text, chosen.iter().map(|(key, _)| key.name).collect()))
     }
@@ -333,8 +337,12 @@ pub fn set(path: &Path, text: &str, key: &Key, typed: &str) -> Result<String, Co
         Value::Flag(on) => vec![on.to_string()],
         _ => vec![typed.trim().to_owned()],
     };
+    set_words(path, text, key, &words)
+}
+
+fn set_words(path: &Path, text: &str, key: &Key, words: &[String]) -> Result<String, ConfigError> {
     let names: Vec<&str> = name_in(text, key).split('.').collect();
-    let edited = super::edit::set(text, &names, &words, key.shape.is_list(), is_json(path))
+    let edited = super::edit::set(text, &names, words, key.shape.is_list(), is_json(path))
         .map_err(|reason| ConfigError::File { file: path.into(), reason })?;
     Settings::read(path, &edited)?;
     Ok(edited)
@@ -513,6 +521,14 @@ mod tests {
             let (text, _) = Settings::default().written(Path::new(name)).unwrap();
             assert_eq!(all(&Settings::read(Path::new(name), &text).unwrap()), all(&Settings::default()), "{text}");
         }
+    }
+
+    #[test]
+    fn commas_in_the_items_of_a_list_are_written() {
+        let path = Path::new("f.yaml");
+        let settings = Settings::read(path, "tasks:\n  handlers:\n    - thumb=/bin/convert scale=1,fps=1\n").unwrap();
+        let (text, _) = settings.written(path).unwrap();
+        assert_eq!(Settings::read(path, &text).unwrap().chosen[0].1, settings.chosen[0].1, "{text}");
     }
 
     #[test]

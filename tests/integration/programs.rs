@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::{BufRead, BufReader},
+    io::{BufRead, BufReader, Read},
     path::Path,
     process::Stdio,
 };
@@ -42,6 +42,7 @@ group) trap "" TERM; kill 0; sleep 1; echo done >output/done ;;
 orphan) setsid sh -c 'echo $$ >"$0"; exec sleep 1000' "$2" & until [ -s "$2" ]; do :; done; kill -9 $PPID; sleep 1000 ;;
 fork) while :; do sleep 1000 & done ;;
 talk) echo begun; until [ -e "$2" ]; do sleep 0.05; done; echo "done, ünd so weiter" >&2 ;;
+split) printf 'a\303'; until [ -e "$2" ]; do sleep 0.05; done; printf '\244\n' ;;
 hang) echo $$ >"$2"; trap "" TERM; while :; do sleep 1; done ;;
 esac
 "#;
@@ -332,4 +333,47 @@ fn a_killed_daemon_leaves_no_process_and_no_files_of_an_attempt() {
     let attempts = daemon.kill().join("scratch");
     eventually("the program has ended", || (!runs(&pid)).then_some(()));
     eventually("its folder is gone", || fs::read_dir(&attempts).unwrap().next().is_none().then_some(()));
+}
+
+#[test]
+fn garbage_is_collected_beside_a_running_program() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = master(folder.path());
+    daemon.json(&["cluster", "init"]);
+    let task = daemon.json(&["task", "submit", "hang", "--direct"]);
+    eventually("the program runs", || folder.path().join("hang").exists().then_some(()));
+    let added = daemon.json(&["add", "--pin=false", folder.path().join("program.sh").to_str().unwrap()]);
+    daemon.ok(&["repo", "gc"]);
+    assert!(daemon.fails(&["cat", "--offline", added["cid"].as_str().unwrap()]).contains("not found"));
+    daemon.ok(&["task", "cancel", task["id"].as_str().unwrap()]);
+}
+
+#[test]
+fn a_running_task_is_followed_through_pipes_and_retried_with_its_deadline() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = master(folder.path());
+    daemon.json(&["cluster", "init"]);
+    let id = |args: &[&str]| daemon.json(args)["id"].as_str().unwrap().to_owned();
+    let task = id(&["task", "submit", "split", "--direct", "--timeout", "8h"]);
+    let follow = |args: &[&str]| {
+        let mut command = binary();
+        command.args(["--api-url", &daemon.api, "task"]).args(args).arg(&task).stdout(Stdio::piped()).spawn().unwrap()
+    };
+    let (mut watch, mut logs) = (follow(&["watch"]), follow(&["logs", "--follow"]));
+    let mut changes = BufReader::new(watch.stdout.take().unwrap()).lines().map_while(Result::ok);
+    assert!(changes.any(|line| line.starts_with("assigned")));
+    let mut first = [0];
+    logs.stdout.as_mut().unwrap().read_exact(&mut first).unwrap();
+    fs::write(folder.path().join("split"), "").unwrap();
+    assert_eq!([&first[..], &logs.wait_with_output().unwrap().stdout].concat(), "aä\n".as_bytes());
+    assert!(changes.any(|line| line.starts_with("completed")) && watch.wait().unwrap().success());
+
+    let minutes = |task: &str| {
+        let report = daemon.json(&["task", "status", task]);
+        (report["expires_ms"].as_u64().unwrap() - report["accepted_ms"].as_u64().unwrap()).div_ceil(60_000)
+    };
+    assert!((478..=480).contains(&minutes(&id(&["task", "retry", &task]))));
+    assert!((718..=720).contains(&minutes(&id(&["task", "retry", &task, "--timeout", "12h"]))));
+    let error = daemon.fails(&["task", "submit", "noop", "--needs", "absent", "--direct", "--wait", "--timeout", "2s"]);
+    assert!(error.contains("ipfs-kit task watch"), "{error}");
 }

@@ -237,3 +237,23 @@ fn a_pin_has_the_copies_that_its_flags_ask_for() {
     }
     assert!(master.fails(&["cluster", "pin", "status", &cid]).contains("does not pin"));
 }
+
+#[test]
+fn cid_base_changes_how_cluster_pins_are_printed_but_not_what_is_pinned() {
+    let (cluster, folder) = (Cluster::start(1, 0), tempfile::tempdir().unwrap());
+    let master = &cluster.masters[0];
+    std::fs::write(folder.path().join("file"), "content").unwrap();
+    let path = folder.path().to_str().unwrap();
+    let printed = master.json(&["add", "-r", "--cluster", "--cid-base", "base32", path])["cid"].clone();
+    let root = master.json(&["add", "-r", path])["cid"].as_str().unwrap().to_owned();
+    assert_eq!(master.json(&["cluster", "pin", "ls"])["pins"], json!([{"cid": root}]));
+    assert_eq!(master.json(&["cluster", "pin", "ls", "--cid-base", "base32"])["pins"], json!([{"cid": printed}]));
+    assert_ne!(printed, root);
+    let printed = printed.as_str().unwrap();
+    master.json(&["cluster", "pin", "status", printed]);
+    master.json(&["cluster", "pin", "rm", printed]);
+    assert_eq!(master.json(&["cluster", "pin", "ls"])["pins"], json!([]));
+    let file = format!("{root}/file");
+    master.json(&["cluster", "pin", "add", "--cid-base", "base32", &file]);
+    master.json(&["cluster", "pin", "status", &file]);
+}

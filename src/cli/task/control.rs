@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Longest wait of one request for a change of a task, in milliseconds.
-const CHANGE_MS: &str = "20000";
+const CHANGE_MS: u128 = 20_000;
 /// Longest wait of one request for output: its end is noticed so late.
 const OUTPUT_MS: &str = "1000";
 const STATES: [&str; 7] = ["all", "pending", "assigned", "completed", "failed", "cancelled", "timed_out"];
@@ -79,7 +79,9 @@ Examples:
         id: String,
     },
     /// Submit the work of an ended task again, as a new task
-    #[command(after_help = json_help::<TaskReport>("Examples:
+    #[command(after_help = json_help::<TaskReport>("It has as long to end as the old task had, or as --timeout says if that is longer.
+
+Examples:
   ipfs-kit task retry ID"))]
     Retry {
         /// Task ID, as 'task submit' printed it
@@ -168,10 +170,12 @@ async fn list(client: &Client, context: &Context, state: Option<&str>) -> Result
 }
 
 async fn watch(client: &Client, context: &Context, id: &str) -> Result<(), Failure> {
-    let (mut listing, mut seen) = (Listing::new(context), 0);
+    let (mut listing, mut seen) = (Listing::live(context), 0);
+    // Each request has the time limit too.
+    let wait_ms = context.timeout().map_or(CHANGE_MS, |limit| CHANGE_MS.min(limit.as_millis() / 2)).to_string();
     loop {
         let after = seen.to_string();
-        let query = [("id", id), ("after", &after), ("wait_ms", CHANGE_MS)];
+        let query = [("id", id), ("after", &after), ("wait_ms", &wait_ms)];
         let report: TaskReport = client.get_json("/api/v1/tasks/status", &query).await?;
         let TaskReport { task, waiting, changed_index, changed_ms, .. } = report;
         if changed_index > Some(seen) {

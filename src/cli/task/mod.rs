@@ -69,7 +69,7 @@ Examples:
         /// The input: a CID, or a path below one
         #[arg(value_name = "CID[/PATH]")]
         input: Option<String>,
-        /// Wait for the outcome
+        /// Wait for the outcome, at most as long as --timeout says
         #[arg(long)]
         wait: bool,
         /// Send the task to a master instead of publishing it
@@ -169,11 +169,13 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
                 let outcome = ended(client, context, &task.id).await?;
                 task = TaskReply { accepted_index: task.accepted_index, accepted_by: task.accepted_by, ..outcome };
             }
+            let task = with_cid_base(task, context)?;
             context.show(&TaskReport::from(task.clone()), || text(&task))?;
             if wait { completed(task) } else { Ok(()) }
         }
         TaskCommand::Status { id } => {
-            let report = with_waiting_line(context, "a master's answer", client.task_report(&id)).await?;
+            let mut report = with_waiting_line(context, "a master's answer", client.task_report(&id)).await?;
+            report.task = with_cid_base(report.task, context)?;
             let author = report.author.as_ref().map(|author| format!("\nauthor     {author}")).unwrap_or_default();
             context.show(&report, || text(&report.task) + &author)?;
             if let (Some(why), Format::Text) = (&report.waiting, context.common.format) {
@@ -184,6 +186,14 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
         TaskCommand::Result { id, output } => result(client, &id, output, context).await,
         TaskCommand::Control(command) => control::run(command, client, context).await,
     }
+}
+
+/// The task with its CIDs as `--cid-base` asks.
+fn with_cid_base(mut task: TaskReply, context: &Context) -> Result<TaskReply, Failure> {
+    for cid in task.input.iter_mut().chain(&mut task.result) {
+        context.rebase(cid)?;
+    }
+    Ok(task)
 }
 
 /// Fails unless an ended task is completed.
@@ -249,7 +259,7 @@ impl Drop for Line {
 }
 
 /// Waits for a task's end, and prints why it is not done yet whenever the reason changes.
-async fn ended(client: &Client, context: &Context, id: &str) -> Result<TaskReply, ClientError> {
+async fn ended(client: &Client, context: &Context, id: &str) -> Result<TaskReply, Failure> {
     let line = Line::new(context, "waiting for the task's end".into());
     let watching = async {
         let mut printed = None;
@@ -269,8 +279,21 @@ async fn ended(client: &Client, context: &Context, id: &str) -> Result<TaskReply
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
+    let waiting = async {
+        loop {
+            match client.task_wait(id).await {
+                Err(error @ ClientError::Refused { kind: Kind::Timeout, .. }) => {
+                    // Only --timeout limits the whole wait, while the masters answer.
+                    if context.timeout_or(None).is_some() || client.task_status(id).await.is_err() {
+                        return Err(Failure::new(format!("{error}; the task goes on: 'ipfs-kit task watch {id}'")));
+                    }
+                }
+                ended => return Ok(ended?),
+            }
+        }
+    };
     tokio::select! {
-        ended = client.task_wait(id) => ended,
+        ended = waiting => ended,
         never = watching => never,
         never = line.draw() => never,
     }

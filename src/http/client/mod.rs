@@ -78,6 +78,12 @@ impl Client {
         self
     }
 
+    /// Reverts [`Client::with_cid_base`].
+    pub(crate) fn without_cid_base(mut self) -> Self {
+        self.every.retain(|(name, _)| *name != "cid-base");
+        self
+    }
+
     /// The same client, whose node accepts blocks of up to 4 MiB; other peers may refuse those of over 2 MiB.
     pub fn with_big_blocks(mut self) -> Self {
         self.every.push(("allow-big-block", "true".into()));

@@ -338,9 +338,11 @@ pub async fn cancel(
 /// Submits the work of an ended task again.
 pub async fn retry(
     State(node): State<Node>,
+    params: Params,
     Json(request): Json<TaskIdRequest>,
 ) -> Result<axum::Json<TaskReport>, HttpError> {
-    let submitted = node.online()?.cluster.retry_task(parse_id(&request.id)?, RECEIPT_LIMIT).await?;
+    let limit = params.timeout()?.filter(|limit| *limit != Duration::MAX).unwrap_or(RECEIPT_LIMIT);
+    let submitted = node.online()?.cluster.retry_task(parse_id(&request.id)?, limit).await?;
     Ok(axum::Json(receipt_reply(&submitted.accepted).into()))
 }
 
@@ -364,18 +366,23 @@ pub async fn explain(State(node): State<Node>, params: Params) -> Result<axum::J
 pub async fn output(State(node): State<Node>, params: Params) -> Result<axum::Json<OutputReply>, HttpError> {
     let (id, offset) = (id(&params)?, params.number("offset")?.unwrap_or(0));
     let wrong = || HttpError::invalid("'attempt' is no attempt of an earlier answer");
-    let fence = |text: &str| {
+    let read_fence = |text: &str| {
         let (epoch, index) = text.split_once('.')?;
         Some(Fence { epoch: epoch.parse().ok()?, index: index.parse().ok()? })
     };
-    let attempt = params.text("attempt").map(|text| fence(text).ok_or_else(wrong)).transpose()?;
-    let output = node.online()?.cluster.task_output(id, attempt, offset, event_limit(&params)?).await?;
+    let attempt = params.text("attempt").map(|text| read_fence(text).ok_or_else(wrong)).transpose()?;
+    let (cluster, wait) = (&node.online()?.cluster, event_limit(&params)?);
+    let output = cluster.task_output(id, attempt, offset, wait).await?;
     let TaskOutput { fence, worker, offset, mut data, printed, running } = output;
     // The rest of the last character may follow.
-    let more = offset + (data.len() as u64) < printed;
+    let (end, followed) = (offset + data.len() as u64, running && !wait.is_zero());
     let cut = data.utf8_chunks().last().map_or(0, |last| last.invalid().len());
-    if more && cut < data.len() {
+    if cut < data.len() && (end < printed || followed) {
         data.truncate(data.len() - cut);
+    } else if cut > 0 && followed && end >= printed {
+        // Only to wait for it: the next request gets the whole character.
+        cluster.task_output(id, fence, end, wait).await?;
+        data.clear();
     }
     Ok(axum::Json(OutputReply {
         attempt: fence.map(|fence| fence.to_string()),
