@@ -103,17 +103,31 @@ impl Ctx {
 
     /// Waits until this master's state has every change that was acknowledged before. That of a master that has just joined
     /// or started may have none.
-    pub async fn catch_up(self: &Arc<Self>, side: &MasterSide, limit: Duration) -> Result<(), ClusterError> {
+    pub async fn catch_up(&self, side: &MasterSide, limit: Duration) -> Result<(), ClusterError> {
         let asking = async {
             loop {
-                match self.call_any_master(RpcRequest::Status, limit).await {
-                    Ok(RpcResponse::Status(now)) if now.leader.is_some() => return now.committed,
-                    _ => tokio::time::sleep(RETRY_PAUSE).await,
+                let RaftStatus { stopped, is_leader, .. } = side.raft.status();
+                if let Some(reason) = stopped {
+                    return Err(ClusterError::Raft { reason });
                 }
+                if is_leader && side.raft.read_barrier().await.is_ok() {
+                    // The barrier has waited for the state.
+                    return Ok(0);
+                }
+                // Any master passes the call on to the leader, of which a new one may not have heard yet.
+                let connected = self.candidates(None).into_iter().filter(|peer| self.net.peers().is_connected(peer));
+                for peer in connected.filter(|_| !is_leader) {
+                    if let Ok(RpcResponse::Status(now)) = self.call(peer, RpcRequest::Status, limit).await
+                        && now.leader.is_some()
+                    {
+                        return Ok(now.committed);
+                    }
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         };
         let reason = "without one, this master cannot tell whether it has the latest changes".into();
-        let committed = tokio::time::timeout(limit, asking).await.map_err(|_| ClusterError::NoLeader { reason })?;
+        let committed = tokio::time::timeout(limit, asking).await.map_err(|_| ClusterError::NoLeader { reason })??;
         let mut status = side.raft.watch();
         let applied = tokio::time::timeout(limit, status.wait_for(|own| own.applied >= committed)).await;
         let behind = ClusterError::Busy { what: "a master that has yet to catch up with the log" };

@@ -50,8 +50,8 @@ pub struct MasterSide {
     pub leader_task: mpsc::Sender<LeaderMsg>,
     /// The members' health, known on the leader; empty on other masters.
     pub health: watch::Sender<BTreeMap<NodeId, MemberHealth>>,
-    /// The open alerts, known on the leader; empty on other masters.
-    pub alerts: watch::Sender<Vec<Alert>>,
+    /// The open alerts, known on the leader from its first check on.
+    pub alerts: watch::Sender<Option<Vec<Alert>>>,
     /// The groups of pins and the progress of their copies.
     pub progress: Arc<Progress>,
     /// The values for settings of members, by this master's log; `None` until they are read.

@@ -55,16 +55,10 @@ fn refused(kind: Kind, message: String) -> ClusterError {
 
 /// The current member that `name` names, by its peer id or its node id.
 async fn find(ctx: &Arc<Ctx>, side: &MasterSide, name: &str) -> Result<Member, ClusterError> {
-    let known = || {
-        let mut members = side.raft.state().members().map_err(storage)?.into_iter();
-        Ok::<_, ClusterError>(members.find(|m| m.peer.to_string() == name || m.node.to_string() == name))
-    };
-    if let Some(member) = known()? {
-        return Ok(member);
-    }
-    // Another master may have admitted it just now.
+    // Another master may have admitted it just now, or given it another role and number.
     ctx.catch_up(side, LOG_LIMIT).await?;
-    known()?.ok_or_else(|| {
+    let mut members = side.raft.state().members().map_err(storage)?.into_iter();
+    members.find(|m| m.peer.to_string() == name || m.node.to_string() == name).ok_or_else(|| {
         let message = format!("no master or worker is called {name}; 'ipfs-kit cluster peers' lists their peer ids");
         refused(Kind::NotFound, message)
     })
@@ -369,7 +363,9 @@ async fn check_copies_elsewhere(ctx: &Arc<Ctx>, node: NodeId) -> Result<(), Clus
         match ctx.call_leader(RpcRequest::CopiesElsewhere(node), HAND_OVER_LIMIT).await {
             // Leaders of builds without copies cannot read the call.
             Err(error) if error.kind() == Kind::Invalid || error.is_member_removed() => return Ok(()),
-            Err(ClusterError::NoLeader { .. }) if began.elapsed() < LOG_LIMIT => tokio::time::sleep(LEADER_PAUSE).await,
+            Err(error) if error.kind() == Kind::Offline && began.elapsed() < LOG_LIMIT => {
+                tokio::time::sleep(LEADER_PAUSE).await
+            }
             answer => return answer.map(drop),
         }
     }

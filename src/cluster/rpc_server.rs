@@ -158,6 +158,11 @@ async fn join(
     frame::write(stream, &RpcResponse::Challenge { certificate: ctx.certificate(), nonce }).await?;
     let proof: TokenProof = read(stream, peer).await?;
     proof.verify(&side.key, &peer, &request.storage_id, &nonce, request.role, ctx.clock.now_ms())?;
+    // A revocation may be news to this master. Leechers can join without a leader too.
+    match request.role {
+        Role::Leecher => drop(ctx.catch_up(side, status_limit(ctx)).await),
+        _ => ctx.catch_up(side, LOG_LIMIT).await?,
+    }
     if tokens::is_revoked(side.raft.state(), &proof.id).map_err(storage)? {
         let message = "the join token was revoked; ask for a new one".into();
         return Err(ClusterError::Refused { kind: Kind::Denied, message });
@@ -256,6 +261,15 @@ pub async fn answer(
         ask => ask,
     };
     let Some(side) = &ctx.master else { return Ok(redirect(ctx)) };
+    // Lists have every acknowledged change. Other members ask the leader, which has to ask no other master first.
+    if matches!(ask, RpcRequest::Tasks { .. } | RpcRequest::Pins { group: None, .. }) {
+        if from.peer != ctx.peer && !side.raft.watch().borrow().is_leader {
+            return Ok(redirect(ctx));
+        }
+        if matches!(ask, RpcRequest::Tasks { after: None, .. } | RpcRequest::Pins { after: None, .. }) {
+            ctx.catch_up(side, LOG_LIMIT).await?;
+        }
+    }
     match ask {
         RpcRequest::Join(_) => Err(ClusterError::Protocol { peer: from.peer, why: "it is a member already".into() }),
         RpcRequest::Hello { addrs, storage_id } => hello(ctx, side, from, level, addrs, storage_id).await,
@@ -327,7 +341,15 @@ pub async fn answer(
             Err(_) => Ok(redirect(ctx)),
         },
         RpcRequest::MemberValues { known, wait_ms } => members::answer(side, known, wait_ms).await,
-        RpcRequest::Alerts => Ok(RpcResponse::Alerts(side.alerts.borrow().clone())),
+        RpcRequest::Alerts => {
+            let mut alerts = side.alerts.subscribe();
+            let checked = tokio::time::timeout(status_limit(ctx), alerts.wait_for(Option::is_some)).await;
+            Ok(checked.ok().and_then(|open| open.ok()?.clone()).map_or_else(|| redirect(ctx), RpcResponse::Alerts))
+        }
+        // A new leader may not have applied all changes yet.
+        RpcRequest::PinStatus(_) | RpcRequest::CopiesElsewhere(_) if side.raft.read_barrier().await.is_err() => {
+            Ok(redirect(ctx))
+        }
         RpcRequest::Resources => {
             let members = side.raft.state().members().map_err(storage)?;
             Ok(RpcResponse::Resources(side.progress.resources(&members, time::since_boot().as_millis() as u64)))

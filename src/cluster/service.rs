@@ -148,7 +148,7 @@ async fn master(
     let raft = Raft::start_by(parts.clock.clone(), options, tasks).await?;
     let (desk, msgs) = mpsc::channel(leader::INBOX_SIZE);
     let standing = watch::Sender::new(Default::default());
-    let alerts = watch::Sender::new(Vec::new());
+    let alerts = watch::Sender::new(None);
     let (progress, member_values) = (Arc::default(), watch::Sender::new(None));
     Ok((
         MasterSide {

@@ -63,7 +63,7 @@ impl Leader {
         if let Some(side) = &self.ctx.master {
             let open = self.alerts.open();
             self.ctx.metrics.alerts(&open);
-            side.alerts.send_replace(open);
+            side.alerts.send_replace(Some(open));
         }
     }
 

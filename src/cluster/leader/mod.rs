@@ -175,7 +175,7 @@ pub async fn run(ctx: Arc<Ctx>, mut inbox: mpsc::Receiver<LeaderMsg>) {
         let mut leader = leader_core::Leader::new(ctx.clone(), bodies.clone());
         let stopped = run_as_leader(side, &mut leader, &mut inbox, &mut leads, &mut unaccepted).await;
         side.health.send_replace(BTreeMap::new());
-        side.alerts.send_replace(Vec::new());
+        side.alerts.send_replace(None);
         ctx.metrics.alerts(&[]);
         if stopped {
             return;

@@ -245,6 +245,11 @@ pub fn check_copies_elsewhere(ctx: &Ctx, side: &MasterSide, node: NodeId) -> Res
     // Held to the end, so that two members do not each leave on the strength of the other's copy.
     let mut departures = side.progress.departures(now_ms());
     let (groups, complete) = (side.progress.groups().borrow().clone(), side.progress.complete(now_ms()));
+    for byte in 0..=u8::MAX {
+        if !groups.is_current(side.raft.state(), byte).map_err(storage)? {
+            return Err(ClusterError::NoLeader { reason: "the leader has yet to read the placement of pins".into() });
+        }
+    }
     let own = side.progress.reported(node, now_ms()).unwrap_or_default();
     for of in groups.all().filter(|of| groups.holders(*of).contains(&node) || own.orphans.contains(of)) {
         let is_other = |(holder, _): &(NodeId, u64)| {

@@ -160,21 +160,11 @@ pub(in crate::cluster) async fn send(
     limit: Duration,
 ) -> Result<Submitted, ClusterError> {
     let (began, mut refusals) = (time::timer_now(), 0);
-    let unsure = || {
-        let id = signed.spec.id();
-        format!("'ipfs-kit task status {id}' shows later whether the task was accepted all the same")
-    };
     loop {
         let called = time::timer_now();
         let error = match offer(ctx, &signed, limit.saturating_sub(called - began)).await {
             Err(error @ ClusterError::Refused { kind: Kind::Busy, .. }) if ctx.master.is_none() => error,
-            Err(ClusterError::NoLeader { reason }) => {
-                return Err(ClusterError::NoLeader { reason: format!("{reason}; {}", unsure()) });
-            }
-            Err(ClusterError::Timeout { what, .. }) => {
-                return Err(ClusterError::Timeout { what: format!("{what} ({})", unsure()), limit });
-            }
-            ended => return ended,
+            ended => return ended.map_err(|error| with_task(error, &signed.spec, limit)),
         };
         refusals += 1;
         let pause = NO_ROOM.wait(refusals, random::fraction());
@@ -183,6 +173,16 @@ pub(in crate::cluster) async fn send(
             return Err(error);
         }
         tokio::time::sleep(pause).await;
+    }
+}
+
+/// Names the task in an error that leaves open whether it was accepted within `limit`.
+fn with_task(error: ClusterError, spec: &TaskSpec, limit: Duration) -> ClusterError {
+    let unsure = format!("'ipfs-kit task status {}' shows later whether the task was accepted all the same", spec.id());
+    match error {
+        ClusterError::NoLeader { reason } => ClusterError::NoLeader { reason: format!("{reason}; {unsure}") },
+        ClusterError::Timeout { what, .. } => ClusterError::Timeout { what: format!("{what} ({unsure})"), limit },
+        error => error,
     }
 }
 
@@ -211,7 +211,10 @@ pub(super) async fn run(
     let wait = Duration::from_millis(u64::from(wait_ms));
     let request = RpcRequest::Run { spec: Box::new(spec.clone()), wait_ms };
     let response = match ctx.master {
-        Some(_) => Some(Box::pin(ask(ctx, request, limit.saturating_add(wait))).await?),
+        Some(_) => {
+            let limit = limit.saturating_add(wait);
+            Some(Box::pin(ask(ctx, request, limit)).await.map_err(|error| with_task(error, &spec, limit))?)
+        }
         None => ctx.try_pipelined(request, limit).await,
     };
     if let Some(RpcResponse::Task(Some(record))) = response {

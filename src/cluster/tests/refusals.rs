@@ -47,3 +47,19 @@ async fn a_submission_without_an_answer_names_its_task_and_no_earlier_refusal() 
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_master_without_a_majority_names_the_task_that_it_was_to_wait_for() {
+    let first = Node::start().await;
+    first.cluster.init().await.unwrap();
+    let others = [Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await];
+    until(&first, "three voters", |status| voters(status) == 3).await;
+    for node in others {
+        node.stop().await;
+    }
+    let soon = Duration::from_secs(1);
+    let error = first.cluster.submit_and_wait(0, "noop", None, [].into(), soon, soon).await.unwrap_err();
+    assert!(error.to_string().contains("task status"), "{error}");
+    first.stop().await;
+}

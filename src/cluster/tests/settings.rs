@@ -107,3 +107,42 @@ async fn a_master_that_has_just_joined_changes_no_guarded_setting_alone() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_that_has_just_joined_knows_the_pins_and_the_revoked_tokens() {
+    let (first, late) = (Node::start().await, Node::start().await);
+    first.cluster.init().await.unwrap();
+    let pin = crate::base::cid::parse("bafkqaatcga").unwrap();
+    first.cluster.pin_add(vec![pin]).await.unwrap();
+    let token = first.cluster.token_create(Role::Worker, TIMEOUT).await.unwrap();
+    first.cluster.token_revoke(&token.to_string()).await.unwrap();
+    let second = Node::joined(&first, Role::Master).await;
+    let (page, joined) =
+        tokio::join!(second.cluster.pins(None), late.cluster.join(second.addrs(), &token, Role::Worker));
+    assert_eq!((page.unwrap().pins.len(), joined.map_err(|error| error.kind())), (1, Err(Kind::Denied)));
+    for node in [late, second, first] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn alerts_stay_open_while_the_leader_changes() {
+    let first = Node::start().await;
+    first.cluster.init().await.unwrap();
+    first.cluster.set_setting("pins.max_copies", "4").await.unwrap();
+    first.cluster.set_setting("pins.target_copies", "4").await.unwrap();
+    first.cluster.set_setting("pins.min_copies", "4").await.unwrap();
+    first.cluster.pin_add(vec![crate::base::cid::parse("bafkqaatcga").unwrap()]).await.unwrap();
+    let others = [Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await];
+    until(&first, "three voters", |status| voters(status) == 3).await;
+    let is_open = async || first.cluster.alerts().await.unwrap().iter().any(|alert| alert.name == "few-holders");
+    poll("the alert", async || is_open().await.then_some(())).await;
+    for _ in 0..3 {
+        first.cluster.transfer_leader(None).await.unwrap();
+        assert!(is_open().await);
+    }
+    for node in others.into_iter().chain([first]) {
+        node.stop().await;
+    }
+}
