@@ -181,7 +181,11 @@ async fn cids_of(client: &Client, context: &Context, arguments: Vec<String>) -> 
 async fn remove(client: &Client, context: &Context, cids: Vec<String>) -> Result<(), Failure> {
     let (mut removed, mut unknown) = (Vec::new(), Vec::new());
     let removing = async {
-        let asked = stream::iter(&cids).map(async |cid| (cid, find(client, cid).await));
+        let asked = stream::iter(&cids).map(async |cid| match context.common.cid_base {
+            Some(_) => (cid, find(client, cid).await),
+            // Otherwise a repeated command could remove the pin of the other version.
+            None => (cid, status(client, cid, 0).await),
+        });
         let mut answers = asked.buffered(CONCURRENT_STATUS);
         while let Some((cid, answer)) = answers.next().await {
             match answer {

@@ -255,10 +255,11 @@ async fn announce(
     })?;
     let bound = listener.local_addr().map_err(|e| Failure::new(format!("the API's address: {e}")))?;
     let api = address::multiaddr(bound);
-    http::serve(listener, http::router(node.clone()), node.tasks());
     if let Some(join) = &join {
         node.join(join).await?;
     }
+    // Earlier requests wait, instead of being told that the node is in no cluster.
+    http::serve(listener, http::router(node.clone()), node.tasks());
     write_api_file(node.repo().dir(), &api)?;
     let swarm = node.swarm_addresses().iter().map(ToString::to_string).collect();
     let output = ReadyOutput { ready: true, id: node.peer_id().to_string(), swarm, api: api.to_string() };

@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use tokio::sync::{Notify, broadcast::error::RecvError};
+use tokio::sync::{Notify, Semaphore, broadcast::error::RecvError};
 
 use super::{Dht, NetError, Peers, address};
 use crate::base::{Multiaddr, PeerId, Tasks, backoff::Backoff, random, time};
@@ -24,6 +24,8 @@ const RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: INTERVAL };
 const PEERING_RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(600) };
 /// A shorter connection counts as a failed try: a peer that bans this node, or has no room, refuses after the handshake.
 const STABLE: Duration = Duration::from_secs(10);
+/// Such peers that are searched in the DHT at a time.
+const MAX_SEARCHES: usize = 2;
 /// The tag that keeps the connections of such peers open.
 const TAG: &str = "peering";
 /// The most peers of each list.
@@ -54,13 +56,16 @@ pub struct Discovery {
     changed: Arc<Notify>,
     peers: Peers,
     dht: Dht,
+    searches: Arc<Semaphore>,
     tasks: Tasks,
 }
 
 impl Discovery {
     /// Starts without any peer.
     pub(super) fn start(peers: Peers, dht: Dht, tasks: &Tasks) -> Self {
-        let discovery = Discovery { lists: Arc::default(), changed: Arc::default(), peers, dht, tasks: tasks.clone() };
+        let searches = Arc::new(Semaphore::new(MAX_SEARCHES));
+        let discovery =
+            Discovery { lists: Arc::default(), changed: Arc::default(), peers, dht, searches, tasks: tasks.clone() };
         tasks.spawn("bootstrap", discovery.clone().bootstrap());
         discovery
     }
@@ -154,7 +159,13 @@ impl Discovery {
             let Some((addrs, _)) = self.lists().peering.get(&peer).cloned() else { return };
             if !self.peers.is_connected(&peer) {
                 self.peers.add_address(peer, addrs);
-                if let Err(error) = self.dht.connect(peer).await {
+                // It may have moved. Most peers only restart, and many searches would delay those of others.
+                let search = (tries > 0 && tries % 2 == 0).then(|| self.searches.try_acquire().ok()).flatten();
+                let dialled = match search {
+                    Some(_permit) => self.dht.connect(peer).await,
+                    None => self.peers.connect_peer(peer, Vec::new()).await,
+                };
+                if let Err(error) = dialled {
                     tracing::debug!(%peer, %error, "a peer to stay connected to was not reached");
                 }
             }

@@ -14,7 +14,7 @@ use super::{InputTask, WordCount, WorkError, process::Printer};
 use crate::{
     base::Cid,
     cluster::{BoxFuture, Fence, TaskId},
-    content::{AddOptions, Content},
+    content::{AddOptions, Content, ContentError},
     store::blocks::AddGuard,
 };
 
@@ -99,7 +99,11 @@ impl TaskContext {
     ) -> Result<TaskResult, WorkError> {
         let options = AddOptions { pin: false, hold: self.owner.clone(), ..AddOptions::default() };
         // Offline, because the runner announces the result.
-        let added = self.content.offline().add_stream(pieces, options).await?;
+        let added = self.content.offline().add_stream(pieces, options).await.map_err(|error| match error {
+            // Built-in kinds make their output while they read the input, whose errors decide about another attempt.
+            ContentError::Input(source) => source.downcast().unwrap_or_else(ContentError::Input),
+            error => error,
+        })?;
         Ok(TaskResult { cid: Some(added.cid), bytes: added.size })
     }
 }

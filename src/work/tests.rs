@@ -8,9 +8,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::{
-    base::{Cid, Keypair},
+    base::{Cid, Codec, Keypair},
     cluster::{Assignment, BoxFuture, ClusterId, DataPlane, Fence, Outcome, TaskSpec},
-    content::{AddOptions, Content, PinFilter},
+    content::{AddOptions, BlockFormat, Content, PinFilter},
     store::{Repo, StoreOptions},
 };
 
@@ -202,7 +202,10 @@ async fn the_input_of_a_running_attempt_is_not_collected() {
 async fn failures_have_a_message_and_a_retryable_flag() {
     let place = place();
     let absent = "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e".parse().unwrap();
+    let cbor = BlockFormat { codec: Codec::DagCbor, ..BlockFormat::default() };
+    let no_file = place.content.block_put(vec![0xa0], cbor, false).await.unwrap();
     for (kind, input, words, again) in [
+        ("hash", Some(no_file), "codec", false),
         ("word-count", None, "need the CID", false),
         ("word-count", Some(absent), "not found locally", true),
         ("nonsense", None, "no handler", true),
