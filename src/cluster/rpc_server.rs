@@ -347,16 +347,19 @@ pub async fn answer(
             Ok(checked.ok().and_then(|open| open.ok()?.clone()).map_or_else(|| redirect(ctx), RpcResponse::Alerts))
         }
         // A new leader may not have applied all changes yet.
-        RpcRequest::PinStatus(_) | RpcRequest::CopiesElsewhere(_) if side.raft.read_barrier().await.is_err() => {
-            Ok(redirect(ctx))
-        }
+        RpcRequest::CopiesElsewhere(_) if side.raft.read_barrier().await.is_err() => Ok(redirect(ctx)),
         RpcRequest::Resources => {
             let members = side.raft.state().members().map_err(storage)?;
             Ok(RpcResponse::Resources(side.progress.resources(&members, time::since_boot().as_millis() as u64)))
         }
         RpcRequest::Explain(task) => tasks::explain(side, task).await,
         RpcRequest::Replicas { report, wait_ms } => replication::server::replicas(side, from, *report, wait_ms).await,
-        RpcRequest::PinStatus(cid) => replication::server::pin_status(side, cid),
+        RpcRequest::PinStatus(cid) => match replication::server::pin_status(side, cid)? {
+            // Only a missing pin is worth the barrier's round trip.
+            RpcResponse::PinStatus(None) if side.raft.read_barrier().await.is_err() => Ok(redirect(ctx)),
+            RpcResponse::PinStatus(None) => replication::server::pin_status(side, cid),
+            found => Ok(found),
+        },
         RpcRequest::CopiesElsewhere(node) => replication::server::check_copies_elsewhere(ctx, side, node),
         RpcRequest::Stopping => tasks::stopping(side, from).await,
         RpcRequest::RetryPins => {
