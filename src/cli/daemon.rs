@@ -255,11 +255,15 @@ async fn announce(
     })?;
     let bound = listener.local_addr().map_err(|e| Failure::new(format!("the API's address: {e}")))?;
     let api = address::multiaddr(bound);
-    if let Some(join) = &join {
+    // Requests wait for a first join, instead of being told that the node is in no cluster.
+    let is_member = node.online().is_ok_and(|online| online.cluster.membership().is_some());
+    if let Some(join) = join.as_ref().filter(|_| !is_member) {
         node.join(join).await?;
     }
-    // Earlier requests wait, instead of being told that the node is in no cluster.
     http::serve(listener, http::router(node.clone()), node.tasks());
+    if let Some(join) = join.as_ref().filter(|_| is_member) {
+        node.join(join).await?;
+    }
     write_api_file(node.repo().dir(), &api)?;
     let swarm = node.swarm_addresses().iter().map(ToString::to_string).collect();
     let output = ReadyOutput { ready: true, id: node.peer_id().to_string(), swarm, api: api.to_string() };

@@ -105,6 +105,7 @@ impl Ctx {
     /// or started may have none.
     pub async fn catch_up(&self, side: &MasterSide, limit: Duration) -> Result<(), ClusterError> {
         let asking = async {
+            let mut turn = 0;
             loop {
                 let RaftStatus { stopped, is_leader, .. } = side.raft.status();
                 if let Some(reason) = stopped {
@@ -114,15 +115,19 @@ impl Ctx {
                     // The barrier has waited for the state.
                     return Ok(0);
                 }
-                // Any master passes the call on to the leader, of which a new one may not have heard yet.
-                let connected = self.candidates(None).into_iter().filter(|peer| self.net.peers().is_connected(peer));
-                for peer in connected.filter(|_| !is_leader) {
-                    if let Ok(RpcResponse::Status(now)) = self.call(peer, RpcRequest::Status, limit).await
-                        && now.leader.is_some()
-                    {
-                        return Ok(now.committed);
-                    }
+                // A new master may not have heard of the leader; any other passes the call on, unless it is paused.
+                let asked = self.leader().map(|leader| (leader, limit)).or_else(|| {
+                    let mut others = self.candidates(None);
+                    others.retain(|peer| self.net.peers().is_connected(peer));
+                    Some((*others.get(turn % others.len().max(1))?, rpc_server::status_limit(self)))
+                });
+                if let Some((peer, limit)) = asked.filter(|(peer, _)| *peer != self.peer)
+                    && let Ok(RpcResponse::Status(now)) = self.call(peer, RpcRequest::Status, limit).await
+                    && now.leader.is_some()
+                {
+                    return Ok(now.committed);
                 }
+                turn += 1;
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         };

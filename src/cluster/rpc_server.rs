@@ -158,12 +158,7 @@ async fn join(
     frame::write(stream, &RpcResponse::Challenge { certificate: ctx.certificate(), nonce }).await?;
     let proof: TokenProof = read(stream, peer).await?;
     proof.verify(&side.key, &peer, &request.storage_id, &nonce, request.role, ctx.clock.now_ms())?;
-    // A revocation may be news to this master. Leechers can join without a leader too.
-    match request.role {
-        Role::Leecher => drop(ctx.catch_up(side, status_limit(ctx)).await),
-        _ => ctx.catch_up(side, LOG_LIMIT).await?,
-    }
-    if tokens::is_revoked(side.raft.state(), &proof.id).map_err(storage)? {
+    if tokens::is_revoked(ctx, side.raft.state(), &proof.id, request.role).await? {
         let message = "the join token was revoked; ask for a new one".into();
         return Err(ClusterError::Refused { kind: Kind::Denied, message });
     }
@@ -261,14 +256,9 @@ pub async fn answer(
         ask => ask,
     };
     let Some(side) = &ctx.master else { return Ok(redirect(ctx)) };
-    // Lists have every acknowledged change. Other members ask the leader, which has to ask no other master first.
-    if matches!(ask, RpcRequest::Tasks { .. } | RpcRequest::Pins { group: None, .. }) {
-        if from.peer != ctx.peer && !side.raft.watch().borrow().is_leader {
-            return Ok(redirect(ctx));
-        }
-        if matches!(ask, RpcRequest::Tasks { after: None, .. } | RpcRequest::Pins { after: None, .. }) {
-            ctx.catch_up(side, LOG_LIMIT).await?;
-        }
+    // Lists have every acknowledged change.
+    if matches!(ask, RpcRequest::Tasks { after: None, .. } | RpcRequest::Pins { group: None, after: None, .. }) {
+        ctx.catch_up(side, LOG_LIMIT).await?;
     }
     match ask {
         RpcRequest::Join(_) => Err(ClusterError::Protocol { peer: from.peer, why: "it is a member already".into() }),

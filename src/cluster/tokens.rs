@@ -8,22 +8,18 @@ use std::{sync::Arc, time::Duration};
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use serde::{Deserialize, Serialize};
 
-use crate::base::{Kind, NodeId, Role};
+use crate::base::{HasKind, Kind, NodeId, Role};
 
 use super::{
-    Cluster, ClusterError,
-    ctx::Ctx,
-    log_value,
-    model::Token,
-    raft::State,
-    state::{StateError, command::MAX_TEXT_BYTES},
+    Cluster, ClusterError, ctx::Ctx, error::storage, log_value, model::Token, raft::State,
+    state::command::MAX_TEXT_BYTES,
 };
 
 /// The keys of these texts in the log start with this.
 pub(super) const PREFIX: &str = "tokens.";
 /// Number of these texts. Each has room for about 25 records; the oldest give way, revoked ones last.
 const PARTS: u8 = 64;
-/// Time limit for the record of a new token, which works without one too.
+/// Time limit for writing and reading the record of a token, which works without one too.
 const RECORD_LIMIT: Duration = Duration::from_secs(2);
 const CHANGE_LIMIT: Duration = Duration::from_secs(10);
 
@@ -68,12 +64,18 @@ fn text(mut records: Vec<TokenRecord>, now_ms: u64) -> String {
     }
 }
 
-/// Whether a token was revoked, on a master.
-pub(super) fn is_revoked(state: &State, id: &[u8; 16]) -> Result<bool, StateError> {
-    let Some(record) = state.setting(&key(id))? else { return Ok(false) };
-    let damaged = |e: serde_json::Error| StateError::Damaged { table: "tokens", reason: e.to_string() };
+/// Whether a token was revoked, on a master that is to admit a node in `role`. It asks the leader, as its own state may be old.
+pub(super) async fn is_revoked(ctx: &Arc<Ctx>, state: &State, id: &[u8; 16], role: Role) -> Result<bool, ClusterError> {
+    let key = key(id);
+    let text = match log_value::read(ctx, RECORD_LIMIT).await {
+        Ok(rows) => rows.into_iter().find(|(name, ..)| *name == key).map(|(_, value, _)| value),
+        // The node tries again. Only leechers can join without a leader.
+        Err(error) if error.kind() == Kind::Offline && role != Role::Leecher => return Err(error),
+        // The leader may also be slow, or of a build without these records.
+        Err(_) => state.setting(&key).map_err(storage)?.map(|record| record.value),
+    };
     let id = HEX.encode(id);
-    Ok(parse(Some(&record.value)).map_err(damaged)?.iter().any(|record| record.revoked && record.id == id))
+    Ok(parse(text.as_deref()).map_err(damaged)?.iter().any(|record| record.revoked && record.id == id))
 }
 
 /// Records a new token.
