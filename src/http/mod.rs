@@ -16,6 +16,7 @@ mod reset;
 pub mod rest;
 mod route;
 pub mod rpc;
+mod unread;
 
 use std::{convert::Infallible, future::ready, time::Duration};
 
@@ -85,7 +86,7 @@ async fn respond(
     group: Tasks,
     request: Request,
 ) -> Result<Response, Infallible> {
-    let version = request.version();
+    let (version, request) = (request.version(), unread::read_to_end(request, &group));
     tokio::select! {
         biased;
         response = router.oneshot(request) => Ok(socket.reset_unless_whole(version, response?)),

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    io::{self, Read, Write},
+    io::{self, BufRead, Read, Write},
     net::TcpStream,
     path::Path,
 };
@@ -158,6 +158,28 @@ fn arguments_come_from_the_query_and_the_body() {
     assert!(ask("resolve", &rest).contains("/ipfs/"));
     assert!(!ask("get?compress=true", &file).is_empty());
     assert_eq!(ask(&format!("block/get?arg={file}"), &dir), ask("block/get", &file));
+}
+
+/// Kubo's command line sends the last, empty chunk apart from the form. Closing a connection with unread bytes resets
+/// it, and the client loses the end of the response.
+#[test]
+fn a_request_is_read_to_its_end_after_its_form() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = start(folder.path());
+    let (file, _) = fill(&daemon, folder.path());
+    let parts: Vec<&str> = daemon.api.split('/').collect();
+    let host = format!("{}:{}", parts[2], parts[4]);
+    for (route, expected) in [("cat", "hello world"), ("add", "Hash"), ("block/put", "Key"), ("refs/local", "Ref")] {
+        let (mut stream, body) = (TcpStream::connect(&host).unwrap(), form("stdin", file.as_bytes()));
+        let headers = format!("Host: {host}\r\n{}: {}\r\nTransfer-Encoding: chunked", FORM.0, FORM.1);
+        let head = format!("POST /api/v0/{route} HTTP/1.1\r\n{headers}\r\n\r\n{:x}\r\n", body.len());
+        stream.write_all(&[head.as_bytes(), &body, b"\r\n"].concat()).unwrap();
+        let mut lines = io::BufReader::new(&stream).lines().map_while(Result::ok);
+        assert!(lines.any(|line| line.contains(expected)), "{route}");
+        let next = format!("0\r\n\r\nPOST /api/v0/id HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+        (&stream).write_all(next.as_bytes()).unwrap();
+        assert!(lines.any(|line| line.contains(&daemon.peer)), "{route}: the connection was closed");
+    }
 }
 
 #[test]
