@@ -193,16 +193,16 @@ fn node(cid: &Cid, block: &Bytes) -> Result<UnixFs, ContentError> {
 
 fn set_type(out: &mut LsEntry, node: UnixFs) {
     out.attributes = node.attributes();
-    let data = node.data.unwrap_or_default();
     match node.kind {
         unixfs::DataType::File | unixfs::DataType::Raw => {
             out.kind = EntryKind::File;
-            out.size = node.filesize.unwrap_or(data.len() as u64);
+            out.size = node.size();
         }
         unixfs::DataType::Directory | unixfs::DataType::HamtShard | unixfs::DataType::Metadata => {
             out.kind = EntryKind::Directory
         }
         unixfs::DataType::Symlink => {
+            let data = node.data.unwrap_or_default();
             out.kind = EntryKind::Symlink;
             out.size = data.len() as u64;
             out.target = Some(String::from_utf8_lossy(&data).into_owned());

@@ -56,10 +56,7 @@ impl Content {
                 stat.cumulative_size = Some(below.saturating_add(block_size));
                 if let Some(unixfs) = node.data.as_ref().and_then(|data| UnixFs::decode(data).ok()) {
                     (stat.kind, stat.size) = match unixfs.kind {
-                        DataType::File | DataType::Raw => {
-                            let own = unixfs.data.as_ref().map_or(0, |data| data.len() as u64);
-                            (EntryKind::File, Some(unixfs.filesize.unwrap_or(own)))
-                        }
+                        DataType::File | DataType::Raw => (EntryKind::File, Some(unixfs.size())),
                         DataType::Directory | DataType::HamtShard => (EntryKind::Directory, None),
                         DataType::Symlink => (EntryKind::Symlink, None),
                         DataType::Metadata => (EntryKind::Unknown, None),

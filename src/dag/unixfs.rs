@@ -97,6 +97,14 @@ impl UnixFs {
         UnixFs { kind, data, filesize, blocksizes, hash_type: None, fanout: None, mode: None, mtime: None }
     }
 
+    /// The size of a file. Other implementations may omit `filesize`.
+    pub(crate) fn size(&self) -> u64 {
+        self.filesize.unwrap_or_else(|| {
+            let own = self.data.as_ref().map_or(0, |data| data.len() as u64);
+            self.blocksizes.iter().fold(own, |sum, size| sum.saturating_add(*size))
+        })
+    }
+
     /// A message with a type and attributes.
     pub fn with_attributes(kind: DataType, attributes: &Attributes) -> Self {
         UnixFs { mode: attributes.mode, mtime: attributes.mtime, ..UnixFs::new(kind) }

@@ -307,12 +307,17 @@ impl<'a> DagModifier<'a> {
 
     /// Appends leaves to the root.
     async fn append(&mut self, mut leaves: Leaves) -> Result<(), ContentError> {
-        let size = self.root.size();
         let mut root = match std::mem::replace(&mut self.root.body, Body::Raw(Bytes::new())) {
-            Body::Pb { mut message, links } => {
-                // Other implementations may omit it.
-                message.filesize = Some(size);
-                Inner { params: self.root.params.clone(), message, links }
+            Body::Pb { message, links } => {
+                let mut inner = Inner::of(self.root.params.clone(), message, links);
+                // Kubo skips the data of a node that has links, so the data becomes the first leaf.
+                if let Some(data) = inner.message.data.take_if(|data| !data.is_empty()) {
+                    let (block, Child { cid, tsize, size }) = leaf(&self.params, self.raw_leaves, data)?;
+                    inner.links.insert(0, PbLink { cid, name: Vec::new(), tsize });
+                    inner.message.blocksizes.insert(0, size);
+                    self.batch.put(block).await?;
+                }
+                inner
             }
             Body::Raw(bytes) => {
                 // A raw block cannot grow; it becomes the first leaf.
@@ -406,8 +411,10 @@ impl<'a> DagModifier<'a> {
             }
             if let Some(last) = node.links.last().map(|link| link.cid) {
                 let FsNode { params, body, .. } = self.node(&last).await?;
-                if let Body::Pb { message, links } = body {
-                    let mut below = Inner { params, message, links };
+                if let Body::Pb { message, links } = body
+                    && message.data.as_ref().is_none_or(Bytes::is_empty)
+                {
+                    let mut below = Inner::of(params, message, links);
                     self.fill_below(&mut below, depth - 1, leaves, level + 1).await?;
                     node.remove_last();
                     let child = self.store_node(below).await?;
@@ -463,6 +470,11 @@ impl Inner {
         let mut message = UnixFs::new(DataType::File);
         message.filesize = Some(0);
         Inner { params: params.clone(), message, links: Vec::new() }
+    }
+
+    fn of(params: ImportParams, mut message: UnixFs, links: Vec<PbLink>) -> Self {
+        message.filesize = Some(message.size());
+        Inner { params, message, links }
     }
 
     fn add(&mut self, child: Child) {

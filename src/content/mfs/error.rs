@@ -3,6 +3,8 @@
 use super::path::shown;
 use crate::base::{Cid, HasKind, Kind, cid};
 
+const FORCE_HINT: &str = "to copy into a directory, end its path with '/'; 'files cp --force' replaces a file";
+
 /// Why an operation on the files tree was refused. The tree is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -16,7 +18,7 @@ pub enum MfsError {
         hint: &'static str,
     },
     /// The path exists.
-    #[error("file already exists: {path}; remove it first{}", if *force { ", or replace it with --force" } else { "" })]
+    #[error("file already exists: {path}; {}", if *force { FORCE_HINT } else { "remove it first" })]
     Exists {
         /// Where.
         path: String,

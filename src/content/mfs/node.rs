@@ -96,10 +96,7 @@ impl FsNode {
             Body::Pb { message, .. } => match message.kind {
                 DataType::Directory | DataType::HamtShard | DataType::Metadata => 0,
                 DataType::Symlink => message.data.as_ref().map_or(0, |data| data.len() as u64),
-                DataType::File | DataType::Raw => message.filesize.unwrap_or_else(|| {
-                    let own = message.data.as_ref().map_or(0, |data| data.len() as u64);
-                    message.blocksizes.iter().fold(own, |sum, size| sum.saturating_add(*size))
-                }),
+                DataType::File | DataType::Raw => message.size(),
             },
         }
     }
