@@ -154,6 +154,7 @@ fn items(args: &GetArgs) -> Result<Vec<Item>, Failure> {
         (None, Some(folder)) if paths.len() > 1 => Some(folder),
         _ => None,
     };
+    let is_archive = args.archive || args.compress;
     let mut outputs = HashSet::new();
     let mut items = Vec::new();
     for path in paths {
@@ -161,10 +162,11 @@ fn items(args: &GetArgs) -> Result<Vec<Item>, Failure> {
         let name = parsed.segments.last().map_or_else(|| DagPath::root_text(&path).to_owned(), String::clone);
         let out = match (folder, &args.output) {
             (Some(folder), _) => folder.join(name),
+            (None, Some(out)) if is_archive && names_folder(out) => out.join(name),
             (None, Some(out)) => out.clone(),
             (None, None) => PathBuf::from(name),
         };
-        let out = if args.archive || args.compress { named(out, args) } else { out };
+        let out = if is_archive { named(out, args) } else { out };
         if !outputs.insert(out.clone()) {
             let out = out.display();
             return Err(Failure::new(format!("two of these would be written to {out}; get them one by one with -o")));
@@ -175,6 +177,11 @@ fn items(args: &GetArgs) -> Result<Vec<Item>, Failure> {
         fs::create_dir_all(folder).map_err(|e| Failure::new(format!("{}: {e}", folder.display())))?;
     }
     Ok(items)
+}
+
+/// Whether a path ends with `/`, `.` or `..`, to which no extension can be added.
+fn names_folder(path: &std::path::Path) -> bool {
+    matches!(path.as_os_str().as_encoded_bytes().rsplit(|byte| *byte == b'/').next(), Some(b"" | b"." | b".."))
 }
 
 /// The name of an archive, with the same extensions as in Kubo.

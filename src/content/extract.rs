@@ -334,9 +334,14 @@ impl TreeWriter {
                 match link {
                     Ok(()) => {}
                     Err(Errno::EXIST) => {
-                        let same = rfs::readlinkat(&dir, name, Vec::new());
-                        if same.is_err() || same.is_ok_and(|there| there.as_bytes() != target) {
-                            return Err(ContentError::Exists { path: self.shown(&path), found: "something else" });
+                        if kind_at(&dir, name) != Some(FileType::Symlink) {
+                            self.check_replaceable(&dir, &path)?;
+                        }
+                        let temp = temporary_name();
+                        rfs::symlinkat(target.as_slice(), &dir, temp.as_str()).map_err(self.fail(&path))?;
+                        if let Err(error) = rfs::renameat(&dir, temp.as_str(), &dir, name) {
+                            let _ = rfs::unlinkat(&dir, temp.as_str(), AtFlags::empty());
+                            return Err(self.fail(&path)(error));
                         }
                     }
                     Err(error) => return Err(self.fail(&path)(error)),
@@ -444,7 +449,7 @@ impl TreeWriter {
         match found {
             None | Some(FileType::RegularFile) => Ok(()),
             Some(FileType::Symlink) => {
-                let reason = "a symbolic link stands there; remove it first";
+                let reason = "a symbolic link has this name; remove it first";
                 Err(ContentError::Unsafe { path: shown(), reason })
             }
             Some(FileType::Directory) => Err(ContentError::Exists { path: shown(), found: "a folder" }),

@@ -169,7 +169,10 @@ fn attributes(meta: &Metadata) -> Attributes {
 /// The path and its last component, also for "." and paths with ".."; `dereference` resolves links first.
 pub fn root_of(path: &Path, dereference: bool) -> Result<(PathBuf, Vec<u8>), ContentError> {
     let fail = |error| ContentError::io(path, error);
-    fs::symlink_metadata(path).map_err(fail)?;
+    // The shell's `<(command)` is a link to a pipe that has no path.
+    if fs::symlink_metadata(path).map_err(fail)?.is_symlink() && path.exists() && path.canonicalize().is_err() {
+        return Err(ContentError::UnsupportedFile { path: path.into() });
+    }
     let path =
         if dereference || path.file_name().is_none() { path.canonicalize().map_err(fail)? } else { path.to_owned() };
     let name = path.file_name().map_or_else(|| b"root".to_vec(), |name| name.as_bytes().to_vec());

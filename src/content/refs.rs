@@ -25,6 +25,8 @@ use crate::{
 
 /// Blocks requested ahead of the current one.
 const AHEAD: usize = 32;
+/// The deepest level that reads ahead: each keeps the links of those blocks while the levels below it are walked.
+const AHEAD_LEVELS: u32 = 12;
 /// Blocks listed at a time.
 const PAGE: usize = 512;
 
@@ -205,7 +207,7 @@ impl RefsWalk<'_> {
 
     fn read_ahead(&self, level: &mut Level, depth: u32) {
         // Deep levels request fewer blocks, as the levels above have requested theirs.
-        let ahead = (AHEAD >> depth.min(8)).max(2);
+        let ahead = if depth > AHEAD_LEVELS { 0 } else { (AHEAD >> depth).max(2) };
         let deeper = self.options.max_depth.is_none_or(|max| depth < max);
         for link in level.links.iter_mut().take(ahead) {
             let known = self.options.unique && self.options.max_depth.is_none() && self.seen.seen.contains(&link.to);

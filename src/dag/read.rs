@@ -133,10 +133,17 @@ pub fn entries(cid: &Cid, bytes: &Bytes) -> Result<Vec<DirEntry>, DagError> {
 
 #[derive(Debug)]
 enum FilePart {
-    /// A missing child: its CID, its size as declared by the parent (unknown for the root), and its offset.
-    Wanted { cid: Cid, size: Option<u64>, offset: u64, depth: u8, requested: bool },
+    /// A missing child: its CID, its size as declared by the parent (unknown for the root), and its offset. One that
+    /// was `postponed` for its many links is requested again when it is the next.
+    Wanted { cid: Cid, size: Option<u64>, offset: u64, depth: u8, requested: bool, postponed: bool },
     /// Bytes of the file within the range.
     Ready(Bytes),
+}
+
+impl FilePart {
+    fn wanted(cid: Cid, size: Option<u64>, offset: u64, depth: u8) -> Self {
+        FilePart::Wanted { cid, size, offset, depth, requested: false, postponed: false }
+    }
 }
 
 /// Reads a file, or a range of it, from blocks in any order.
@@ -158,7 +165,7 @@ impl FileReader {
 
     /// A reader of a range of the file, which may exceed its end.
     pub fn with_range(root: Cid, range: Range<u64>) -> Self {
-        let parts = VecDeque::from([FilePart::Wanted { cid: root, size: None, offset: 0, depth: 0, requested: false }]);
+        let parts = VecDeque::from([FilePart::wanted(root, None, 0, 0)]);
         FileReader { parts, range, window_bytes: DEFAULT_WINDOW_BYTES, size: None, outstanding: 0 }
     }
 
@@ -197,6 +204,7 @@ impl FileReader {
             blocks += 1;
             match part {
                 FilePart::Ready(bytes) => ahead += bytes.len() as u64,
+                FilePart::Wanted { postponed: true, .. } if blocks > 1 => break,
                 FilePart::Wanted { cid, size, requested, .. } => {
                     ahead = ahead.saturating_add(size.unwrap_or(0));
                     // A block may occur several times in a file; one fetch serves all occurrences in the window.
@@ -224,7 +232,7 @@ impl FileReader {
         let mut left = self.outstanding;
         let mut decoded = None;
         while left > 0 && at < self.parts.len() {
-            let FilePart::Wanted { cid: wanted, size, offset, depth, requested: true } = &self.parts[at] else {
+            let FilePart::Wanted { cid: wanted, size, offset, depth, requested: true, .. } = &self.parts[at] else {
                 at += 1;
                 continue;
             };
@@ -239,6 +247,10 @@ impl FileReader {
                 None => decoded.insert(file_node(cid, bytes)?),
             };
             self.outstanding -= 1;
+            if at > 0 && !node.children.is_empty() && self.parts.len() + node.children.len() > MAX_PARTS / 2 {
+                self.parts[at] = FilePart::Wanted { cid: *cid, size, offset, depth, requested: false, postponed: true };
+                continue;
+            }
             at += self.expand(at, cid, node, size, offset, depth)?;
         }
         Ok(())
@@ -281,8 +293,7 @@ impl FileReader {
             // outside the range are not fetched: the work is bounded by the returned bytes.
             let end = start + size;
             if !self.overlap(start, end).is_empty() {
-                let depth = depth + 1;
-                new.push(FilePart::Wanted { cid, size: Some(size), offset: start, depth, requested: false });
+                new.push(FilePart::wanted(cid, Some(size), start, depth + 1));
             }
             start = end;
         }

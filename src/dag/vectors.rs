@@ -375,6 +375,23 @@ fn the_window_bounds_the_needed_blocks() {
 }
 
 #[test]
+fn read_ahead_does_not_make_a_file_of_many_small_leaves_too_wide() {
+    let leaf = Block::new(Codec::Raw, Hash::Sha2_256, &b"x"[..]).unwrap();
+    let inner = file_block(&[(*leaf.cid(), 1); 1024], 1024);
+    let root = file_block(&[(*inner.cid(), 1024); 256], 256 * 1024);
+    let (mut reader, mut read) = (FileReader::new(*root.cid()), 0);
+    while !reader.is_done() {
+        let needs = reader.needs();
+        assert!(!needs.is_empty());
+        for block in [&root, &inner, &leaf].into_iter().filter(|block| needs.contains(block.cid())) {
+            reader.feed(block.cid(), block.data()).unwrap();
+        }
+        read += std::iter::from_fn(|| reader.next_bytes()).map(|bytes| bytes.len()).sum::<usize>();
+    }
+    assert_eq!(read, 256 * 1024);
+}
+
+#[test]
 fn errors_name_the_type_of_other_nodes() {
     let (dir, _) = DirBuilder::new().build(&ImportParams::default()).unwrap();
     let mut reader = FileReader::new(*dir.block.cid());

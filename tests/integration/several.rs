@@ -521,3 +521,40 @@ fn big_blocks_are_stored_and_exchanged_on_request() {
     here.stop();
     there.stop();
 }
+
+#[test]
+fn get_replaces_links_and_puts_archives_into_folders() {
+    let sandbox = Sandbox::new();
+    fs::create_dir(sandbox.path("site")).unwrap();
+    for target in [None, Some("v1"), Some("v2")] {
+        let _ = fs::remove_file(sandbox.path("site/latest"));
+        match target {
+            Some(target) => std::os::unix::fs::symlink(target, sandbox.path("site/latest")).unwrap(),
+            None => fs::write(sandbox.path("site/latest"), "a file").unwrap(),
+        }
+        let cid = sandbox.ok(&["add", "-r", "--quieter", "site"]).trim_end().to_owned();
+        sandbox.ok(&["get", &cid, "-o", "out"]);
+        assert_eq!(fs::read_link(sandbox.path("out/latest")).ok(), target.map(PathBuf::from));
+        for folder in ["out/", "."] {
+            sandbox.ok(&["get", "--archive", &cid, "-o", folder]);
+            assert!(sandbox.path(folder).join(format!("{cid}.tar")).is_file(), "{folder}");
+        }
+    }
+}
+
+#[test]
+fn a_link_to_a_pipe_of_the_shell_is_not_added_in_place_of_its_content() {
+    let sandbox = Sandbox::new();
+    let mut add = binary();
+    add.current_dir(&sandbox.folder).args(["--repo", "repo", "add", "/dev/stdin"]).stdin(Stdio::piped());
+    let said = String::from_utf8(add.output().unwrap().stderr).unwrap();
+    assert!(said.contains("name '-'"), "{said}");
+}
+
+#[test]
+fn dag_put_reads_bytes_with_padding() {
+    let sandbox = Sandbox::new();
+    fs::write(sandbox.path("padded"), r#"{"/":{"bytes":"aGk="}}"#).unwrap();
+    let kubos = "bafyreibfdiacbdyuduorwqv4nmv6khh4lvzus2ypopx7hk3hre7j6poofa";
+    assert_eq!(sandbox.ok(&["dag", "put", "padded"]).trim_end(), kubos);
+}

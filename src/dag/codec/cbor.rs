@@ -117,7 +117,7 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
             Item::List(left) => {
                 reader.deeper(&open)?;
                 if left > 0 {
-                    open.push(Container::List { left, items: Vec::new() });
+                    open.push(Container::List { left, items: Vec::with_capacity(1) });
                     continue;
                 }
                 Ipld::List(Vec::new())
@@ -125,7 +125,7 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
             Item::Map(left) => {
                 reader.deeper(&open)?;
                 if left > 0 {
-                    open.push(Container::Map { left, entries: Vec::new(), key: None });
+                    open.push(Container::Map { left, entries: Vec::with_capacity(1), key: None });
                     continue;
                 }
                 Ipld::Map(Vec::new())

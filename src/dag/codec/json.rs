@@ -6,6 +6,9 @@ use data_encoding::BASE64_NOPAD;
 use super::{DagError, Ipld, MAX_DEPTH, MAX_INT, MIN_INT, distinct};
 use crate::base::cid;
 
+/// Most bytes of output: the indentation of a deep value can be a thousand times its size.
+const MAX_OUTPUT_BYTES: usize = 64 << 20;
+
 /// The codec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flavour {
@@ -44,6 +47,10 @@ impl Writer {
         let err = |reason: &str| Err(DagError::malformed(name, reason));
         if depth > MAX_DEPTH {
             return err("nested too deeply");
+        }
+        if self.out.len() > MAX_OUTPUT_BYTES {
+            let (count, limit) = (self.out.len() as u64, MAX_OUTPUT_BYTES as u64);
+            return Err(DagError::TooLarge { what: "bytes of a value as JSON", count, limit });
         }
         match value {
             Ipld::Null => self.out.extend_from_slice(b"null"),
@@ -169,7 +176,7 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
             b'[' => {
                 reader.deeper(&open)?;
                 if !reader.eat(b']') {
-                    open.push(Container::List(Vec::new()));
+                    open.push(Container::List(Vec::with_capacity(1)));
                     continue;
                 }
                 Ipld::List(Vec::new())
@@ -396,7 +403,8 @@ impl Reader<'_> {
                 },
                 Some((_, Ipld::Map(inner))) => match inner.into_iter().next() {
                     Some((_, Ipld::String(text))) => BASE64_NOPAD
-                        .decode(text.as_bytes())
+                        // The specification has no padding, but Kubo reads it.
+                        .decode(text.trim_end_matches('=').as_bytes())
                         .map(Ipld::Bytes)
                         .map_err(|e| self.err(format!("bytes: {e}"))),
                     _ => Err(self.err("bytes that are not a string")),

@@ -164,7 +164,7 @@ fn invalid_json_is_refused() {
         "{",
         "{\"/\":\"nonsense\"}",
         "{\"/\":{\"bytes\":\"a\"}}",
-        "{\"/\":{\"bytes\":\"YQ==\"}}",
+        "{\"/\":{\"bytes\":\"Y=Q\"}}",
     ] {
         assert!(decode(Codec::DagJson, text.as_bytes()).is_err(), "{text}");
     }
@@ -209,6 +209,9 @@ fn bombs_are_refused() {
         assert_eq!(encode(codec, &value).unwrap(), edge);
     }
     assert!(matches!(decode(Codec::Raw, &vec![0; MAX_INPUT_BYTES + 1]), Err(DagError::TooLarge { .. })));
+    // Each item is indented by its depth.
+    let indented = (0..1000).fold(Ipld::List(vec![Ipld::Null; 100_000]), |inner, _| Ipld::List(vec![inner]));
+    assert!(matches!(encode(Codec::Json, &indented).map(|text| text.len()), Err(DagError::TooLarge { .. })));
 }
 
 fn cid_of(seed: u8, long: bool) -> Box<Cid> {
