@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 use clap::{Args, builder::PossibleValuesParser};
+use futures::future::OptionFuture;
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::{
@@ -170,11 +171,9 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
     };
     let outcome = match started {
         Ok(node) => {
-            while tokio::time::timeout(PURGE_INTERVAL, stop.wait()).await.is_err() {
-                mimalloc::collect(true);
-            }
+            let served = serve(&node, &mut stop).await;
             tracing::info!("stopping");
-            end(node, &folder, STOP_LIMIT).await
+            served.and(end(node, &folder, STOP_LIMIT).await)
         }
         Err(failure) => Err(failure),
     };
@@ -182,6 +181,19 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
         throw_away.clean_up(&folder);
     }
     outcome
+}
+
+/// Waits for a signal. Fails when the network has ended, so that a service manager starts the daemon again.
+async fn serve(node: &Node, stop: &mut Stop) -> Result<(), Failure> {
+    loop {
+        tokio::select! {
+            () = stop.wait() => return Ok(()),
+            Some(()) = OptionFuture::from(node.online().ok().map(|online| online.net.ended())) => {
+                return Err(Failure::new("the network has stopped by an internal error; see the log, and start the daemon again"));
+            }
+            () = tokio::time::sleep(PURGE_INTERVAL) => mimalloc::collect(true),
+        }
+    }
 }
 
 /// Starts the node and its API, and stops the node again when the API or joining fails.

@@ -4,7 +4,7 @@
 //! addresses that are taken and the peers to dial; [`Behaviour`] runs libp2p's behaviour for it.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{HashMap, HashSet, VecDeque},
     convert::Infallible,
     task::{Context, Poll, ready},
 };
@@ -33,6 +33,8 @@ const MAX_ADDRESSES: usize = 8;
 const DIALS_PER_SECOND: usize = 8;
 /// Failed dials, a second or more apart, after which a peer is given up.
 const MAX_FAILURES: usize = 3;
+/// The interval in seconds at which announced peers are taken that were given up or found no room.
+const RETAKE: u64 = 120;
 /// Addresses that libp2p's behaviour may hold. It has no limit of its own, and searches all of them for each answer.
 const MAX_HELD: usize = 4096;
 /// How long mDNS pauses after more addresses than that, in seconds.
@@ -150,6 +152,8 @@ pub(super) struct Behaviour {
     /// libp2p's behaviour; `None` while mDNS is off or pauses.
     inner: Option<mdns::tokio::Behaviour>,
     listening: ListenAddresses,
+    /// What libp2p's behaviour holds: it reports each address once.
+    announced: HashSet<(PeerId, Multiaddr)>,
     candidates: Candidates,
     events: VecDeque<Event>,
     /// Calls of [`Behaviour::tick`].
@@ -161,8 +165,8 @@ pub(super) struct Behaviour {
 impl Behaviour {
     /// Neither asks nor announces until [`Behaviour::enable`], and never on a node that is not `reachable`.
     pub(super) fn new(local: PeerId, reachable: bool) -> Self {
-        let (listening, candidates, events) = Default::default();
-        Behaviour { local, reachable, inner: None, listening, candidates, events, seconds: 0, resume: None }
+        let (listening, announced, candidates, events) = Default::default();
+        Behaviour { local, reachable, inner: None, listening, announced, candidates, events, seconds: 0, resume: None }
     }
 
     pub(super) fn enable(&mut self) {
@@ -178,6 +182,10 @@ impl Behaviour {
         self.seconds += 1;
         if self.resume.take_if(|at| *at <= self.seconds).is_some() {
             self.start();
+        }
+        if self.seconds.is_multiple_of(RETAKE) {
+            let taken = self.announced.iter().filter(|(peer, address)| self.candidates.add(*peer, address));
+            self.events.extend(taken.map(|(peer, address)| Event::Found(*peer, address.clone())));
         }
         // At the first call the listeners may not have told all their addresses yet.
         let reachable = |address| address::ip(address).is_some_and(|ip| ip.is_ipv4() && !ip.is_loopback());
@@ -212,6 +220,7 @@ impl Behaviour {
         tracing::warn!("mDNS pauses for {PAUSE} s: over {MAX_HELD} addresses are announced on this network");
         self.stop();
         self.resume = Some(self.seconds + PAUSE);
+        self.announced.clear();
         for (peer, Candidate { addrs, .. }) in std::mem::take(&mut self.candidates).peers {
             self.events.extend(addrs.into_iter().map(|address| Event::Expired(peer, address)));
         }
@@ -222,6 +231,7 @@ impl Behaviour {
             mdns::Event::Discovered(found) => {
                 for (peer, address) in found {
                     let (address, _) = address::split(&address);
+                    self.announced.insert((peer, address.clone()));
                     if self.candidates.add(peer, &address) {
                         self.events.push_back(Event::Found(peer, address));
                     }
@@ -230,6 +240,7 @@ impl Behaviour {
             mdns::Event::Expired(expired) => {
                 for (peer, address) in expired {
                     let (address, _) = address::split(&address);
+                    self.announced.remove(&(peer, address.clone()));
                     if self.candidates.expire(&peer, &address) {
                         self.events.push_back(Event::Expired(peer, address));
                     }
@@ -388,5 +399,20 @@ mod tests {
         assert_eq!(candidates.peers.len(), 1);
         assert!(candidates.expire(&peer, &quic));
         assert!(candidates.peers.is_empty() && candidates.queue.is_empty());
+    }
+
+    /// libp2p reports a peer once, however often it answers.
+    #[test]
+    fn a_peer_that_was_given_up_is_dialled_again_while_it_is_announced() {
+        let (mut mdns, peer) = (Behaviour::new(PeerId::random(), false), PeerId::random());
+        mdns.on_event(mdns::Event::Discovered(vec![(peer, port(1))]));
+        let is_dialled_again = |mdns: &mut Behaviour| {
+            (0..MAX_FAILURES).for_each(|_| drop(mdns.candidates.failed(&peer)));
+            (0..300).for_each(|_| mdns.tick());
+            mdns.candidates.next_dial().is_some()
+        };
+        assert!(is_dialled_again(&mut mdns));
+        mdns.on_event(mdns::Event::Expired(vec![(peer, port(1))]));
+        assert!(!is_dialled_again(&mut mdns));
     }
 }

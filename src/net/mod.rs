@@ -253,6 +253,11 @@ impl Net {
         Ok(Net { inner: Arc::new(inner) })
     }
 
+    /// Resolves when the swarm's task has ended: with its group, or by a panic.
+    pub(crate) async fn ended(&self) {
+        self.inner.gossip.commands.closed().await;
+    }
+
     /// This node's peer id.
     pub fn local_peer(&self) -> PeerId {
         self.inner.local_peer

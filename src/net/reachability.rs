@@ -329,7 +329,10 @@ impl Driver {
             return;
         }
         if self.is_reachable() && self.met_stranger {
-            for listener in self.relays.keys() {
+            let mut reserved = Vec::new();
+            self.state.findings(|findings| reserved.clone_from(&findings.relays));
+            // libp2p-relay 0.22 panics when a reservation is granted after its listener was removed.
+            for (listener, _) in self.relays.iter().filter(|(_, relay)| reserved.contains(relay)) {
                 swarm.remove_listener(*listener);
             }
             return;

@@ -35,12 +35,13 @@ pub(super) type Gossipsub = gossipsub::Behaviour<
 /// The swarm of this node.
 pub(super) type NetSwarm = Swarm<BoxedHandlers<Behaviour>>;
 
-/// The protocols of the swarm. The block list and the limits come first, so that they can deny a connection before
-/// the other protocols see it.
+/// The protocols of the swarm. Those that deny connections come first, up to `streams`: the others keep state for
+/// every connection that they have seen until it is closed, which a denied one never is.
 #[derive(NetworkBehaviour)]
 pub(super) struct Behaviour {
     pub(super) block_list: allow_block_list::Behaviour<allow_block_list::BlockedPeers>,
     pub(super) limits: connection_limits::Behaviour,
+    pub(super) streams: streams::Behaviour,
     pub(super) identify: identify::Behaviour,
     pub(super) ping: pings::Behaviour,
     pub(super) gossip: Gossipsub,
@@ -52,7 +53,6 @@ pub(super) struct Behaviour {
     pub(super) relay_client: Toggle<relay::client::Behaviour>,
     pub(super) relay_server: Toggle<relay::Behaviour>,
     pub(super) hole_punching: Toggle<dcutr::Behaviour>,
-    pub(super) streams: streams::Behaviour,
 }
 
 fn setup(error: impl std::fmt::Display) -> NetError {

@@ -40,15 +40,18 @@ pub(super) async fn announce<F: Future<Output = bool>>(
     let reading = soft.clone();
     let saved = spawn_blocking(move || cbor::from_slice::<Round>(&reading.get(TABLE, KEY).ok()??, 128).ok());
     let mut round = saved.await.ok().flatten().unwrap_or_default();
+    // Whether the round has reached the last block. More may have been stored since.
+    let mut ended = false;
     loop {
+        // Records name the addresses. Only a round that has ended is followed by another, so that each ends.
+        let moved = addresses.has_changed().unwrap_or_default();
+        if ended && (moved || time::unix_ms().abs_diff(round.began_ms) >= REANNOUNCE.as_millis() as u64) {
+            (round, ended) = (Round::default(), false);
+        }
         let (from, end) = (Cursor { segment: round.segment, offset: round.offset }, blocks.end());
         if from >= end {
             tokio::time::sleep(LOOK).await;
-            // Records name the addresses. Only a round that has ended is followed by another, so that each ends.
-            let moved = addresses.has_changed().unwrap_or_default();
-            if moved || time::unix_ms().abs_diff(round.began_ms) >= REANNOUNCE.as_millis() as u64 {
-                round = Round::default();
-            }
+            ended = true;
             continue;
         }
         if round == Round::default() {
@@ -68,6 +71,7 @@ pub(super) async fn announce<F: Future<Output = bool>>(
             tokio::time::sleep(RETRY).await;
             continue;
         };
+        ended |= Cursor { segment, offset } >= end;
         let began_ms = if round == Round::default() { time::unix_ms() } else { round.began_ms };
         round = Round { began_ms, segment, offset };
         let (soft, mut batch) = (soft.clone(), Batch::new());
@@ -124,6 +128,32 @@ mod tests {
         assert_eq!(announced.recv().await.unwrap(), std::slice::from_ref(&third));
         moves.send_replace(1);
         assert_eq!(announced.recv().await.unwrap(), [first, second, third]);
+        tasks.stop();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_round_ends_although_blocks_keep_arriving() {
+        let folder = tempfile::tempdir().unwrap();
+        Repo::init(folder.path()).unwrap();
+        let repo = Repo::open(folder.path(), StoreOptions::default()).unwrap();
+        let (moves, (sender, mut announced), tasks) = (watch::Sender::new(0), mpsc::channel(1), Tasks::new());
+        let publish = move |keys| {
+            let (sender, (done, wait)) = (sender.clone(), tokio::sync::oneshot::channel::<()>());
+            async move { sender.send((keys, done)).await.is_ok() && wait.await.is_err() }
+        };
+        tasks.spawn("announce", announce(repo.blocks().clone(), repo.soft().clone(), moves.subscribe(), publish));
+        // Each block is stored while the one before is announced.
+        let (mut sizes, mut pending) = (Vec::new(), None);
+        for number in 0..3 {
+            let block = Block::new(Codec::Raw, Hash::Sha2_256, vec![number]).unwrap();
+            repo.blocks().put(vec![NewBlock { block, links: Vec::new() }]).await.unwrap();
+            moves.send_if_modified(|_| number == 2);
+            drop(pending.take());
+            let (keys, done): (Vec<_>, _) = announced.recv().await.unwrap();
+            sizes.push(keys.len());
+            pending = Some(done);
+        }
+        assert_eq!(sizes, [1, 1, 3]);
         tasks.stop();
     }
 }

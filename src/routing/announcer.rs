@@ -176,7 +176,8 @@ pub(super) async fn announcer(
     let clock = progress.clock.clone();
     let mut round = clock.sleep(REANNOUNCE).boxed();
     let mut met = false;
-    let mut moved = false;
+    // Runs from the last change of the addresses.
+    let mut moved = None;
     // A sweep is due, or the queue was full: one begins when the last has ended.
     let mut owed = false;
     // No new CID for `QUIET`.
@@ -272,8 +273,8 @@ pub(super) async fn announcer(
                 Err(broadcast::error::RecvError::Closed) => return,
             },
             // The records of all roots name the former addresses.
-            Ok(()) = progress.addresses.changed() => moved = true,
-            () = tokio::time::sleep(MOVE_SETTLE), if moved => (moved, owed) = (false, true),
+            Ok(()) = progress.addresses.changed() => moved = Some(tokio::time::sleep(MOVE_SETTLE).boxed()),
+            Some(()) = OptionFuture::from(moved.as_mut()) => (moved, owed) = (None, true),
             () = tokio::time::sleep(SETTLE), if met => {
                 met = false;
                 queue.hurry();
@@ -516,13 +517,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_sweep_begins_soon_after_a_long_suspend() {
+    async fn a_sweep_begins_soon_after_a_long_suspend_or_a_move() {
         let root = *Block::new(Codec::Raw, Hash::Sha2_256, vec![1]).unwrap().cid();
         let list: RootPages =
             Arc::new(move |after, _| std::future::ready(Vec::from_iter(after.xor(Some(root)))).boxed());
-        let ((sizes, mut published), progress) = (mpsc::channel(64), progress());
+        let ((sizes, mut published), (moves, addresses)) = (mpsc::channel(64), watch::channel(0));
+        let progress = Progress { addresses, ..progress() };
         let (_announce, intake) = mpsc::channel(64);
-        let (_events, events) = broadcast::channel(1);
+        let (peers, events) = broadcast::channel(1);
         let ((lists, roots), clock, tasks) = (watch::channel(None), progress.clock.clone(), Tasks::new());
         tasks.spawn("announce", announcer(CountingPublisher(sizes), events, intake, roots, progress));
         lists.send(Some(list)).unwrap();
@@ -530,6 +532,14 @@ mod tests {
         assert!(tokio::time::timeout(REANNOUNCE / 4, published.recv()).await.is_err());
         clock.set_wrong(4 * REANNOUNCE.as_millis() as i64);
         assert_eq!(tokio::time::timeout(Duration::from_secs(90), published.recv()).await, Ok(Some(1)));
+        // Peers come and go meanwhile.
+        tasks.spawn("peers", async move {
+            while peers.send(PeerEvent::Disconnected(crate::base::PeerId::random())).is_ok() {
+                tokio::time::sleep(MOVE_SETTLE / 2).await;
+            }
+        });
+        moves.send_replace(1);
+        assert_eq!(tokio::time::timeout(10 * MOVE_SETTLE, published.recv()).await, Ok(Some(1)));
         tasks.stop();
     }
 }

@@ -100,8 +100,9 @@ pub(super) struct PeerState {
     outbox_order: VecDeque<Cid>,
     pub(super) resend: bool,
     pub(super) woken: bool,
-    /// Fingerprints of requested CIDs, with the number of requests.
-    remembered: HashMap<u64, u8>,
+    /// Fingerprints of requested CIDs, with the count of their requests and the value of `seq` at the last.
+    remembered: HashMap<u64, (u8, u32)>,
+    seq: u32,
     remembered_order: VecDeque<u64>,
     hasher: RandomState,
 }
@@ -143,6 +144,7 @@ impl PeerState {
             resend: true,
             woken: false,
             remembered: HashMap::new(),
+            seq: 0,
             remembered_order: VecDeque::new(),
             hasher: RandomState::new(),
         }
@@ -381,29 +383,27 @@ impl PeerState {
 
     fn remember(&mut self, cid: &Cid) {
         let print = self.fingerprint(cid);
-        let count = self.remembered.entry(print).or_insert(0);
-        *count = count.saturating_add(1);
+        self.seq = self.seq.wrapping_add(1);
+        let (count, last) = self.remembered.entry(print).or_default();
+        (*count, *last) = (count.saturating_add(1), self.seq);
         self.remembered_order.push_back(print);
         if self.remembered_order.len() > MAX_REMEMBERED
             && let Some(old) = self.remembered_order.pop_front()
+            && self.remembered.get(&old).is_some_and(|(_, last)| self.seq.wrapping_sub(*last) == MAX_REMEMBERED as u32)
         {
-            self.take_print(old);
+            self.remembered.remove(&old);
         }
-    }
-
-    fn take_print(&mut self, print: u64) -> bool {
-        let Some(count) = self.remembered.get_mut(&print) else { return false };
-        *count -= 1;
-        if *count == 0 {
-            self.remembered.remove(&print);
-        }
-        true
     }
 
     /// Whether this block was requested; each request covers one copy.
     pub(super) fn was_asked(&mut self, cid: &Cid) -> bool {
         let print = self.fingerprint(cid);
-        self.take_print(print)
+        let Some((count, _)) = self.remembered.get_mut(&print) else { return false };
+        *count -= 1;
+        if *count == 0 {
+            self.remembered.remove(&print);
+        }
+        true
     }
 
     /// Whether any requested block has not been received.
@@ -553,6 +553,10 @@ mod tests {
         p.queue_entry(entry(1, WantKind::Block));
         assert!(p.was_asked(&cid(1)) && p.was_asked(&cid(1)));
         assert!(!p.was_asked(&cid(1)) && !p.was_asked(&cid(2)));
+        // The answered requests are forgotten, but not a later one.
+        let others = std::iter::repeat_n(2, MAX_REMEMBERED - 3);
+        others.chain([1, 2, 2]).for_each(|number| p.remember(&cid(number)));
+        assert!(p.was_asked(&cid(1)));
     }
 
     #[test]

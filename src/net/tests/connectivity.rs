@@ -119,6 +119,23 @@ async fn one_address_takes_neither_all_handshakes_nor_all_connections() {
     }
 }
 
+/// The other protocols would keep its state for ever, because they see no end of it.
+#[tokio::test]
+async fn a_connection_from_a_crowded_address_is_denied_before_gossipsub_sees_it() {
+    use libp2p::swarm::{ConnectionId, NetworkBehaviour};
+    let (options, tasks, limit) = (NetOptions::new(Keypair::generate_ed25519()), Tasks::new(), Duration::from_secs(1));
+    let connectivity = Connectivity { connections_per_address: Some(0), ..Connectivity::default() };
+    let book = Arc::new(AddressBook::new(PeerId::random(), 1, 1, connectivity.profile));
+    let (commands, state) = (mpsc::channel(1).0, Arc::new(SwarmState::new()));
+    let dialer = Dialer { commands, book: book.clone(), state, limit, has_swarm_key: false };
+    let (streams, mut registry) = (Streams::new(1, limit, &connectivity, dialer).1, Registry::default());
+    let mut swarm =
+        swarm::build(&options, &connectivity, book, Tunnels::default(), streams, &mut registry, &tasks).unwrap();
+    let (id, from) = (ConnectionId::new_unchecked(1), "/ip4/192.168.1.9/tcp/1".parse().unwrap());
+    assert!(swarm.behaviour_mut().handle_established_inbound_connection(id, PeerId::random(), &from, &from).is_err());
+    assert_eq!(swarm.behaviour().gossip.all_peers().count(), 0);
+}
+
 #[tokio::test]
 async fn bulk_streams_keep_to_their_rate() {
     let rates = RateLimits { upload: 400_000, ..RateLimits::default() };
