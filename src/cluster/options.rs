@@ -82,7 +82,14 @@ pub trait DataPlane: Send + Sync + 'static {
     fn refused(&self, task: TaskId, fence: Fence) -> BoxFuture<'static, ()>;
 
     /// As [`DataPlane::start`]; the next attempt may start when `slot` is dropped, for example before a sync.
-    fn start_in(&self, assignment: Assignment, slot: OwnedSemaphorePermit) -> BoxFuture<'static, TaskOutcome> {
+    /// `is_retry` says that the task has had an attempt before.
+    fn start_in(
+        &self,
+        assignment: Assignment,
+        slot: OwnedSemaphorePermit,
+        is_retry: bool,
+    ) -> BoxFuture<'static, TaskOutcome> {
+        let _ = is_retry;
         let attempt = self.start(assignment);
         Box::pin(async move {
             let _slot = slot;

@@ -54,6 +54,10 @@ impl InputTask {
                 Ok(TaskResult::default())
             }
             InputTask::Verify => {
+                // Only the job's node has the folder around the entries.
+                if context.in_job {
+                    content.directory_links(input).await?;
+                }
                 let checked = content.check_dags(vec![input]).try_next().await?;
                 let bad = checked.into_iter().flat_map(|checked| checked.bad);
                 let bad: Vec<_> = bad.map(|(cid, reason)| json!({"cid": cid.to_string(), "reason": reason})).collect();

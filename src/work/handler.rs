@@ -44,6 +44,8 @@ pub struct TaskContext {
     pub params: BTreeMap<String, String>,
     /// Cancelled when the attempt must stop. The future is dropped soon after, so only other threads need to check it.
     pub cancel: CancellationToken,
+    /// Whether the input is a folder that a job has made for this task.
+    pub(super) in_job: bool,
     /// The owner of holds on outputs; without one the runner holds the result.
     pub(super) owner: Option<String>,
     pub(super) printed: Printer,

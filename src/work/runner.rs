@@ -137,12 +137,17 @@ impl TaskRunner {
     }
 
     /// Runs an attempt for the cluster.
-    fn outcome(&self, assignment: Assignment, slot: Option<OwnedSemaphorePermit>) -> BoxFuture<'static, TaskOutcome> {
+    fn outcome(
+        &self,
+        assignment: Assignment,
+        slot: Option<OwnedSemaphorePermit>,
+        is_retry: bool,
+    ) -> BoxFuture<'static, TaskOutcome> {
         let runner = self.clone();
         Box::pin(async move {
             let (owner, kind) = (attempt_owner(&assignment.task, &assignment.fence), assignment.spec.kind.clone());
             let ended = runner.attempt(assignment, &owner, slot).await;
-            runner.note_end(&kind, &ended);
+            runner.note_end(&kind, &ended, is_retry);
             match ended {
                 Ok(TaskResult { cid, bytes }) => Outcome::Success { result: cid, bytes },
                 Err(error) => {
@@ -161,7 +166,7 @@ impl TaskRunner {
         slot: Option<OwnedSemaphorePermit>,
     ) -> Result<TaskResult, WorkError> {
         let Assignment { task, fence, mut spec, cancel } = assignment;
-        let announce = spec.params.remove(IN_JOB).is_none();
+        let in_job = spec.params.remove(IN_JOB).is_some();
         // The result must not depend on the scheduling.
         spec.params.retain(|name, _| name != NEAR && name != BULK);
         let handler = self.registry.get(&spec.kind)?;
@@ -183,6 +188,7 @@ impl TaskRunner {
             input: spec.input,
             params: spec.params,
             cancel: cancel.clone(),
+            in_job,
             owner: Some(owner.to_owned()),
             printed: process::Printer::default(),
             adding: Arc::downgrade(&adding),
@@ -205,7 +211,7 @@ impl TaskRunner {
             }
             self.content.protect(*cid).await?;
             // Now, so that the record is there when the author gets the outcome.
-            if announce {
+            if !in_job {
                 self.content.announce(cid).await;
             }
         }
@@ -217,9 +223,11 @@ impl TaskRunner {
     }
 
     /// Suspends a kind whose attempts keep failing for reasons of this worker.
-    fn note_end(&self, kind: &str, ended: &Result<TaskResult, WorkError>) {
+    fn note_end(&self, kind: &str, ended: &Result<TaskResult, WorkError>, is_retry: bool) {
         let failed = match ended {
             Ok(_) | Err(WorkError::Failed { retryable: false, .. }) => false,
+            // The task may fail everywhere.
+            Err(WorkError::Failed { .. }) if is_retry && !self.suspensions().was_suspended(kind) => return,
             Err(WorkError::Failed { .. }) => true,
             // The input is missing or wrong, or the attempt was stopped.
             Err(_) => return,
@@ -289,11 +297,16 @@ impl DataPlane for TaskRunner {
     }
 
     fn start(&self, assignment: Assignment) -> BoxFuture<'static, TaskOutcome> {
-        self.outcome(assignment, None)
+        self.outcome(assignment, None, false)
     }
 
-    fn start_in(&self, assignment: Assignment, slot: OwnedSemaphorePermit) -> BoxFuture<'static, TaskOutcome> {
-        self.outcome(assignment, Some(slot))
+    fn start_in(
+        &self,
+        assignment: Assignment,
+        slot: OwnedSemaphorePermit,
+        is_retry: bool,
+    ) -> BoxFuture<'static, TaskOutcome> {
+        self.outcome(assignment, Some(slot), is_retry)
     }
 
     fn prefetch(&self, spec: &TaskSpec) -> BoxFuture<'static, ()> {

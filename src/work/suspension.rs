@@ -40,6 +40,11 @@ impl Suspensions {
         Some(pause)
     }
 
+    /// Whether a kind has been suspended since it last worked.
+    pub fn was_suspended(&self, kind: &str) -> bool {
+        self.kinds.get(kind).is_some_and(|record| record.failures >= FAILURES)
+    }
+
     /// Whether a kind is suspended.
     pub fn is_suspended(&self, kind: &str, now_ms: u64) -> bool {
         self.kinds.get(kind).is_some_and(|record| now_ms < record.until_ms)
@@ -67,7 +72,9 @@ mod tests {
             assert_eq!(kinds.ended("a", true, now), Some(minutes * 60_000));
             now += minutes * 60_000;
         }
+        assert!(kinds.was_suspended("a"));
         assert_eq!(kinds.ended("a", false, now), None);
+        assert!(!kinds.was_suspended("a"));
         assert_eq!(kinds.ended("a", true, now), None);
     }
 }

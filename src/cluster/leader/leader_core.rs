@@ -15,11 +15,14 @@ use crate::{
     cluster::{
         SUSPENDED,
         ctx::Ctx,
-        model::{Fence, MasterInfo, MemberState, ReceiptBody, SignedSpec, TaskId, TaskSpec, TaskState, spec::IN_JOB},
+        model::{
+            Fence, MasterInfo, MemberState, ReceiptBody, SignedSpec, TaskId, TaskSpec, TaskState,
+            spec::{IN_JOB, RETRY},
+        },
         plan::{
             alerts::{Alerts, UnreachedMasters},
             health::{FailureDetector, HealthChange},
-            lease::Leases,
+            lease::{self, Leases},
             prefetch::{PREFETCHES, Prefetch, RETURNED},
             reliability::Reliability,
             voters::CaughtUp,
@@ -152,6 +155,8 @@ pub(super) struct Leader {
     pub confirming: bool,
     pub ready: bool,
     pub logging_health: bool,
+    /// Whether the log has this master as lost: it was elected right after its return.
+    pub logged_self_lost: bool,
     pub expiring: bool,
     pub forgetting: bool,
     pub changing_membership: bool,
@@ -193,6 +198,7 @@ impl Leader {
             confirming: false,
             ready: false,
             logging_health: false,
+            logged_self_lost: false,
             expiring: false,
             forgetting: false,
             changing_membership: false,
@@ -260,7 +266,7 @@ impl Leader {
         self.submitted_via.retain(|task, _| state.task(task).is_ok_and(|r| r.is_none_or(|r| !r.state.is_final())));
         self.deadlines.clear();
         // Attempts whose end was missed must not count as load for ever.
-        self.leases = Leases::default();
+        self.leases = Leases::extended(lease::extension_ms(self.raft.timing().election_max_ms));
         self.pending.settle(|task| state.task(task).is_ok_and(|r| r.is_none_or(|r| r.state == TaskState::Pending)));
         self.pending.cursor = None;
         state.members()?.into_iter().for_each(|m| self.watch(m.node, m.state));
@@ -286,7 +292,9 @@ impl Leader {
         } else {
             self.draining.remove(&node);
         }
-        if Some(node) != self.ctx.node {
+        if Some(node) == self.ctx.node {
+            self.logged_self_lost = state == MemberState::Lost;
+        } else {
             self.health.watch(node, state == MemberState::Lost, boot_ms());
         }
     }
@@ -424,7 +432,9 @@ impl Leader {
         let NewSession { id, node, peer, role, kinds, capacity, running, down } = new;
         tracing::info!(%node, %peer, %role, capacity, "a member opened a session");
         self.prefetch.forget(node);
-        self.stopped.remove(&node);
+        if !self.stopped.remove(&node) {
+            self.leases.expire_lost(node, &running);
+        }
         self.kinds.insert(node, kinds.clone());
         let takeovers = Takeovers::after(self.sessions.get(&node).map(|old| old.takeovers), boot_ms());
         self.sessions
@@ -481,7 +491,11 @@ impl Leader {
         match self.raft.state().task(&task) {
             // This master assigned the task to itself only to fail it, see `refuse`.
             Ok(Some(record)) if Some(node) == self.ctx.node && !self.ctx.data.kinds().contains(&record.spec.kind) => {}
-            Ok(Some(record)) if record.fence == Some(fence) && record.state == TaskState::Assigned => {
+            Ok(Some(mut record)) if record.fence == Some(fence) && record.state == TaskState::Assigned => {
+                // Workers of the first release, which do not prefetch, would pass it to the handler.
+                if record.attempts > 1 && self.sessions.get(&node).is_some_and(|session| session.runs(PREFETCHES)) {
+                    record.spec.params.insert(RETRY.into(), String::new());
+                }
                 self.send(node, ToWorker::Assign { task, fence, spec: Box::new(record.spec) });
             }
             Ok(_) => {}

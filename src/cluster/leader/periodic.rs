@@ -136,6 +136,7 @@ impl Leader {
             return;
         }
         let mut changes = self.health.changes(now);
+        changes.extend(self.ctx.node.filter(|_| self.logged_self_lost).map(HealthChange::Back));
         if changes.is_empty() {
             return;
         }
@@ -271,6 +272,21 @@ mod tests {
         let lost = members.iter().filter(|m| m.state == MemberState::Lost).count();
         assert_eq!((lost, members.len()), (MAX_ENTRY_REQUESTS + 1, MAX_ENTRY_REQUESTS + 2));
         drop(leader);
+        master.stop().await;
+    }
+
+    /// The proposal of an earlier leader may commit late, and so may one of this leader that has timed out.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_running_member_does_not_stay_lost_in_the_log() {
+        let master = Node::start().await;
+        master.cluster.init().await.unwrap();
+        let (worker, raft) = (Node::joined(&master, Role::Worker).await, master.cluster.raft().unwrap());
+        for node in [&worker, &master].map(|member| member.cluster.ctx().unwrap().node.unwrap()) {
+            raft.propose(vec![Request::once(Command::Lost { node })]).await.unwrap();
+            let state = || raft.state().member(node).unwrap().unwrap().state;
+            poll("it is back", async || (state() == MemberState::Alive).then_some(())).await;
+        }
+        worker.stop().await;
         master.stop().await;
     }
 }

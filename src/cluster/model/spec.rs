@@ -36,6 +36,8 @@ pub const BULK: &str = "ipfs-kit.bulk";
 /// The parameter of a job's task. Its author asks a master for the outcome and the worker for the result, so neither is
 /// published. Its value is empty.
 pub(crate) const IN_JOB: &str = "ipfs-kit.job";
+/// The parameter that the leader adds to an assignment that is not the task's first. Its value is empty.
+pub(in crate::cluster) const RETRY: &str = "ipfs-kit.retry";
 
 /// A task to run. Its hash is the task's id, so a spec that arrives twice is one task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +89,12 @@ impl TaskSpec {
 
     /// Checks the limits that need no key and no clock.
     pub fn check_shape(&self) -> Result<(), SpecError> {
+        self.check_sizes()?;
+        Needs::of(&self.params).map(drop).map_err(|why| SpecError::Malformed { why: format!("its needs: {why}") })
+    }
+
+    /// The checks of the state machine. Masters of all versions must agree on them, so they never change.
+    pub(in crate::cluster) fn check_sizes(&self) -> Result<(), SpecError> {
         let malformed = |why: String| Err(SpecError::Malformed { why });
         let kind_char = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.');
         if self.kind.is_empty() || self.kind.len() > MAX_KIND_BYTES || !self.kind.bytes().all(kind_char) {
@@ -101,7 +109,6 @@ impl TaskSpec {
         if bytes > MAX_PARAM_BYTES {
             return malformed(format!("{bytes} bytes of parameters, at most {MAX_PARAM_BYTES} are allowed"));
         }
-        Needs::of(&self.params).map_err(|why| SpecError::Malformed { why: format!("its needs: {why}") })?;
         Ok(())
     }
 

@@ -45,11 +45,16 @@ pub struct FailureDetector {
 }
 
 impl FailureDetector {
-    /// Starts watching a member, as if it was heard now unless the log has it as lost. No effect on a watched member.
+    /// Starts watching a member, as if it was heard now unless the log has it as lost. Of a watched member it notes what
+    /// the log says, where a proposal that has timed out may have arrived after all.
     pub fn watch(&mut self, node: NodeId, logged_lost: bool, now_ms: u64) {
         // A member that is lost in the log must be heard before it is alive again.
         let last_ms = if logged_lost { now_ms.saturating_sub(LOST_MS) } else { now_ms };
-        self.seen.entry(node).or_insert(LastHeard { last_ms, logged_lost });
+        let seen = self.seen.entry(node).or_insert(LastHeard { last_ms, logged_lost });
+        if logged_lost && !seen.logged_lost {
+            seen.last_ms = last_ms;
+        }
+        seen.logged_lost = logged_lost;
     }
 
     /// Stops watching a member.

@@ -2,7 +2,7 @@
 //!
 //! A worker owns an attempt until its lease expires. Leases make stale attempts rare; fences make them harmless. The
 //! worker counts from when it *sent* the acknowledged heartbeat, the leader from when it received it, and the worker
-//! stops at three quarters of the lease: always before the leader assigns the task again.
+//! stops 2.5 seconds before the lease ends: always before the leader assigns the task again.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,6 +14,14 @@ use crate::cluster::model::{Fence, TaskId};
 pub const LEASE_MS: u64 = 10_000;
 /// After this long without an acknowledged heartbeat the worker stops its attempts itself.
 pub const SELF_STOP_MS: u64 = 7_500;
+/// The most by which both are longer, see [`extension_ms`].
+const MAX_EXTENSION_MS: u64 = 10_000;
+
+/// By how much leases are longer with this election timeout. Attempts have to outlast an election, which begins up to two
+/// timeouts after the leader has vanished, and may be repeated.
+pub(crate) fn extension_ms(election_max_ms: u64) -> u64 {
+    election_max_ms.saturating_sub(1_000).saturating_mul(4).min(MAX_EXTENSION_MS)
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Lease {
@@ -21,6 +29,8 @@ struct Lease {
     node: NodeId,
     ends_ms: u64,
     sent_ms: u64,
+    /// Whether the worker has listed the attempt as running.
+    started: bool,
 }
 
 /// The leases that the leader granted, and each node's load.
@@ -28,6 +38,7 @@ struct Lease {
 pub struct Leases {
     leases: BTreeMap<TaskId, Lease>,
     loads: BTreeMap<NodeId, u32>,
+    extension_ms: u64,
 }
 
 /// The differences between a worker's running attempts and its leases.
@@ -40,10 +51,16 @@ pub struct Reconciled {
 }
 
 impl Leases {
+    /// No leases yet; each will be longer by `extension_ms`.
+    pub(crate) fn extended(extension_ms: u64) -> Self {
+        Leases { extension_ms, ..Leases::default() }
+    }
+
     /// Grants a lease for a new attempt, or for one that a new leader found in the log. A later fence replaces an
     /// earlier.
     pub fn grant(&mut self, task: TaskId, fence: Fence, node: NodeId, now_ms: u64) {
-        let lease = Lease { fence, node, ends_ms: now_ms.saturating_add(LEASE_MS), sent_ms: now_ms };
+        let ends_ms = now_ms.saturating_add(LEASE_MS + self.extension_ms);
+        let lease = Lease { fence, node, ends_ms, sent_ms: now_ms, started: false };
         if self.leases.get(&task).is_some_and(|known| known.fence > fence) {
             return;
         }
@@ -66,8 +83,9 @@ impl Leases {
         for &(task, fence) in running {
             match self.leases.get_mut(&task) {
                 Some(lease) if lease.fence == fence && lease.node == node => {
+                    lease.started = true;
                     if renew {
-                        lease.ends_ms = now_ms.saturating_add(LEASE_MS);
+                        lease.ends_ms = now_ms.saturating_add(LEASE_MS + self.extension_ms);
                     }
                 }
                 _ => out.cancel.push((task, fence)),
@@ -75,12 +93,22 @@ impl Leases {
         }
         for (task, lease) in &mut self.leases {
             let runs = running.iter().any(|(t, f)| t == task && *f == lease.fence);
-            if lease.node == node && !runs && now_ms.saturating_sub(lease.sent_ms) >= grace_ms {
+            if lease.node == node && !runs && lease.ends_ms > 0 && now_ms.saturating_sub(lease.sent_ms) >= grace_ms {
                 lease.sent_ms = now_ms;
                 out.tell.push((*task, lease.fence));
             }
         }
         out
+    }
+
+    /// Lets the leases of attempts expire that `node` has started and no longer runs: it has crashed. Assigned again with
+    /// the same fence they would not be counted, and a task that kills its worker would never end.
+    pub(crate) fn expire_lost(&mut self, node: NodeId, running: &[(TaskId, Fence)]) {
+        for (task, lease) in &mut self.leases {
+            if lease.node == node && lease.started && !running.contains(&(*task, lease.fence)) {
+                lease.ends_ms = 0;
+            }
+        }
     }
 
     /// The attempt ended.
@@ -131,6 +159,7 @@ impl Leases {
 pub struct LeaseGuard {
     sent: VecDeque<(u64, u64)>,
     renewed_ms: u64,
+    extension_ms: u64,
 }
 
 /// Most unacknowledged heartbeats remembered; older ones could not renew a lease any more.
@@ -139,11 +168,17 @@ const MAX_SENT: usize = 32;
 impl LeaseGuard {
     /// A guard whose leases were renewed at `now_ms`.
     pub fn new(now_ms: u64) -> Self {
-        LeaseGuard { sent: VecDeque::new(), renewed_ms: now_ms }
+        LeaseGuard { sent: VecDeque::new(), renewed_ms: now_ms, extension_ms: 0 }
     }
 
-    /// Heartbeat `seq` is sent at `now_ms`.
+    /// Sets by how much the leader's leases are longer.
+    pub(crate) fn extend(&mut self, extension_ms: u64) {
+        self.extension_ms = extension_ms.min(MAX_EXTENSION_MS);
+    }
+
+    /// Heartbeat `seq` is sent at `now_ms`. The numbers begin again in each session.
     pub fn sent(&mut self, seq: u64, now_ms: u64) {
+        self.sent.retain(|(before, _)| *before < seq);
         if self.sent.len() == MAX_SENT {
             self.sent.pop_front();
         }
@@ -170,7 +205,7 @@ impl LeaseGuard {
 
     /// Whether all attempts must stop now.
     pub fn must_stop(&self, now_ms: u64) -> bool {
-        now_ms.saturating_sub(self.renewed_ms) >= SELF_STOP_MS
+        now_ms.saturating_sub(self.renewed_ms) >= SELF_STOP_MS + self.extension_ms
     }
 }
 
@@ -253,5 +288,15 @@ mod tests {
         assert!(!guard.must_stop(27_499));
         // The worker stops before the lease expires at the leader, whatever the network delay.
         const { assert!(SELF_STOP_MS + 2_000 < LEASE_MS) };
+    }
+
+    #[test]
+    fn a_new_session_renews_leases_although_its_numbers_begin_again() {
+        let mut guard = LeaseGuard::new(0);
+        guard.sent(100, 1_000);
+        guard.sent(1, 2_000);
+        guard.acknowledged(1);
+        assert!(!guard.must_stop(9_499));
+        assert!(guard.must_stop(9_500));
     }
 }

@@ -17,7 +17,7 @@ use crate::{
             MasterInfo,
             needs::{FEATURE, Feature},
         },
-        plan::{prefetch::PREFETCHES, resources::Resources},
+        plan::{lease, prefetch::PREFETCHES, resources::Resources},
         resources,
         rpc::RpcRequest,
     },
@@ -29,7 +29,7 @@ use super::{
     outbox::{Outbox, PendingOutcome},
     runner::{Runner, STALL_LIMIT, boot_ms},
     server,
-    wire::{BEAT_MS, MAX_FRAME_BYTES, PROTOCOL, ToLeader, ToWorker},
+    wire::{BEAT_MS, HelloResponse, MAX_FRAME_BYTES, PROTOCOL, ToLeader, ToWorker},
 };
 
 /// Time limit for opening a session.
@@ -62,6 +62,8 @@ pub(in crate::cluster) async fn run_on(ctx: Arc<Ctx>, kv: Arc<dyn Kv>, stall_lim
     let outbox = open_outbox(&ctx, kv).await;
     let (mut runner, mut ends) = Runner::new(ctx.data.clone(), outbox, ctx.tasks.clone(), ctx.metrics.clone());
     runner.set_limits(capacity(&ctx), stall_limit);
+    let clock = ctx.clone();
+    runner.set_clock(move || clock.log_ms());
     let overdue = ctx.stopping.cancelled().then(|()| tokio::time::sleep(STOP_GRACE));
     tokio::select! {
         () = keep_session(&ctx, &mut runner, &mut ends) => {}
@@ -88,24 +90,34 @@ async fn tell_stopping(ctx: &Arc<Ctx>) {
 /// Opens one session after another. Returns when the node is about to stop.
 async fn keep_session(ctx: &Arc<Ctx>, runner: &mut Runner, ends: &mut mpsc::Receiver<PendingOutcome>) {
     let (mut failures, mut hint, mut elections) = (0u32, None, ctx.elections());
+    // The masters whose last session had no acknowledgement, the latest last. A deposed leader that is cut off from the
+    // majority still opens sessions, and followers on its side still name it.
+    let mut silent = Vec::new();
     while !ctx.stopping.is_cancelled() {
         if runner.disk_hangs() {
             ctx.stopping.run_until_cancelled(pause(runner, ends, CHECK)).await;
             continue;
         }
-        let (mut progress, mut refused) = (false, false);
-        for peer in leaders(ctx, hint.take()) {
+        let (mut progress, mut refused, mut tried) = (false, false, silent.clone());
+        for peer in leaders(ctx, hint.take(), &silent) {
+            tried.push(peer);
             match attempt(ctx, peer, &mut elections, runner, ends).await {
-                Ok(SessionEnd::Lost) if ctx.stopping.is_cancelled() => return,
+                Ok(SessionEnd::Lost | SessionEnd::Silent) if ctx.stopping.is_cancelled() => return,
                 Ok(SessionEnd::Redirect(leader)) => {
                     tracing::trace!(%peer, ?leader, "redirected");
-                    if leader.is_some_and(|l| l != peer) {
+                    if leader.is_some_and(|leader| !tried.contains(&leader)) {
                         hint = leader;
                         break;
                     }
                 }
                 Ok(SessionEnd::Lost) => {
+                    silent.clear();
                     progress = true;
+                    break;
+                }
+                Ok(SessionEnd::Silent) => {
+                    silent.retain(|other| *other != peer);
+                    silent.push(peer);
                     break;
                 }
                 Err(e) => {
@@ -138,8 +150,14 @@ async fn open_outbox(ctx: &Ctx, kv: Arc<dyn Kv>) -> Outbox {
 }
 
 /// The masters to open a session with. A master knows the leader from its own Raft status; it may be itself.
-fn leaders(ctx: &Ctx, hint: Option<PeerId>) -> Vec<PeerId> {
-    let Some(side) = &ctx.master else { return ctx.candidates(hint) };
+fn leaders(ctx: &Ctx, hint: Option<PeerId>, silent: &[PeerId]) -> Vec<PeerId> {
+    let Some(side) = &ctx.master else {
+        let mut masters = ctx.candidates(hint);
+        masters.sort_by_key(|peer| {
+            (hint != Some(*peer), !ctx.net.peers().is_connected(peer), silent.iter().position(|other| other == peer))
+        });
+        return masters;
+    };
     let status = side.raft.watch();
     let status = status.borrow();
     // A master whose Raft has stopped runs no tasks.
@@ -149,6 +167,8 @@ fn leaders(ctx: &Ctx, hint: Option<PeerId>) -> Vec<PeerId> {
 
 enum SessionEnd {
     Redirect(Option<PeerId>),
+    /// The master opened the session, but acknowledged no heartbeat in time.
+    Silent,
     Lost,
 }
 
@@ -195,12 +215,12 @@ async fn open(
     elections: &mut Elections,
     runner: &mut Runner,
     ends: &mut mpsc::Receiver<PendingOutcome>,
-) -> Result<Option<(crate::net::Stream, ToWorker)>, ClusterError> {
+) -> Result<Option<(crate::net::Stream, HelloResponse)>, ClusterError> {
     let hello = hello(ctx, kinds, runner);
     let opening = async {
         let (_, mut stream) = ctx.net.streams().open(peer, &[PROTOCOL], Class::Control).await?;
         frame::write(&mut stream, &hello).await?;
-        let first: Option<ToWorker> = frame::read(&mut stream, MAX_FRAME_BYTES).await?;
+        let first: Option<HelloResponse> = frame::read(&mut stream, MAX_FRAME_BYTES).await?;
         let first = first.ok_or(NetError::Closed { peer })?;
         Ok::<_, ClusterError>(Some((stream, first)))
     };
@@ -236,7 +256,8 @@ async fn attempt(
     let (up, ups) = mpsc::channel(QUEUE);
     let (downs_in, downs) = mpsc::channel(QUEUE);
     let (group, kinds) = (ctx.tasks.child(), ctx.data.kinds());
-    if peer == ctx.peer {
+    if let Some(side) = ctx.master.as_ref().filter(|_| peer == ctx.peer) {
+        runner.guard().extend(lease::extension_ms(side.raft.timing().election_max_ms));
         // It ends when `up` is dropped.
         ctx.tasks
             .spawn("own session", server::serve_self(ctx.clone(), hello(ctx, kinds.clone(), runner), ups, downs_in));
@@ -245,17 +266,19 @@ async fn attempt(
             return Ok(SessionEnd::Lost);
         };
         match first {
-            ToWorker::Welcome { masters } => update_masters(ctx, masters),
-            ToWorker::Redirect { leader, masters } => {
+            HelloResponse::Welcome { masters, lease_extension_ms } => {
+                update_masters(ctx, masters);
+                runner.guard().extend(lease_extension_ms);
+            }
+            HelloResponse::Redirect { leader, masters } => {
                 update_masters(ctx, masters);
                 return Ok(SessionEnd::Redirect(leader));
             }
-            ToWorker::Refused(e) => {
+            HelloResponse::Refused(e) => {
                 let refusal = e.into();
                 ctx.note_removal(&refusal);
                 return Err(refusal);
             }
-            _ => return Err(ClusterError::Protocol { peer, why: "no welcome".into() }),
         }
         let (reader, writer) = stream.split();
         group.spawn("session reader", read(reader, downs_in));
@@ -263,12 +286,12 @@ async fn attempt(
     }
     tracing::info!(master = %peer, "session with the leader");
     ctx.set_leader(Some(peer));
-    serve(ctx, &kinds, elections.successor(peer), runner, ends, (up, downs), &group).await;
+    let end = serve(ctx, &kinds, elections.successor(peer), runner, ends, (up, downs), &group).await;
     group.stop();
     if !ctx.stopping.is_cancelled() {
         ctx.forget_leader(peer);
     }
-    Ok(SessionEnd::Lost)
+    Ok(end)
 }
 
 async fn read(mut reader: futures::io::ReadHalf<crate::net::Stream>, out: mpsc::Sender<ToWorker>) {
@@ -294,32 +317,32 @@ async fn serve(
     ends: &mut mpsc::Receiver<PendingOutcome>,
     (up, mut downs): (mpsc::Sender<ToLeader>, mpsc::Receiver<ToWorker>),
     group: &crate::base::Tasks,
-) {
+) -> SessionEnd {
     let mut outgoing: std::collections::VecDeque<ToLeader> = runner.untold().into();
     let mut beat = tokio::time::interval(Duration::from_millis(BEAT_MS));
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut check = tokio::time::interval(CHECK);
-    let (mut seq, mut last_ack) = (0u64, boot_ms());
+    let (mut seq, mut last_ack, mut acknowledged) = (0u64, boot_ms(), false);
     tokio::pin!(successor);
     loop {
         tokio::select! {
             biased;
-            () = ctx.stopping.cancelled(), if runner.is_idle() => return,
-            _ = &mut successor => return,
+            () = ctx.stopping.cancelled(), if runner.is_idle() => break,
+            _ = &mut successor => break,
             _ = check.tick() => {
                 runner.tick();
                 if runner.disk_hangs() {
                     tracing::error!("a write has hung for a minute, so this node's tasks run elsewhere: check the disk");
-                    return;
+                    break;
                 }
                 if boot_ms().saturating_sub(last_ack) > ACK_TIMEOUT_MS {
                     tracing::info!("the master does not respond; connecting to another one");
-                    return;
+                    return if acknowledged { SessionEnd::Lost } else { SessionEnd::Silent };
                 }
             }
             _ = beat.tick() => {
                 if ctx.data.kinds() != kinds {
-                    return;
+                    break;
                 }
                 seq += 1;
                 runner.guard().sent(seq, boot_ms());
@@ -332,10 +355,10 @@ async fn serve(
                 }
             }
             down = downs.recv() => {
-                let Some(down) = down else { return };
+                let Some(down) = down else { break };
                 match down {
                     ToWorker::BeatAck { seq } => {
-                        last_ack = boot_ms();
+                        (last_ack, acknowledged) = (boot_ms(), true);
                         runner.guard().acknowledged(seq);
                     }
                     // The leader learns that this node stops, and assigns it again.
@@ -354,21 +377,22 @@ async fn serve(
                     ToWorker::Redirect { leader, masters } => {
                         update_masters(ctx, masters);
                         ctx.set_leader(leader);
-                        return;
+                        break;
                     }
-                    ToWorker::Welcome { .. } | ToWorker::Refused(_) => return,
+                    ToWorker::Welcome { .. } | ToWorker::Refused(_) => break,
                 }
             }
             messages = runner.advance(ends) => outgoing.extend(messages),
             // Reserve before removing from the queue, so that no message is lost with the session.
             permit = up.reserve(), if !outgoing.is_empty() => {
-                let Ok(permit) = permit else { return };
+                let Ok(permit) = permit else { break };
                 if let Some(next) = outgoing.pop_front() {
                     permit.send(next);
                 }
             }
         }
     }
+    SessionEnd::Lost
 }
 
 #[cfg(test)]

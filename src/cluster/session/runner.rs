@@ -22,7 +22,7 @@ use crate::{
         BoxFuture,
         error::ClusterError,
         metrics::ClusterMetrics,
-        model::{Fence, Outcome, TaskId, TaskSpec},
+        model::{Fence, Outcome, TaskId, TaskSpec, spec::RETRY},
         options::{Assignment, DataPlane},
         plan::{
             lease::LeaseGuard,
@@ -76,6 +76,8 @@ pub struct Runner {
     guard: LeaseGuard,
     /// Whether the last write of the outbox failed.
     failing: bool,
+    /// The log's time, by which the cluster deletes tasks.
+    log_ms: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
 impl Runner {
@@ -109,6 +111,7 @@ impl Runner {
                 ended,
                 guard,
                 failing,
+                log_ms: Box::new(time::unix_ms),
             },
             ends,
         )
@@ -119,6 +122,11 @@ impl Runner {
         self.stall_limit = stall_limit;
         self.capacity = capacity as usize;
         self.slots = Arc::new(Semaphore::new(self.capacity));
+    }
+
+    /// Sets the source of the log's time; without one it is this machine's.
+    pub(super) fn set_clock(&mut self, log_ms: impl Fn() -> u64 + Send + Sync + 'static) {
+        self.log_ms = Box::new(log_ms);
     }
 
     /// The worker's view of its leases.
@@ -134,7 +142,8 @@ impl Runner {
     }
 
     /// Starts an attempt, unless it is running or has ended. Cancels an older attempt at the same task.
-    pub fn assign(&mut self, task: TaskId, fence: Fence, spec: TaskSpec) {
+    pub fn assign(&mut self, task: TaskId, fence: Fence, mut spec: TaskSpec) {
+        let is_retry = spec.params.remove(RETRY).is_some();
         if self.outbox.iter().any(|w| w.task == task && w.fence >= fence) {
             return;
         }
@@ -162,7 +171,7 @@ impl Runner {
             match slot {
                 Ok(Some(Ok(slot))) => {
                     tracing::debug!(%task, %fence, "attempt starts");
-                    data.start_in(assignment, slot).await
+                    data.start_in(assignment, slot, is_retry).await
                 }
                 _ => Outcome::Failure { message: RETURNED.into(), retryable: true },
             }
@@ -246,7 +255,7 @@ impl Runner {
             biased;
             Some((seq, verdict)) = self.settled.recv() => {
                 self.settling.remove(&seq);
-                self.outbox.stage_decision(seq, verdict == Verdict::Accepted, time::unix_ms());
+                self.outbox.stage_decision(seq, verdict == Verdict::Accepted, (self.log_ms)());
                 BTreeSet::new()
             }
             Some(written) = OptionFuture::from(self.writing.as_mut()) => self.end_write(written),
@@ -332,7 +341,7 @@ impl Runner {
 
     /// Accepted outcomes to send again, because their tasks should have been deleted.
     pub fn tell_again(&mut self) -> Result<Vec<ToLeader>, ClusterError> {
-        let again = self.outbox.tell_again(time::unix_ms())?;
+        let again = self.outbox.tell_again((self.log_ms)())?;
         Ok(again.into_iter().map(|(seq, w)| complete(seq, w)).collect())
     }
 
@@ -356,7 +365,7 @@ impl Runner {
     pub async fn decided(&mut self, seq: u64, verdict: Verdict) -> Result<(), ClusterError> {
         let Some(applying) = self.apply(seq, verdict) else { return Ok(()) };
         applying.await;
-        self.outbox.decided(seq, verdict == Verdict::Accepted, time::unix_ms())
+        self.outbox.decided(seq, verdict == Verdict::Accepted, (self.log_ms)())
     }
 
     /// The data plane's part of a decision; `None` for an unknown outcome.

@@ -21,14 +21,14 @@ use crate::{
         leader::{LeaderMsg, NewSession},
         model::{Fence, Outcome, TaskId},
         peer_limits::{PeerLimits, Permit},
-        plan::prefetch::MAX_WINDOW,
+        plan::{lease, prefetch::MAX_WINDOW},
         raft::ProposeError,
         state::{Command, Reply, Request},
     },
     net::{Class, Inbound, Stream},
 };
 
-use super::wire::{MAX_FRAME_BYTES, MAX_RUNNING, PROTOCOL, ToLeader, ToWorker, Verdict};
+use super::wire::{HelloResponse, MAX_FRAME_BYTES, MAX_RUNNING, PROTOCOL, ToLeader, ToWorker, Verdict};
 
 const BOUND: usize = 256;
 /// The most sessions of one master; more are refused.
@@ -63,7 +63,7 @@ pub async fn run(ctx: Arc<Ctx>) {
     }
 }
 
-async fn send(stream: &mut (impl futures::AsyncWrite + Unpin), down: &ToWorker) -> Result<(), ClusterError> {
+async fn send(stream: &mut (impl futures::AsyncWrite + Unpin), down: &HelloResponse) -> Result<(), ClusterError> {
     match tokio::time::timeout(WRITE_LIMIT, frame::write(stream, down)).await {
         Ok(written) => Ok(written?),
         Err(_) => Err(ClusterError::Timeout { what: "a frame to a worker".into(), limit: WRITE_LIMIT }),
@@ -88,14 +88,15 @@ async fn serve(
     let (down, downs) = mpsc::channel(QUEUE);
     let session = match authenticate(ctx, side, peer, hello, down) {
         Ok(session) => session,
-        Err(e) => return send(&mut stream, &ToWorker::Refused(e.to_wire())).await,
+        Err(e) => return send(&mut stream, &HelloResponse::Refused(e.to_wire())).await,
     };
     if !side.raft.watch().borrow().is_leader {
-        return send(&mut stream, &ToWorker::Redirect { leader: ctx.leader(), masters: ctx.masters() }).await;
+        return send(&mut stream, &HelloResponse::Redirect { leader: ctx.leader(), masters: ctx.masters() }).await;
     }
     let Ok(_slot) = slots.try_acquire_owned() else { return Ok(()) };
     drop(permit);
-    send(&mut stream, &ToWorker::Welcome { masters: ctx.masters() }).await?;
+    let lease_extension_ms = lease::extension_ms(side.raft.timing().election_max_ms);
+    send(&mut stream, &HelloResponse::Welcome { masters: ctx.masters(), lease_extension_ms }).await?;
     let (mut reader, mut writer) = stream.split();
     let (read, ups) = mpsc::channel::<ToLeader>(FRAMES);
     let group = ctx.tasks.child();

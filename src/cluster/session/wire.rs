@@ -124,6 +124,23 @@ pub enum ToWorker {
     },
 }
 
+/// The first message to a worker: the same as in [`ToWorker`], whose variants cannot gain fields.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum HelloResponse {
+    Welcome {
+        masters: Vec<MasterInfo>,
+        /// By how much this leader's leases are longer.
+        #[serde(default)]
+        lease_extension_ms: u64,
+    },
+    Redirect {
+        leader: Option<PeerId>,
+        masters: Vec<MasterInfo>,
+    },
+    Refused(WireError),
+}
+
 /// The leader's decision on an outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

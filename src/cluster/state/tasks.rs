@@ -112,7 +112,7 @@ impl EntryContext<'_, '_> {
         if self.meta.cluster != Some(spec.cluster) {
             return Ok(Reply::refused(Kind::Invalid, "the spec is for another cluster"));
         }
-        if let Err(e) = spec.check_shape() {
+        if let Err(e) = spec.check_sizes() {
             return Ok(Reply::refused(Kind::Invalid, e.to_string()));
         }
         if spec.id() != *task {

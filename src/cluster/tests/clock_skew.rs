@@ -216,3 +216,21 @@ async fn a_removed_worker_leaves_the_cluster_and_can_join_again() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_releases_old_outputs_by_the_time_of_the_cluster() {
+    use crate::cluster::session::outbox::{Outbox, PendingOutcome};
+    let (master, worker) = (wrong(3 * DAY, new_dir()).await, wrong(3 * DAY, new_dir()).await);
+    master.cluster.init().await.unwrap();
+    let mut outbox = Outbox::open(worker.repo.state().clone()).unwrap();
+    let outcome = Outcome::Success { result: Some(unavailable(0)), bytes: 0 };
+    let seq = outbox.put(PendingOutcome::new(TaskId([1; 32]), Fence { epoch: 1, index: 1 }, outcome, 0)).unwrap();
+    // By the system's clock it is due tomorrow.
+    outbox.decided(seq, true, time::unix_ms() + DAY as u64).unwrap();
+    drop(outbox);
+    let worker = worker.join(&master, Role::Worker).await;
+    poll("the output is released", async || (worker.data.refused.load(Ordering::SeqCst) == 1).then_some(())).await;
+    for node in [worker, master] {
+        node.stop().await;
+    }
+}

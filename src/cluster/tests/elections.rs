@@ -305,6 +305,40 @@ async fn a_worker_leaves_its_session_with_the_former_leader() {
     }
 }
 
+/// A follower that is cut off still names the former leader, which is down, or is cut off too and acknowledges nothing.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn masters_that_are_cut_off_do_not_keep_a_worker_from_the_leader() {
+    let masters = masters().await;
+    let mut sessions = [0, 1, 2].map(|n| masters[n].net.streams().accept(&[PROTOCOL], Class::Control, 8));
+    // Workers try masters in the order of their ids.
+    if masters[1].net.local_peer() > masters[2].net.local_peer() {
+        sessions.swap(1, 2);
+    }
+    let [former, follower, leader] = &mut sessions;
+    let redirect = ToWorker::Redirect { leader: Some(masters[0].net.local_peer()), masters: Vec::new() };
+    for is_down in [true, false] {
+        let (worker, mut open) = (member(&masters, Role::Worker).await, Vec::new());
+        let reaching = async {
+            loop {
+                let (mut stream, response) = tokio::select! {
+                    stream = call_from(&worker, former) => (stream, &ToWorker::Welcome { masters: Vec::new() }),
+                    stream = call_from(&worker, follower) => (stream, &redirect),
+                    _ = call_from(&worker, leader) => return,
+                };
+                if !is_down || matches!(response, ToWorker::Redirect { .. }) {
+                    let _ = frame::write(&mut stream, response).await;
+                    open.push(stream);
+                }
+            }
+        };
+        tokio::time::timeout(TIMEOUT, reaching).await.expect("the worker turns to the third master");
+        worker.stop().await;
+    }
+    for node in masters {
+        node.stop().await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_accepts_the_specs_that_it_has_received_as_a_follower() {
     let masters = masters().await;

@@ -37,7 +37,11 @@ fn prefix(task: &TaskId, fence: &Fence) -> String {
 pub fn prepare(repo: &Path, task: &TaskId, fence: &Fence) -> io::Result<PathBuf> {
     let folder = repo.join(FOLDER);
     fs::create_dir_all(&folder)?;
-    let files = fs::read_dir(&folder)?.collect::<io::Result<Vec<_>>>()?;
+    let (files, prefix) = (fs::read_dir(&folder)?.collect::<io::Result<Vec<_>>>()?, prefix(task, fence));
+    // The attempt may have run before a restart.
+    for file in files.iter().filter(|file| file.file_name().as_encoded_bytes().starts_with(prefix.as_bytes())) {
+        remove(&file.path())?;
+    }
     if files.len() > MAX_FILES + SPARE_FILES {
         let age = |file: fs::DirEntry| Some((file.metadata().ok()?.modified().ok()?, file.path()));
         let mut files: Vec<_> = files.into_iter().filter_map(age).collect();
@@ -46,7 +50,7 @@ pub fn prepare(repo: &Path, task: &TaskId, fence: &Fence) -> io::Result<PathBuf>
             remove(file)?;
         }
     }
-    std::path::absolute(folder.join(prefix(task, fence)))
+    std::path::absolute(folder.join(prefix))
 }
 
 /// Removes a file, unless the [`prepare`] of another attempt has.
@@ -185,6 +189,11 @@ mod tests {
         let other = Fence { index: 50, ..fence };
         Writer::new(prepare(repo.path(), &task, &other).unwrap()).write(b"other").unwrap();
         assert_eq!(part(other, 2).await.data, b"her");
+        // A worker that has restarted may run an attempt again.
+        let mut long = Writer::new(prepare(repo.path(), &task, &other).unwrap());
+        (0..lines).for_each(|n| long.write(&line(n)).unwrap());
+        Writer::new(prepare(repo.path(), &task, &other).unwrap()).write(b"again").unwrap();
+        assert_eq!(part(other, 0).await.printed, 5);
 
         let (mut all, mut at) = (Vec::new(), 0);
         loop {

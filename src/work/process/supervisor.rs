@@ -7,7 +7,7 @@
 use std::{
     collections::VecDeque,
     io::{PipeReader, Read, Write},
-    os::{fd::AsFd, unix::process::ExitStatusExt},
+    os::{fd::AsFd, unix::process::CommandExt},
     path::{Path, PathBuf},
     process::{ExitCode, Stdio},
     thread::JoinHandle,
@@ -16,13 +16,13 @@ use std::{
 
 use rustix::{
     io::Errno,
-    process::{Resource, Rlimit, WaitOptions, getpid, set_child_subreaper, setrlimit, wait},
+    process::{Pid, Resource, Rlimit, WaitOptions, getpid, set_child_subreaper, setrlimit, wait},
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::AsyncReadExt,
     net::unix::pipe,
-    signal::unix::{SignalKind, signal},
+    signal::unix::{Signal, SignalKind, signal},
     time::{MissedTickBehavior, interval, sleep},
 };
 
@@ -117,27 +117,25 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
     let mut lifeline = pipe::Receiver::from_owned_fd(std::io::stdin().as_fd().try_clone_to_owned()?)?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    let child_ended = signal(SignalKind::child())?;
     // The input does not count.
     let most = folder::disk_space(Path::new(".")).saturating_add(job.disk);
     let is_full = || folder::disk_space(Path::new(".")) > most;
     let (printed, output) = std::io::pipe()?;
-    let mut command = tokio::process::Command::new(&job.command[0]);
+    let mut command = std::process::Command::new(&job.command[0]);
     command.args(&job.command[1..]).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
     // A process group of its own: scripts end their children by `kill 0`.
     let started = command.process_group(0).spawn();
     // Its copies of the pipe would keep the reader waiting.
     drop(command);
-    let mut child = match started {
-        Ok(child) => child,
+    let program = match started {
+        Ok(child) => Pid::from_child(&child),
         Err(error) => return Ok(Some(Verdict { end: End::NotStarted(error.to_string()), tail: String::new() })),
     };
     let reader = save_output(printed, Writer::new(job.printed.clone()));
     let mut byte = [0];
     let end = tokio::select! {
-        status = child.wait() => {
-            let status = status?;
-            Some(status.code().map_or_else(|| End::Signal(status.signal().unwrap_or(0)), End::Exited))
-        }
+        end = reap_until(program, child_ended) => Some(end?),
         exceeded = exceeded(job, is_full) => Some(exceeded?),
         () = sleep(Duration::from_millis(job.time_ms)) => Some(End::Time),
         _ = lifeline.read(&mut byte) => None,
@@ -148,6 +146,21 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
     let end = end.map(|end| if end == End::Exited(0) && is_full() { End::Disk } else { end });
     let tail = reader.join().unwrap_or_default();
     Ok(end.map(|end| Verdict { end, tail }))
+}
+
+/// Waits for the end of `program`. Reaps its orphans meanwhile, which would stay zombies and use up process ids.
+async fn reap_until(program: Pid, mut child_ended: Signal) -> std::io::Result<End> {
+    loop {
+        match wait(WaitOptions::NOHANG) {
+            Ok(Some((pid, status))) if pid == program => {
+                let signal = || End::Signal(status.terminating_signal().unwrap_or(0));
+                return Ok(status.exit_status().map_or_else(signal, End::Exited));
+            }
+            Ok(Some(_)) | Err(Errno::INTR) => tokio::task::yield_now().await,
+            Ok(None) => drop(child_ended.recv().await),
+            Err(error) => return Err(error.into()),
+        }
+    }
 }
 
 /// Returns when a limit is exceeded.

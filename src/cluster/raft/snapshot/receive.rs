@@ -184,7 +184,9 @@ impl RaftServer {
     async fn install(&self, vote: VoteOf, path: PathBuf, meta: SnapshotMetaOf, batch: Batch) -> Result<VoteOf, String> {
         let vote = self.offer(vote, meta, Some((path, batch))).await;
         // The file still has this name only if openraft did not need it. Other transfers will not be resumed.
-        let _ = self.machine.snapshots().partial.clear();
+        if let Err(error) = self.machine.snapshots().partial.clear() {
+            tracing::warn!(%error, "partly received snapshots cannot be removed");
+        }
         vote
     }
 

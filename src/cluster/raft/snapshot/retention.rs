@@ -143,7 +143,9 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
         let (retry, mut interval_ended) = (snapshots.is_due(), intervals(synced) > 0 || unsynced >= INTERVAL_BYTES);
         // The snapshot waits for its retry, which reports a failing disk; the sync does not wait.
         if log.disk_full && std::mem::take(&mut interval_ended) {
-            let _ = machine.sync().await;
+            if let Err(error) = machine.sync().await {
+                tracing::debug!(%error, "the state was not synced");
+            }
             synced = applied;
         }
         let just_asked = asked_at.is_some_and(|(after, at)| after == log.snapshot && time::now() < at + CHECK_INTERVAL);

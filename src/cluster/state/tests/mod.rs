@@ -483,3 +483,13 @@ fn limits_hold() {
     let spec = spec(1, START_MS + 1_000);
     assert_eq!(kind(&machine.one(Command::Submit { task: spec.id(), spec })), Some(Kind::Busy));
 }
+
+/// The first release does not know the parameter, and all masters must apply an entry alike.
+#[test]
+fn the_needs_of_a_logged_task_are_not_checked() {
+    let mut machine = TestMachine::founded();
+    let mut spec = spec(1, START_MS + 1_000);
+    spec.params.insert("ipfs-kit.needs".into(), "memory=8GiB".into());
+    assert!(spec.check_shape().is_err());
+    assert_eq!(kind(&machine.one(Command::Submit { task: spec.id(), spec })), None);
+}
