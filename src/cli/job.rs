@@ -96,7 +96,7 @@ pub async fn run(args: JobArgs, context: &Context) -> Result<(), Failure> {
     let job = Job { kind, over, with, chunk, parallel, then, params, priority };
     let mut stop = Stop::listen()?;
     let line = Line::new(context, "reading the input".to_owned());
-    let progress = watch::Sender::new(0);
+    let progress = watch::Sender::new((1, 0));
     let stalled = async {
         let (Some(limit), mut progress) = (context.timeout_or(None), progress.subscribe()) else {
             return std::future::pending().await;
@@ -111,12 +111,15 @@ pub async fn run(args: JobArgs, context: &Context) -> Result<(), Failure> {
         loop {
             match events.next().await? {
                 Some(JobEvent::Progress(JobProgress { tasks: 0, .. })) => {}
-                Some(JobEvent::Progress(JobProgress { tasks, ended, seconds_left, waiting })) => {
+                Some(JobEvent::Progress(JobProgress { stage, over, tasks, ended, seconds_left, waiting })) => {
+                    if stage > progress.borrow().0 {
+                        line.note(context, &format!("stage {stage} runs over {over}, the results of the one before"));
+                    }
                     if let Some(why) = waiting.filter(|why| printed.as_ref() != Some(why)) {
                         line.note(context, &format!("a task of the job waits: {why}"));
                         printed = Some(why);
                     }
-                    progress.send_if_modified(|before| std::mem::replace(before, ended) != ended);
+                    progress.send_if_modified(|before| std::mem::replace(before, (stage, ended)) != (stage, ended));
                     let left = seconds_left.map(|seconds| format!(", about {seconds} s left")).unwrap_or_default();
                     line.set(format!("{ended} of {tasks} tasks have ended{left}"));
                 }

@@ -21,6 +21,9 @@ fn the_tasks_of_a_job_run_where_their_entries_are() {
         files.push((cid, holder));
     }
     let all = String::from_utf8(master.ok(&["files", "stat", "--hash", "/all"])).unwrap();
+    let verified = master.json(&["job", "run", "verify", "--over", all.trim(), "--chunk", "1"]);
+    let report = master.ok(&["cat", &format!("{}/1", verified["cid"].as_str().unwrap())]);
+    assert_eq!(String::from_utf8(report).unwrap(), "{\"bad\":[],\"ok\":true}\n");
     assert_eq!(master.json(&["job", "run", "hash", "--over", all.trim(), "--chunk", "1"])["tasks"], 12);
     for (cid, holder) in files {
         let request = format!("POST /api/v0/block/stat?offline=true&arg={cid}");

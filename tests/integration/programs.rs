@@ -1,13 +1,16 @@
 //! Tasks run by programs of a worker's operator: inputs, results, limits, and that no process outlives an attempt.
 
 use std::{
+    collections::BTreeSet,
     fs,
     io::{BufRead, BufReader, Read},
     path::Path,
     process::Stdio,
 };
 
-use crate::common::{Daemon, Start, binary, eventually};
+use rustix::process::Signal;
+
+use crate::common::{Daemon, Start, binary, eventually, with_role};
 
 /// What the test's program does, by its first argument.
 const PROGRAM: &str = r#"
@@ -43,6 +46,10 @@ orphan) setsid sh -c 'echo $$ >"$0"; exec sleep 1000' "$2" & until [ -s "$2" ]; 
 fork) while :; do sleep 1000 & done ;;
 talk) echo begun; until [ -e "$2" ]; do sleep 0.05; done; echo "done, ünd so weiter" >&2 ;;
 split) printf 'a\303'; until [ -e "$2" ]; do sleep 0.05; done; printf '\244\n' ;;
+detach) (sh -c 'echo $$ >"$0"' "$2" &); until [ -s "$2" ]; do :; done; while kill -0 "$(cat "$2")"; do sleep 0.05; done ;;
+again) [ -e "$2" ] && exec echo again; seq 150000; sleep 4; echo "$IPFS_KIT_FENCE" >"$2"; sleep 1000 ;;
+tick) while :; do echo "$IPFS_KIT_FENCE" >>"$2"; sleep 1; done ;;
+slow) sleep 2; cp input/* output ;;
 hang) echo $$ >"$2"; trap "" TERM; while :; do sleep 1; done ;;
 esac
 "#;
@@ -61,6 +68,11 @@ fn master(folder: &Path) -> Daemon {
 
 /// As [`master`], with another binary.
 fn master_of(binary: &str, folder: &Path) -> Daemon {
+    with_program(folder, Start { program: binary, ..Start::default() })
+}
+
+/// A daemon that runs the program, on a repo in `folder`.
+fn with_program(folder: &Path, start: Start) -> Daemon {
     let program = folder.join("program.sh");
     fs::write(&program, PROGRAM).unwrap();
     let lines: String = PROGRAM
@@ -69,10 +81,10 @@ fn master_of(binary: &str, folder: &Path) -> Daemon {
         .map(|kind| format!("    - {kind}=/bin/sh {} {kind} {}\n", program.display(), folder.join(kind).display()))
         .collect();
     let settings = folder.join("settings.yaml");
-    let limits = "  time_limit: 20s\n  memory: 300MiB\n  disk: 20MiB\n  processes: 40\n";
+    let limits = "  time_limit: 50s\n  memory: 300MiB\n  disk: 20MiB\n  processes: 40\n";
     fs::write(&settings, format!("tasks:\n{limits}  handlers:\n{lines}    - absent=/no/such/program\n")).unwrap();
     let extra = vec!["--config", settings.to_str().unwrap()];
-    Daemon::start(&folder.join("repo"), &Start { extra, program: binary, ..Start::default() })
+    Daemon::start(&folder.join("repo"), &Start { extra, ..start })
 }
 
 #[test]
@@ -333,6 +345,80 @@ fn a_killed_daemon_leaves_no_process_and_no_files_of_an_attempt() {
     let attempts = daemon.kill().join("scratch");
     eventually("the program has ended", || (!runs(&pid)).then_some(()));
     eventually("its folder is gone", || fs::read_dir(&attempts).unwrap().next().is_none().then_some(()));
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn a_job_whose_stages_end_is_not_stalled_and_names_their_results() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = master(folder.path());
+    let over = daemon.json(&["add", "-w", folder.path().join("program.sh").to_str().unwrap()])["cid"].clone();
+    let (over, stages) = (over.as_str().unwrap(), ["--then", "slow"].repeat(5));
+    let run = ["--timeout", "10s", "job", "run", "slow", "--over", over, "--parallel", "0"];
+    let output = binary().args(["--api-url", &daemon.api]).args(run).args(stages).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && said.contains(&format!("stage 2 runs over {over}")), "{said}");
+}
+
+#[test]
+fn a_program_sees_the_end_of_a_process_that_it_has_detached() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = master(folder.path());
+    daemon.json(&["cluster", "init"]);
+    assert_eq!(daemon.json(&["task", "submit", "detach", "--wait"])["state"], "completed");
+}
+
+#[test]
+fn a_task_has_a_new_attempt_after_its_daemon_was_killed() {
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let leader = Daemon::start(folders[0].path(), &Start::default());
+    leader.json(&["cluster", "init"]);
+    let worker = worker_of(&leader, folders[1].path());
+    let id = leader.json(&["task", "submit", "again"])["id"].as_str().unwrap().to_owned();
+    eventually("the program has run for some heartbeats", || folders[1].path().join("again").exists().then_some(()));
+    worker.kill();
+    let _worker = with_program(folders[1].path(), Start::default());
+    let status = || Some(leader.json(&["task", "status", &id])).filter(|task| task["state"] == "completed");
+    assert_eq!(eventually("the task has completed", status)["attempts"], 2);
+    assert_eq!(leader.ok(&["task", "logs", &id]), b"again\n");
+}
+
+/// A worker of `leader` that runs the program.
+fn worker_of(leader: &Daemon, folder: &Path) -> Daemon {
+    let (address, token) = (leader.address(), token(leader, "worker"));
+    with_program(folder, Start { join: Some((&address, &token, "worker")), ..Start::default() })
+}
+
+fn token(leader: &Daemon, role: &str) -> String {
+    leader.json(&["cluster", "token", "create", "--role", role])["token"].as_str().unwrap().to_owned()
+}
+
+/// With this timing the election takes about as long as a worker on a local network goes on without a leader.
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn a_long_attempt_outlives_a_vanished_leader() {
+    let folders = [(); 4].map(|()| tempfile::tempdir().unwrap());
+    let leader = Daemon::start(folders[0].path(), &Start::default());
+    leader.json(&["cluster", "init", "--timing", "wan"]);
+    let followers = [1, 2].map(|n| {
+        let (address, token) = (leader.address(), token(&leader, "master"));
+        Daemon::start(folders[n].path(), &Start { join: Some((&address, &token, "master")), ..Start::default() })
+    });
+    let _worker = worker_of(&leader, folders[3].path());
+    leader.status_when("three voters", |status| {
+        with_role(status, "master").iter().filter(|m| m["voter"] == true).count() == 3
+    });
+    let id = leader.json(&["task", "submit", "tick"])["id"].as_str().unwrap().to_owned();
+    let fences_after = |seconds: usize| {
+        eventually("the program goes on", || {
+            let ticks = fs::read_to_string(folders[3].path().join("tick")).ok()?;
+            (ticks.lines().count() >= seconds).then(|| ticks.lines().map(str::to_owned).collect::<BTreeSet<_>>())
+        })
+    };
+    fences_after(10);
+    leader.signal(Signal::STOP);
+    assert_eq!(fences_after(32).len(), 1);
+    assert_eq!(followers[0].json(&["task", "status", &id])["attempts"], 1);
 }
 
 #[test]

@@ -59,6 +59,10 @@ impl Job {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JobProgress {
+    /// Its number, from 1.
+    pub stage: usize,
+    /// CID of its input; after the first stage, the results of the one before.
+    pub over: String,
     /// Its tasks.
     pub tasks: usize,
     /// Those that have ended.
@@ -196,6 +200,7 @@ impl Node {
                 let chunks = chunks::divide(self, over, job).await?;
                 output.entries += chunks.iter().map(chunks::Chunk::len).sum::<usize>();
                 output.tasks += chunks.len();
+                progress.send_replace(JobProgress { stage: number + 1, over: over.to_string(), ..Default::default() });
                 stage::Stage::new(self, job, kind, &shared).run(&chunks, progress).await
             };
             (over, output.failed) = match stage.await {

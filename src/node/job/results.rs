@@ -1,6 +1,6 @@
 //! Merges the results of a job's tasks into one folder. Only folders that several results have are read.
 
-use std::collections::{BTreeMap, btree_map::Entry};
+use std::collections::BTreeMap;
 
 use futures::future::BoxFuture;
 
@@ -32,9 +32,16 @@ pub struct Results {
 }
 
 impl Results {
-    /// Adds the entries of a result. Two different files of one name are an error.
+    /// Counts the entries of a result that will be added; an error when they are too many.
+    pub fn reserve(&mut self, entries: Vec<DirEntry>) -> Result<Vec<DirEntry>, JobError> {
+        count(&mut self.entries, entries, 0)
+    }
+
+    /// Adds the entries of a result. Two different files of one name are an error, after which none is added.
     pub async fn add(&mut self, node: &Node, entries: Vec<DirEntry>) -> Result<(), JobError> {
-        merge(node, &mut self.root, entries, &mut self.entries, 0).await
+        let changes = changes(node, &self.root, entries, &mut self.entries, 0).await?;
+        apply(&mut self.root, changes);
+        Ok(())
     }
 
     /// Stores the folder; returns its CID.
@@ -43,42 +50,57 @@ impl Results {
     }
 }
 
-fn merge<'a>(
+/// Adds entries of a folder at `depth` to `total`, and checks the limits.
+fn count(total: &mut usize, entries: Vec<DirEntry>, depth: usize) -> Result<Vec<DirEntry>, JobError> {
+    *total += entries.len();
+    if depth > MAX_DEPTH || *total > MAX_ENTRIES {
+        let limits = format!("{MAX_ENTRIES} entries or {MAX_DEPTH} levels");
+        return Err(JobError::Invalid(format!("the results have more than {limits} to merge; split the job")));
+    }
+    Ok(entries)
+}
+
+/// What `entries` add to `folder`.
+fn changes<'a>(
     node: &'a Node,
-    folder: &'a mut Folder,
+    folder: &'a Folder,
     entries: Vec<DirEntry>,
-    count: &'a mut usize,
+    total: &'a mut usize,
     depth: usize,
-) -> BoxFuture<'a, Result<(), JobError>> {
+) -> BoxFuture<'a, Result<Folder, JobError>> {
     Box::pin(async move {
-        *count += entries.len();
-        if depth > MAX_DEPTH || *count > MAX_ENTRIES {
-            let limits = format!("{MAX_ENTRIES} entries or {MAX_DEPTH} levels");
-            return Err(JobError::Invalid(format!("the results have more than {limits} to merge; split the job")));
-        }
+        let entries = if depth > 0 { count(total, entries, depth)? } else { entries };
+        let mut added = Folder::new();
         for DirEntry { name, cid, tsize } in entries {
-            let mut known = match folder.entry(name) {
-                Entry::Vacant(free) => {
-                    free.insert(Item::Link(cid, tsize));
-                    continue;
+            let item = match folder.get(&name) {
+                None => Item::Link(cid, tsize),
+                Some(Item::Link(same, _)) if *same == cid => continue,
+                Some(Item::Link(other, _)) => {
+                    let (known, new) =
+                        (folder_entries(node, &name, *other).await?, folder_entries(node, &name, cid).await?);
+                    let mut merged = changes(node, &Folder::new(), known, total, depth + 1).await?;
+                    let inner = changes(node, &merged, new, total, depth + 1).await?;
+                    apply(&mut merged, inner);
+                    Item::Merged(merged)
                 }
-                Entry::Occupied(known) => known,
+                Some(Item::Merged(known)) => {
+                    let new = folder_entries(node, &name, cid).await?;
+                    Item::Merged(changes(node, known, new, total, depth + 1).await?)
+                }
             };
-            let mut inner = match *known.get() {
-                Item::Link(same, _) if same == cid => continue,
-                Item::Link(other, _) => folder_entries(node, known.key(), other).await?,
-                Item::Merged(_) => Vec::new(),
-            };
-            inner.extend(folder_entries(node, known.key(), cid).await?);
-            if let Item::Link(..) = known.get() {
-                known.insert(Item::Merged(Folder::new()));
-            }
-            if let Item::Merged(merged) = known.get_mut() {
-                merge(node, merged, inner, count, depth + 1).await?;
-            }
+            added.insert(name, item);
         }
-        Ok(())
+        Ok(added)
     })
+}
+
+fn apply(folder: &mut Folder, changes: Folder) {
+    for (name, item) in changes {
+        match (folder.get_mut(&name), item) {
+            (Some(Item::Merged(known)), Item::Merged(inner)) => apply(known, inner),
+            (_, item) => drop(folder.insert(name, item)),
+        }
+    }
 }
 
 /// The entries of one of two different items of the same name, which must be a folder.

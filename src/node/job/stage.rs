@@ -1,13 +1,13 @@
 //! One stage of a job: submits a task for each chunk, a limited number at a time, and collects results as they come.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{MutexGuard, PoisonError},
     time::Duration,
 };
 
 use futures::{
-    FutureExt, StreamExt,
+    StreamExt,
     stream::{self, FuturesUnordered},
 };
 use tokio::sync::{Mutex, Semaphore, watch};
@@ -26,6 +26,7 @@ use crate::{
             MemberState, SignedSpec, SpecError,
             spec::{BULK, IN_JOB, NEAR},
         },
+        state::MAX_ATTEMPTS,
     },
     dag::read::DirEntry,
 };
@@ -41,7 +42,7 @@ const FETCHES: usize = 64;
 const CHECK_WORKER: Duration = Duration::from_secs(2);
 /// How often a stage in which no task ends asks why.
 const CHECK_WAITING: Duration = Duration::from_secs(3);
-/// The pause before a task is submitted again that the cluster has not accepted.
+/// The pause before a submission, a cancellation or an attempt on this node is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Most tasks that are submitted again at a time; the others wait behind them, and cost the masters nothing.
 const RETRIES: usize = 32;
@@ -58,12 +59,23 @@ pub struct Stage<'a> {
     kind: &'a str,
     /// Entries of every input.
     shared: &'a [DirEntry],
-    results: Mutex<Results>,
+    outcomes: Mutex<Outcomes>,
     fetches: Semaphore,
     unfinished: Unfinished<'a>,
     retries: Semaphore,
     /// Why the last submission was not accepted.
     refusal: Mutex<Option<String>>,
+}
+
+/// Outcomes are merged in the order of their chunks, so that the same task fails in every run when two results clash.
+#[derive(Default)]
+struct Outcomes {
+    /// The chunk that is merged next.
+    next: usize,
+    /// Later chunks that have ended, by their numbers.
+    waiting: BTreeMap<usize, (Option<TaskId>, Entries)>,
+    results: Results,
+    failed: Vec<FailedTask>,
 }
 
 /// The tasks that have not ended; they are cancelled when the job stops.
@@ -85,7 +97,9 @@ impl Drop for Unfinished<'_> {
         let (ids, Ok(online)) = (std::mem::take(&mut *self.ids()), self.node.online()) else { return };
         let (cluster, running) = (online.cluster.clone(), self.running.clone());
         self.node.tasks().spawn("the end of a job's tasks", async move {
-            stream::iter(ids).for_each_concurrent(FETCHES, |id| cluster.cancel_task(id).map(drop)).await;
+            let cancelling = stream::iter(ids).for_each_concurrent(FETCHES, |id| cancel(&cluster, id));
+            // After that the tasks have expired.
+            let _ = tokio::time::timeout(LONG_LIFE, cancelling).await;
             drop(running);
         });
     }
@@ -95,13 +109,15 @@ impl Drop for Unfinished<'_> {
 type Ended = Result<(Option<Cid>, Option<PeerId>), String>;
 /// The result of a completed task, which this node stores, or why there is none.
 type Fetched = Result<Option<Cid>, String>;
+/// The entries that a task adds to the results, or why it has failed.
+type Entries = Result<Vec<DirEntry>, String>;
 
 impl<'a> Stage<'a> {
     pub fn new(node: &'a Node, job: &'a Job, kind: &'a str, shared: &'a [DirEntry]) -> Self {
         let unfinished = Unfinished { node, ids: Default::default(), running: node.inner.jobs.stages.token() };
-        let (results, refusal) = Default::default();
+        let (outcomes, refusal) = Default::default();
         let (fetches, retries) = (Semaphore::new(FETCHES), Semaphore::new(RETRIES));
-        Stage { node, job, kind, shared, results, refusal, fetches, retries, unfinished }
+        Stage { node, job, kind, shared, outcomes, refusal, fetches, retries, unfinished }
     }
 
     /// Returns the CID of all results, and the tasks that failed.
@@ -111,24 +127,27 @@ impl<'a> Stage<'a> {
         progress: &watch::Sender<JobProgress>,
     ) -> Result<(Cid, Vec<FailedTask>), JobError> {
         let (tasks, began) = (chunks.len(), time::now());
-        let (mut running, mut failed, names) = (FuturesUnordered::new(), Vec::new(), ResultNames::of(chunks));
+        let (names, mut running) = (ResultNames::of(chunks), FuturesUnordered::new());
         for ended in 0..tasks {
             let per_second = ended as f64 / began.elapsed().as_secs_f64().max(0.001);
             let seconds_left = (ended > 0).then(|| ((tasks - ended) as f64 / per_second) as u64);
-            progress.send_replace(JobProgress { tasks, ended, seconds_left, waiting: None });
+            progress.send_modify(|now| {
+                (now.tasks, now.ended, now.seconds_left, now.waiting) = (tasks, ended, seconds_left, None)
+            });
             let default = AT_ONCE + (per_second * AHEAD.as_secs_f64()) as usize;
             let at_once = self.job.parallel.filter(|most| *most > 0).unwrap_or(default).min(MAX_AT_ONCE);
-            for (number, chunk) in chunks.iter().enumerate().take(ended + at_once).skip(ended + running.len()) {
-                running.push(self.run_chunk(chunk, names.name(number, chunk)));
+            for number in ended + running.len()..tasks.min(ended + at_once) {
+                running.push(self.run_chunk(chunks, number, &names));
             }
             let next = tokio::select! {
                 next = running.next() => next,
                 never = self.report_waiting(progress) => never,
             };
-            failed.extend(next.transpose()?.flatten());
+            next.transpose()?;
         }
         drop(running);
-        Ok((self.results.into_inner().store(self.node).await?, failed))
+        let Outcomes { results, failed, .. } = self.outcomes.into_inner();
+        Ok((results.store(self.node).await?, failed))
     }
 
     /// Asks the leader now and then why a task waits, and puts the answer into `progress`; never returns.
@@ -145,23 +164,50 @@ impl<'a> Stage<'a> {
     }
 
     /// Runs the task of a chunk and merges its result. Errors that every task would have end the job.
-    async fn run_chunk(&self, chunk: &Chunk, name: Vec<u8>) -> Result<Option<FailedTask>, JobError> {
-        let mut entries = Box::pin(chunk.entries(self.node)).await?;
+    async fn run_chunk(&self, chunks: &[Chunk], number: usize, names: &ResultNames<'_>) -> Result<(), JobError> {
+        let mut entries = Box::pin(chunks[number].entries(self.node)).await?;
         // No worker stores the new folder, but one may store its entries. Shared ones are fetched once at most.
         let largest = entries.iter().max_by_key(|entry| entry.tsize).map(|entry| entry.cid);
         entries.extend_from_slice(self.shared);
         let (input, _) = self.node.content().put_directory(&entries, &self.node.config().import).await?;
-        let (id, result) = if self.job.parallel == Some(0) {
-            let ran = Box::pin(self.node.run_task(self.kind.into(), Some(input), self.job.params.clone())).await;
-            (None, ran.map(|result| result.cid).map_err(|error| error.to_string()))
-        } else {
-            self.run_and_fetch(input, largest).await?
+        let (id, fetched) = match self.job.parallel {
+            Some(0) => (None, Box::pin(self.run_here(input)).await),
+            _ => self.run_and_fetch(input, largest).await?,
         };
-        let error = match result {
-            Ok(Some(result)) => Box::pin(self.merge(name, result)).await.err().map(|e| e.to_string()),
-            result => result.err(),
+        let entries = match fetched {
+            Ok(Some(result)) => Box::pin(self.result_entries(names.name(number, &chunks[number]), result))
+                .await
+                .map_err(|e| e.to_string()),
+            fetched => fetched.map(|_| Vec::new()),
         };
-        Ok(error.map(|error| FailedTask { id: id.map(|id| id.to_string()), error, entries: chunk.names() }))
+        let Outcomes { next, waiting, results, failed } = &mut *self.outcomes.lock().await;
+        waiting.insert(number, (id, entries.and_then(|entries| results.reserve(entries).map_err(|e| e.to_string()))));
+        while let Some((id, entries)) = waiting.remove(next) {
+            let chunk = &chunks[*next];
+            let error = match entries {
+                Ok(entries) => results.add(self.node, entries).await.err().map(|e| e.to_string()),
+                Err(error) => Some(error),
+            };
+            failed.extend(error.map(|error| FailedTask {
+                id: id.map(|id| id.to_string()),
+                error,
+                entries: chunk.names(),
+            }));
+            *next += 1;
+        }
+        Ok(())
+    }
+
+    /// Runs a task on this node, with as many attempts as in a cluster.
+    async fn run_here(&self, input: Cid) -> Fetched {
+        let mut attempts = 1;
+        loop {
+            match self.node.run_task(self.kind.into(), Some(input), self.job.params.clone()).await {
+                Err(error) if error.retryable() && attempts < MAX_ATTEMPTS => attempts += 1,
+                ran => return ran.map(|result| result.cid).map_err(|error| error.to_string()),
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
     }
 
     /// Runs a task and fetches its result. Only its worker has that, so the task runs again if the worker is lost first.
@@ -286,13 +332,19 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Merges a stored result: the entries of a folder, or a file under `name`.
-    async fn merge(&self, name: Vec<u8>, result: Cid) -> Result<(), JobError> {
-        let entries = match self.node.link("", result).await? {
+    /// The entries of a stored result that is a folder; a file is one entry under `name`.
+    async fn result_entries(&self, name: Vec<u8>, result: Cid) -> Result<Vec<DirEntry>, JobError> {
+        Ok(match self.node.link("", result).await? {
             (_, true) => self.node.content().directory_links(result).await?,
             (file, false) => vec![DirEntry { name, ..file }],
-        };
-        self.results.lock().await.add(self.node, entries).await
+        })
+    }
+}
+
+/// Cancels a task; waits while the cluster cannot be reached.
+async fn cancel(cluster: &Cluster, id: TaskId) {
+    while let Err(ClusterError::NoLeader { .. } | ClusterError::Timeout { .. }) = cluster.cancel_task(id).await {
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 

@@ -263,3 +263,97 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
     }
     holder.stop().await;
 }
+
+/// Acts on the name of its input's only entry.
+#[derive(Default)]
+struct ByName {
+    attempts: std::sync::Mutex<BTreeMap<String, usize>>,
+}
+
+impl TaskHandler for Arc<ByName> {
+    fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
+        let this = self.clone();
+        Box::pin(async move {
+            let entry = context.content.directory_links(context.input()?).await?.remove(0);
+            let name = String::from_utf8(entry.name.clone()).unwrap();
+            let attempt = *this.attempts.lock().unwrap().entry(name.clone()).and_modify(|n| *n += 1).or_insert(1);
+            if name.starts_with("once") && attempt == 1 {
+                return Err(WorkError::Failed { message: "not now".into(), retryable: true });
+            }
+            let mut names = vec![format!("a-{name}"), format!("z-{name}")];
+            names.extend(name.ends_with("log").then(|| "log".to_owned()));
+            let entries: Vec<_> =
+                names.into_iter().map(|name| DirEntry { name: name.into(), ..entry.clone() }).collect();
+            let (cid, _) = context.content.put_directory(&entries, &Default::default()).await?;
+            Ok(TaskResult { cid: Some(cid), bytes: 0 })
+        })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn results_are_merged_whole_and_in_order_also_after_a_retry() {
+    for parallel in [Some(0), None] {
+        let folder = tempfile::tempdir().unwrap();
+        let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+        let node = builder.task_handler("by-name", Arc::<ByName>::default()).start().await.unwrap();
+        node.online().unwrap().cluster.init().await.unwrap();
+        let mut entries = Vec::new();
+        for name in ["once-log", "plain", "second-log"] {
+            let file = node.content().add_bytes(name, AddOptions::default()).await.unwrap().cid;
+            entries.push(node.link(name, file).await.unwrap().0);
+        }
+        let (over, _) = node.content().put_directory(&entries, &node.config().import).await.unwrap();
+        let output = node.run_job(&Job { parallel, ..Job::new("by-name", over) }, &Default::default()).await.unwrap();
+        let results = node.content().directory_links(output.cid.parse().unwrap()).await.unwrap();
+        let names: Vec<_> = results.iter().map(|entry| String::from_utf8_lossy(&entry.name)).collect();
+        assert_eq!(names, ["a-once-log", "a-plain", "log", "z-once-log", "z-plain"], "{parallel:?}");
+        assert!(matches!(&output.failed[..], [task] if task.entries == ["second-log"]), "{output:?}");
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tasks_that_fail_everywhere_do_not_suspend_their_kind() {
+    struct Crashes;
+    impl TaskHandler for Crashes {
+        fn run(&self, _: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
+            Box::pin(async { Err(WorkError::Failed { message: "a bad input".into(), retryable: true }) })
+        }
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+    let node = builder.task_handler("crashes", Crashes).start().await.unwrap();
+    node.online().unwrap().cluster.init().await.unwrap();
+    let list = node.content().add_bytes("one line\n", AddOptions::default()).await.unwrap().cid;
+    assert_eq!(node.run_job(&Job::new("crashes", list), &Default::default()).await.unwrap().failed.len(), 1);
+    let kinds = crate::cluster::DataPlane::kinds(node.inner.runner.as_ref().unwrap());
+    assert!(kinds.contains(&"crashes".to_owned()), "{kinds:?}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run slow runs it"]
+async fn a_job_that_ends_without_its_masters_cancels_its_tasks_later() {
+    let (folders, progress) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), watch::Sender::default());
+    let (master, job, mut attempts) = gated_job(&folders[0]).await;
+    let (node, peers) = (leecher_of(&master, &folders[1]).await, master.online().unwrap().net.peers());
+    let cut_off = async {
+        let attempt = attempts.recv().await.unwrap();
+        peers.block(node.peer_id());
+        poll("the cut", async || (!peers.is_connected(&node.peer_id())).then_some(())).await;
+        attempt
+    };
+    let (task, _gate) = tokio::select! {
+        output = node.run_job(&job, &progress) => panic!("{output:?}"),
+        attempt = cut_off => attempt,
+    };
+    // These last longer than the job's first try.
+    for _ in 0..2 {
+        node.online().unwrap().cluster.cancel_task(task).await.unwrap_err();
+    }
+    peers.unblock(node.peer_id());
+    let state = async || master.online().unwrap().cluster.task(task).await.unwrap().state;
+    poll("the task is cancelled", async || (state().await == TaskState::Cancelled).then_some(())).await;
+    node.stop().await;
+    master.stop().await;
+}
