@@ -313,7 +313,7 @@ impl TreeWriter {
                     let path = self.shown(here);
                     return Err(match kind_at(&at, name) {
                         Some(FileType::Symlink) => {
-                            ContentError::Unsafe { path, reason: "a symbolic link stands in the way" }
+                            ContentError::Unsafe { path, reason: "a symbolic link is in the way" }
                         }
                         _ => ContentError::Exists { path, found: "not a folder" },
                     });
@@ -335,7 +335,7 @@ impl TreeWriter {
                     Ok(()) => {}
                     Err(Errno::EXIST) => {
                         if kind_at(&dir, name) != Some(FileType::Symlink) {
-                            self.check_replaceable(&dir, &path)?;
+                            return Err(ContentError::Exists { path: self.shown(&path), found: "not a symbolic link" });
                         }
                         let temp = temporary_name();
                         rfs::symlinkat(target.as_slice(), &dir, temp.as_str()).map_err(self.fail(&path))?;

@@ -526,15 +526,12 @@ fn big_blocks_are_stored_and_exchanged_on_request() {
 fn get_replaces_links_and_puts_archives_into_folders() {
     let sandbox = Sandbox::new();
     fs::create_dir(sandbox.path("site")).unwrap();
-    for target in [None, Some("v1"), Some("v2")] {
+    for target in ["v1", "v2"] {
         let _ = fs::remove_file(sandbox.path("site/latest"));
-        match target {
-            Some(target) => std::os::unix::fs::symlink(target, sandbox.path("site/latest")).unwrap(),
-            None => fs::write(sandbox.path("site/latest"), "a file").unwrap(),
-        }
+        std::os::unix::fs::symlink(target, sandbox.path("site/latest")).unwrap();
         let cid = sandbox.ok(&["add", "-r", "--quieter", "site"]).trim_end().to_owned();
         sandbox.ok(&["get", &cid, "-o", "out"]);
-        assert_eq!(fs::read_link(sandbox.path("out/latest")).ok(), target.map(PathBuf::from));
+        assert_eq!(fs::read_link(sandbox.path("out/latest")).unwrap(), Path::new(target));
         for folder in ["out/", "."] {
             sandbox.ok(&["get", "--archive", &cid, "-o", folder]);
             assert!(sandbox.path(folder).join(format!("{cid}.tar")).is_file(), "{folder}");
