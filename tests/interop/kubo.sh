@@ -11,6 +11,13 @@ kubo() { IPFS_PATH=$SCRATCH/kubo "$IPFS_BIN" "$@"; }
 # Kubo's command line talking to our daemon, without its own repo.
 remote() { IPFS_PATH=$SCRATCH/none "$IPFS_BIN" --api "${API_OF[node]}" "$@"; }
 
+# Command lines that are compared with Kubo 0.44 only: 0.40 has no ipfs:// paths and no --cid-base for blocks, and its chmod
+# and touch drop the links of a file.
+NEWER=''
+if [ "$("$IPFS_BIN" version -n | cut -d. -f2)" -lt 44 ]; then
+  NEWER='ipfs://|^block .*--cid-base|^files (chmod|touch) .*/moved'
+  echo "LOUD  this Kubo is older than 0.44; left out are the command lines that match $NEWER"
+fi
 kubo init --profile=test --empty-repo >/dev/null || { echo "ipfs init failed"; exit 1; }
 kubo config --json Bootstrap '[]' >/dev/null
 start_daemon node || exit 1
@@ -54,6 +61,7 @@ cli_version() { remote version --all || remote version; }
 # same VERB…: Kubo's command line prints the same, and ends with the same code, on our daemon and on its own repo.
 same() {
   local ours theirs o t
+  [[ -n $NEWER && "$*" =~ $NEWER ]] && return 0
   ours=$(remote "$@" 2>/dev/null | sha256sum; exit "${PIPESTATUS[0]}"); o=$?
   theirs=$(kubo "$@" 2>/dev/null | sha256sum; exit "${PIPESTATUS[0]}"); t=$?
   echo "$*: ours $ours ($o), Kubo's $theirs ($t)"; [ "$ours" = "$theirs" ] && [ "$o" = "$t" ]
