@@ -1,4 +1,4 @@
-//! Lets bytes pass at a rate: what passes has to be made up for before more does.
+//! A bandwidth limiter (leaky bucket): after a transfer, the next one waits for the time its bytes take at the rate.
 
 use std::{
     sync::{
@@ -18,7 +18,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(1);
 pub struct Pace {
     /// Bytes a second; 0 is no limit.
     rate: AtomicU64,
-    /// When all that has passed is made up for.
+    /// When the bytes counted so far have drained at the rate.
     free_at: Mutex<Instant>,
 }
 

@@ -125,7 +125,7 @@ pub enum TokenCommand {
     #[command(after_help = json_help::<TokensReply>("Examples:
   ipfs-kit cluster token list"))]
     List,
-    /// Make a token useless; nodes that joined with it stay members
+    /// Revoke a token; nodes that joined with it stay members
     #[command(after_help = json_help::<ListedToken>("Examples:
   ipfs-kit cluster token revoke TOKEN"))]
     Revoke {

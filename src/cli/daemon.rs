@@ -57,7 +57,7 @@ pub struct DaemonArgs {
     /// Listen address of the swarm; may be repeated [default: port 4001 over TCP and QUIC]
     #[arg(long, value_name = "MULTIADDR")]
     pub swarm: Vec<String>,
-    /// How far the node reaches [default: local, or the setting network.profile]
+    /// The networks that the node takes part in [default: local, or the setting network.profile]
     #[arg(long, value_name = "PROFILE", value_parser = PossibleValuesParser::new(Profile::NAMES))]
     pub profile: Option<String>,
     /// Use a separate DHT with this name

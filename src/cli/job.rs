@@ -66,7 +66,7 @@ Examples:
         /// What the machines that run its tasks have to have: a label, cores=N or memory=SIZE; may be repeated
         #[arg(long, value_name = "NEED", value_parser = need)]
         needs: Vec<String>,
-        /// Its tasks come earlier than others: ten turns for each step
+        /// Priority of its tasks, as in `task submit`
         #[arg(long, value_name = "0..255", default_value_t = 0)]
         priority: u8,
     },

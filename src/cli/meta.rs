@@ -1,4 +1,4 @@
-//! `meta`: says what CIDs are, and finds CIDs by that.
+//! `meta`: writes, reads and searches metadata records about CIDs.
 
 use std::{
     collections::{BTreeSet, HashSet, VecDeque},
@@ -123,7 +123,7 @@ Examples:
         #[arg(long, conflicts_with = "csv")]
         parquet: bool,
     },
-    /// Take over records from such a file, as this node's own
+    /// Import records from such a file, as this node's own
     #[command(after_help = json_help::<MetaImported>("Tables may have commas, semicolons or tabs between their cells; the first line names the columns, of which only 'cid' is needed.
 
 Examples:

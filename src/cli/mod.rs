@@ -134,7 +134,7 @@ pub enum Command {
     ListPins(list_pins::ListPinsArgs),
     /// Query the DHT
     Routing(routing::RoutingArgs),
-    /// Say what CIDs are, and find CIDs by that
+    /// Write and search metadata about CIDs
     Meta(meta::MetaArgs),
     /// Create a cluster, show its state and make join tokens
     Cluster(cluster::ClusterArgs),

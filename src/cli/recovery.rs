@@ -33,7 +33,7 @@ Examples:
         /// The new file
         file: PathBuf,
     },
-    /// Go on with this master alone, after the majority of the masters was lost for good
+    /// Continue with this master alone, after the majority of the masters was lost for good
     #[command(after_help = json_help::<RecoveryOutput>("Stop this master's daemon first, and never start the lost masters together again: they would go on as the old cluster.
 Changes that only they had are gone. Then start the daemon, and let other masters join.
 

@@ -174,7 +174,7 @@ pub async fn meet(ctx: &Ctx, addrs: Vec<Multiaddr>) -> Result<(), ClusterError> 
 }
 
 /// Greets the known masters until one accepts it. A refusal may end the membership, see [`Ctx::note_removal`].
-pub async fn greet_masters(ctx: &Ctx) {
+pub async fn call_all_masters(ctx: &Ctx) {
     let calls = ctx.candidates(None).into_iter().map(|peer| ctx.call(peer, hello(ctx), HEARTBEAT_LIMIT));
     calls.collect::<FuturesUnordered<_>>().any(|response| std::future::ready(response.is_ok())).await;
 }

@@ -124,7 +124,7 @@ pub(super) async fn introduce(
         let request = RpcRequest::Meet { peer: from.peer, addrs: peers.addresses_for(&peer, &from.peer, &addrs)? };
         let response = ctx.call_member(peer, request, CALL_LIMIT).await.ok()?;
         let RpcResponse::Introduced { certificate, mut addrs } = response else { return None };
-        // The caller dials these addresses in any profile, so a stranger must not choose them.
+        // The caller dials these addresses in any profile, so an unauthenticated peer must not choose them.
         certificate.verify_shown_by(peer, &ctx.cluster, ctx.clock.now_ms()).ok()?;
         rpc_server::refuse_removed(ctx, &certificate).await.ok()?;
         addrs.truncate(MAX_ADDRS);

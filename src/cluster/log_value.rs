@@ -1,4 +1,4 @@
-//! Texts in the log that masters change by compare-and-set: the cluster's settings, its join tokens and removed leechers.
+//! String values of the replicated state, changed by compare-and-set: cluster settings, join tokens, removed leechers.
 
 use std::{sync::Arc, time::Duration};
 

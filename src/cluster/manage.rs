@@ -1,7 +1,7 @@
 //! Changes of the membership by an operator: members are drained, removed or leave, switch roles, and pass the leadership
 //! on.
 //!
-//! A master that is to go first gives up the leadership, and its vote if it is the only one, so that the cluster goes on
+//! Before its removal a master hands over the leadership, and its vote if it is the only voter: the cluster continues
 //! without an election. A switch of roles is a removal and an admission under a new number: the member's file notes it
 //! before, so that a node that is killed in between completes it after its restart.
 

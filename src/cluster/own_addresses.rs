@@ -27,7 +27,7 @@ impl OuterAddresses {
         self.0.push(seen);
     }
 
-    /// The node's own addresses with the outer ones. Those get up to half of the places.
+    /// The node's NAT addresses, at most half of [`MAX_ADDRS`], followed by its own.
     pub(super) fn with(&self, mut own: Vec<Multiaddr>) -> Vec<Multiaddr> {
         let outer: Vec<_> = self.0.iter().rev().flat_map(|ip| translated(&own, *ip)).take(MAX_ADDRS / 2).collect();
         own.truncate(MAX_ADDRS - outer.len());

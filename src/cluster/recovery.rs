@@ -1,4 +1,4 @@
-//! Recovery from the loss of masters: a cluster goes on with one master, from its own repo or from a backup.
+//! Recovery from the loss of masters: a cluster continues with one master, from that master's repo or from a backup.
 
 use std::{
     fs::{self, File},
@@ -173,7 +173,7 @@ impl Cluster {
     /// Asks the masters whether this node was removed, and if so waits for its membership to end.
     pub(crate) async fn was_removed(&self) -> bool {
         let Ok(ctx) = self.ctx() else { return true };
-        connections::greet_masters(&ctx).await;
+        connections::call_all_masters(&ctx).await;
         // A switch of roles begins with a removal too.
         if !ctx.removed.is_cancelled() || ctx.next_role().is_some() {
             return false;

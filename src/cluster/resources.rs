@@ -1,4 +1,4 @@
-//! Measures what this member's machine has left, and tells what all members have.
+//! Measures the disk space, memory and load of this member's machine, and queries those of all members.
 
 use std::{fs, path::Path, thread::available_parallelism, time::Duration};
 

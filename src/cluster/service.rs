@@ -71,11 +71,11 @@ pub(super) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
     let tasks = parts.tasks.child();
     let (me, others) = (parts.net.local_peer(), file.masters.iter().map(|m| m.peer));
     parts.clock.begin(file.role == Role::Master, others.filter(|peer| *peer != me));
-    let (master, desk) = match file.role {
+    let (master, inbox) = match file.role {
         Role::Master => {
             let asked = clock::accept(&parts.net);
-            let (side, desk) = master(parts, &file, &tasks).await?;
-            (Some(side), Some((desk, asked)))
+            let (side, inbox) = master(parts, &file, &tasks).await?;
+            (Some(side), Some((inbox, asked)))
         }
         _ => (None, None),
     };
@@ -86,8 +86,8 @@ pub(super) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
     tasks.spawn("clock comparison", clock::compare(ctx.clone()));
     tasks.spawn("task specs", intake::specs(ctx.clone()));
     tasks.spawn("task receipts", intake::receipts(ctx.clone()));
-    if let Some((desk, asked)) = desk {
-        tasks.spawn("leader", leader::run(ctx.clone(), desk));
+    if let Some((inbox, asked)) = inbox {
+        tasks.spawn("leader", leader::run(ctx.clone(), inbox));
         tasks.spawn("settings of members", members::follow_log(ctx.clone()));
         tasks.spawn("placement of pins", replication::groups::follow_log(ctx.clone()));
         tasks.spawn("moves of pins", replication::superseded::run(ctx.clone()));
@@ -146,7 +146,7 @@ async fn master(
         authorise: Arc::new(CertifiedMasters { cluster: file.cluster, certificate: file.certificate.clone() }),
     };
     let raft = Raft::start_by(parts.clock.clone(), options, tasks).await?;
-    let (desk, msgs) = mpsc::channel(leader::INBOX_SIZE);
+    let (inbox, msgs) = mpsc::channel(leader::INBOX_SIZE);
     let standing = watch::Sender::new(Default::default());
     let alerts = watch::Sender::new(None);
     let (progress, member_values) = (Arc::default(), watch::Sender::new(None));
@@ -156,7 +156,7 @@ async fn master(
             task_ends: Default::default(),
             key,
             raft,
-            leader_task: desk,
+            leader_task: inbox,
             health: standing,
             alerts,
             progress,

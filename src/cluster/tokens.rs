@@ -1,7 +1,7 @@
 //! Records of the cluster's join tokens, by which they are listed and revoked.
 //!
-//! Masters derive a token's secret from the cluster's key, so a token works without a record. The log keeps a record until the token
-//! expires, in texts that each hold those of a part of all ids.
+//! Masters derive a token's secret from the cluster's key, so a token works without a record. The replicated state
+//! keeps a record until the token expires, in JSON values that are sharded by token id.
 
 use std::{sync::Arc, time::Duration};
 
@@ -116,7 +116,7 @@ impl Cluster {
         Ok(out)
     }
 
-    /// Makes a join token useless; nodes that joined with it stay. `token` is the token or its id.
+    /// Revokes a join token; nodes that joined with it stay. `token` is the token or its id.
     ///
     /// # Errors
     /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for an id that no unexpired token has.

@@ -178,7 +178,7 @@ impl<'a> TreeReader<'a> {
                     };
                     if let Some(first) = entries.iter().find(|entry| entry.key == key) {
                         let line = first.position.line;
-                        return Err(parse_error(&key_span, &format!("'{key}' stands in line {line} already")));
+                        return Err(parse_error(&key_span, &format!("'{key}' is set in line {line} already")));
                     }
                     let (event, span) = self.more()?;
                     let mut value = self.node(event, span, depth + 1)?;

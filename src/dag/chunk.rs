@@ -7,7 +7,7 @@ use super::{Chunking, chunkers::Splitter};
 /// Splits a stream into chunks; the last one may be shorter than the minimum.
 #[derive(Debug)]
 pub struct Chunker {
-    cutter: Splitter,
+    splitter: Splitter,
     /// The part of the current chunk from earlier pieces.
     part: BytesMut,
     input: Bytes,
@@ -19,7 +19,7 @@ impl Chunker {
     /// A chunker at the beginning of a stream.
     pub fn new(chunking: Chunking) -> Self {
         let capacity = chunking.max_bytes();
-        Chunker { cutter: Splitter::new(chunking), part: BytesMut::new(), input: Bytes::new(), capacity }
+        Chunker { splitter: Splitter::new(chunking), part: BytesMut::new(), input: Bytes::new(), capacity }
     }
 
     /// Adds the next piece of input. Take all chunks with [`Chunker::next_chunk`] before the next call; otherwise the
@@ -37,7 +37,7 @@ impl Chunker {
 
     /// The next complete chunk, if there is one.
     pub fn next_chunk(&mut self) -> Option<Bytes> {
-        match self.cutter.scan(&self.input) {
+        match self.splitter.scan(&self.input) {
             Some(end) if self.part.is_empty() => Some(self.input.split_to(end)),
             Some(end) => {
                 self.part.extend_from_slice(&self.input.split_to(end));

@@ -1,4 +1,4 @@
-//! One member's copy of a space: which entries it takes and passes on, and both sides of a comparison over any stream.
+//! A member's replica of a space: validates and forwards entries, and runs both sides of set reconciliation.
 
 use std::{
     collections::HashMap,
@@ -38,14 +38,14 @@ pub struct Replica {
 }
 
 /// What became of a message's entries.
-pub struct Taken {
+pub struct Ingested {
     pub new: usize,
     /// Why some were left out. The others count, since members may differ in their clocks and lists of authors.
     pub refusal: Option<MetadataError>,
 }
 
 /// Digests of two members that compared their entries in vain: those that differ may not be shared.
-pub type InVain = HashMap<PeerId, ([u8; 32], [u8; 32])>;
+pub type FruitlessSyncs = HashMap<PeerId, ([u8; 32], [u8; 32])>;
 
 /// The first bytes of ids: those that only this node has, and those that only the other one has.
 type Differences = (Vec<ShortId>, Vec<ShortId>);
@@ -65,7 +65,7 @@ impl Replica {
     }
 
     /// Checks and stores entries of others. Their authors had to be members when they wrote them, or at `at_ms`.
-    pub async fn take(&self, message: Message, at_ms: Option<u64>) -> Result<Taken, MetadataError> {
+    pub async fn take(&self, message: Message, at_ms: Option<u64>) -> Result<Ingested, MetadataError> {
         let Message { authors, mut entries, .. } = message;
         let (members, verifier, now) = (self.members.clone(), self.verifier.clone(), time::unix_ms());
         let stored = self.metadata.on_own_thread(move |store| {
@@ -88,7 +88,7 @@ impl Replica {
             entries
                 .iter()
                 .try_for_each(|entry| verifier.lock().unwrap_or_else(PoisonError::into_inner).verify(entry))?;
-            Ok(Taken { new: store.insert(entries, &authors, Durability::Lazy)?, refusal })
+            Ok(Ingested { new: store.insert(entries, &authors, Durability::Lazy)?, refusal })
         });
         stored.await
     }
@@ -120,14 +120,14 @@ impl Replica {
         Frame::Hello { space: self.name.to_string(), credential, totals: *totals, vain }
     }
 
-    /// Reads the other member's greeting: what it has, and the digest with which it has compared in vain.
-    async fn greeted(
+    /// Reads the other member's handshake: its totals, and this node's digest if syncing with it gave nothing new.
+    async fn read_hello(
         &self,
         peer: &PeerId,
         stream: &mut (impl AsyncRead + Unpin),
     ) -> Result<(Totals, Option<ByteBuf>), MetadataError> {
         let Frame::Hello { space, credential, totals, vain } = read(stream).await? else {
-            return Err(protocol("the first frame is no greeting"));
+            return Err(protocol("the first frame is not a handshake"));
         };
         if *space != *self.name || !self.members.allows(peer, &credential, time::unix_ms(), false) {
             return Err(MetadataError::Refused { author: *peer, reason: "it is no member of this space".into() });
@@ -143,13 +143,13 @@ impl Replica {
         &self,
         peer: PeerId,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
-        in_vain: &mut InVain,
+        in_vain: &mut FruitlessSyncs,
         requested: bool,
     ) -> Result<usize, MetadataError> {
         let own = self.metadata.totals().await?;
         let vain = in_vain.get(&peer).filter(|(mine, _)| *mine == own.digest).map(|(_, other)| *other);
         write(&mut stream, &self.hello(&own, vain)).await?;
-        let (other, _) = self.greeted(&peer, &mut stream).await?;
+        let (other, _) = self.read_hello(&peer, &mut stream).await?;
         if other.digest == own.digest || vain == Some(other.digest) {
             return Ok(0);
         }
@@ -253,7 +253,7 @@ impl Replica {
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
         news: impl Fn(),
     ) -> Result<(), MetadataError> {
-        let (other, vain) = self.greeted(&peer, &mut stream).await?;
+        let (other, vain) = self.read_hello(&peer, &mut stream).await?;
         let own = self.metadata.totals().await?;
         write(&mut stream, &self.hello(&own, None)).await?;
         if other.digest == own.digest || vain.is_some_and(|digest| *digest == own.digest) {

@@ -10,7 +10,7 @@ use tokio::sync::{Notify, Semaphore, broadcast::error::RecvError, mpsc};
 use super::{
     Metadata, MetadataError,
     fair_queue::FairQueue,
-    replica::{InVain, Replica, protocol},
+    replica::{FruitlessSyncs, Replica, protocol},
     wire::{Message, PROTOCOL, topic},
 };
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
 
 /// How often entries are compared with those of another member.
 const COMPARE: Duration = Duration::from_secs(2);
-/// How soon the next comparison follows one that brought news, at the earliest: others may miss them too.
+/// The shortest pause after a comparison that returned new entries: other members may lack them too.
 pub(super) const NEXT: Duration = Duration::from_millis(200);
 /// How much longer than the comparison itself that pause is.
 const REST: u32 = 4;
@@ -47,7 +47,7 @@ struct Space {
     replica: Replica,
     topic: String,
     net: Net,
-    /// Notified when another member's comparison brought news.
+    /// Notified when a comparison that another member started has delivered new entries.
     news: Notify,
 }
 
@@ -135,7 +135,7 @@ impl Space {
 
     async fn compare(&self) {
         const HOUR_MS: u64 = 3_600_000;
-        let (mut in_vain, mut hour) = (InVain::new(), 0);
+        let (mut in_vain, mut hour) = (FruitlessSyncs::new(), 0);
         let mut requests = self.replica.metadata.inner.requests.1.lock().await;
         let mut news = None;
         loop {
@@ -183,7 +183,12 @@ impl Space {
         }
     }
 
-    async fn compare_with(&self, peer: PeerId, in_vain: &mut InVain, requested: bool) -> Result<usize, MetadataError> {
+    async fn compare_with(
+        &self,
+        peer: PeerId,
+        in_vain: &mut FruitlessSyncs,
+        requested: bool,
+    ) -> Result<usize, MetadataError> {
         let (_, stream) = self.net.streams().open(peer, &[PROTOCOL], Class::Bulk).await.map_err(protocol)?;
         self.replica.compare(peer, stream, in_vain, requested).await
     }

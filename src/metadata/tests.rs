@@ -16,7 +16,7 @@ use crate::{
 
 pub(super) const LIMIT: Duration = Duration::from_secs(60);
 
-/// Lets in everybody who says so, and nobody who says "reader" publish.
+/// Trusts any peer's credential: "writer" may read and publish, "reader" may only read.
 struct Open;
 
 impl Members for Open {

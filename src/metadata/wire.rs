@@ -89,7 +89,7 @@ pub enum Frame {
         /// The receiver's digest with which the sender, as it is, has compared in vain.
         vain: Option<ByteBuf>,
     },
-    /// From the member that was called, right after its greeting, unless the digests are the same or were compared in vain: the
+    /// From the responder, right after its `Hello`, unless the digests are equal or were reconciled without effect: the
     /// [`Sketch`](super::sketch::Sketch) of its ids, empty when the sets differ by too many.
     Sketch(ByteBuf),
     /// A step of the reconciliation of both sets of ids, by the protocol negentropy 1.

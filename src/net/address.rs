@@ -167,14 +167,14 @@ pub(crate) fn translated(own: &[Multiaddr], outer: IpAddr) -> Vec<Multiaddr> {
 
 /// Limits of one peer's addresses in a message, in number and in bytes with `/p2p/…`: twenty providers and the twenty
 /// closest peers then fit into a DHT response that every implementation reads.
-const MAX_TOLD: usize = 16;
-const MAX_TOLD_BYTES: usize = 1400;
+const MAX_ADVERTISED: usize = 16;
+const MAX_ADVERTISED_BYTES: usize = 1400;
 /// Bytes that `/p2p/…` adds to an address in a message.
 const PEER_BYTES: usize = 45;
 
 /// The first addresses of a peer that fit the limits of a message.
 pub(super) fn fitting(addrs: impl IntoIterator<Item = Multiaddr>) -> Vec<Multiaddr> {
-    let mut left = MAX_TOLD_BYTES;
+    let mut left = MAX_ADVERTISED_BYTES;
     let fits = |address: &Multiaddr| match left.checked_sub(address.len() + PEER_BYTES) {
         Some(less) => {
             left = less;
@@ -182,7 +182,7 @@ pub(super) fn fitting(addrs: impl IntoIterator<Item = Multiaddr>) -> Vec<Multiad
         }
         None => false,
     };
-    addrs.into_iter().filter(fits).take(MAX_TOLD).collect()
+    addrs.into_iter().filter(fits).take(MAX_ADVERTISED).collect()
 }
 
 /// Whether the multiaddress begins with an IPv6 address.

@@ -1,4 +1,4 @@
-//! Finds peers to begin with: bootstrap peers while few DHT servers are connected, and peers to stay connected to.
+//! Bootstrap and peering: dials bootstrap peers while few DHT servers are connected, and redials the peering list.
 
 use std::{
     collections::HashMap,

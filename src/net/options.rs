@@ -79,7 +79,7 @@ impl std::str::FromStr for Profile {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Connectivity {
-    /// How far the node reaches.
+    /// The networks that the node takes part in.
     pub profile: Profile,
     /// The key of a private network: only nodes with the same key can connect, over TCP.
     pub swarm_key: Option<SwarmKey>,

@@ -61,7 +61,7 @@ pub struct Reachability {
     /// Addresses that others have reached.
     pub reachable: Vec<Multiaddr>,
     /// Whether a peer that this node had never dialled has reached it. Some routers let in only the others.
-    pub met_stranger: bool,
+    pub had_unsolicited_inbound: bool,
     /// Addresses that another peer could not reach.
     pub unreachable: Vec<Multiaddr>,
     /// Relays that pass on connections to this node.
@@ -78,7 +78,7 @@ pub struct Reachability {
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     tested: BTreeMap<Multiaddr, bool>,
-    met_stranger: bool,
+    had_unsolicited_inbound: bool,
     relays: Vec<PeerId>,
     port_mapping: PortMapping,
     punched: u64,
@@ -95,7 +95,7 @@ impl Findings {
             is_public,
             unreachable: failed.map(|(address, _)| address.clone()).collect(),
             reachable,
-            met_stranger: self.met_stranger,
+            had_unsolicited_inbound: self.had_unsolicited_inbound,
             relays: self.relays.clone(),
             port_mapping: self.port_mapping.clone(),
             punched: self.punched,
@@ -122,7 +122,7 @@ pub(super) struct Driver {
     opened: mpsc::Receiver<Multiaddr>,
     /// A peer that this node had never dialled has connected directly. AutoNAT alone cannot tell: some routers let in
     /// the peers that a node has dialled, and its tests come from those.
-    met_stranger: bool,
+    had_unsolicited_inbound: bool,
     /// Inbound connections through relays whose peer was not dialled back yet.
     relayed_in: HashSet<ConnectionId>,
 }
@@ -137,8 +137,8 @@ impl Driver {
     ) -> Self {
         let (relays, backoffs) = Default::default();
         // A server's public address needs no proof.
-        let met_stranger = profile == Profile::Server;
-        state.findings(|findings| findings.met_stranger = met_stranger);
+        let had_unsolicited_inbound = profile == Profile::Server;
+        state.findings(|findings| findings.had_unsolicited_inbound = had_unsolicited_inbound);
         Driver {
             profile,
             state,
@@ -149,7 +149,7 @@ impl Driver {
             relaying: false,
             book,
             opened,
-            met_stranger,
+            had_unsolicited_inbound,
             relayed_in: HashSet::new(),
         }
     }
@@ -195,15 +195,19 @@ impl Driver {
             SwarmEvent::ExternalAddrExpired { address }
                 if self.profile != Profile::Server && !address::is_relayed(address) =>
             {
-                self.met_stranger = false;
-                self.state.findings(|findings| findings.met_stranger = false);
+                self.had_unsolicited_inbound = false;
+                self.state.findings(|findings| findings.had_unsolicited_inbound = false);
             }
             SwarmEvent::ConnectionEstablished {
                 endpoint: ConnectedPoint::Listener { local_addr, send_back_addr },
                 ..
-            } if !self.met_stranger && !address::is_relayed(local_addr) && address::is_public(send_back_addr) => {
-                self.met_stranger = address::ip(send_back_addr).is_some_and(|ip| !self.book.has_dialled(&ip));
-                self.state.findings(|findings| findings.met_stranger = self.met_stranger);
+            } if !self.had_unsolicited_inbound
+                && !address::is_relayed(local_addr)
+                && address::is_public(send_back_addr) =>
+            {
+                self.had_unsolicited_inbound =
+                    address::ip(send_back_addr).is_some_and(|ip| !self.book.has_dialled(&ip));
+                self.state.findings(|findings| findings.had_unsolicited_inbound = self.had_unsolicited_inbound);
             }
             SwarmEvent::ConnectionEstablished {
                 connection_id,
@@ -297,7 +301,7 @@ impl Driver {
     /// reached through a relay only; and it loses relayed connections when its status changes (libp2p-relay 0.22), so
     /// that is done without any.
     fn relay_for_others(&mut self, swarm: &mut NetSwarm) {
-        let reachable = self.is_reachable() && self.met_stranger;
+        let reachable = self.is_reachable() && self.had_unsolicited_inbound;
         if reachable != self.relaying
             && !self.state.has_relayed_connections()
             && let Some(server) = swarm.behaviour_mut().relay_server.as_mut()
@@ -328,7 +332,7 @@ impl Driver {
         if !self.profile.is_public() || now.saturating_duration_since(self.started) < GRACE {
             return;
         }
-        if self.is_reachable() && self.met_stranger {
+        if self.is_reachable() && self.had_unsolicited_inbound {
             let mut reserved = Vec::new();
             self.state.findings(|findings| reserved.clone_from(&findings.relays));
             // libp2p-relay 0.22 panics when a reservation is granted after its listener was removed.

@@ -78,7 +78,7 @@ pub(crate) enum SpaceUse {
     Blocks,
     /// Compaction: it frees more than it writes, so it may use part of the reserved space.
     Compaction,
-    /// The few blocks without which others cannot become garbage. They find room after a compaction too.
+    /// Directory blocks that a removal writes. They may use more of the reserve than compaction, so they fit after it.
     Removal,
 }
 

@@ -1,4 +1,4 @@
-//! Removes a folder whose content others have written.
+//! Removes a folder recursively, including subfolders without write permission.
 
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path};
 

@@ -41,7 +41,7 @@ proptest! {
     }
 }
 
-struct Place {
+struct Fixture {
     dir: tempfile::TempDir,
     work: TaskRunner,
     content: Content,
@@ -66,13 +66,13 @@ impl TaskHandler for Panics {
     }
 }
 
-fn place() -> Place {
+fn fixture() -> Fixture {
     let dir = tempfile::tempdir().unwrap();
     let repo = Repo::open(&dir.path().join("repo"), StoreOptions::default()).unwrap();
     let content = Content::new(repo, None, None);
     let mut registry = Registry::builtin();
     registry.register("waits", Waits).register("panics", Panics);
-    Place { dir, work: TaskRunner::new(content.clone(), registry, 2), content }
+    Fixture { dir, work: TaskRunner::new(content.clone(), registry, 2), content }
 }
 
 fn assignment(kind: &str, input: Option<Cid>, index: u64) -> Assignment {
@@ -96,8 +96,8 @@ fn owners(content: &Content) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn word_count_output_is_retained_until_released() {
-    let place = place();
-    let root = place.dir.path().join("tree");
+    let fixture = fixture();
+    let root = fixture.dir.path().join("tree");
     fs::create_dir_all(root.join("sub")).unwrap();
     fs::write(root.join("a"), "one two\nthree").unwrap();
     fs::write(root.join("sub/b"), "four\x0bfive\n\n").unwrap();
@@ -105,65 +105,65 @@ async fn word_count_output_is_retained_until_released() {
     fs::write(root.join("sub/big"), "word ".repeat(200_000)).unwrap();
     std::os::unix::fs::symlink("a", root.join("link")).unwrap();
     let options = AddOptions { pin: false, ..AddOptions::default() };
-    let input = place.content.add_path(&root, true, options).await.unwrap();
-    assert!(place.work.holds(input.cid).await);
+    let input = fixture.content.add_path(&root, true, options).await.unwrap();
+    assert!(fixture.work.holds(input.cid).await);
 
     let run = assignment("word-count", Some(input.cid), 5);
     let (task, fence) = (run.task, run.fence);
-    let Outcome::Success { result: Some(cid), bytes } = place.work.start(run).await else { panic!("it failed") };
-    let json = place.content.cat_all(cid, 1000).await.unwrap();
+    let Outcome::Success { result: Some(cid), bytes } = fixture.work.start(run).await else { panic!("it failed") };
+    let json = fixture.content.cat_all(cid, 1000).await.unwrap();
     assert_eq!(json.len() as u64, bytes);
     assert_eq!(json, "{\"files\":4,\"bytes\":1000024,\"lines\":3,\"words\":200005}\n");
-    assert!(place.content.list_pins(PinFilter::Roots).await.unwrap().is_empty(), "held, not pinned");
-    assert_eq!(owners(&place.content), [format!("task:{task}:{fence}")]);
+    assert!(fixture.content.list_pins(PinFilter::Roots).await.unwrap().is_empty(), "held, not pinned");
+    assert_eq!(owners(&fixture.content), [format!("task:{task}:{fence}")]);
 
     // The refusal of another attempt keeps this hold.
-    place.work.refused(task, Fence { epoch: 1, index: 4 }).await;
-    assert_eq!(owners(&place.content).len(), 1);
+    fixture.work.refused(task, Fence { epoch: 1, index: 4 }).await;
+    assert_eq!(owners(&fixture.content).len(), 1);
     for _ in 0..2 {
-        place.work.confirmed(task, fence, Some(cid)).await;
-        assert_eq!(owners(&place.content), [format!("cluster:{task}:{fence}")]);
+        fixture.work.confirmed(task, fence, Some(cid)).await;
+        assert_eq!(owners(&fixture.content), [format!("cluster:{task}:{fence}")]);
     }
 
     // The output becomes garbage when the cluster deletes the task.
     let collected = async || {
-        let gone: Vec<Cid> = place.content.collect().try_collect().await.unwrap();
+        let gone: Vec<Cid> = fixture.content.collect().try_collect().await.unwrap();
         gone.iter().any(|gone| gone.hash() == cid.hash())
     };
     assert!(!collected().await);
-    place.work.refused(task, fence).await;
-    assert!(owners(&place.content).is_empty() && collected().await);
+    fixture.work.refused(task, fence).await;
+    assert!(owners(&fixture.content).is_empty() && collected().await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn holds_of_killed_attempts_are_released_on_restart() {
-    let place = place();
+    let fixture = fixture();
     let runs = [5, 6].map(|index| assignment("word-count", None, index));
-    let input = place.content.add_bytes("a b c", AddOptions::default()).await.unwrap();
+    let input = fixture.content.add_bytes("a b c", AddOptions::default()).await.unwrap();
     let waiting = (runs[0].task, runs[0].fence);
     for mut run in runs {
         run.spec.input = Some(input.cid);
-        assert!(matches!(place.work.start(run).await, Outcome::Success { .. }));
+        assert!(matches!(fixture.work.start(run).await, Outcome::Success { .. }));
     }
-    assert_eq!(owners(&place.content).len(), 2);
-    place.work.resume(vec![waiting]).await;
-    assert_eq!(owners(&place.content), [format!("task:{}:{}", waiting.0, waiting.1)]);
+    assert_eq!(owners(&fixture.content).len(), 2);
+    fixture.work.resume(vec![waiting]).await;
+    assert_eq!(owners(&fixture.content), [format!("task:{}:{}", waiting.0, waiting.1)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refused_and_stopped_attempts_hold_nothing() {
-    let place = place();
-    let input = place.content.add_bytes("a b c", AddOptions::default()).await.unwrap();
+    let fixture = fixture();
+    let input = fixture.content.add_bytes("a b c", AddOptions::default()).await.unwrap();
     let run = assignment("word-count", Some(input.cid), 5);
     let (task, fence) = (run.task, run.fence);
-    assert!(matches!(place.work.start(run).await, Outcome::Success { .. }));
-    place.work.refused(task, fence).await;
-    assert!(owners(&place.content).is_empty());
+    assert!(matches!(fixture.work.start(run).await, Outcome::Success { .. }));
+    fixture.work.refused(task, fence).await;
+    assert!(owners(&fixture.content).is_empty());
 
     let run = assignment("waits", None, 6);
     let cancel = run.cancel.clone();
-    let running = place.work.start(run);
-    let content = place.content.clone();
+    let running = fixture.work.start(run);
+    let content = fixture.content.clone();
     let stop = async move {
         // The handler has started when it holds its output.
         while owners(&content).is_empty() {
@@ -173,13 +173,13 @@ async fn refused_and_stopped_attempts_hold_nothing() {
     };
     let (outcome, ()) = tokio::join!(running, stop);
     assert!(matches!(outcome, Outcome::Failure { retryable: true, .. }), "{outcome:?}");
-    assert!(owners(&place.content).is_empty());
+    assert!(owners(&fixture.content).is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_input_of_a_running_attempt_is_not_collected() {
-    let place = place();
-    let (content, unpinned) = (&place.content, AddOptions { pin: false, ..AddOptions::default() });
+    let fixture = fixture();
+    let (content, unpinned) = (&fixture.content, AddOptions { pin: false, ..AddOptions::default() });
     let input = content.add_bytes(vec![7; 1_000_000], unpinned).await.unwrap().cid;
     // It was added long ago.
     drop(content.repo().blocks().collect().unwrap());
@@ -193,17 +193,17 @@ async fn the_input_of_a_running_attempt_is_not_collected() {
         cancel.cancel();
         removed
     };
-    assert_eq!(tokio::join!(place.work.start(run), collect).1, []);
+    assert_eq!(tokio::join!(fixture.work.start(run), collect).1, []);
     content.collect().try_collect::<Vec<_>>().await.unwrap();
-    assert!(!place.work.holds(input).await);
+    assert!(!fixture.work.holds(input).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failures_have_a_message_and_a_retryable_flag() {
-    let place = place();
+    let fixture = fixture();
     let absent = "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e".parse().unwrap();
     let cbor = BlockFormat { codec: Codec::DagCbor, ..BlockFormat::default() };
-    let no_file = place.content.block_put(vec![0xa0], cbor, false).await.unwrap();
+    let no_file = fixture.content.block_put(vec![0xa0], cbor, false).await.unwrap();
     for (kind, input, words, again) in [
         ("hash", Some(no_file), "codec", false),
         ("word-count", None, "need the CID", false),
@@ -211,7 +211,7 @@ async fn failures_have_a_message_and_a_retryable_flag() {
         ("nonsense", None, "no handler", true),
         ("panics", None, "panicked", false),
     ] {
-        match place.work.start(assignment(kind, input, 1)).await {
+        match fixture.work.start(assignment(kind, input, 1)).await {
             Outcome::Failure { message, retryable } => {
                 assert!(message.contains(words), "{kind}: {message}");
                 assert_eq!(retryable, again, "{kind}: {message}");
@@ -219,41 +219,41 @@ async fn failures_have_a_message_and_a_retryable_flag() {
             other => panic!("{kind}: {other:?}"),
         }
     }
-    assert_eq!(place.work.start(assignment("noop", None, 1)).await, Outcome::Success { result: None, bytes: 0 });
+    assert_eq!(fixture.work.start(assignment("noop", None, 1)).await, Outcome::Success { result: None, bytes: 0 });
     assert_eq!(
-        place.work.kinds(),
+        fixture.work.kinds(),
         ["car-export", "dag-stat", "fetch", "hash", "noop", "panics", "pin", "verify", "waits", "word-count"]
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn built_in_kinds_keep_check_measure_and_archive_their_input() {
-    let place = place();
-    let root = place.dir.path().join("tree");
+    let fixture = fixture();
+    let root = fixture.dir.path().join("tree");
     fs::create_dir_all(root.join("sub")).unwrap();
     fs::write(root.join("a"), "one").unwrap();
     fs::write(root.join("odd\n\\name"), "").unwrap();
     let bytes: Vec<u8> = (0..150_000u32).flat_map(u32::to_be_bytes).collect();
     fs::write(root.join("sub/b"), bytes).unwrap();
     let options = AddOptions { pin: false, ..AddOptions::default() };
-    let input = place.content.add_path(&root, true, options.clone()).await.unwrap();
-    let run = async |kind: &str, input| match place.work.start(assignment(kind, Some(input), 1)).await {
+    let input = fixture.content.add_path(&root, true, options.clone()).await.unwrap();
+    let run = async |kind: &str, input| match fixture.work.start(assignment(kind, Some(input), 1)).await {
         Outcome::Success { result, .. } => result,
         Outcome::Failure { message, .. } => panic!("{kind}: {message}"),
     };
     let read = async |cid: Option<Cid>| {
-        String::from_utf8(place.content.cat_all(cid.unwrap(), 1 << 20).await.unwrap().to_vec()).unwrap()
+        String::from_utf8(fixture.content.cat_all(cid.unwrap(), 1 << 20).await.unwrap().to_vec()).unwrap()
     };
     assert_eq!(run("fetch", input.cid).await, Some(input.cid));
     assert_eq!(run("pin", input.cid).await, None);
-    assert!(place.content.pinned(&input.cid).unwrap().is_some());
+    assert!(fixture.content.pinned(&input.cid).unwrap().is_some());
     assert_eq!(read(run("verify", input.cid).await).await, "{\"bad\":[],\"ok\":true}\n");
     let stat: serde_json::Value = serde_json::from_str(&read(run("dag-stat", input.cid).await).await).unwrap();
     assert!(stat["blocks"] == input.blocks && stat["bytes"].as_u64() > Some(600_000), "{stat}");
 
     // The list is what `sha256sum` would write.
     let list = read(run("hash", input.cid).await).await;
-    fs::write(place.dir.path().join("list"), &list).unwrap();
+    fs::write(fixture.dir.path().join("list"), &list).unwrap();
     let mut check = std::process::Command::new("sha256sum");
     let checked = check.args(["--check", "--strict", "../list"]).current_dir(&root).output().unwrap();
     assert!(
@@ -261,13 +261,13 @@ async fn built_in_kinds_keep_check_measure_and_archive_their_input() {
         "{list}{}",
         String::from_utf8_lossy(&checked.stderr)
     );
-    let file = place.content.add_bytes("one", options).await.unwrap();
+    let file = fixture.content.add_bytes("one", options).await.unwrap();
     let hash = "7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed";
     assert_eq!(read(run("hash", file.cid).await).await, format!("{hash}  -\n"));
 
     let archive = run("car-export", input.cid).await.unwrap();
-    let other = self::place();
-    let bytes = place.content.cat_all(archive, 1 << 20).await.unwrap();
+    let other = self::fixture();
+    let bytes = fixture.content.cat_all(archive, 1 << 20).await.unwrap();
     let mut import = other.content.import();
     import.archive(futures::stream::iter([Ok(bytes)])).await.unwrap();
     assert_eq!(import.finish().await.unwrap().0, [input.cid]);
@@ -288,10 +288,10 @@ impl TaskHandler for Unlucky {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kind_that_keeps_failing_on_this_worker_is_suspended() {
-    let place = place();
+    let fixture = fixture();
     let mut registry = Registry::empty();
     registry.register("unlucky", Unlucky).register("panics", Panics);
-    let work = TaskRunner::new(place.content.clone(), registry, 1);
+    let work = TaskRunner::new(fixture.content.clone(), registry, 1);
     for _ in 0..4 {
         work.start(assignment("unlucky", None, 1)).await;
         work.start(assignment("panics", None, 1)).await;

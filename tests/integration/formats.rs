@@ -85,7 +85,7 @@ fn values_are_stored_read_and_resolved_in_all_codecs() {
 
     assert!(fails(&repo, &["dag", "get", &format!("{map}/nowhere")], "").contains("nowhere"));
     assert!(fails(&repo, &["cat", &format!("{map}/deep/er")], "").contains("into the middle"));
-    assert!(fails(&repo, &["dag", "put"], "{\"a\":1,\"a\":2}").contains("stands twice"));
+    assert!(fails(&repo, &["dag", "put"], "{\"a\":1,\"a\":2}").contains("occurs twice"));
     assert!(fails(&repo, &["dag", "put", "--store-codec", "dag-pb"], "{}").contains("Links"));
     assert!(fails(&repo, &["dag", "put", "--store-codec", "nonsense"], "1").contains("nonsense"));
 

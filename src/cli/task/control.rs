@@ -58,7 +58,7 @@ Examples:
     Logs {
         /// Task ID, as 'task submit' printed it
         id: String,
-        /// Go on until the task ends
+        /// Keep printing until the task ends
         #[arg(short, long)]
         follow: bool,
     },

@@ -81,7 +81,7 @@ Examples:
         /// What the machine that runs it has to have: a label, cores=N or memory=SIZE; may be repeated
         #[arg(long, value_name = "NEED", value_parser = need)]
         needs: Vec<String>,
-        /// Comes earlier than others: ten turns for each step
+        /// Priority: with each step it overtakes ten waiting tasks of each node
         #[arg(long, value_name = "0..255", default_value_t = 0)]
         priority: u8,
     },

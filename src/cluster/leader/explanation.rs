@@ -50,9 +50,9 @@ impl Leader {
     /// Why the member that runs the task was chosen.
     fn choice(&self, record: &TaskRecord) -> &'static str {
         match self.pending.was_held(&record.id) {
-            Some(true) => "it stores the input, and had the most room of the members that do",
-            Some(false) => "no member with room stored the input, and it had the most room",
-            None if record.spec.input.is_none() => "it had the most room of the members that run this kind",
+            Some(true) => "it stores the input, and had the lowest load of the members that do",
+            Some(false) => "no member with a free slot stored the input, and it had the lowest load",
+            None if record.spec.input.is_none() => "it had the lowest load of the members that run this kind",
             None => "an earlier leader chose it",
         }
     }

@@ -1,4 +1,4 @@
-//! Limits how many unfinished tasks one author may have, so that the others' find room.
+//! A quota of unfinished tasks for each author (`tasks.per_author`), so that one author cannot fill the cluster.
 
 use std::collections::HashMap;
 

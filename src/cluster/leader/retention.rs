@@ -1,5 +1,5 @@
-//! Keeps room for task records: prunes the transient tasks of the authors that have many records, and leaves the reserve of
-//! a full state to the other authors.
+//! Retention of task records: prunes the transient tasks of the authors that have many records. At [`MAX_TASKS`] it
+//! refuses these authors, so that the reserve beyond that limit is left to the others.
 
 use std::collections::HashMap;
 
@@ -66,7 +66,7 @@ fn main_authors(state: &State) -> Result<Vec<PeerId>, StateError> {
 /// Prunes the records that are due. If `most` or more are left, returns the authors to refuse.
 async fn make_room(raft: &Raft, most: u64) -> Result<Option<Vec<PeerId>>, ClusterError> {
     let records = || raft.state().meta().map(|meta| meta.tasks).map_err(storage);
-    // The time stands still, or every few tasks that become due would cost a command.
+    // The time is read once; otherwise every few tasks that become due would cost a command.
     let now_ms = raft.now_ms();
     let is_due = || Ok::<_, ClusterError>(records()? > PRUNE_ABOVE && raft.state().can_prune(now_ms).map_err(storage)?);
     if records()? < most && !is_due()? {

@@ -1,4 +1,4 @@
-//! Sans-IO: the order of pending tasks. Authors take turns, and a priority is worth some turns.
+//! Sans-IO: fair queueing of pending tasks between authors. A turn is a virtual time; a priority makes it earlier.
 //!
 //! A task gets the turn after its author's last one, but none that has passed. So an author with one task waits for one
 //! task of each other author, however many these have queued; and as turns pass, every task comes to the front. An author has

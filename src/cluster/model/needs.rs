@@ -1,6 +1,6 @@
-//! Sans-IO: what a task needs of the machine that runs it, and what members say that theirs have.
+//! Sans-IO: placement constraints of tasks (labels, cores, memory), and the features that members advertise.
 //!
-//! Both travel in what the first release has: needs as a parameter of the task, and a member's features among its kinds of tasks.
+//! Both use fields that 0.1.0 has: needs are a task parameter, features are entries in a member's list of task kinds.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 

@@ -20,7 +20,7 @@ pub const RETURNED: &str = "the worker had no free slot in time and returned the
 pub const MAX_WINDOW: usize = 512;
 /// How long a completion counts, in milliseconds.
 const RECENT_MS: u64 = 1_000;
-/// The round trips for which it counts besides: the commits of an assignment and of a completion, their way, an input.
+/// Round trips added to [`RECENT_MS`]: committing the assignment and the completion, sending them, fetching the input.
 const ROUND_TRIPS: u32 = 4;
 /// Longer round trips count as this, so that a full window is started within [`RETURN_AFTER`].
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);

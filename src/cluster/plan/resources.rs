@@ -1,4 +1,4 @@
-//! Sans-IO: what members' machines have left, as they report it, and how their disks fill up.
+//! Sans-IO: disk space, memory and load as members report them, and the trend of their free disk space.
 
 use std::collections::VecDeque;
 

@@ -1,7 +1,7 @@
 //! Gives a cluster that has lost the majority of its masters, or all of them, a new log with one master.
 //!
-//! The state goes on from what the repo has: the log and the state of a master, or the snapshot of a backup. Every entry of
-//! the log counts, since it is unknown which ones a majority had. The new log begins with a snapshot, so that
+//! The new state is built from a master's log and state, or from the snapshot of a backup. Every entry of the log
+//! counts as committed, since it is unknown which ones a majority had. The new log begins with a snapshot, so that
 //! masters that join get the same state.
 
 use std::{

@@ -70,8 +70,8 @@ struct Lost {
     id: u64,
     info: MasterInfo,
     vote: VoteOf,
-    /// This node's place among the other voters.
-    place: u32,
+    /// This node's rank among the other voters.
+    rank: u32,
 }
 
 impl Succession {
@@ -110,9 +110,9 @@ impl Succession {
         let metrics = metrics.borrow_watched();
         let id = metrics.current_leader.filter(|_| metrics.state == ServerState::Follower)?;
         let members = metrics.membership_config.membership();
-        let place = members.voter_ids().filter(|voter| *voter != id).position(|voter| voter == self.node.0)?;
+        let rank = members.voter_ids().filter(|voter| *voter != id).position(|voter| voter == self.node.0)?;
         let info = members.get_node(&id)?.info()?;
-        Some(Lost { id, info, vote: metrics.vote, place: u32::try_from(place).unwrap_or(u32::MAX) })
+        Some(Lost { id, info, vote: metrics.vote, rank: u32::try_from(rank).unwrap_or(u32::MAX) })
     }
 
     /// Gives up the leader's lease, and asks for elections until there is a new leader.
@@ -125,8 +125,8 @@ impl Succession {
         };
         let asking = async {
             // One follower after another, and at longer and longer intervals, so that they do not share the votes for ever.
-            let mut wait = self.heartbeat() / 2 * (1 + lost.place);
-            if !release().await || lost.place > 0 && self.is_replaced(&lost, self.heartbeat() * lost.place).await {
+            let mut wait = self.heartbeat() / 2 * (1 + lost.rank);
+            if !release().await || lost.rank > 0 && self.is_replaced(&lost, self.heartbeat() * lost.rank).await {
                 return;
             }
             while release().await

@@ -212,7 +212,7 @@ fn follow(groups: &watch::Sender<Groups>, state: &State, events: Vec<(u64, Event
     let (mut changed, mut placed) = (BTreeMap::new(), Vec::new());
     for (index, event) in events {
         match event {
-            // A new version has every holder read the whole group again.
+            // Uncopied results are skipped: a new version makes every holder read the whole group again.
             Event::PinChanged { id, cid } if !results && is_result(state, &id, &cid)? => {}
             Event::PinChanged { id, .. } => {
                 used = used || state.pin(&id)?.is_some_and(|pin| pin.task.is_none() || results);

@@ -1,5 +1,5 @@
-//! Settings that each member has for itself, with a value for all members. Masters follow the log, the others ask the leader, and all
-//! keep the values in their repo, where the next start finds them before it reaches a master.
+//! Cluster-wide values for node settings. Masters read them from the log, other members poll the leader. All cache the
+//! values in their repo, so that they apply at the next start before a master is reached.
 
 use std::{
     collections::BTreeMap,
@@ -31,7 +31,7 @@ const WAIT_MS: u32 = 20_000;
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 /// How often a leecher asks; there may be thousands.
 const LEECHER_PAUSE: Duration = Duration::from_secs(60);
-/// The pause after an answer without news, which comes at once while the leader changes.
+/// The pause after a response without a change, which comes at once while the leader changes.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The pause after an error.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);

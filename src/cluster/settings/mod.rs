@@ -1,5 +1,5 @@
 //! Settings of the whole cluster, kept in its log and in force on all masters at once. [`document`] has their changes and votes,
-//! [`members`] brings those that each member has for itself to all of them.
+//! [`members`] distributes the cluster-wide values for node settings to all members.
 
 pub mod document;
 pub mod members;

@@ -1,4 +1,4 @@
-//! Sans-IO: what members say of tasks beside their records: what they print, and why they run where they do.
+//! Sans-IO: the types of `task logs` and `task explain`: a task's output, and the reasons for its placement.
 
 use serde::{Deserialize, Serialize};
 

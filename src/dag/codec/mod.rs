@@ -143,7 +143,7 @@ fn distinct(codec: &'static str, entries: &[(String, Ipld)]) -> Result<(), DagEr
         None => Ok(()),
         Some((key, _)) => {
             let shown: String = key.chars().take(40).collect();
-            Err(DagError::malformed(codec, format!("the key {shown:?} stands twice in a map")))
+            Err(DagError::malformed(codec, format!("the key {shown:?} occurs twice in a map")))
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::{
 /// Most requests remembered, to tell late blocks from unrequested ones.
 const MAX_REMEMBERED: usize = 16_384;
 /// Most pending requests of a peer after a timeout, until it delivers a block.
-const PROBE_ASKS: usize = 4;
+const PROBE_REQUESTS: usize = 4;
 /// The rate is measured over at least this long.
 const RATE_SPAN: Duration = Duration::from_millis(50);
 /// A peer's queue of requests is limited to what it delivers in this time, in seconds, but is at least two blocks.
@@ -161,7 +161,7 @@ impl PeerState {
         let requests = match self.timeouts {
             _ if self.oversized_message.is_some() => 1,
             0 => limits.asks_per_peer,
-            _ => PROBE_ASKS,
+            _ => PROBE_REQUESTS,
         };
         let ahead = self.pace().map_or(usize::MAX, |pace| (pace * AHEAD_SECONDS) as usize);
         let fits = match contended {

@@ -19,7 +19,7 @@ enum Pick {
     Peer(PeerId, u8),
     /// The windows of all suitable peers are full; the best has this class.
     Full(u8),
-    Nobody,
+    NoPeer,
 }
 
 /// The class of peers that do not respond: they get requests, while others are searched.
@@ -69,7 +69,7 @@ impl BitswapClient {
                         break;
                     }
                 }
-                Pick::Nobody => {
+                Pick::NoPeer => {
                     kept.push(cid);
                     stuck.push(cid);
                 }
@@ -180,7 +180,7 @@ impl BitswapClient {
             Some((class, ..)) if best_full < class => Pick::Full(best_full),
             Some((class, _, _, peer)) => Pick::Peer(peer, class),
             None if best_full < u8::MAX => Pick::Full(best_full),
-            None => Pick::Nobody,
+            None => Pick::NoPeer,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Sans-IO: what sessions wait for and whether it comes closer: for time limits, and to show users why a request takes long.
+//! Sans-IO: the pending wants of sessions and their progress: for timeouts, and to show users why a request is slow.
 
 use std::time::{Duration, Instant};
 

@@ -11,7 +11,7 @@ use futures::stream;
 
 use super::{
     Client, ClientError, Reply,
-    transport::Ask,
+    transport::ApiRequest,
     upload::{self, Upload},
 };
 use crate::{
@@ -104,9 +104,9 @@ impl Default for AddOptions {
 }
 
 impl AddOptions {
-    fn request(&self) -> Ask {
+    fn request(&self) -> ApiRequest {
         let mut request =
-            Ask::post("/api/v0/add").with("pin", self.pin).with("progress", false).with("roots-only", true);
+            ApiRequest::post("/api/v0/add").with("pin", self.pin).with("progress", false).with("roots-only", true);
         let flags = [
             ("only-hash", self.only_hash),
             ("wrap-with-directory", self.wrap),
@@ -249,7 +249,7 @@ impl Client {
         Ok(Added { cid: outcome?, name, size: seen.bytes, files: seen.files })
     }
 
-    pub(super) async fn send_unbounded(&self, mut request: Ask) -> Result<Reply, ClientError> {
+    pub(super) async fn send_unbounded(&self, mut request: ApiRequest) -> Result<Reply, ClientError> {
         request.query.extend(self.every.iter().cloned());
         self.transport.send(request).await
     }
@@ -261,7 +261,7 @@ impl Client {
 
     /// Streams the concatenated bytes of files; `offset` and `length` apply to the whole.
     pub async fn cat_all(&self, paths: &[String], offset: u64, length: Option<u64>) -> Result<Reply, ClientError> {
-        let mut request = Ask::post("/api/v0/cat").args(paths);
+        let mut request = ApiRequest::post("/api/v0/cat").args(paths);
         if offset > 0 {
             request = request.with("offset", offset);
         }
@@ -273,12 +273,12 @@ impl Client {
 
     /// The metadata of the node at a path.
     pub async fn stat(&self, path: &str) -> Result<NodeStatReply, ClientError> {
-        self.send(Ask::get("/api/v1/stat").arg(path)).await?.json().await
+        self.send(ApiRequest::get("/api/v1/stat").arg(path)).await?.json().await
     }
 
     /// Streams a file or directory as a tar archive, or a single file compressed.
     pub async fn get_archive(&self, path: &str, archive: Archive) -> Result<Reply, ClientError> {
-        let mut request = Ask::post("/api/v0/get").arg(path).with("archive", archive.tar);
+        let mut request = ApiRequest::post("/api/v0/get").arg(path).with("archive", archive.tar);
         if let Some(level) = archive.compression {
             request = request.with("compress", true).with("compression-level", level);
         }
@@ -288,7 +288,8 @@ impl Client {
     /// Writes a file or directory to `out` with its stored modes and times; when `out` is a directory, a file goes into
     /// it. Never writes outside it.
     pub async fn get(&self, path: &str, out: &Path, progress: impl FnMut(u64) + Send) -> Result<Written, ClientError> {
-        let reply = self.send(Ask::post("/api/v0/get").arg(path).with("archive", true).with("recorded", true)).await?;
+        let reply =
+            self.send(ApiRequest::post("/api/v0/get").arg(path).with("archive", true).with("recorded", true)).await?;
         // Keeps the original connection error, which the tar reader would only wrap.
         let failure = Mutex::new(None);
         let failed = &failure;
@@ -317,13 +318,13 @@ impl Client {
 
     /// Returns the bytes of a block.
     pub async fn block_get(&self, cid: &str) -> Result<Vec<u8>, ClientError> {
-        self.send(Ask::post("/api/v0/block/get").arg(cid)).await?.bytes().await
+        self.send(ApiRequest::post("/api/v0/block/get").arg(cid)).await?.bytes().await
     }
 
     /// Stores a raw block.
     pub async fn block_put(&self, data: &[u8]) -> Result<BlockReply, ClientError> {
         let (boundary, body) = upload::single("", data);
-        let mut request = Ask::post("/api/v0/block/put");
+        let mut request = ApiRequest::post("/api/v0/block/put");
         request.body = Body::from(body);
         request.content_type = Some(format!("multipart/form-data; boundary={boundary}"));
         self.send(request).await?.json().await

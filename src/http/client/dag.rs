@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::{Client, ClientError, Lines, Reply, transport::Ask};
+use super::{Client, ClientError, Lines, Reply, transport::ApiRequest};
 use crate::http::model::{
     BlockReply,
     dag::{CidReply, PathReply, Removed, ResolveReply},
@@ -61,7 +61,7 @@ pub struct RefsOptions {
 impl Client {
     /// Streams the DAG at a CID or path as a CARv1. With `partial`, blocks missing at the node are skipped.
     pub async fn dag_export(&self, path: &str, partial: bool) -> Result<Reply, ClientError> {
-        let mut request = Ask::post("/api/v0/dag/export").arg(path);
+        let mut request = ApiRequest::post("/api/v0/dag/export").arg(path);
         if partial {
             request = request.with("local-only", true);
         }
@@ -76,13 +76,14 @@ impl Client {
         options: ImportOptions,
         progress: impl FnMut(u64),
     ) -> Result<Lines, ClientError> {
-        let request = Ask::post("/api/v0/dag/import").with("pin-roots", options.pin_roots).with("stats", options.stats);
+        let request =
+            ApiRequest::post("/api/v0/dag/import").with("pin-roots", options.pin_roots).with("stats", options.stats);
         Ok(self.send_files(request, paths, progress).await?.lines())
     }
 
     /// Stores IPLD values from files (`-` = standard input) and returns their CIDs.
     pub async fn dag_put(&self, paths: &[PathBuf], options: &PutOptions) -> Result<Vec<String>, ClientError> {
-        let mut request = Ask::post("/api/v0/dag/put").with("pin", options.pin);
+        let mut request = ApiRequest::post("/api/v0/dag/put").with("pin", options.pin);
         for (name, value) in
             [("input-codec", &options.input_codec), ("store-codec", &options.store_codec), ("hash", &options.hash)]
         {
@@ -100,7 +101,7 @@ impl Client {
 
     /// Returns the IPLD value at a path, encoded in a codec (`None` = DAG-JSON).
     pub async fn dag_get(&self, path: &str, codec: Option<&str>) -> Result<Reply, ClientError> {
-        let mut request = Ask::post("/api/v0/dag/get").arg(path);
+        let mut request = ApiRequest::post("/api/v0/dag/get").arg(path);
         if let Some(codec) = codec {
             request = request.with("output-codec", codec);
         }
@@ -109,12 +110,12 @@ impl Client {
 
     /// Resolves a path to its last block and the remaining path in it.
     pub async fn dag_resolve(&self, path: &str) -> Result<ResolveReply, ClientError> {
-        self.send(Ask::post("/api/v0/dag/resolve").arg(path)).await?.json().await
+        self.send(ApiRequest::post("/api/v0/dag/resolve").arg(path)).await?.json().await
     }
 
     /// The sizes of DAGs: running totals, one [`crate::http::model::dag::StatSummary`] per line, then the final ones.
     pub async fn dag_stat(&self, paths: &[String]) -> Result<Lines, ClientError> {
-        Ok(self.send(Ask::post("/api/v0/dag/stat").args(paths)).await?.lines())
+        Ok(self.send(ApiRequest::post("/api/v0/dag/stat").args(paths)).await?.lines())
     }
 
     /// Stores files as blocks (`-` = standard input); one result each.
@@ -123,7 +124,7 @@ impl Client {
         paths: &[PathBuf],
         options: &BlockOptions,
     ) -> Result<Vec<BlockReply>, ClientError> {
-        let mut request = Ask::post("/api/v0/block/put").with("pin", options.pin);
+        let mut request = ApiRequest::post("/api/v0/block/put").with("pin", options.pin);
         for (name, value) in [("cid-codec", &options.codec), ("mhtype", &options.hash)] {
             if let Some(value) = value {
                 request = request.with(name, value);
@@ -138,19 +139,21 @@ impl Client {
 
     /// The size of a block.
     pub async fn block_stat(&self, path: &str) -> Result<BlockReply, ClientError> {
-        self.send(Ask::post("/api/v0/block/stat").arg(path)).await?.json().await
+        self.send(ApiRequest::post("/api/v0/block/stat").arg(path)).await?.json().await
     }
 
     /// Removes blocks that are not pinned.
     pub async fn block_rm(&self, paths: &[String], force: bool) -> Result<Vec<Removed>, ClientError> {
-        let mut lines = self.send(Ask::post("/api/v0/block/rm").args(paths).with("force", force)).await?.lines();
+        let mut lines = self.send(ApiRequest::post("/api/v0/block/rm").args(paths).with("force", force)).await?.lines();
         collect(&mut lines).await
     }
 
     /// Lists the links of blocks, one [`crate::http::model::dag::RefLine`] per line.
     pub async fn refs(&self, paths: &[String], options: &RefsOptions) -> Result<Lines, ClientError> {
-        let mut request =
-            Ask::post("/api/v0/refs").args(paths).with("recursive", options.recursive).with("unique", options.unique);
+        let mut request = ApiRequest::post("/api/v0/refs")
+            .args(paths)
+            .with("recursive", options.recursive)
+            .with("unique", options.unique);
         if let Some(format) = &options.format {
             request = request.with("format", format);
         }
@@ -165,12 +168,12 @@ impl Client {
 
     /// Lists all blocks of the node, one [`crate::http::model::dag::RefLine`] per line.
     pub async fn refs_local(&self) -> Result<Lines, ClientError> {
-        Ok(self.send(Ask::post("/api/v0/refs/local")).await?.lines())
+        Ok(self.send(ApiRequest::post("/api/v0/refs/local")).await?.lines())
     }
 
     /// Resolves a path to `/ipfs/CID`.
     pub async fn resolve(&self, path: &str) -> Result<String, ClientError> {
-        let reply: PathReply = self.send(Ask::post("/api/v0/resolve").arg(path)).await?.json().await?;
+        let reply: PathReply = self.send(ApiRequest::post("/api/v0/resolve").arg(path)).await?.json().await?;
         Ok(reply.path)
     }
 }

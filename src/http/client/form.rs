@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
     Client, ClientError, Reply,
-    transport::Ask,
+    transport::ApiRequest,
     upload::{boundary, head},
 };
 use crate::dag::unixfs::Attributes;
@@ -35,7 +35,7 @@ impl Client {
     /// the bytes read so far. The time limit applies to each pause without progress.
     pub(super) async fn send_files(
         &self,
-        mut request: Ask,
+        mut request: ApiRequest,
         paths: &[PathBuf],
         mut progress: impl FnMut(u64),
     ) -> Result<Reply, ClientError> {

@@ -20,7 +20,7 @@ use serde::Deserialize;
 
 use super::{
     Client, ClientError, PinQuery,
-    transport::{Ask, Pool},
+    transport::{ApiRequest, Pool},
 };
 use crate::{
     base::{Cid, Kind, MAX_BLOCK_BYTES, cid},
@@ -97,7 +97,7 @@ impl KuboApi {
     async fn request_block(&self, cid: &Cid) -> Result<SourceBlock, ClientError> {
         let mut request = Request::new(Body::empty());
         *request.method_mut() = Method::POST;
-        *request.uri_mut() = Ask::post("/api/v0/block/get").arg(cid).with("offline", true).uri()?;
+        *request.uri_mut() = ApiRequest::post("/api/v0/block/get").arg(cid).with("offline", true).uri()?;
         let agent = HeaderValue::from_static(concat!("ipfs-kit/", env!("CARGO_PKG_VERSION")));
         request.headers_mut().insert(header::USER_AGENT, agent);
         let response = self.pool.send(request).await?;
@@ -197,7 +197,7 @@ impl ImportSource for KuboApi {
 impl Client {
     /// The names of the keys in Kubo's keystore.
     async fn key_list(&self) -> Result<Vec<String>, ClientError> {
-        let list: KeyList = self.send(Ask::post("/api/v0/key/list")).await?.json().await?;
+        let list: KeyList = self.send(ApiRequest::post("/api/v0/key/list")).await?.json().await?;
         Ok(list.keys.into_iter().map(|key| key.name).collect())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Client, ClientError, Lines, transport::Ask};
+use super::{Client, ClientError, Lines, transport::ApiRequest};
 use crate::http::model::{LsLink, LsReply};
 
 /// A streamed directory listing.
@@ -15,7 +15,7 @@ impl Client {
     /// Lists the directories at CIDs or paths, one after the other, in the order in which the node finds the entries.
     /// Without `look` entries have no type and size, and their blocks need not be read.
     pub async fn ls(&self, paths: &[String], look: bool) -> Result<Listing, ClientError> {
-        let request = Ask::post("/api/v0/ls").with("stream", true).with("resolve-type", look).with("size", look);
+        let request = ApiRequest::post("/api/v0/ls").with("stream", true).with("resolve-type", look).with("size", look);
         Ok(Listing { lines: self.send(request.args(paths)).await?.lines(), ready: VecDeque::new() })
     }
 }

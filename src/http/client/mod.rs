@@ -28,7 +28,7 @@ pub use transport::{Lines, Reply};
 use std::time::Duration;
 
 use serde::{Serialize, de::DeserializeOwned};
-use transport::{Ask, Transport};
+use transport::{ApiRequest, Transport};
 
 use super::model::{
     ClusterReply, HealthReply, IdReply, InitRequest, RoutingEvent, StatusReply, Strings, SwarmPeer, SwarmPeers,
@@ -112,13 +112,13 @@ impl Client {
         path: &'static str,
         query: &[(&'static str, &str)],
     ) -> Result<T, ClientError> {
-        let ask = query.iter().fold(Ask::get(path), |ask, (name, value)| ask.with(name, value));
+        let ask = query.iter().fold(ApiRequest::get(path), |ask, (name, value)| ask.with(name, value));
         self.send(ask).await?.json().await
     }
 
     /// Calls a GET route whose reply is bytes.
     pub async fn get_bytes(&self, path: &'static str) -> Result<Reply, ClientError> {
-        self.send(Ask::get(path)).await
+        self.send(ApiRequest::get(path)).await
     }
 
     /// Calls a POST route of `/api/v1` with a JSON body; the reply is one JSON value.
@@ -127,21 +127,21 @@ impl Client {
         path: &'static str,
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
-        self.send(Ask::post(path).json(body)).await?.json().await
+        self.send(ApiRequest::post(path).json(body)).await?.json().await
     }
 
     /// As [`Client::post_json`], for a reply with one JSON value a line.
     pub async fn post_lines(&self, path: &'static str, body: &impl Serialize) -> Result<Lines, ClientError> {
-        Ok(self.send(Ask::post(path).json(body)).await?.lines())
+        Ok(self.send(ApiRequest::post(path).json(body)).await?.lines())
     }
 
     /// Calls a route of Kubo's RPC, such as `/api/v0/ping`, with its arguments (`arg`) and options. Read the reply with
     /// [`Reply::json`], [`Reply::lines`] or [`Reply::bytes`].
     pub async fn call_kubo(&self, path: &'static str, query: &[(&'static str, &str)]) -> Result<Reply, ClientError> {
-        self.send(query.iter().fold(Ask::post(path), |ask, (name, value)| ask.with(name, value))).await
+        self.send(query.iter().fold(ApiRequest::post(path), |ask, (name, value)| ask.with(name, value))).await
     }
 
-    async fn send(&self, mut ask: Ask) -> Result<Reply, ClientError> {
+    async fn send(&self, mut ask: ApiRequest) -> Result<Reply, ClientError> {
         ask.limit = self.limit;
         ask.query.extend(self.every.iter().cloned());
         // Kubo's `timeout` is for the whole reply, that of `/api/v1` for each piece of it.
@@ -156,34 +156,35 @@ impl Client {
 
     /// The identity of the node.
     pub async fn id(&self) -> Result<IdReply, ClientError> {
-        self.send(Ask::post("/api/v0/id")).await?.json().await
+        self.send(ApiRequest::post("/api/v0/id")).await?.json().await
     }
 
     /// The identity of another peer; the node connects to it if necessary.
     pub async fn id_of(&self, peer: &str) -> Result<IdReply, ClientError> {
-        self.send(Ask::post("/api/v0/id").arg(peer)).await?.json().await
+        self.send(ApiRequest::post("/api/v0/id").arg(peer)).await?.json().await
     }
 
     /// The version of the node.
     pub async fn version(&self) -> Result<VersionReply, ClientError> {
-        self.send(Ask::post("/api/v0/version")).await?.json().await
+        self.send(ApiRequest::post("/api/v0/version")).await?.json().await
     }
 
     /// The peers that the node is connected to.
     pub async fn peers(&self) -> Result<Vec<SwarmPeer>, ClientError> {
-        let reply: SwarmPeers = self.send(Ask::post("/api/v0/swarm/peers").with("verbose", true)).await?.json().await?;
+        let reply: SwarmPeers =
+            self.send(ApiRequest::post("/api/v0/swarm/peers").with("verbose", true)).await?.json().await?;
         Ok(reply.peers.unwrap_or_default())
     }
 
     /// Connects the node to a multiaddress; returns the result as text.
     pub async fn connect_to(&self, address: &str) -> Result<Vec<String>, ClientError> {
-        let reply: Strings = self.send(Ask::post("/api/v0/swarm/connect").arg(address)).await?.json().await?;
+        let reply: Strings = self.send(ApiRequest::post("/api/v0/swarm/connect").arg(address)).await?.json().await?;
         Ok(reply.strings)
     }
 
     /// The provider records of a CID in the DHT; waits for the end of the query.
     pub async fn find_providers(&self, cid: &str, limit: usize) -> Result<Vec<RoutingEvent>, ClientError> {
-        let ask = Ask::post("/api/v0/routing/findprovs").arg(cid).with("num-providers", limit);
+        let ask = ApiRequest::post("/api/v0/routing/findprovs").arg(cid).with("num-providers", limit);
         let mut lines = self.send(ask).await?.lines();
         let mut out = Vec::new();
         while let Some(event) = lines.next().await? {
@@ -194,7 +195,7 @@ impl Client {
 
     /// Stores the bytes of a file (`-` = standard input) as the value of a key in the DHT.
     pub async fn put_value(&self, key: &str, file: std::path::PathBuf) -> Result<RoutingEvent, ClientError> {
-        self.send_files(Ask::post("/api/v0/routing/put").arg(key), &[file], |_| ()).await?.json().await
+        self.send_files(ApiRequest::post("/api/v0/routing/put").arg(key), &[file], |_| ()).await?.json().await
     }
 
     /// Creates a cluster with the node as its first master.
@@ -239,7 +240,7 @@ impl Client {
 
     /// The node's metrics in the text format of OpenMetrics.
     pub async fn metrics(&self) -> Result<String, ClientError> {
-        let text = self.send(Ask::get("/metrics")).await?.bytes().await?;
+        let text = self.send(ApiRequest::get("/metrics")).await?.bytes().await?;
         String::from_utf8(text).map_err(|e| ClientError::Malformed { reason: e.to_string() })
     }
 

@@ -1,6 +1,6 @@
 //! Client calls for pins.
 
-use super::{Client, ClientError, Lines, transport::Ask};
+use super::{Client, ClientError, Lines, transport::ApiRequest};
 use crate::http::model::{PinEvent, PinsReply};
 
 /// A filter for [`Client::pins`]. The default is all pins, without names.
@@ -26,7 +26,7 @@ impl Client {
         name: Option<&str>,
         mut progress: impl FnMut(u64, u64),
     ) -> Result<Vec<String>, ClientError> {
-        let mut request = Ask::post("/api/v0/pin/add").args(paths).with("recursive", recursive);
+        let mut request = ApiRequest::post("/api/v0/pin/add").args(paths).with("recursive", recursive);
         // Progress events keep the time limit from expiring while the daemon traverses a large DAG.
         request = request.with("progress", true);
         if let Some(name) = name {
@@ -49,26 +49,26 @@ impl Client {
 
     /// Removes pins: all of them, or none when one does not exist. Without `recursive` only direct ones.
     pub async fn unpin(&self, paths: &[String], recursive: bool) -> Result<Vec<String>, ClientError> {
-        let request = Ask::post("/api/v0/pin/rm").args(paths).with("recursive", recursive);
+        let request = ApiRequest::post("/api/v0/pin/rm").args(paths).with("recursive", recursive);
         Ok(self.send(request).await?.json::<PinsReply>().await?.pins)
     }
 
     /// Pins `to` recursively in place of `from`, whose pin is removed if `unpin`. Returns both CIDs.
     pub async fn pin_update(&self, from: &str, to: &str, unpin: bool) -> Result<Vec<String>, ClientError> {
-        let request = Ask::post("/api/v0/pin/update").arg(from).arg(to).with("unpin", unpin);
+        let request = ApiRequest::post("/api/v0/pin/update").arg(from).arg(to).with("unpin", unpin);
         Ok(self.send(request).await?.json::<PinsReply>().await?.pins)
     }
 
     /// Checks that the DAGs of `paths`, or without any those of all recursive pins, are complete: one
     /// [`crate::http::model::PinVerifyLine`] for each incomplete one, and with `verbose` for complete ones too.
     pub async fn pin_verify(&self, paths: &[String], verbose: bool) -> Result<Lines, ClientError> {
-        let request = Ask::post("/api/v0/pin/verify").args(paths).with("verbose", verbose);
+        let request = ApiRequest::post("/api/v0/pin/verify").args(paths).with("verbose", verbose);
         Ok(self.send(request).await?.lines())
     }
 
     /// Lists pins, one [`crate::http::model::PinLine`] per line.
     pub async fn pins(&self, query: &PinQuery) -> Result<Lines, ClientError> {
-        let mut request = Ask::post("/api/v0/pin/ls").with("stream", true).with("names", query.names);
+        let mut request = ApiRequest::post("/api/v0/pin/ls").with("stream", true).with("names", query.names);
         if !query.kind.is_empty() {
             request = request.with("type", &query.kind);
         }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use bytes::BytesMut;
 
-use super::{Client, ClientError, Lines, transport::Ask};
+use super::{Client, ClientError, Lines, transport::ApiRequest};
 use crate::{
     content::repo_transfer::{ExportPiece, ExportWriter, Exported},
     http::model::moving::{ImportRequest, unframe},
@@ -19,7 +19,7 @@ impl Client {
         mut progress: impl FnMut(u64),
     ) -> Result<(ExportWriter, Exported), ClientError> {
         let mut writer = ExportWriter::begin(to)?;
-        let mut reply = self.send(Ask::post("/api/v1/repo/export")).await?;
+        let mut reply = self.send(ApiRequest::post("/api/v1/repo/export")).await?;
         let (mut buffer, mut bytes) = (BytesMut::new(), 0);
         let mut done = None;
         while let Some(piece) = reply.next().await? {
@@ -46,6 +46,6 @@ impl Client {
 
     /// Brings another repo into the node; one [`crate::content::moving::MoveEvent`] a line.
     pub async fn repo_import(&self, request: &ImportRequest) -> Result<Lines, ClientError> {
-        Ok(self.send(Ask::post("/api/v1/repo/import").json(request)).await?.lines())
+        Ok(self.send(ApiRequest::post("/api/v1/repo/import").json(request)).await?.lines())
     }
 }

@@ -46,7 +46,7 @@ pub(super) enum Transport {
 }
 
 /// A request under construction.
-pub(super) struct Ask {
+pub(super) struct ApiRequest {
     pub method: Method,
     pub path: &'static str,
     pub query: Vec<(&'static str, String)>,
@@ -56,36 +56,47 @@ pub(super) struct Ask {
     pub limit: Option<Duration>,
 }
 
-impl Ask {
-    pub fn post(path: &'static str) -> Ask {
-        Ask { method: Method::POST, path, query: Vec::new(), body: Body::empty(), content_type: None, limit: None }
+impl ApiRequest {
+    pub fn post(path: &'static str) -> ApiRequest {
+        ApiRequest {
+            method: Method::POST,
+            path,
+            query: Vec::new(),
+            body: Body::empty(),
+            content_type: None,
+            limit: None,
+        }
     }
 
-    pub fn get(path: &'static str) -> Ask {
-        Ask { method: Method::GET, ..Ask::post(path) }
+    pub fn get(path: &'static str) -> ApiRequest {
+        ApiRequest { method: Method::GET, ..ApiRequest::post(path) }
     }
 
-    pub fn arg(self, value: impl ToString) -> Ask {
+    pub fn arg(self, value: impl ToString) -> ApiRequest {
         self.with("arg", value)
     }
 
     /// Adds several arguments: to the URI, whose length is limited, or as the lines of a file when they are long.
-    pub fn args(self, values: &[String]) -> Ask {
+    pub fn args(self, values: &[String]) -> ApiRequest {
         // Arguments that do not fit on a line stay in the URI, even if the node then refuses it as too long.
         let lines = values.iter().all(|v| !v.is_empty() && v.trim() == v && !v.contains('\n'));
         if !lines || values.iter().map(String::len).sum::<usize>() <= ARGS_BYTES {
             return values.iter().fold(self, |ask, value| ask.arg(value));
         }
         let (boundary, body) = upload::single("", values.join("\n").as_bytes());
-        Ask { body: Body::from(body), content_type: Some(format!("multipart/form-data; boundary={boundary}")), ..self }
+        ApiRequest {
+            body: Body::from(body),
+            content_type: Some(format!("multipart/form-data; boundary={boundary}")),
+            ..self
+        }
     }
 
-    pub fn with(mut self, name: &'static str, value: impl ToString) -> Ask {
+    pub fn with(mut self, name: &'static str, value: impl ToString) -> ApiRequest {
         self.query.push((name, value.to_string()));
         self
     }
 
-    pub fn json<T: serde::Serialize>(mut self, value: &T) -> Ask {
+    pub fn json<T: serde::Serialize>(mut self, value: &T) -> ApiRequest {
         self.body = Body::from(serde_json::to_vec(value).expect("plain data becomes JSON"));
         self.content_type = Some("application/json".into());
         self
@@ -120,11 +131,11 @@ impl Transport {
     /// Sends the request; an error status becomes [`ClientError::Refused`].
     ///
     /// Boxed, so that the HTTP client is compiled with this crate and not again with each program that polls it.
-    pub fn send(&self, ask: Ask) -> BoxFuture<'_, Result<Reply, ClientError>> {
+    pub fn send(&self, ask: ApiRequest) -> BoxFuture<'_, Result<Reply, ClientError>> {
         Box::pin(self.exchange(ask))
     }
 
-    async fn exchange(&self, ask: Ask) -> Result<Reply, ClientError> {
+    async fn exchange(&self, ask: ApiRequest) -> Result<Reply, ClientError> {
         let limit = ask.limit;
         let mut request = Request::new(Body::empty());
         *request.method_mut() = ask.method.clone();
@@ -384,7 +395,7 @@ mod tests {
 
     #[test]
     fn queries_are_escaped() {
-        let ask = Ask::post("/api/v0/cat").arg("/ipfs/Q/ä b").with("offset", 3);
+        let ask = ApiRequest::post("/api/v0/cat").arg("/ipfs/Q/ä b").with("offset", 3);
         assert_eq!(ask.uri().unwrap().to_string(), "/api/v0/cat?arg=%2Fipfs%2FQ%2F%C3%A4%20b&offset=3");
     }
 
@@ -435,7 +446,7 @@ mod tests {
         });
         let mut numbers = BTreeSet::new();
         for _ in 0..100 {
-            numbers.insert(transport.send(Ask::get("/")).await.unwrap().json::<usize>().await.unwrap());
+            numbers.insert(transport.send(ApiRequest::get("/")).await.unwrap().json::<usize>().await.unwrap());
         }
         assert!(numbers.len() < 10, "{numbers:?}");
         tasks.stop();
@@ -452,7 +463,8 @@ mod tests {
     async fn errors_name_a_port_without_a_listener() {
         let address = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
         let transport = Transport::Tcp(Box::new(Pool::new(&address).unwrap()));
-        let Err(ClientError::Unreachable { address: named, reason }) = transport.send(Ask::get("/")).await.map(drop)
+        let Err(ClientError::Unreachable { address: named, reason }) =
+            transport.send(ApiRequest::get("/")).await.map(drop)
         else {
             panic!("nothing listens there")
         };

@@ -110,7 +110,7 @@ pub struct AlertsReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct AlertReply {
-    /// What kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `copies-failed`, `disk-low`, `draining` or `few-holders`
+    /// What kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full` or `no-leader`
     pub name: String,
     /// Peer ID of the member that has it; null when it is the cluster's
     pub peer: Option<String>,
@@ -145,7 +145,7 @@ pub struct MemberResourcesReply {
     pub role: Role,
     /// Tasks that run there
     pub tasks: u32,
-    /// Processes that want a processor, on average over a minute
+    /// Load average over one minute
     pub load: f64,
     /// Number of processors
     pub cores: u32,
@@ -301,7 +301,7 @@ pub async fn tokens(State(node): State<Node>) -> Reply<TokensReply> {
     Ok(axum::Json(TokensReply { tokens: tokens.into_iter().map(ListedToken::from).collect() }))
 }
 
-/// Makes a join token useless.
+/// Revokes a join token.
 pub async fn revoke_token(State(node): State<Node>, Json(request): Json<RevokeRequest>) -> Reply<ListedToken> {
     Ok(axum::Json(node.online()?.cluster.token_revoke(&request.token).await?.into()))
 }

@@ -102,7 +102,7 @@ fn reached(found: &Reachability, listen: &[Multiaddr]) -> Finding {
         return finding(about, text, None);
     }
     if let Some(address) = found.reachable.first() {
-        let text = match found.met_stranger {
+        let text = match found.had_unsolicited_inbound {
             true => format!("Every peer can reach this node, at {address}."),
             false => format!(
                 "Peers that this node has dialled reach it at {address}. No other has connected yet, so it uses relays too."

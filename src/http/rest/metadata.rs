@@ -1,4 +1,4 @@
-//! `/api/v1/meta`: what this node and others say about CIDs.
+//! `/api/v1/meta`: writes, reads and searches metadata records about CIDs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -116,7 +116,8 @@ async fn run(
             _ if path.is_empty() => {
                 content.add_stream(part.pieces(), options.clone()).await?;
                 if to_files.is_some() {
-                    let why = "to-files: what has no name cannot stand in the files tree; name it with --stdin-name";
+                    let why =
+                        "to-files: content without a name cannot be put into the files tree; name it with --stdin-name";
                     return Err(HttpError::invalid(why));
                 }
             }
@@ -144,7 +145,7 @@ async fn copy_to_files(content: &Content, roots: &[Added], to: &FilesPath) -> Re
         let to = if to.names_directory() { to.join(&root.path) } else { to.clone() };
         let from = format!("/ipfs/{}", root.cid);
         content.files().cp(&from, &to, &CpOptions::default(), true).await.map_err(|error| {
-            let why = format!("to-files: {} is added as {}, but cannot stand there: {error}", root.path, root.cid);
+            let why = format!("to-files: {} is added as {}, but cannot be copied there: {error}", root.path, root.cid);
             HttpError::new(error.kind(), why)
         })?;
     }

@@ -52,9 +52,7 @@ pub fn routes() -> Router<Node> {
 async fn export(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
     let partial = params.flag("local-only")?.unwrap_or(false);
     if partial && params.flag("offline")? == Some(false) {
-        return Err(HttpError::invalid(
-            "local-only means offline and cannot stand beside offline=false; leave one out",
-        ));
+        return Err(HttpError::invalid("local-only means offline and conflicts with offline=false; leave one out"));
     }
     let content = content(&node, &params)?;
     let content = if partial { content.offline() } else { content };
@@ -68,7 +66,7 @@ async fn import(State(node): State<Node>, params: Params, mut form: Form) -> Res
     let partial = params.flag("local-only")?.unwrap_or(false);
     let pin = params.flag("pin-roots")?;
     if partial && pin == Some(true) {
-        return Err(HttpError::invalid("local-only means pin-roots=false and cannot stand beside pin-roots=true"));
+        return Err(HttpError::invalid("local-only means pin-roots=false and conflicts with pin-roots=true"));
     }
     let pin = pin.unwrap_or(!partial);
     let content = content(&node, &params)?;

@@ -15,7 +15,7 @@ use tokio_util::{compat::TokioAsyncReadCompatExt, io::InspectWriter};
 use crate::base::{Keypair, PeerId, cbor};
 use crate::metadata::{
     record::tests::cid,
-    replica::{InVain, Replica},
+    replica::{FruitlessSyncs, Replica},
     sync::{NEXT, pause},
     tests::{Open, new, record},
     wire::Message,
@@ -39,7 +39,7 @@ fn peer(replica: &Replica) -> PeerId {
 }
 
 /// Returns whether the caller and the called member got new entries.
-async fn compare(caller: &Replica, called: &Replica, in_vain: &mut InVain) -> (bool, bool) {
+async fn compare(caller: &Replica, called: &Replica, in_vain: &mut FruitlessSyncs) -> (bool, bool) {
     let ((near, far), news) = (tokio::io::duplex(64 * 1024), Cell::new(false));
     let calling = caller.compare(peer(called), near.compat(), in_vain, false);
     let (new, ()) = tokio::try_join!(calling, called.answer(peer(caller), far.compat(), || news.set(true))).unwrap();
@@ -53,7 +53,7 @@ async fn fifty_members_hold_the_same_records_ten_seconds_after_a_split() {
     let (mut random, start_ms) = (StdRng::seed_from_u64(seed), time::unix_ms());
     let folders: Vec<_> = (0..MEMBERS).map(|_| tempfile::tempdir().unwrap()).collect();
     let mut members: Vec<_> = folders.iter().map(|folder| replica(new(folder))).collect();
-    let mut in_vain = vec![InVain::new(); MEMBERS];
+    let mut in_vain = vec![FruitlessSyncs::new(); MEMBERS];
     let mut due: Vec<u64> = (0..MEMBERS).map(|_| random.random_range(0..4_000)).collect();
     let (mut gossip, mut expected) = (Vec::<(u64, usize, Message)>::new(), BTreeMap::new());
     for now in (0..).step_by(STEP_MS as usize) {
@@ -137,7 +137,7 @@ async fn a_hundred_differences_cost_two_round_trips_and_16_kib_besides_the_recor
         let ((near, far), traffic) = (tokio::io::duplex(64 * 1024), RefCell::new(Vec::new()));
         let near = InspectWriter::new(near, |bytes| traffic.borrow_mut().push((true, bytes.len())));
         let far = InspectWriter::new(far, |bytes| traffic.borrow_mut().push((false, bytes.len())));
-        let mut in_vain = InVain::new();
+        let mut in_vain = FruitlessSyncs::new();
         let calling = caller.compare(peer(&called), near.compat(), &mut in_vain, false);
         tokio::try_join!(calling, called.answer(peer(&caller), far.compat(), || ())).unwrap();
         assert_eq!(caller.metadata.totals().await.unwrap(), called.metadata.totals().await.unwrap());
@@ -161,13 +161,13 @@ async fn a_wrong_clock_neither_ends_a_comparison_nor_moves_the_time_of_others() 
         wrong.metadata.put_at(one(name), time::unix_ms() + hours * HOUR_MS).await.unwrap();
     }
     right.metadata.put(one("own")).await.unwrap();
-    assert_eq!(compare(&wrong, &right, &mut InVain::new()).await, (true, true));
+    assert_eq!(compare(&wrong, &right, &mut FruitlessSyncs::new()).await, (true, true));
     assert_eq!(right.metadata.totals().await.unwrap().records, 2);
     assert!(right.metadata.put(one("later")).await.unwrap()[0].stamp.ms <= time::unix_ms());
     // The clock is right again.
     wrong.metadata.put(one("after")).await.unwrap();
     wrong.metadata.put(vec![(cid("taken"), None), (cid("refused"), None)]).await.unwrap();
-    compare(&wrong, &right, &mut InVain::new()).await;
+    compare(&wrong, &right, &mut FruitlessSyncs::new()).await;
     for member in [&wrong, &right] {
         for (name, records) in [("after", 1), ("taken", 0), ("refused", 0)] {
             assert_eq!(member.metadata.get(cid(name)).await.unwrap().len(), records, "{name}");
@@ -182,8 +182,8 @@ async fn a_member_that_is_far_behind_is_sent_only_what_it_asks_for() {
     for (member, count) in [(&ahead, 1_100), (&behind, 1)] {
         member.metadata.put((0..count).map(|n| (cid(&n.to_string()), None)).collect()).await.unwrap();
     }
-    assert_eq!(compare(&ahead, &behind, &mut InVain::new()).await, (false, false));
-    assert_eq!(compare(&behind, &ahead, &mut InVain::new()).await, (true, true));
+    assert_eq!(compare(&ahead, &behind, &mut FruitlessSyncs::new()).await, (false, false));
+    assert_eq!(compare(&behind, &ahead, &mut FruitlessSyncs::new()).await, (true, true));
     assert_eq!(behind.metadata.totals().await.unwrap(), ahead.metadata.totals().await.unwrap());
 }
 
@@ -196,7 +196,7 @@ async fn a_comparison_that_is_cut_off_has_brought_records() {
     let ((near, far), bytes) = (tokio::io::duplex(64 * 1024), 140_000);
     let (reader, writer) = tokio::io::split(near);
     let near = tokio::io::join(tokio::io::AsyncReadExt::take(reader, bytes), writer);
-    let mut in_vain = InVain::new();
+    let mut in_vain = FruitlessSyncs::new();
     let calling = behind.compare(peer(&ahead), near.compat(), &mut in_vain, false);
     tokio::try_join!(calling, ahead.answer(peer(&behind), far.compat(), || ())).unwrap_err();
     assert!(behind.metadata.totals().await.unwrap().removed > 0);

@@ -1,4 +1,4 @@
-//! The AutoNAT v2 client. libp2p's tests each address once and for all, so a new one takes its place in every round of tests.
+//! The AutoNAT v2 client. libp2p's client tests each address only once, so every round of tests creates a new client.
 //! [`rounds`] decides when a round begins and which addresses expire.
 
 mod handler;

@@ -1,5 +1,5 @@
-//! Dials peers by commands to the swarm task: one transport after another and then relays, each when those before fail or
-//! are slow.
+//! Staggered dialling (as in Happy Eyeballs) by commands to the swarm task: one transport after another and then
+//! relays, each when those before fail or are slow.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::base::{Multiaddr, PeerId};
 
-/// The head start of each.
+/// How long a stage of addresses is dialled before the next one starts too.
 pub(super) const HEAD_START: Duration = Duration::from_millis(500);
 /// How long to wait for the identify message of a new connection.
 const IDENTIFY_WAIT: Duration = Duration::from_secs(1);

@@ -65,7 +65,7 @@ impl Reports {
     }
 }
 
-/// The addresses of a peer that another one is told. `seen` and `recipient` are the remote addresses of their connections.
+/// A peer's addresses to send to another peer. `seen` and `recipient` are the remote addresses of their connections.
 fn told(announced: &[Multiaddr], seen: &Multiaddr, recipient: &Multiaddr) -> Vec<Multiaddr> {
     let mut addrs = address::ip(seen).map(|outer| address::translated(announced, outer)).unwrap_or_default();
     // Most NATs keep the port; a QUIC connection may show the one that was chosen instead.

@@ -1,4 +1,4 @@
-//! Finds out whether a peer's process still runs: its machine refuses connections to ports at which none listens.
+//! A TCP probe that detects a peer whose process has ended: its machine answers with "connection refused".
 
 use std::{io, net::SocketAddr, time::Duration};
 

@@ -43,7 +43,7 @@ pub(super) struct Quic {
     events: SelectAll<Events>,
     /// Wakes the swarm when a listener is added.
     waker: Waker,
-    /// What stands in for a listener's port where no listener fits, by the unspecified address of its IP version.
+    /// Endpoints to dial from when no listener fits, by the unspecified address of their IP version.
     dialers: HashMap<IpAddr, Endpoint>,
 }
 

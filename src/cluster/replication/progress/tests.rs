@@ -1,4 +1,4 @@
-//! Tests of the leader's view of the copies, and a seeded simulation of one invariant: no pin below its minimum by our doing.
+//! Tests of the leader's view of the copies, and a seeded simulation: rebalancing takes no pin below its minimum.
 
 use std::collections::BTreeMap;
 
