@@ -28,9 +28,14 @@ impl Pace {
         Pace { rate: AtomicU64::new(rate), free_at: Mutex::new(time::now()) }
     }
 
-    /// Changes the rate for what passes from now on.
+    /// Changes the rate, also for the bytes that have not drained yet.
     pub fn set_rate(&self, rate: u64) {
-        self.rate.store(rate, Ordering::Relaxed);
+        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let (before, now) = (self.rate.swap(rate, Ordering::Relaxed), time::now());
+        if before != rate {
+            let factor = if rate == 0 { 0.0 } else { before as f64 / rate as f64 };
+            *free_at = now + free_at.saturating_duration_since(now).mul_f64(factor);
+        }
     }
 
     /// Bytes a second, if there is a limit.
@@ -66,6 +71,22 @@ impl Pace {
             }
             // The rate may change meanwhile.
             tokio::time::sleep_until(free_at.min(time::now() + LONGEST_WAIT).into()).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_rate_also_holds_for_the_bytes_that_are_waited_for() {
+        for (rate, seconds) in [(1_000, 3_600), (100_000, 36), (500, 7_200), (0, 0)] {
+            let (pace, now) = (Pace::new(1_000), time::now());
+            pace.pass(3_600_000, now);
+            pace.set_rate(rate);
+            let wait = pace.free_at().saturating_duration_since(now).as_secs();
+            assert!(wait.abs_diff(seconds) < 30, "{wait} s at {rate}");
         }
     }
 }

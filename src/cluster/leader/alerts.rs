@@ -105,7 +105,9 @@ impl Leader {
         let groups = side.progress.groups().borrow().clone();
         if groups.used {
             let drained = members.iter().filter(|member| member.state == MemberState::Draining);
-            out.extend(drained.filter_map(|member| draining(member.peer, groups.of(member.node).groups.len())));
+            let orphans = |node| side.progress.reported(node, now).map_or(0, |report| report.orphans.len());
+            let held = |node| groups.of(node).groups.len() + orphans(node);
+            out.extend(drained.filter_map(|member| draining(member.peer, held(member.node))));
             out.extend(members.iter().filter(|member| self.is_outdated(member)).map(|member| outdated(member.peer)));
             let (copies, fitness) = self.fitness_of_members(now)?;
             let min = groups.pools().iter().map(|pool| pool.copies(copies).min).fold(copies.min, usize::max);

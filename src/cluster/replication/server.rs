@@ -10,10 +10,11 @@ use crate::{
         error::storage,
         model::{Certificate, MemberState, PinRecord},
         plan::{health::MemberHealth, placement::GROUPS},
-        rpc::{RpcResponse, unexpected},
+        rpc::{self, RpcResponse, unexpected},
         settings,
         state::{Command, MAX_REPLIES, PinChange, PinId, Reply, Request, command::MAX_PIN_CHANGES},
     },
+    net::PeerInfo,
 };
 
 use super::{
@@ -250,7 +251,16 @@ pub fn check_copies_elsewhere(ctx: &Ctx, side: &MasterSide, node: NodeId) -> Res
             return Err(ClusterError::NoLeader { reason: "the leader has yet to read the placement of pins".into() });
         }
     }
-    let own = side.progress.reported(node, now_ms()).unwrap_or_default();
+    let own = side.progress.reported(node, now_ms());
+    // Only its report tells of the copies that it has from a former role.
+    if own.is_none() && groups.used && !runs_first_release(ctx, member.peer) {
+        let message = format!(
+            "{} has not reported its copies yet; try again when it has, or is lost, or use --force",
+            member.peer
+        );
+        return Err(ClusterError::Refused { kind: Kind::Offline, message });
+    }
+    let own = own.unwrap_or_default();
     for of in groups.all().filter(|of| groups.holders(*of).contains(&node) || own.orphans.contains(of)) {
         let is_other = |(holder, _): &(NodeId, u64)| {
             *holder != node && !departures.contains_key(holder) && is_present(side, *holder)
@@ -294,6 +304,13 @@ pub fn check_copies_elsewhere(ctx: &Ctx, side: &MasterSide, node: NodeId) -> Res
     }
     departures.insert(node, now_ms());
     Ok(RpcResponse::Done)
+}
+
+/// Whether a connected member runs version 0.1.0, which has no copies and reports none.
+fn runs_first_release(ctx: &Ctx, peer: PeerId) -> bool {
+    let speaks = |info: &PeerInfo, protocol: &str| info.protocols.iter().any(|name| name == protocol);
+    let is_old = |info: &PeerInfo| speaks(info, rpc::PROTOCOL) && !speaks(info, rpc::PROTOCOL_1_1);
+    ctx.net.peers().connected().iter().any(|info| info.peer == peer && is_old(info))
 }
 
 /// Where the copies of a pin are, on the leader.

@@ -39,15 +39,19 @@ pub(super) fn pins_of(state: &State, cid: &Cid) -> Result<Vec<(PinId, PinRecord)
 }
 
 /// The old pins of a CID, each with the newest; empty while that one lacks copies, and `None` if the CID does not move.
-fn end_of_move(side: &MasterSide, cid: &Cid) -> Result<Option<Vec<(PinId, PinId)>>, ClusterError> {
+pub(in crate::cluster) fn end_of_move(
+    side: &MasterSide,
+    cid: &Cid,
+) -> Result<Option<Vec<(PinId, PinId)>>, ClusterError> {
     let mut old = pins_of(side.raft.state(), cid).map_err(storage)?;
     let Some((id, newest)) = old.pop().filter(|_| !old.is_empty()) else { return Ok(None) };
     let status = status_of(side, &id, &newest)?;
     let groups = side.progress.groups();
     let holders = old.iter().map(|(id, _)| groups.borrow().holders_since(Group::of(id)).len());
-    // A cluster may have fewer members than the target.
+    // A cluster may have fewer members than the target. Former workers may have copies without being holders, and drop
+    // them with the old pin, so the minimum holds in any case.
     let possible = holders.fold(status.replicas.len(), usize::max);
-    if status.complete() < possible.clamp(1, status.target as usize) {
+    if status.complete() < possible.max(status.min as usize).clamp(1, status.target as usize) {
         return Ok(Some(Vec::new()));
     }
     Ok(Some(old.into_iter().map(|(old, _)| (old, id)).collect()))

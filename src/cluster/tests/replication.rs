@@ -213,6 +213,9 @@ async fn the_only_copy_stays_until_another_member_has_one() {
     .await;
     assert!(holds(&first, &pin));
     assert!(master.cluster.remove(&name, false).await.unwrap_err().to_string().contains("the only copy"));
+    master.cluster.drain(&name, true).await.unwrap();
+    poll("its copy keeps the drain open", async || has_alert(&master, "draining").await.then_some(())).await;
+    master.cluster.drain(&name, false).await.unwrap();
     second.data.broken.store(false, Ordering::SeqCst);
     poll("the copy has moved", async || {
         master.cluster.retry_pins().await.unwrap();
@@ -246,6 +249,45 @@ async fn the_copy_of_a_member_that_was_just_removed_does_not_count() {
     master.cluster.remove(&first, false).await.unwrap();
     let error = master.cluster.remove(&second, false).await.unwrap_err();
     assert!(error.to_string().contains("the only copy"), "{error}");
+    for node in workers.into_iter().chain([master]) {
+        node.stop().await;
+    }
+}
+
+/// After a switch of roles only its report tells of its copies, and a new leader has none.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_running_member_is_not_removed_before_it_has_reported_its_copies() {
+    let master = Node::start().await;
+    master.cluster.init().await.unwrap();
+    master.cluster.pin_add(vec![cid(1)]).await.unwrap();
+    copied(&master, &[cid(1)], "a copy", |status| status.complete() == 1).await;
+    let (ctx, peer) = (master.cluster.ctx().unwrap(), PeerId::random());
+    let member = model::MemberInfo { peer, storage_id: [1; 16], role: Role::Worker, addrs: Vec::new() };
+    let admitted = ctx.propose_one(state::Command::Admit { member, token_id: [0; 16] }, TIMEOUT).await;
+    let Ok(state::Reply::Admitted { node, .. }) = admitted else { panic!("{admitted:?}") };
+    let check =
+        || crate::cluster::replication::server::check_copies_elsewhere(&ctx, ctx.master.as_ref().unwrap(), node);
+    poll("it is refused", async || check().err().filter(|error| error.to_string().contains("has not reported"))).await;
+    drop(ctx);
+    master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_worker_keeps_its_copy_while_new_numbers_lack_their_minimum() {
+    let (master, pin) = (Node::start().await, cid(1));
+    master.cluster.init().await.unwrap();
+    let workers = [Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await];
+    master.cluster.pin_add_to(Pool::new(Some(2), 3, None).unwrap(), vec![pin]).await.unwrap();
+    copied(&master, &[pin], "two copies", |status| status.complete() == 2).await;
+    master.cluster.set_role(&workers[0].net.local_peer().to_string(), Role::Master).await.unwrap();
+    copied(&master, &[pin], "one holder", |status| status.replicas.len() == 1).await;
+    master.cluster.pin_add_to(Pool::new(Some(2), 2, None).unwrap(), vec![pin]).await.unwrap();
+    copied(&master, &[pin], "a new copy", |status| status.target == 2 && status.complete() == 1).await;
+    let ctx = master.cluster.ctx().unwrap();
+    let ending = crate::cluster::replication::superseded::end_of_move(ctx.master.as_ref().unwrap(), &pin).unwrap();
+    assert_eq!(ending, Some(Vec::new()));
+    assert!(workers.iter().all(|worker| holds(worker, &pin)));
+    drop(ctx);
     for node in workers.into_iter().chain([master]) {
         node.stop().await;
     }
