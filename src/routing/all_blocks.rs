@@ -29,9 +29,9 @@ struct Round {
     offset: u32,
 }
 
-/// Runs until the node stops. `announce` takes multihashes, and returns whether a server has stored any of them;
+/// Runs until the node stops. `announce` takes multihashes, and returns those that no server has stored;
 /// `addresses` changes with this node's addresses.
-pub(super) async fn announce<F: Future<Output = bool>>(
+pub(super) async fn announce<F: Future<Output = Vec<Vec<u8>>>>(
     blocks: Blocks,
     soft: Arc<dyn Kv>,
     mut addresses: watch::Receiver<u64>,
@@ -42,6 +42,8 @@ pub(super) async fn announce<F: Future<Output = bool>>(
     let mut round = saved.await.ok().flatten().unwrap_or_default();
     // Whether the round has reached the last block. More may have been stored since.
     let mut ended = false;
+    // Keys behind the position that no server has stored, because their batch was interrupted.
+    let mut left = Vec::new();
     loop {
         // Records name the addresses. Only a round that has ended is followed by another, so that each ends.
         let moved = addresses.has_changed().unwrap_or_default();
@@ -52,6 +54,10 @@ pub(super) async fn announce<F: Future<Output = bool>>(
         if from >= end {
             tokio::time::sleep(LOOK).await;
             ended = true;
+            if !left.is_empty() {
+                tokio::time::sleep(RETRY).await;
+                left = announce(left).await;
+            }
             continue;
         }
         if round == Round::default() {
@@ -60,7 +66,12 @@ pub(super) async fn announce<F: Future<Output = bool>>(
         let next = match blocks.list(Some(from), MAX_QUEUED).await {
             Ok((cids, next)) => {
                 let keys: Vec<_> = cids.iter().map(|cid| cid.hash().to_bytes()).collect();
-                (keys.is_empty() || announce(keys).await).then(|| next.unwrap_or(end))
+                let keys = [keys, left.clone()].concat();
+                let (count, failed) = (keys.len(), if keys.is_empty() { keys } else { announce(keys).await });
+                (count == 0 || failed.len() < count).then(|| {
+                    left = failed.into_iter().take(MAX_QUEUED).collect();
+                    next.unwrap_or(end)
+                })
             }
             Err(error) => {
                 tracing::warn!(%error, "the blocks to announce cannot be listed");
@@ -108,9 +119,16 @@ mod tests {
         let (moves, (sender, mut announced)) = (watch::Sender::new(0), mpsc::channel(1));
         let start = |fails_once: bool| {
             let (tasks, sender, fails) = (Tasks::new(), sender.clone(), AtomicBool::new(fails_once));
-            let publish = move |keys| {
-                let (sender, failed) = (sender.clone(), fails.swap(false, Ordering::Relaxed));
-                async move { !failed && sender.send(keys).await.is_ok() }
+            let publish = move |mut keys: Vec<Vec<u8>>| {
+                let (sender, fails) = (sender.clone(), fails.swap(false, Ordering::Relaxed));
+                // The link is lost before the last key.
+                let failed = keys.split_off(keys.len() - usize::from(fails));
+                async move {
+                    if !keys.is_empty() {
+                        sender.send(keys).await.unwrap();
+                    }
+                    failed
+                }
             };
             tasks.spawn("announce", announce(repo.blocks().clone(), repo.soft().clone(), moves.subscribe(), publish));
             tasks
@@ -123,11 +141,14 @@ mod tests {
         assert!(tokio::time::timeout(3 * LOOK, announced.recv()).await.is_err());
         tasks.shutdown(RETRY).await;
 
-        let third = put(3).await;
-        let tasks = start(false);
-        assert_eq!(announced.recv().await.unwrap(), std::slice::from_ref(&third));
+        let (third, fourth) = (put(3).await, put(4).await);
+        let tasks = start(true);
+        for key in [&third, &fourth] {
+            let keys = tokio::time::timeout(REANNOUNCE / 2, announced.recv()).await;
+            assert_eq!(keys.unwrap().unwrap(), std::slice::from_ref(key));
+        }
         moves.send_replace(1);
-        assert_eq!(announced.recv().await.unwrap(), [first, second, third]);
+        assert_eq!(announced.recv().await.unwrap(), [first, second, third, fourth]);
         tasks.stop();
     }
 
@@ -139,7 +160,11 @@ mod tests {
         let (moves, (sender, mut announced), tasks) = (watch::Sender::new(0), mpsc::channel(1), Tasks::new());
         let publish = move |keys| {
             let (sender, (done, wait)) = (sender.clone(), tokio::sync::oneshot::channel::<()>());
-            async move { sender.send((keys, done)).await.is_ok() && wait.await.is_err() }
+            async move {
+                sender.send((keys, done)).await.unwrap();
+                let _ = wait.await;
+                Vec::new()
+            }
         };
         tasks.spawn("announce", announce(repo.blocks().clone(), repo.soft().clone(), moves.subscribe(), publish));
         // Each block is stored while the one before is announced.

@@ -276,7 +276,8 @@ impl Routing {
                 let stored = dht.announce_all(&keys).await.unwrap_or_default();
                 let announced = stored.iter().filter(|servers| **servers > 0).count();
                 stat.lock().unwrap_or_else(PoisonError::into_inner).announced += announced as u64;
-                announced > 0
+                let mut stored = stored.into_iter();
+                keys.into_iter().filter(|_| stored.next().is_none_or(|servers| servers == 0)).collect()
             }
         };
         let addresses = self.inner.net.peers().address_changes();

@@ -19,11 +19,13 @@ const MAX_SERVERS: usize = 10;
 const MAX_RECORDS: usize = 256;
 /// Lookups for one region. A few suffice; the limit is for servers that invent others.
 const MAX_LOOKUPS: usize = 32;
+/// The region of a lookup that has found few of many known servers: the link may have stalled, or the DHT has shrunk.
+const DOUBTFUL_BITS: usize = 4;
 
 /// Part of the key space with all its servers.
-struct Region {
+pub(super) struct Region {
     /// Leading bits that all its positions share.
-    bits: usize,
+    pub(super) bits: usize,
     servers: BTreeMap<KadId, PeerId>,
 }
 
@@ -111,13 +113,14 @@ impl<R: Remote> Kademlia<R> {
 
     /// The region around a key: at least [`K`] servers, unless the DHT has fewer, so that the closest servers of every
     /// position in it are among them.
-    async fn region(&self, key: &[u8], position: &KadId) -> Region {
+    pub(super) async fn region(&self, key: &[u8], position: &KadId) -> Region {
         let closest = self.closest(key).await;
         let positions = |peers: Vec<PeerId>| peers.into_iter().map(|peer| (kad_id(&peer.to_bytes()), peer));
         let mut servers: BTreeMap<_, _> = positions(closest).collect();
         let bits = match servers.len() {
             K.. => servers.keys().map(|server| common_bits(server, position)).min().unwrap_or(0),
-            _ => return Region { bits: 0, servers },
+            _ if self.table().known() < K => return Region { bits: 0, servers },
+            _ => return Region { bits: DOUBTFUL_BITS, servers },
         };
         // Of the half with the key the lookup has found all servers, of the other half only the closest.
         let mut halves = vec![(flipped(position, bits), bits + 1)];

@@ -146,6 +146,11 @@ impl RoutingTable {
         self.entries().all(|entry| entry.failures > 0)
     }
 
+    /// The number of servers, with those that have failed.
+    pub(super) fn known(&self) -> usize {
+        self.entries().count()
+    }
+
     /// The number of servers that answer.
     pub(super) fn len(&self) -> usize {
         self.entries().filter(|entry| entry.failures == 0).count()

@@ -208,6 +208,17 @@ async fn keys_are_found_between_two_networks_that_share_only_a_hub() {
 }
 
 #[tokio::test]
+async fn a_lookup_that_finds_few_servers_of_a_large_network_does_not_stand_for_all_keys() {
+    for (size, is_whole) in [(6, true), (100, false)] {
+        let rng = &mut StdRng::seed_from_u64(1);
+        let (network, key) = (Network::settled(size, rng), keys(1, rng).remove(0));
+        let (provider, peers) = (network.any(rng), network.peers());
+        network.nodes.write().unwrap().retain(|peer, _| peers[..6].contains(peer));
+        assert_eq!(provider.region(&key, &kad_id(&key)).await.bits == 0, is_whole);
+    }
+}
+
+#[tokio::test]
 async fn every_provided_key_is_found_in_small_networks() {
     for size in [1, 2, 3, 10, 30] {
         every_key_is_found(size).await;
