@@ -28,6 +28,8 @@ use super::{
 
 /// Time limit for a proposal.
 const LOG_LIMIT: Duration = Duration::from_secs(6);
+/// Time limit for the leader to have a member's report of its copies, or to log that it is lost.
+const REPORT_LIMIT: Duration = Duration::from_millis(super::plan::health::LOST_MS + 4_000);
 /// Time limit for returning the tasks of a node that stops.
 const RETURN_LIMIT: Duration = Duration::from_millis(600);
 /// Time limit for another master to take over the leadership or the only vote.
@@ -363,7 +365,7 @@ async fn check_copies_elsewhere(ctx: &Arc<Ctx>, node: NodeId) -> Result<(), Clus
         match ctx.call_leader(RpcRequest::CopiesElsewhere(node), HAND_OVER_LIMIT).await {
             // Leaders of builds without copies cannot read the call.
             Err(error) if error.kind() == Kind::Invalid || error.is_member_removed() => return Ok(()),
-            Err(error) if error.kind() == Kind::Offline && began.elapsed() < LOG_LIMIT => {
+            Err(error) if error.kind() == Kind::Offline && began.elapsed() < REPORT_LIMIT => {
                 tokio::time::sleep(LEADER_PAUSE).await
             }
             answer => return answer.map(drop),

@@ -255,7 +255,7 @@ pub fn check_copies_elsewhere(ctx: &Ctx, side: &MasterSide, node: NodeId) -> Res
     // Only its report tells of the copies that it has from a former role.
     if own.is_none() && groups.used && !runs_first_release(ctx, member.peer) {
         let message = format!(
-            "{} has not reported its copies yet; try again when it has, or is lost, or use --force",
+            "{} has not reported its copies yet; try again, or see 'ipfs-kit cluster status' for what it lacks",
             member.peer
         );
         return Err(ClusterError::Refused { kind: Kind::Offline, message });
