@@ -4,7 +4,7 @@
 . "$(dirname "$0")/lib.sh"
 ROUNDS=${1:-5}
 BYTES=${BYTES:-268435456}
-start_daemon giver || exit 1
+start_daemon source || exit 1
 "$TOOLS" raw_stream serve >"$SCRATCH/raw.addr" 2>"$SCRATCH/raw.err" &
 PIDS+=("$!")
 wait_for 100 grep -q /quic-v1/p2p/ "$SCRATCH/raw.addr" || { echo "the raw stream does not serve:"; cat "$SCRATCH/raw.err"; exit 1; }
@@ -17,10 +17,10 @@ for ((round = 1; round <= ROUNDS; round++)); do
   raw+=("$(raw_rate tcp)") quic+=("$(raw_rate quic-v1)")
   # New bytes and a new receiver every round, so that it has no block yet. The sender's copy is in its page cache.
   make_file "$SCRATCH/big" "$BYTES" "$round"
-  cid=$(kit giver add --format json "$SCRATCH/big" | jq -r .cid)
+  cid=$(kit source add --format json "$SCRATCH/big" | jq -r .cid)
   for way in pin get; do
     start_daemon "taker-$round-$way" || exit 1
-    kit "taker-$round-$way" connect "${SWARM_OF[giver]}" >/dev/null || exit 1
+    kit "taker-$round-$way" connect "${SWARM_OF[source]}" >/dev/null || exit 1
     begin=$(now_ns)
     if [ $way = pin ]; then kit "taker-$round-$way" pin "$cid" --timeout 120 >/dev/null || exit 1
     else kit "taker-$round-$way" get "$cid" -o "$SCRATCH/out" --timeout 120 >/dev/null || exit 1; cmp "$SCRATCH/out" "$SCRATCH/big" || exit 1; fi

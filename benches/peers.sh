@@ -24,14 +24,14 @@ have_kubo && PAIRS+=("kubo kubo" "kubo kit" "kit kubo")
 
 # fetch ROW ACTION CID SOURCE: by each pair; what was written is compared with the source.
 fetch() {
-  local pair giver taker
+  local pair source taker
   for pair in "${PAIRS[@]}"; do
-    read -r giver taker <<<"$pair"
+    read -r source taker <<<"$pair"
     # Over a slow link our `get` is compared with Kubo's `pin add`, which is faster than its `get`.
-    [ -n "${RTT:-}" ] && [ "$2 $taker" = "get kubo" ] && TIMES[$1/$giver-kubo]=${TIMES[${1/get/pin}/$giver-kubo]} && continue
+    [ -n "${RTT:-}" ] && [ "$2 $taker" = "get kubo" ] && TIMES[$1/$source-kubo]=${TIMES[${1/get/pin}/$source-kubo]} && continue
     start "$taker" taker
-    on "$taker" taker connect "${SWARM_OF[$giver]/10.9.0.1/10.9.0.2}" >/dev/null || exit 1
-    timed "$1" "$giver-$taker" on "$taker" taker "$2" "$3" || exit 1
+    on "$taker" taker connect "${SWARM_OF[$source]/10.9.0.1/10.9.0.2}" >/dev/null || exit 1
+    timed "$1" "$source-$taker" on "$taker" taker "$2" "$3" || exit 1
     [ "$2" = pin ] || diff -rq "$SCRATCH/fetched" "$4" || exit 1
     stop taker
     rm -rf "$SCRATCH/fetched"

@@ -35,20 +35,20 @@ struct LocalLink {
 }
 
 impl Link for LocalLink {
-    fn open(&self, to: MasterInfo, lane: StreamKind) -> BoxFuture<'static, Result<BoxDuplex, String>> {
+    fn open(&self, to: MasterInfo, kind: StreamKind) -> BoxFuture<'static, Result<BoxDuplex, String>> {
         let (me, listeners) = (self.me, self.listeners.clone());
         Box::pin(async move {
-            let listener = listeners.lock().unwrap().get(&(to.peer, lane)).cloned().ok_or("nobody listens")?;
+            let listener = listeners.lock().unwrap().get(&(to.peer, kind)).cloned().ok_or("no listener")?;
             let (near, far) = io::duplex(256 * 1024);
             let stream: BoxDuplex = Box::new(far.compat());
-            listener.send(InboundStream { peer: me, stream }).await.map_err(|_| "nobody listens any more")?;
+            listener.send(InboundStream { peer: me, stream }).await.map_err(|_| "the listener has closed")?;
             Ok(Box::new(near.compat()) as BoxDuplex)
         })
     }
 
-    fn accept(&self, lane: StreamKind) -> mpsc::Receiver<InboundStream> {
+    fn accept(&self, kind: StreamKind) -> mpsc::Receiver<InboundStream> {
         let (to, out) = mpsc::channel(64);
-        self.listeners.lock().unwrap().insert((self.me, lane), to);
+        self.listeners.lock().unwrap().insert((self.me, kind), to);
         out
     }
 }

@@ -24,11 +24,11 @@ const FORMAT_VARIABLE: &str = "IPFS_KIT_FORMAT";
 #[derive(Parser, Debug)]
 #[command(name = "ipfs-kit", version, propagate_version = false, max_term_width = 110)]
 #[command(after_help = "Examples:
-  ipfs-kit demo                      a whole cluster on this machine, told step by step
+  ipfs-kit demo                      a whole cluster on this machine, explained step by step
   ipfs-kit daemon                    be a peer; makes ~/.ipfs_kit when it is missing
   ipfs-kit add -r photos             add a folder; prints its CID
   ipfs-kit get CID -o photos-copy    fetch it on another machine
-  ipfs-kit ls CID                    what lies in it
+  ipfs-kit ls CID                    its entries
   ipfs-kit cluster init              make the running daemon a cluster's first master
   ipfs-kit task submit word-count CID --wait
 

@@ -112,7 +112,7 @@ struct RemoveOutput {
 
 #[derive(Serialize, JsonSchema)]
 struct RecoverOutput {
-    /// Whether the members were told
+    /// Whether the members were notified
     told: bool,
 }
 

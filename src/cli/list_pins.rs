@@ -18,7 +18,7 @@ use crate::{
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<Listing<Pin>>("Examples:
   ipfs-kit list-pins
-  ipfs-kit list-pins --type all      what lies below recursive pins too"))]
+  ipfs-kit list-pins --type all      indirect pins too"))]
 pub struct ListPinsArgs {
     /// Type of the pins
     #[arg(long = "type", value_enum, default_value_t = PinFilter::Roots)]

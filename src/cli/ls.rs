@@ -92,7 +92,7 @@ pub async fn run(args: LsArgs, context: &Context) -> Result<(), Failure> {
     let mut errors = Errors::new(paths.len());
     let mut out = Out { listing: Listing::new(context), args: &args, quiet: context.common.quiet };
     let look = args.size || args.resolve_type;
-    // In tasks of their own: a request that stands still while another reply is printed could time out.
+    // In tasks of their own: a request that is not polled while another reply is printed could time out.
     let tasks = Tasks::new();
     let request = |path: String| {
         let (client, (reply, replied)) = (client.clone(), oneshot::channel());

@@ -25,7 +25,7 @@ use crate::{
 #[derive(Subcommand, Debug)]
 pub enum RecoveryCommand {
     /// Write the cluster's state and key into a new file; needs a master's daemon
-    #[command(after_help = json_help::<BackupOutput>("Whoever has the file can join as a master: keep it secret. It has members, settings, pins and tasks, but no content.
+    #[command(after_help = json_help::<BackupOutput>("The file lets any node join as a master: keep it secret. It has members, settings, pins and tasks, but no content.
 
 Examples:
   ipfs-kit cluster backup monday.cluster"))]
@@ -34,7 +34,7 @@ Examples:
         file: PathBuf,
     },
     /// Continue with this master alone, after the majority of the masters was lost for good
-    #[command(after_help = json_help::<RecoveryOutput>("Stop this master's daemon first, and never start the lost masters together again: they would go on as the old cluster.
+    #[command(after_help = json_help::<RecoveryOutput>("Stop this master's daemon first, and never start the lost masters together again: they would continue as the old cluster.
 Changes that only they had are gone. Then start the daemon, and let other masters join.
 
 Examples:

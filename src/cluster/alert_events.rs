@@ -15,7 +15,7 @@ use super::{
 const PAUSE: Duration = Duration::from_secs(1);
 /// Time limit of a call to the leader.
 const CALL_LIMIT: Duration = Duration::from_secs(2);
-/// After this many failed calls in a row the alert `no-leader` opens. An election is over before.
+/// After this many failed calls in a row the alert `no-leader` opens. An election ends sooner.
 const MAX_FAILURES: u32 = 3;
 
 /// A change of the cluster's alerts.

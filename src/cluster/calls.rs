@@ -139,7 +139,7 @@ impl Ctx {
         applied.map_err(|_| behind)?.map(drop).map_err(|_| ClusterError::Stopped)
     }
 
-    /// Calls masters in turn until one answers; on a master, answers locally. A submission that a master has no room
+    /// Calls masters in turn until one answers; on a master, answers locally. A submission that a master has no capacity
     /// for fails at once: the leader has decided so, or this member has too many calls.
     pub async fn call_any_master(
         self: &Arc<Self>,

@@ -200,7 +200,7 @@ impl Unreachable {
         *next_ms = now_ms + REDIAL.wait(*failures, jitter).as_millis() as u64;
     }
 
-    /// Sends a heartbeat to a master, unless it is backing off after a failure. One that takes too long goes on beside
+    /// Sends a heartbeat to a master, unless it is backing off after a failure. One that takes too long continues beside
     /// the next ones: behind bulk data on a slow link, every call takes seconds.
     async fn send_heartbeat(&mut self, ctx: &Arc<Ctx>, peer: PeerId) -> Option<Result<RpcResponse, ClusterError>> {
         // A new connection ends the backoff.

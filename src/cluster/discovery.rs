@@ -24,7 +24,7 @@ fn key(cluster: &ClusterId) -> Vec<u8> {
     rendezvous_key("ipfs-kit cluster members v1", &cluster.0)
 }
 
-/// Searches until a master is found or the time is over; returns addresses such as `/p2p/PEER`.
+/// Searches until a master is found or the timeout expires; returns addresses such as `/p2p/PEER`.
 pub async fn find(net: &Net, cluster: &ClusterId, limit: Duration) -> Vec<Multiaddr> {
     let address = |peer: PeerId| Multiaddr::empty().with(libp2p::multiaddr::Protocol::P2p(peer));
     net.dht().find_announced(&key(cluster), limit).await.into_iter().map(address).collect()

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::base::PeerId;
 
-/// Members that are told at once, and the time that each has to answer.
+/// Members that are notified at once, and the time that each has to answer.
 const PARALLEL: usize = 256;
 const CALL_LIMIT: Duration = Duration::from_secs(2);
 /// A master's answer is overdue after this time.
@@ -102,7 +102,7 @@ pub async fn announce(ctx: Arc<Ctx>) {
     while change.is_ok() {
         let leader = *leaders.borrow_and_update();
         let telling = async {
-            OptionFuture::from(leader.map(|leader| tell_members(&ctx, leader))).await;
+            OptionFuture::from(leader.map(|leader| notify_members(&ctx, leader))).await;
             std::future::pending().await
         };
         change = tokio::select! {
@@ -112,14 +112,14 @@ pub async fn announce(ctx: Arc<Ctx>) {
     }
 }
 
-async fn tell_members(ctx: &Ctx, leader: PeerId) {
+async fn notify_members(ctx: &Ctx, leader: PeerId) {
     // Leechers are in no list, and masters learn it from Raft.
     let (mut members, masters) = (ctx.net.peers().connected(), ctx.masters());
     members.retain(|member| member.protocols.iter().any(|name| name == PROTOCOL_1_1));
     members.retain(|member| masters.iter().all(|master| master.peer != member.peer));
     let tell = |peer| async move {
         if let Err(error) = ctx.call_member(peer, RpcRequest::Elected(leader), CALL_LIMIT).await {
-            tracing::debug!(%peer, %error, "a member was not told of the new leader");
+            tracing::debug!(%peer, %error, "a member was not notified of the new leader");
         }
     };
     stream::iter(members).for_each_concurrent(PARALLEL, |member| tell(member.peer)).await;

@@ -131,7 +131,7 @@ pub enum ClusterError {
         reason: String,
     },
     /// The disk is not the one that this member was admitted with, or has lost acknowledged log entries.
-    #[error("this repo cannot go on as member {node}: {reason}; join again with a new repo")]
+    #[error("this repo cannot continue as member {node}: {reason}; join again with a new repo")]
     Identity {
         /// The member's node number.
         node: NodeId,

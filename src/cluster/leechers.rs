@@ -18,7 +18,7 @@ use super::{
 
 /// The keys of the texts in the log that list removed leechers start with this.
 pub(super) const PREFIX: &str = "removed.";
-/// Number of these texts. Each has room for about 55 leechers.
+/// Number of these texts. Each holds about 55 leechers.
 const PARTS: u8 = 16;
 /// How long a record stays. A master that lags behind may renew a certificate after the removal.
 const RECORD_MS: u64 = 2 * CERTIFICATE_MS;

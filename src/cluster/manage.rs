@@ -311,7 +311,7 @@ async fn ask_to_switch(
 }
 
 impl Ctx {
-    /// Begins a switch of roles. It is noted in the membership file first, so that it goes on after a restart.
+    /// Begins a switch of roles. It is noted in the membership file first, so that it continues after a restart.
     pub(super) async fn switch_role(self: &Arc<Self>, next: NextRole) -> Result<(), ClusterError> {
         if let (Some(side), Some(node)) = (&self.master, self.node) {
             hand_over(self, side, node).await?;
@@ -343,7 +343,7 @@ async fn leave(ctx: &Arc<Ctx>) -> Result<(), ClusterError> {
         (Role::Master, Some(node)) => remove(ctx, node).await,
     };
     match left {
-        // A master that has missed the reply to its removal is refused as removed, and goes on asking for the leader.
+        // A master that has missed the reply to its removal is refused as removed, and keeps asking for the leader.
         Err(error) if error.is_member_removed() || ctx.removed.is_cancelled() => Ok(()),
         left => left,
     }

@@ -54,7 +54,7 @@ impl ClusterMetrics {
         registry.register("cluster_messages", "Messages of the cluster's topics by verdict", messages);
         registry.register("cluster_calls", "Calls of other nodes by kind", counts.calls.clone());
         let outcomes = counts.outcomes.clone();
-        registry.register("cluster_outcomes", "Outcomes that workers told this leader, by verdict", outcomes);
+        registry.register("cluster_outcomes", "Outcomes that workers reported to this leader, by verdict", outcomes);
         registry.register("cluster_attempts", "Attempts at tasks that run here now", counts.running.clone());
         registry.register("cluster_relayed", "Connections between members that pass here now", counts.relayed.clone());
         let alerts = counts.alerts.clone();

@@ -40,7 +40,7 @@ struct Head {
     timing: Option<Timing>,
 }
 
-/// A cluster that goes on with one master.
+/// A cluster that continues with one master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovery {
     /// The cluster.

@@ -426,10 +426,10 @@ async fn status(ctx: &Arc<Ctx>, side: &MasterSide) -> Result<RpcResponse, Cluste
     };
     // Three voters promise that one may fail, which holds only after the change that adds them has ended.
     let (leads, _) = tokio::join!(barrier, tokio::time::timeout(limit, side.raft.settled()));
-    let standing = side.health.borrow().clone();
+    let statuses = side.health.borrow().clone();
     let known = ctx.masters();
     let members = side.raft.state().members().map_err(storage)?.into_iter().map(|m| {
-        let state = match (m.state, standing.get(&m.node)) {
+        let state = match (m.state, statuses.get(&m.node)) {
             (MemberState::Alive, Some(MemberHealth::Suspect | MemberHealth::Lost)) => "suspect".to_owned(),
             (state, _) => state.to_string(),
         };

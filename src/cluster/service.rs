@@ -147,7 +147,7 @@ async fn master(
     };
     let raft = Raft::start_by(parts.clock.clone(), options, tasks).await?;
     let (inbox, msgs) = mpsc::channel(leader::INBOX_SIZE);
-    let standing = watch::Sender::new(Default::default());
+    let statuses = watch::Sender::new(Default::default());
     let alerts = watch::Sender::new(None);
     let (progress, member_values) = (Arc::default(), watch::Sender::new(None));
     Ok((
@@ -157,7 +157,7 @@ async fn master(
             key,
             raft,
             leader_task: inbox,
-            health: standing,
+            health: statuses,
             alerts,
             progress,
             member_values,

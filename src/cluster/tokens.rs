@@ -17,7 +17,7 @@ use super::{
 
 /// The keys of these texts in the log start with this.
 pub(super) const PREFIX: &str = "tokens.";
-/// Number of these texts. Each has room for about 25 records; the oldest give way, revoked ones last.
+/// Number of these texts. Each holds about 25 records; the oldest are dropped, revoked ones last.
 const PARTS: u8 = 64;
 /// Time limit for writing and reading the record of a token, which works without one too.
 const RECORD_LIMIT: Duration = Duration::from_secs(2);
@@ -52,7 +52,7 @@ fn damaged(e: serde_json::Error) -> ClusterError {
     ClusterError::Storage { kind: Kind::Corrupt, message: format!("the records of join tokens: {e}") }
 }
 
-/// The text with all unexpired records that it has room for.
+/// The text with all unexpired records that fit.
 fn text(mut records: Vec<TokenRecord>, now_ms: u64) -> String {
     records.retain(|record| record.expires_ms > now_ms);
     loop {

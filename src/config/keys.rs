@@ -73,7 +73,7 @@ pub(super) fn position(name: &str) -> Option<usize> {
     KEYS.iter().position(|key| key.name == name)
 }
 
-/// The entry of [`WITHOUT_EFFECT`] that `name` equals or lies below.
+/// The entry of [`WITHOUT_EFFECT`] that `name` equals or is nested in.
 pub fn without_effect(name: &str) -> Option<&'static str> {
     let below = |known: &str| name.strip_prefix(known).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
     WITHOUT_EFFECT.iter().copied().find(|known| below(known))
@@ -273,7 +273,7 @@ pub const KEYS: &[Key] = &[
         variable: "IPFS_KIT_STORAGE_MAX",
         shape: Shape::Bytes(1 << 20, 1 << 50),
         about: "limit for the disk space of blocks; further blocks are refused",
-        unset: "10 GB, a worker's 100 GB, a master's 500 GB; at most 80 % of the disk's room",
+        unset: "10 GB, a worker's 100 GB, a master's 500 GB; at most 80 % of the available disk space",
         set: |config, value| {
             config.storage.max = Some(number(value)?);
             Ok(())

@@ -89,7 +89,7 @@ pub enum ContentError {
     },
     /// A block of a pinned or held DAG is missing, so its links are unknown.
     #[error(
-        "{cid} is pinned or held, or lies below something that is, and is missing or damaged; nothing was removed. 'pin \
+        "{cid} is pinned or held, or is part of something that is, and is missing or damaged; nothing was removed. 'pin \
          verify' names the pins that are broken: fetch what is missing by 'pin add', or take them back by 'pin rm'"
     )]
     KeptMissing {
@@ -145,7 +145,7 @@ pub enum ContentError {
 }
 
 impl ContentError {
-    /// Whether the store or its disk has no room, or fails to store what is fetched.
+    /// Whether the store or its disk is full, or fails to store what is fetched.
     pub(crate) fn is_full(&self) -> bool {
         matches!(self, Self::NotStored { .. } | Self::Store(StoreError::Full { .. } | StoreError::Limit { .. }))
     }

@@ -291,7 +291,7 @@ impl TreeWriter {
     /// Opens the folder at a path below the output; `make` creates it, but not its parents.
     fn dir(&mut self, path: &[Vec<u8>], make: bool) -> Result<Arc<OwnedFd>, ContentError> {
         let Some(base) = &self.base else {
-            return Err(ContentError::Tar { reason: "an item lies in a root that is no folder".into() });
+            return Err(ContentError::Tar { reason: "an item is in a root that is no folder".into() });
         };
         if let Some((last, dir)) = &self.last
             && last == path

@@ -75,7 +75,7 @@ impl Body {
         self.received == self.length
     }
 
-    /// The bytes of memory to reserve before the next read; 0 while the buffer has room.
+    /// The bytes of memory to reserve before the next read; 0 while the buffer has capacity.
     pub(super) fn needs(&self) -> usize {
         if self.received < self.data.len() { 0 } else { STEP_BYTES.min(self.length - self.received) }
     }

@@ -234,7 +234,7 @@ mod tests {
             let streams: Vec<StreamPermit> = std::iter::from_fn(|| limits.enter(new_peer)).collect();
             assert!(streams.len() >= if greedy <= 8 { 128 } else { STREAMS.least }, "{} streams", streams.len());
             let bytes = if greedy <= 8 { 4 << 20 } else { BYTES.least };
-            assert!(message(&streams[0], bytes).is_some(), "no room beside {greedy}");
+            assert!(message(&streams[0], bytes).is_some(), "no memory beside {greedy}");
             drop(finishing);
             assert!(message(&streams[0], 4 << 20).is_some(), "it cannot be finished beside {greedy}");
             drop((permits, reservations, streams));
@@ -253,7 +253,7 @@ mod tests {
             announced.extend(std::iter::repeat_with(|| message(&permit, BYTES.least / 4).unwrap()).take(4));
         }
         let honest = limits.enter(PeerId::random()).unwrap();
-        let whole = message(&honest, 8 << 20).expect("there is room for the largest message");
+        let whole = message(&honest, 8 << 20).expect("the largest message fits");
         assert!(whole.finishing.is_none() && announced.iter().all(|part| part.finishing.is_none()));
     }
 

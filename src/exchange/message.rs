@@ -13,7 +13,7 @@ mod pb {
     include!("../../proto/bitswap.rs");
 }
 
-/// Largest message read, in bytes. The specification's 4 MiB leave no room for a block of [`MAX_BLOCK_BYTES`] with its
+/// Largest message read, in bytes. The specification's 4 MiB are too small for a block of [`MAX_BLOCK_BYTES`] with its
 /// headers, and a block over that limit can be named in an error only after it was read.
 pub const MAX_MESSAGE_BYTES: usize = 2 * MAX_BLOCK_BYTES;
 /// Most entries read of one message; further ones are ignored.

@@ -31,7 +31,7 @@ pub enum MetadataError {
         /// The reason.
         reason: String,
     },
-    /// There is no room for further records.
+    /// The limit of records is reached.
     #[error("there are {max} records already, and no more are stored")]
     Full {
         /// The limit.

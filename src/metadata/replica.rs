@@ -246,12 +246,12 @@ impl Replica {
         Ok(())
     }
 
-    /// Answers another member's comparison; calls `news` when it has brought new entries.
+    /// Answers another member's comparison; calls `on_new` when it delivered new entries.
     pub async fn answer(
         &self,
         peer: PeerId,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
-        news: impl Fn(),
+        on_new: impl Fn(),
     ) -> Result<(), MetadataError> {
         let (other, vain) = self.read_hello(&peer, &mut stream).await?;
         let own = self.metadata.totals().await?;
@@ -285,7 +285,7 @@ impl Replica {
                 }
                 Frame::Entries(message) => {
                     if self.take(message, None).await?.new > 0 {
-                        news();
+                        on_new();
                     }
                 }
                 Frame::Want(ids) => {

@@ -30,7 +30,7 @@ const VERSION: u8 = 3;
 pub const MAX_CREDENTIAL_BYTES: usize = 4096;
 /// Most entries; further ones are refused.
 const MAX_ENTRIES: u64 = 10_000_000;
-/// Most entries of one author, so that none takes the others' room.
+/// Most entries of one author, so that one author cannot fill the store.
 const MAX_OF_AUTHOR: u64 = if cfg!(test) { 3_000 } else { 2_000_000 };
 
 /// Counts of the entries.
@@ -286,7 +286,7 @@ impl Store {
         Ok((entries.into_iter().filter(|entry| entry.record.is_some()).collect(), next))
     }
 
-    /// Calls `each` for every entry. Changes go on between two segments.
+    /// Calls `each` for every entry. Changes continue between two segments.
     fn summaries(&self, each: &mut dyn FnMut(Summary)) -> Result<(), MetadataError> {
         let segments = self.with_index(|index| Ok(index.segments().count()))?;
         (0..segments).try_for_each(|at| self.with_index(|index| index.summaries(&*self.kv, at, each)))

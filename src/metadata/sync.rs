@@ -48,17 +48,18 @@ struct Space {
     topic: String,
     net: Net,
     /// Notified when a comparison that another member started has delivered new entries.
-    news: Notify,
+    received: Notify,
 }
 
-/// The pause after a comparison; `news` has its duration if it brought new entries, `jitter` is from 0 to 1.
-pub(super) fn pause(news: Option<Duration>, jitter: f64) -> Duration {
-    news.map_or(COMPARE, |took| (took * REST).clamp(NEXT, COMPARE)).mul_f64(0.75 + jitter / 2.0)
+/// The pause after a comparison; `productive` has its duration if it brought new entries, `jitter` is from 0 to 1.
+pub(super) fn pause(productive: Option<Duration>, jitter: f64) -> Duration {
+    productive.map_or(COMPARE, |took| (took * REST).clamp(NEXT, COMPARE)).mul_f64(0.75 + jitter / 2.0)
 }
 
 /// Takes part in a space until the future is dropped.
 pub async fn run(name: String, metadata: Metadata, net: Net, members: Arc<dyn Members>) {
-    let space = Space { topic: topic(&name), replica: Replica::new(name, metadata, members), net, news: Notify::new() };
+    let space =
+        Space { topic: topic(&name), replica: Replica::new(name, metadata, members), net, received: Notify::new() };
     // Accepted from the start, so that no early caller is refused.
     let inbound = space.net.streams().accept(&[PROTOCOL], Class::Bulk, MAX_SERVED);
     tokio::join!(space.receive(), space.publish(), space.compare(), space.serve(inbound));
@@ -137,17 +138,17 @@ impl Space {
         const HOUR_MS: u64 = 3_600_000;
         let (mut in_vain, mut hour) = (FruitlessSyncs::new(), 0);
         let mut requests = self.replica.metadata.inner.requests.1.lock().await;
-        let mut news = None;
+        let mut productive = None;
         loop {
-            let regular = tokio::time::sleep(pause(news.take(), random::fraction()));
-            let told = async {
-                self.news.notified().await;
+            let regular = tokio::time::sleep(pause(productive.take(), random::fraction()));
+            let notified = async {
+                self.received.notified().await;
                 tokio::time::sleep(NEXT).await;
             };
             let asked = tokio::select! {
                 asked = requests.recv() => asked,
                 () = regular => None,
-                () = told => None,
+                () = notified => None,
             };
             let others = self.net.gossip().subscribers(&self.topic).await;
             // Entries that were refused as ahead are taken in time, or once this node's clock is set.
@@ -175,7 +176,7 @@ impl Space {
                 Ok(Ok(0)) => {}
                 Ok(Ok(new)) => {
                     tracing::debug!(%peer, new, "metadata that was missing here");
-                    news = Some(began.elapsed());
+                    productive = Some(began.elapsed());
                 }
                 Ok(Err(error)) => tracing::debug!(%peer, %error, "metadata was not compared"),
                 Err(_) => tracing::debug!(%peer, "comparing metadata took too long"),
@@ -202,7 +203,7 @@ impl Space {
                     // Dropping the stream resets it.
                     let Ok(slot) = slots.clone().try_acquire_owned() else { continue };
                     serving.push(async move {
-                        let answering = self.replica.answer(peer, stream, || self.news.notify_one());
+                        let answering = self.replica.answer(peer, stream, || self.received.notify_one());
                         if let Ok(Err(error)) = tokio::time::timeout(COMPARE_LIMIT, answering).await {
                             tracing::debug!(%peer, %error, "metadata was not compared");
                         }

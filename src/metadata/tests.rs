@@ -218,7 +218,7 @@ async fn members_get_new_records_by_gossip_and_others_by_comparison() {
         let record = |n: usize| (cid(&format!("{of}{n}")), Some(record(of, &["x"], n as u64)));
         (0..n).map(record).collect::<Vec<_>>()
     };
-    // More than one message and one request have room for, before they know each other.
+    // More than one message and one request hold, before they know each other.
     one.metadata.put(many("one", 2_500)).await.unwrap();
     two.metadata.put(many("two", 300)).await.unwrap();
     one.connect(&two).await;
@@ -288,7 +288,7 @@ async fn a_common_term_costs_no_more_than_the_results_and_every_word_is_found() 
 }
 
 #[tokio::test]
-async fn one_author_cannot_take_the_room_of_others() {
+async fn one_author_cannot_fill_the_store() {
     let folder = tempfile::tempdir().unwrap();
     let (metadata, flood, other) = (new(&folder), Keypair::generate_ed25519(), Keypair::generate_ed25519());
     let sign = |key: &Keypair, n: usize| {

@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: INTERVAL };
 /// Between two tries to reach a peer that this node is to stay connected to.
 const PEERING_RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(600) };
-/// A shorter connection counts as a failed try: a peer that bans this node, or has no room, refuses after the handshake.
+/// A shorter connection counts as a failed try: a peer that bans this node, or is at its connection limit, refuses after the handshake.
 const STABLE: Duration = Duration::from_secs(10);
 /// Such peers that are searched in the DHT at a time.
 const MAX_SEARCHES: usize = 2;

@@ -1,6 +1,6 @@
 //! Dials `/dnsaddr/NAME`, which stands for the addresses in the TXT records of `_dnsaddr.NAME`.
 //!
-//! libp2p's DNS transport resolves these too, but it lies below WebSocket, and it dials one address after another: one that
+//! libp2p's DNS transport resolves these too, but it is layered below WebSocket, and it dials one address after another: one that
 //! a firewall drops takes the whole time of the dial.
 
 use std::{

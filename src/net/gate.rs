@@ -1,6 +1,6 @@
 //! Decides which addresses are dialled and accepted, before any handshake.
 //!
-//! [`Gate`] wraps all transports. [`Resolved`] lies below the DNS resolver, and applies the same rules to the IP address
+//! [`Gate`] wraps all transports. [`Resolved`] is layered below the DNS resolver, and applies the same rules to the IP address
 //! of a name.
 
 use std::{

@@ -63,13 +63,15 @@ impl Behaviour {
         Behaviour { inner: identify::Behaviour::new(config), profile, listening, external, connections }
     }
 
-    fn told(&self, peer: Distance) -> HashSet<Multiaddr> {
+    fn advertised(&self, peer: Distance) -> HashSet<Multiaddr> {
         let all = self.external.iter().chain(self.listening.iter());
         all.filter(|address| Distance::of_own(address) >= peer).cloned().collect()
     }
 
     fn restrict(&self, mut handler: THandler<Self>, remote: &Multiaddr) -> THandler<Self> {
-        handler.on_behaviour_event(HandlerEvent::AddressesChanged(self.told(Distance::of_peer(remote, self.profile))));
+        handler.on_behaviour_event(HandlerEvent::AddressesChanged(
+            self.advertised(Distance::of_peer(remote, self.profile)),
+        ));
         handler
     }
 }
@@ -135,7 +137,7 @@ impl NetworkBehaviour for Behaviour {
             ..
         } = &mut event
         {
-            *addresses = self.told(self.connections.get(id).copied().unwrap_or(Distance::Internet));
+            *addresses = self.advertised(self.connections.get(id).copied().unwrap_or(Distance::Internet));
         }
         Poll::Ready(event)
     }
@@ -166,8 +168,8 @@ mod tests {
             for addr in &own {
                 behaviour.on_swarm_event(FromSwarm::ExternalAddrConfirmed(ExternalAddrConfirmed { addr }));
             }
-            let told = behaviour.told(Distance::of_peer(&remote.parse().unwrap(), profile));
-            assert_eq!(told, own[hidden..].iter().cloned().collect(), "{remote}");
+            let advertised = behaviour.advertised(Distance::of_peer(&remote.parse().unwrap(), profile));
+            assert_eq!(advertised, own[hidden..].iter().cloned().collect(), "{remote}");
         }
     }
 }

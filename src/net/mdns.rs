@@ -33,7 +33,7 @@ const MAX_ADDRESSES: usize = 8;
 const DIALS_PER_SECOND: usize = 8;
 /// Failed dials, a second or more apart, after which a peer is given up.
 const MAX_FAILURES: usize = 3;
-/// The interval in seconds at which announced peers are taken that were given up or found no room.
+/// The interval in seconds for retrying announced peers that were given up or exceeded the limit.
 const RETAKE: u64 = 120;
 /// Addresses that libp2p's behaviour may hold. It has no limit of its own, and searches all of them for each answer.
 const MAX_HELD: usize = 4096;
@@ -187,7 +187,7 @@ impl Behaviour {
             let taken = self.announced.iter().filter(|(peer, address)| self.candidates.add(*peer, address));
             self.events.extend(taken.map(|(peer, address)| Event::Found(*peer, address.clone())));
         }
-        // At the first call the listeners may not have told all their addresses yet.
+        // At the first call the listeners may not have reported all their addresses yet.
         let reachable = |address| address::ip(address).is_some_and(|ip| ip.is_ipv4() && !ip.is_loopback());
         if self.seconds == 2 && self.inner.is_some() && !self.listening.iter().any(reachable) {
             tracing::info!("mDNS waits for a network: this node listens on no IPv4 address but loopback");
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_that_do_not_answer_or_expire_make_room() {
+    fn peers_that_do_not_answer_or_expire_are_evicted() {
         let (mut candidates, peer) = (Candidates::default(), PeerId::random());
         let (tcp, quic) = (port(1), at("/ip4/192.168.1.9/udp/1/quic-v1"));
         assert!(candidates.add(peer, &quic) && candidates.add(peer, &tcp));

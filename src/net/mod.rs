@@ -189,7 +189,7 @@ impl Net {
 
         let dropped = Counter::default();
         registry.register("gossip_ignored", "Messages ignored because a queue was full", dropped.clone());
-        registry.register("streams_refused", "Inbound streams refused for lack of room", streams.refused_counter());
+        registry.register("streams_refused", "Inbound streams refused at a limit", streams.refused_counter());
         // Requests of the public DHT are answered while others reach this node.
         let serves = options.kad_server && profile != Profile::LowPower;
         let (serves_public, serving_public) = watch::channel(false);

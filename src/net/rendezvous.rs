@@ -52,7 +52,7 @@ impl Dht {
         }
     }
 
-    /// Searches until other nodes are found under a key, or the time is over. Their addresses are hints in the address book.
+    /// Searches until other nodes are found under a key, or the timeout expires. Their addresses are hints in the address book.
     pub async fn find_announced(&self, key: &[u8], limit: Duration) -> Vec<PeerId> {
         let searching = async {
             for tries in 1.. {

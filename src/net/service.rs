@@ -147,7 +147,7 @@ impl Service {
                         if num_established.get() > 1 {
                             gossip::Driver::repeat_subscriptions(&mut self.swarm, peer_id, connection_id);
                         }
-                        self.make_room(connection_id);
+                        self.evict_for(connection_id);
                     }
                     // Any connection takes messages from the peer's queue, a dead one too.
                     SwarmEvent::ConnectionClosed { peer_id, connection_id, .. }
@@ -162,9 +162,9 @@ impl Service {
     }
 
     /// Trims the least valuable connections when the limit is near.
-    fn make_room(&mut self, fresh: ConnectionId) {
+    fn evict_for(&mut self, fresh: ConnectionId) {
         for connection in self.swarm.behaviour().streams.surplus(fresh, self.connections, self.low_water) {
-            tracing::debug!(%connection, "closing a connection to make room");
+            tracing::debug!(%connection, "closing a connection to stay within the limit");
             self.swarm.close_connection(connection);
         }
     }

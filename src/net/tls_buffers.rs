@@ -139,8 +139,8 @@ mod tests {
     #[tokio::test]
     async fn bytes_pass_in_order_whatever_the_socket_takes_and_an_idle_connection_has_no_buffer() {
         let bytes: Vec<u8> = (0..300_000).map(|at| (at % 251) as u8).collect();
-        for room in [5, 13, 5_000, 1 << 20] {
-            let (near, far) = tokio::io::duplex(room);
+        for capacity in [5, 13, 5_000, 1 << 20] {
+            let (near, far) = tokio::io::duplex(capacity);
             let (mut writer, mut reader) = (HoldHeader::new(near.compat()), ReadAhead::new(far.compat()));
             let writing = async {
                 let (mut rest, mut sizes) = (&bytes[..], [12, 70_000, 12, 12, 3, 12, 40].into_iter().cycle());
@@ -158,7 +158,7 @@ mod tests {
                 }
             };
             tokio::join!(writing, reading);
-            assert!(read == bytes, "with room for {room} bytes");
+            assert!(read == bytes, "with a buffer of {capacity} bytes");
             assert!(reader.read(&mut [0; 4096]).now_or_never().is_none());
             assert_eq!(reader.buffer.capacity(), 0);
         }

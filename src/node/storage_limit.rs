@@ -81,7 +81,7 @@ fn checks(storage: &Storage) -> Interval {
 /// Starts the task that updates the limit and collects garbage, until `tasks` are stopped.
 pub fn start(content: &Content, mut settings: watch::Receiver<Storage>, tasks: &Tasks) {
     let content = content.clone();
-    tasks.spawn("storage room", async move {
+    tasks.spawn("storage limit", async move {
         let mut measure = tokio::time::interval(MEASURE_INTERVAL);
         let mut storage = settings.borrow_and_update().clone();
         let mut periodic = checks(&storage);

@@ -250,7 +250,7 @@ pub(super) async fn announcer(
                 });
                 progress.save(sweep.after.flatten()).await;
                 for (cid, _) in results.into_iter().filter(|(_, announced)| !announced) {
-                    // The next sweep has those for which the queue has no room.
+                    // The next sweep has those that do not fit into the queue.
                     queue.push_failed(cid, time::now(), random::fraction());
                 }
             }

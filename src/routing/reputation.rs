@@ -83,7 +83,7 @@ struct Record {
     first_byte_ms: f64,
     bytes_per_s: f64,
     samples: f64,
-    /// The seconds of delivering that `bytes_per_s` stands for.
+    /// The seconds of delivering over which `bytes_per_s` was measured.
     #[serde(default)]
     rate_s: f64,
     /// Decayed bytes delivered and unrequested bytes.
@@ -144,7 +144,7 @@ impl Score {
             out.push(format!("failures in a row: {}{wait}", self.failures_in_a_row));
         }
         if self.unasked_bytes >= 1.0 {
-            out.push(format!("sent {:.1} MB that nobody asked for", self.unasked_bytes / 1e6));
+            out.push(format!("sent {:.1} MB that were not requested", self.unasked_bytes / 1e6));
         }
         out
     }

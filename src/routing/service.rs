@@ -244,7 +244,7 @@ impl Routing {
     }
 
     /// Queues the provider record of `cid` for the DHT. Failures are retried with backoff, and at once when a new peer
-    /// connects; if the queue is full, all roots are announced again when it has room.
+    /// connects; if the queue is full, all roots are announced again when it has capacity.
     pub async fn provide(&self, cid: &Cid) {
         // It fails only while the node is stopping.
         let _ = self.inner.announce.send(*cid).await;

@@ -400,7 +400,7 @@ fn check_state(dir: &Path) -> Result<(), StoreError> {
         return Ok(());
     }
     let reason = "the file repo.redb, which says what is pinned, is missing or empty; restore it and repo.journal from one \
-                  backup. To go on without any pins: move repo.journal and the folder blocks away, run 'ipfs-kit repo \
+                  backup. To continue without any pins: move repo.journal and the folder blocks away, run 'ipfs-kit repo \
                   stat', put blocks back in place of the new one, and pin what you keep before garbage is collected";
     Err(layout(dir, reason.into()))
 }

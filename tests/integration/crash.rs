@@ -100,12 +100,12 @@ fn write(api: &str, folder: &Path, numbers: std::ops::Range<u64>, acknowledged: 
             continue;
         }
         let Some((cid, number)) = mine.get(mine.len() / 2) else { continue };
-        for (verb, after) in [("unpin", Pinned::No), ("pin", Pinned::Yes)] {
-            if verb == "pin" && acknowledged.collected {
+        for (subcommand, after) in [("unpin", Pinned::No), ("pin", Pinned::Yes)] {
+            if subcommand == "pin" && acknowledged.collected {
                 break;
             }
             acknowledged.note(cid, *number, Pinned::Either);
-            if !run(&[verb, cid]).status.success() {
+            if !run(&[subcommand, cid]).status.success() {
                 break;
             }
             acknowledged.note(cid, *number, after);
@@ -444,7 +444,7 @@ fn writer() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let (repo, run) = (content::open(Path::new(&repo)).unwrap(), std::env::var("CRASH_WRITER_RUN").unwrap());
     let ended = runtime.block_on(content::write(repo, run.parse().unwrap()));
-    panic!("it is to go on until it is killed: {ended:?}");
+    panic!("it is to continue until it is killed: {ended:?}");
 }
 
 /// Starts a daemon, by `wrapper` if it has words, without reading its output; returns it and its API address.

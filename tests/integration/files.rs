@@ -100,11 +100,11 @@ fn work(cli: &Cli, folder: &Path) {
     // An IPFS path instead of a path of the tree.
     let content = format!("/ipfs/{added}");
     let content = content.as_str();
-    let verbs: [&[&str]; 5] =
+    let commands: [&[&str]; 5] =
         [&["mv", content, "/x"], &["ls", content], &["read", content], &["rm", content], &["cp", "/copy", content]];
-    for verb in verbs {
-        let text = cli.fails(&[&["files"], verb].concat());
-        assert!(text.contains("'files cp' puts it there"), "{verb:?}: {text}");
+    for subcommand in commands {
+        let text = cli.fails(&[&["files"], subcommand].concat());
+        assert!(text.contains("'files cp' puts it there"), "{subcommand:?}: {text}");
     }
     assert!(cli.fails(&["files", "chroot"]).contains("--confirm"));
     let root = cli.ok(&["files", "flush"], "");
@@ -146,8 +146,8 @@ fn mv_creates_parents_on_request() {
     assert_eq!(cli.ok(&["files", "read", "/x/y/a"], ""), "moved");
     assert_eq!(cli.ok(&["files", "ls"], ""), "b\nx\n");
     // With several sources, the second is not mistaken for the destination.
-    for verb in ["mv", "cp"] {
-        let (status, _, body) = ask(&format!("{verb}?arg=/x/y/a&arg=/b&arg=/x/&force=true"));
+    for subcommand in ["mv", "cp"] {
+        let (status, _, body) = ask(&format!("{subcommand}?arg=/x/y/a&arg=/b&arg=/x/&force=true"));
         assert!(status == 500 && body.contains("3 paths"), "{status}: {body}");
     }
     assert_eq!(cli.ok(&["files", "read", "/b"], ""), "stays");

@@ -94,7 +94,7 @@ fn quic_handshakes_that_are_never_finished_keep_no_peer_out() {
     for _ in 0..400 {
         let (_, mut connection) = endpoint.connect(now, config.clone(), target, "127.0.0.1").unwrap();
         let mut packet = Vec::new();
-        // The first packet begins a handshake, even if the TLS hello goes on in a second.
+        // The first packet begins a handshake, even if the TLS hello continues in a second.
         let first = connection.poll_transmit(now, 1, &mut packet).unwrap();
         socket.send_to(&packet[..first.size], target).unwrap();
         // A long header has flags, a version, and then the connection ids of receiver and sender behind their lengths.

@@ -336,7 +336,7 @@ fn daemon(printed: &mut Printed, base: &[&str]) {
     printed.take("daemon", &Output { status, stdout: line, stderr: Vec::new() });
 }
 
-/// Changes of a cluster's members, while the others go on.
+/// Changes of a cluster's members, while the others continue.
 fn members(printed: &mut Printed) {
     let cluster = Cluster::start(3, 1);
     let (masters, worker) = (&cluster.masters, &cluster.workers[0]);
@@ -357,7 +357,7 @@ fn members(printed: &mut Printed) {
     let removed = run(&masters[0], "cluster remove", &[&cluster.leecher.peer]);
     assert!(removed["role"] == "leecher" && removed["state"] == "removed" && removed["node"].is_null(), "{removed}");
     let left = printed.run(&["--api-url", &masters[2].api], "cluster leave", &[]);
-    let status = masters[0].status_when("two masters go on", |status| {
+    let status = masters[0].status_when("two masters continue", |status| {
         common::with_role(status, "master").len() == 2 && status["leader"].is_string()
     });
     assert_eq!(left["cluster"], status["cluster"]);

@@ -118,7 +118,7 @@ fn killed_and_paused_masters_keep_one_history() {
             other.status_when("another leader", |status| {
                 status["leader"].is_string() && status["leader"] != cluster.masters[at].peer.as_str()
             });
-            eventually("the others go on", || {
+            eventually("the others continue", || {
                 (acknowledged(true) > writes + 25 && acknowledged(false) > reads + 50).then_some(())
             });
         };

@@ -172,14 +172,14 @@ fn a_program_turns_files_into_files_within_its_limits() {
     let task = daemon.json(&["task", "submit", "escape", "--wait"]);
     assert!(task["state"] == "completed" && task["result"].is_null(), "{task}");
     assert!(!runs(&folder.path().join("escape")));
-    // Nor does a chain of processes go on, of which each lives for a moment.
+    // Nor does a chain of processes continue, of which each lives for a moment.
     let chain = || fs::read_to_string(folder.path().join("chain")).unwrap();
     let ended: Vec<String> = (0..5)
         .map(|_| {
             daemon.json(&["task", "submit", "chain", "--wait"]);
             let last = chain();
             daemon.json(&["task", "submit", "noop", "--wait"]);
-            assert_eq!(chain(), last, "it goes on after the attempt");
+            assert_eq!(chain(), last, "it continues after the attempt");
             last
         })
         .collect();
@@ -393,7 +393,7 @@ fn token(leader: &Daemon, role: &str) -> String {
     leader.json(&["cluster", "token", "create", "--role", role])["token"].as_str().unwrap().to_owned()
 }
 
-/// With this timing the election takes about as long as a worker on a local network goes on without a leader.
+/// With this timing the election takes about as long as a worker on a local network continues without a leader.
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_long_attempt_outlives_a_vanished_leader() {
@@ -410,7 +410,7 @@ fn a_long_attempt_outlives_a_vanished_leader() {
     });
     let id = leader.json(&["task", "submit", "tick"])["id"].as_str().unwrap().to_owned();
     let fences_after = |seconds: usize| {
-        eventually("the program goes on", || {
+        eventually("the program continues", || {
             let ticks = fs::read_to_string(folders[3].path().join("tick")).ok()?;
             (ticks.lines().count() >= seconds).then(|| ticks.lines().map(str::to_owned).collect::<BTreeSet<_>>())
         })

@@ -98,13 +98,13 @@ fn progress_is_shown_on_a_terminal_and_not_in_a_pipe() {
     let cid = cid(&sandbox);
     let archive = sandbox.piped(&["dag", "export", &cid]).stdout;
     fs::write(sandbox.path("large.car"), archive).unwrap();
-    let verbs = [
+    let commands = [
         (vec!["cat", &cid], "written"),
         (vec!["get", &cid, "-o", "got"], "written"),
         (vec!["dag", "export", &cid], "exported"),
         (vec!["dag", "import", "large.car"], "read"),
     ];
-    for (args, word) in &verbs {
+    for (args, word) in &commands {
         let seen = sandbox.seen(args);
         // A quick command ends before its line is drawn a second time; the last line in a pipe has all its bytes.
         assert!(seen.contains(word) && seen.contains("B/s"), "{args:?}: {seen:?}");

@@ -103,20 +103,20 @@ fn several_arguments_are_processed_concurrently() {
     let got = sandbox.path("all").join(&cid);
     let (file, out) = (sandbox.path("a"), sandbox.path("all"));
     let (file, out) = (file.to_str().unwrap(), out.to_str().unwrap());
-    let verbs: [(&[&str], &dyn Fn() -> bool); 3] = [
+    let commands: [(&[&str], &dyn Fn() -> bool); 3] = [
         (&["add", "-", file], &pinned),
         (&["get", ABSENT, &cid, "--output-dir", out], &|| got.exists()),
         (&["pin", ABSENT, &cid], &pinned),
     ];
-    for (args, done) in verbs {
+    for (args, done) in commands {
         assert!(!done());
-        let mut verb = binary();
-        verb.args(["--api-url", &daemon.api, "--timeout", "0"]).args(args).stdin(Stdio::piped());
-        let mut verb = verb.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        let mut child = binary();
+        child.args(["--api-url", &daemon.api, "--timeout", "0"]).args(args).stdin(Stdio::piped());
+        let mut child = child.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         eventually(&format!("{args:?}: the second is done"), || done().then_some(()));
-        assert!(verb.try_wait().unwrap().is_none(), "{args:?}: the first is still under way");
-        verb.kill().unwrap();
-        verb.wait().unwrap();
+        assert!(child.try_wait().unwrap().is_none(), "{args:?}: the first is still under way");
+        child.kill().unwrap();
+        child.wait().unwrap();
         daemon.run(&["unpin", &cid]);
     }
 }
@@ -338,7 +338,7 @@ fn all_output_formats_agree() {
     let sandbox = Sandbox::new();
     let (a, b) = (sandbox.added("a", "first"), sandbox.added("b", "second"));
     let folder = sandbox.ok(&["add", "-Q", "-w", "a", "b"]).trim_end().to_owned();
-    let verbs: [&[&str]; 10] = [
+    let commands: [&[&str]; 10] = [
         &["id"],
         &["version"],
         &["add", "a", "b"],
@@ -350,14 +350,14 @@ fn all_output_formats_agree() {
         &["files", "stat", "/"],
         &["dag", "stat", &a, &b],
     ];
-    for verb in verbs {
-        let format = |format: &str| sandbox.ok(&[verb, &["--format", format]].concat());
+    for subcommand in commands {
+        let format = |format: &str| sandbox.ok(&[subcommand, &["--format", format]].concat());
         let json: Value = serde_json::from_str(&format("json")).unwrap();
-        let yaml: Value = serde_saphyr::from_str(&format("yaml")).unwrap_or_else(|e| panic!("{verb:?}: {e}"));
-        assert_eq!(yaml, json, "{verb:?}");
-        assert!(!format("yaml").starts_with('{'), "{verb:?}: for people");
+        let yaml: Value = serde_saphyr::from_str(&format("yaml")).unwrap_or_else(|e| panic!("{subcommand:?}: {e}"));
+        assert_eq!(yaml, json, "{subcommand:?}");
+        assert!(!format("yaml").starts_with('{'), "{subcommand:?}: for people");
         let table = format("table");
-        assert!(table.lines().count() > 1 && !table.contains('\t'), "{verb:?}: {table}");
+        assert!(table.lines().count() > 1 && !table.contains('\t'), "{subcommand:?}: {table}");
     }
     let table = sandbox.ok(&["ls", &folder, "--format", "table"]);
     let lines: Vec<&str> = table.lines().collect();
@@ -375,11 +375,11 @@ fn all_output_formats_agree() {
 
 /// Runs a command in the sandbox with `input` as standard input.
 fn piped(sandbox: &Sandbox, args: &[&str], input: &str) -> Vec<u8> {
-    let mut verb = binary();
-    verb.current_dir(&sandbox.folder).args(["--repo", "repo"]).args(args);
-    let mut verb = verb.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    verb.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-    let out = verb.wait_with_output().unwrap();
+    let mut child = binary();
+    child.current_dir(&sandbox.folder).args(["--repo", "repo"]).args(args);
+    let mut child = child.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+    let out = child.wait_with_output().unwrap();
     assert!(out.status.success() && !out.stdout.is_empty(), "{args:?}");
     out.stdout
 }
@@ -395,7 +395,7 @@ fn missing_arguments_are_read_from_standard_input() {
     let both = format!("{cid}\n{folder}");
     assert_eq!(text(&["refs"], &both).lines().collect::<Vec<_>>(), named);
     assert!(text(&["dag", "stat"], &both).contains("Unique Blocks: 4"));
-    for verb in [
+    for subcommand in [
         &["resolve"][..],
         &["block", "get"],
         &["block", "stat"],
@@ -404,8 +404,8 @@ fn missing_arguments_are_read_from_standard_input() {
         &["dag", "export"],
         &["cid", "inspect"],
     ] {
-        let named = sandbox.run(&[verb, &[cid.trim_end()]].concat()).stdout;
-        assert!(piped(&sandbox, verb, &cid) == named, "{verb:?}");
+        let named = sandbox.run(&[subcommand, &[cid.trim_end()]].concat()).stdout;
+        assert!(piped(&sandbox, subcommand, &cid) == named, "{subcommand:?}");
     }
 }
 
@@ -414,7 +414,7 @@ fn missing_arguments_are_read_from_standard_input() {
 fn thousands_of_arguments_fit_one_command() {
     let sandbox = Sandbox::new();
     let cid = sandbox.added("a", "first");
-    let many = |verb: &[&str]| sandbox.ok(&[verb, vec![cid.as_str(); 2000].as_slice()].concat());
+    let many = |subcommand: &[&str]| sandbox.ok(&[subcommand, vec![cid.as_str(); 2000].as_slice()].concat());
     assert!(many(&["dag", "stat"]).contains("Unique Blocks: 1"));
     assert_eq!(many(&["refs"]), "");
     sandbox.ok(&["unpin", &cid]);
@@ -481,7 +481,7 @@ fn comma_separated_options_work() {
     assert_eq!(pinned["pins"].as_array().unwrap().len(), 2);
     sandbox.ok(&["ipfs", "pin", "--pin-action=rm", &format!("{a},{b}")]);
     assert_eq!(sandbox.json(&["list-pins"])["pins"], json!([]));
-    let out = sandbox.run(&["ipfs", "no-such-verb"]);
+    let out = sandbox.run(&["ipfs", "no-such-subcommand"]);
     assert_eq!(out.status.code(), Some(2));
     // Options before the command, and a surplus argument.
     assert_eq!(sandbox.ok(&["ipfs", "--quiet", "add", "a"]), format!("{a}\n"));

@@ -66,7 +66,7 @@ done
 echo "   ${#KEPT[@]} files more were acknowledged, $(df -h --output=avail "$DISK" | tail -1) are free"
 make_file "$SCRATCH/more" 500000 9
 check "in the end nothing is taken, and what to do is said" fails "free some space" kit one add "$SCRATCH/more"
-check "reading goes on" same one "$MEDIUM" "$SCRATCH/medium"
+check "reading continues" same one "$MEDIUM" "$SCRATCH/medium"
 head -c 1m /dev/zero >"$DISK/ballast"
 check "so is a new folder in the files tree, once others have used some of the reserve" fails "free some space" kit one files mkdir /more
 check "a removal from the files tree still finds room" kit one files rm /older
@@ -96,12 +96,12 @@ check "so is writing this one's export there" fails "No space left" kit one repo
 check "which leaves nothing" test ! -e "$DISK/export"
 check "a repo of the first layout is not opened, and why is said" fails "No space left" "$REAL" --repo "$DISK/first" list-pins
 check "the files tree is what it was" test "$(kit one files ls / 2>&1)" = "$LISTED"
-check "reading goes on without a byte left" same one "$MEDIUM" "$SCRATCH/medium"
+check "reading continues without a byte left" same one "$MEDIUM" "$SCRATCH/medium"
 check "the daemon lives on" kill -0 "${PID_OF[one]}"
 killed one
 check "killed, it starts again without a byte left" again one
 check "what was acknowledged is still pinned" test "$(pins_of one)" = $((${#KEPT[@]} + 1))
-check "reading goes on after that" same one "$MEDIUM" "$SCRATCH/medium"
+check "reading continues after that" same one "$MEDIUM" "$SCRATCH/medium"
 check "a file can be saved on another disk" kit one get "$MEDIUM" -o "$SCRATCH/saved"
 check "whole" cmp "$SCRATCH/saved" "$SCRATCH/medium"
 check "collecting needs a little room, and says so" fails "free some space" kit one repo gc
@@ -154,7 +154,7 @@ echo "   after $((ACKNOWLEDGED - 1)) more files: $(cat "$SCRATCH/said")"
 check "an add whose sync fails is not acknowledged" grep -q "Input/output error" "$SCRATCH/said"
 check "some were before" test $ACKNOWLEDGED -gt 1
 check "later writes are refused with what to do" fails "check the disk, then restart" kit two add "$SCRATCH/small"
-check "reading goes on" same two "$BEFORE" "$SCRATCH/medium"
+check "reading continues" same two "$BEFORE" "$SCRATCH/medium"
 check "what was refused is not pinned" test "$(pins_of two)" = $ACKNOWLEDGED
 killed two
 check "it starts again" again two
@@ -189,7 +189,7 @@ for fault in fdatasync:error=EIO:when=3+ pwrite64:error=ENOSPC:when=4+ pwrite64:
   echo "   $MADE folders acknowledged, then: $(cat "$SCRATCH/said")"
   check "in the end none is acknowledged" test $MADE -lt $TRIES
   check "no pin is acknowledged either" fails "error: " kit "$name" pin "$CID"
-  check "reading goes on" same "$name" "$CID" "$SCRATCH/small"
+  check "reading continues" same "$name" "$CID" "$SCRATCH/small"
   killed "$name"
   check "it starts again" again "$name"
   FOUND=$(kit "$name" files ls / | wc -l)
@@ -276,7 +276,7 @@ check "nothing partial is left" test "$(ls "$DISK/tight/raft/snapshots")" = curr
 rm "$DISK/ballast"
 sound() { [ "$(head -c 7 "$SNAPSHOT")" = IPKSNAP ]; }
 check "with room it makes one by itself" wait_for 700 sound
-check "and goes on" kit tight task submit noop --direct
+check "and continues" kit tight task submit noop --direct
 stop_daemon tight
 
 # A master whose log cannot be written must neither acknowledge nor vote.
@@ -302,7 +302,7 @@ for fault in fdatasync:error=EIO pwrite64:error=ENOSPC; do
   check "it calls itself leader no more" no_leader
   SIZE=$(sha256sum <"${REPO_OF[$master]}/raft/cluster/0000000001.wal")
   check "the log says why, once" test "$(grep -c 'the log cannot be written; it stops' "$SCRATCH/$master.log.err")" = 1
-  check "reading and adding go on" kit "$master" add "$SCRATCH/small"
+  check "reading and adding continue" kit "$master" add "$SCRATCH/small"
   check "nothing is written to the log any more" test "$SIZE" = "$(sha256sum <"${REPO_OF[$master]}/raft/cluster/0000000001.wal")"
   killed "$master"
   check "it starts again" again "$master" --dht-namespace full

@@ -1,5 +1,5 @@
 #!/bin/bash
-# A member gets another IP address, as a laptop does in another network, and goes on. In network namespaces; run as root.
+# A member gets another IP address, as a laptop does in another network, and continues. In network namespaces; run as root.
 . "$(dirname "$0")/machines.sh"
 join() {
   local token

@@ -52,5 +52,5 @@ check "a member behind a router reads from a public one" fetches flat two direct
 check "another finds a file that no provider record names" part
 check "members behind two routers connect directly" fetches flat office direct
 check "a symmetric router leaves only the master's relay" fetches office mobile relayed
-check "two more masters behind NATs go on without the first" replaced
+check "two more masters behind NATs continue without the first" replaced
 verdict "sites"

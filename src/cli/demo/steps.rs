@@ -135,10 +135,10 @@ async fn count(daemons: &Daemons, cid: &str, title: &str) -> Result<(), String> 
     }
     let worker = text(&task, "worker")?;
     if worker != daemons.named(WORKERS[0])?.peer {
-        return Err(format!("task {id} ran on {}, but its input lies on {}", daemons.name_of(&worker), WORKERS[0]));
+        return Err(format!("task {id} ran on {}, but its input is on {}", daemons.name_of(&worker), WORKERS[0]));
     }
     let result = text(&task, "result")?;
-    step.say(format!("ran on {}, where the input lies; its output {result} is kept there", daemons.name_of(&worker)));
+    step.say(format!("ran on {}, where the input is; its output {result} is kept there", daemons.name_of(&worker)));
     if let (Some(index), Some(by)) = (task["outcome_index"].as_u64(), task["outcome_by"].as_str()) {
         step.say(format!("outcome: entry {index} of the log, receipt signed by {}", daemons.name_of(by)));
     }

@@ -285,7 +285,7 @@ async fn ended(client: &Client, context: &Context, id: &str) -> Result<TaskReply
                 Err(error @ ClientError::Refused { kind: Kind::Timeout, .. }) => {
                     // Only --timeout limits the whole wait, while the masters answer.
                     if context.timeout_or(None).is_some() || client.task_status(id).await.is_err() {
-                        return Err(Failure::new(format!("{error}; the task goes on: 'ipfs-kit task watch {id}'")));
+                        return Err(Failure::new(format!("{error}; the task continues: 'ipfs-kit task watch {id}'")));
                     }
                 }
                 ended => return Ok(ended?),

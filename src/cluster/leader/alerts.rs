@@ -70,7 +70,7 @@ impl Leader {
     fn problems(&mut self, now: u64) -> Result<Vec<Alert>, StateError> {
         let members = self.raft.state().members()?;
         let silent = |member: &Member| {
-            Some(member.node) != self.ctx.node && self.health.standing(member.node, now) != MemberHealth::Alive
+            Some(member.node) != self.ctx.node && self.health.status(member.node, now) != MemberHealth::Alive
         };
         let status = |member: &Member| {
             let state = match member.state {

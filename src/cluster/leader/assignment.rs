@@ -119,10 +119,10 @@ impl Leader {
         let missing = self.absent_workers(now);
         let mut candidates =
             Candidates::new(&self.sessions, &self.loads(), &self.accepting(now), &self.draining, missing);
-        let room = |(node, session): (&NodeId, &MemberSession)| {
+        let capacity = |(node, session): (&NodeId, &MemberSession)| {
             (*node, session.down.capacity().saturating_sub(RESERVED_SLOTS))
         };
-        let mut room: BTreeMap<NodeId, usize> = self.sessions.iter().map(room).collect();
+        let mut capacity: BTreeMap<NodeId, usize> = self.sessions.iter().map(capacity).collect();
         let mut ask: Vec<(NodeId, u64, Cid)> = Vec::new();
         let mut chosen: Vec<(TaskId, NodeId, u32)> = Vec::new();
         let mut round = Round::new(&self.reliability, &self.prefetch, now);
@@ -155,12 +155,12 @@ impl Leader {
                 let able = |w: &&WorkerView<'_>| w.open && w.kinds.contains(&waiting.kind);
                 let asked: BTreeSet<NodeId> = fit.iter().filter(able).map(|w| w.node).collect();
                 // A worker with a full queue gets the remaining queries as it answers.
-                if asked.iter().any(|node| room.get(node).is_none_or(|room| *room == 0)) {
+                if asked.iter().any(|node| capacity.get(node).is_none_or(|capacity| *capacity == 0)) {
                     continue;
                 }
                 if !asked.is_empty() {
-                    for (_, room) in room.iter_mut().filter(|(node, _)| asked.contains(node)) {
-                        *room -= 1;
+                    for (_, capacity) in capacity.iter_mut().filter(|(node, _)| asked.contains(node)) {
+                        *capacity -= 1;
                     }
                     self.pending.next_query += 1;
                     let query = self.pending.next_query;

@@ -114,7 +114,7 @@ impl Leader {
         for worker in self.workers().iter().filter(|m| !self.sessions.contains_key(&m.node)) {
             // The failure detector may not watch a worker yet that was just admitted.
             let new = log_ms.saturating_sub(worker.since_ms) < SUSPECT_MS;
-            let heard = new || self.health.standing(worker.node, now) == MemberHealth::Alive;
+            let heard = new || self.health.status(worker.node, now) == MemberHealth::Alive;
             if worker.state == MemberState::Alive && heard && !self.stopped.contains(&worker.node) {
                 return AbsentWorkers::Returning;
             }
@@ -136,7 +136,7 @@ impl Leader {
     /// The members that may get new tasks.
     pub(super) fn accepting(&self, now: u64) -> BTreeSet<NodeId> {
         let own = self.ctx.node;
-        let alive = |node: &&NodeId| Some(**node) == own || self.health.standing(**node, now) == MemberHealth::Alive;
+        let alive = |node: &&NodeId| Some(**node) == own || self.health.status(**node, now) == MemberHealth::Alive;
         self.sessions.keys().filter(alive).filter(|node| !self.draining.contains(node)).copied().collect()
     }
 

@@ -106,7 +106,7 @@ impl Leader {
         let needed = self.needed_holders(now);
         nodes.retain(|node| {
             let lost = matches!(self.raft.state().member(*node), Ok(Some(m)) if m.state == MemberState::Lost);
-            let away = !self.sessions.contains_key(node) && self.health.standing(*node, now) == MemberHealth::Lost;
+            let away = !self.sessions.contains_key(node) && self.health.status(*node, now) == MemberHealth::Lost;
             lost && away && self.leases.load(*node) == 0 && !needed.contains(node)
         });
         nodes.truncate(self.excess_members().min(MAX_CHANGES));
@@ -189,7 +189,7 @@ mod tests {
         assert_eq!(removed(), []);
         ctx.clock.wall().set_wrong(2 * 3_600_000);
         look(6 + FREE_SLOTS).await;
-        assert_eq!(removed(), [], "there is room");
+        assert_eq!(removed(), [], "below the limit");
         look(5 + FREE_SLOTS).await;
         assert_eq!(removed(), [first]);
         look(FREE_SLOTS).await;

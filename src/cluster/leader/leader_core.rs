@@ -35,7 +35,7 @@ use crate::{
 };
 
 use super::{
-    LeaderMsg, NewSession, alerts::Takeovers, boot_ms, eviction::Eviction, level::Levels, placement::Placement,
+    LeaderMsg, NewSession, alerts::Takeovers, boot_ms, eviction::Eviction, level::Levels, placement::PinPlacement,
     queue::PendingTasks, quota::Quota, retention::Retention,
 };
 
@@ -141,7 +141,7 @@ pub(super) struct Leader {
     pub heard_masters: HashMap<NodeId, MasterInfo>,
     pub levels: Levels,
     pub eviction: Eviction,
-    pub placement: Placement,
+    pub placement: PinPlacement,
     pub quota: Quota,
     pub retention: Retention,
     pub reliability: Reliability,
@@ -186,7 +186,7 @@ impl Leader {
             heard_masters: HashMap::new(),
             levels: Levels::default(),
             eviction: Eviction::default(),
-            placement: Placement::default(),
+            placement: PinPlacement::default(),
             quota: Quota::default(),
             retention: Retention::default(),
             reliability: Reliability::default(),

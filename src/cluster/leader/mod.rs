@@ -3,7 +3,7 @@
 //! Sessions, heartbeats, leases and input holders live in memory only: a new leader gathers them anew and first renews
 //! every lease. Start with [`leader_core`]. [`quota`], [`turns`], [`queue`], [`candidates`], [`round`] and [`assignment`] schedule tasks, [`periodic`] is timed
 //! work, [`voters`] keeps the Raft membership in step with the masters, [`placement`] assigns pins to members, [`level`]
-//! raises the feature level, [`retention`] keeps room for task records,
+//! raises the feature level, [`retention`] prunes task records,
 //! [`eviction`] removes lost workers from a full cluster, [`alerts`] tells of problems, [`receipts`], [`pending_reason`] and [`explanation`] answer submitters.
 
 mod alerts;

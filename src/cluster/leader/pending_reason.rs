@@ -72,7 +72,7 @@ impl Leader {
             return Some(format!("the {who} that run tasks of kind '{kind}' are draining or silent; {ADD_WORKER}"));
         }
         if !open.iter().any(|(node, session)| loads.get(*node).is_none_or(|load| *load < session.capacity)) {
-            return Some(format!("no worker has room: the {who} run as many tasks as they can; {ADD_WORKER}"));
+            return Some(format!("no worker has a free slot: the {who} run as many tasks as they can; {ADD_WORKER}"));
         }
         None
     }

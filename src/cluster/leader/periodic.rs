@@ -186,10 +186,10 @@ impl Leader {
 
     fn publish_health(&self, now: u64) {
         let Some(side) = &self.ctx.master else { return };
-        let standing = self.health.all(now);
+        let statuses = self.health.all(now);
         side.health.send_if_modified(|old| {
-            let changed = *old != standing;
-            *old = standing;
+            let changed = *old != statuses;
+            *old = statuses;
             changed
         });
     }

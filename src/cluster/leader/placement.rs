@@ -25,7 +25,7 @@ const FULL_TARGETS: usize = 3;
 
 /// The leader's work on the placement of pins.
 #[derive(Debug, Default)]
-pub(super) struct Placement {
+pub(super) struct PinPlacement {
     next_ms: u64,
     /// Whether a proposal is running.
     pub busy: bool,
@@ -87,7 +87,7 @@ impl Leader {
                 return (member.node, Fitness::Leaving);
             }
             let own = self.ctx.node == Some(member.node);
-            let health = if own { MemberHealth::Alive } else { self.health.standing(member.node, now) };
+            let health = if own { MemberHealth::Alive } else { self.health.status(member.node, now) };
             (member.node, fitness(member, health, workers, delay_ms, now_ms))
         };
         Ok((copies, members.iter().map(of).collect()))
@@ -112,10 +112,10 @@ impl Leader {
             }
             let (copies, complete) = (group.pool.copies(copies), complete.of(group));
             let is_fit = |node: &NodeId| members.get(node) == Some(&Fitness::Fit);
-            let no_room = |node: &NodeId| full.contains(node) && all_failing.of(group).contains(node);
+            let out_of_space = |node: &NodeId| full.contains(node) && all_failing.of(group).contains(node);
             // Content that no holder has is no fault of theirs, unless they are full.
-            let fails = |node: &NodeId| no_room(node) || !complete.is_empty() && failing.of(group).contains(node);
-            let is_full = holders.iter().any(no_room);
+            let fails = |node: &NodeId| out_of_space(node) || !complete.is_empty() && failing.of(group).contains(node);
+            let is_full = holders.iter().any(out_of_space);
             // The limit keeps a group from spreading to all members.
             let most = if is_full { FULL_TARGETS * copies.target } else { copies.target };
             let mut failing: Vec<NodeId> =

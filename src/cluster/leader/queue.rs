@@ -76,7 +76,7 @@ pub(super) struct PendingTasks {
     pub in_flight: HashMap<TaskId, NodeId>,
     /// For assigned tasks with an input, whether the chosen member held it.
     pub held: HashMap<TaskId, bool>,
-    /// Whether tasks that could run were left in the replicated state for lack of room.
+    /// Whether tasks that could run were left in the replicated state because the queue was full.
     overflowed: bool,
     /// Where the next refill starts.
     pub cursor: Cursor,
@@ -233,10 +233,11 @@ impl Leader {
                     return;
                 }
                 let runs = self.can_run(&record.spec.kind, &needs_of(&record));
-                let room =
-                    record.attempts > 0 || self.has_room(runs, MAX_QUEUE) || runs && self.pending.displaces(&record);
-                self.pending.overflowed |= !room && runs;
-                if record.state == TaskState::Pending && room {
+                let fits = record.attempts > 0
+                    || self.has_capacity(runs, MAX_QUEUE)
+                    || runs && self.pending.displaces(&record);
+                self.pending.overflowed |= !fits && runs;
+                if record.state == TaskState::Pending && fits {
                     self.pending.add(&record, self.last_tried(&record));
                 }
             }
@@ -255,8 +256,8 @@ impl Leader {
         self.sessions.values().any(|session| session.runs(kind) && needs.are_met_by(&session.kinds))
     }
 
-    /// Whether the queue has room for a task that a connected member `runs`, or not.
-    fn has_room(&self, runs: bool, most: usize) -> bool {
+    /// Whether the queue has capacity for a task that a connected member `runs`, or not.
+    fn has_capacity(&self, runs: bool, most: usize) -> bool {
         self.pending.len() < if runs { most } else { MAX_IDLE }
     }
 
@@ -297,13 +298,13 @@ impl Leader {
                 continue;
             }
             let runs = self.runs_class(classes, &record);
-            let room = self.has_room(runs, 2 * MAX_QUEUE) || self.pending.keys.contains_key(&record.id);
-            full |= !room && runs;
+            let fits = self.has_capacity(runs, 2 * MAX_QUEUE) || self.pending.keys.contains_key(&record.id);
+            full |= !fits && runs;
             if full {
                 continue;
             }
             self.pending.cursor = Some((record.accepted_index, record.id));
-            if room {
+            if fits {
                 self.pending.add(&record, self.last_tried(&record));
             }
         }
@@ -409,7 +410,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn tasks_whose_needs_no_member_meets_leave_room_in_the_queue() {
+    async fn tasks_whose_needs_no_member_meets_do_not_fill_the_queue() {
         let master = Node::start().await;
         let mut leader = leader_beside(&master).await;
         for task in log_tasks(&leader, PeerId::random(), "slow", "gpu", MAX_IDLE + 1).await {

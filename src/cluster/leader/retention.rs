@@ -64,7 +64,7 @@ fn main_authors(state: &State) -> Result<Vec<PeerId>, StateError> {
 }
 
 /// Prunes the records that are due. If `most` or more are left, returns the authors to refuse.
-async fn make_room(raft: &Raft, most: u64) -> Result<Option<Vec<PeerId>>, ClusterError> {
+async fn prune_to_limit(raft: &Raft, most: u64) -> Result<Option<Vec<PeerId>>, ClusterError> {
     let records = || raft.state().meta().map(|meta| meta.tasks).map_err(storage);
     // The time is read once; otherwise every few tasks that become due would cost a command.
     let now_ms = raft.now_ms();
@@ -96,7 +96,7 @@ impl Leader {
         (self.retention.checking, self.retention.checked_ms) = (true, now);
         let raft = self.raft.clone();
         self.start(async move {
-            let refused = make_room(&raft, MAX_TASKS).await;
+            let refused = prune_to_limit(&raft, MAX_TASKS).await;
             Completion::Pruned(refused.inspect_err(|e| tracing::error!("the tasks cannot be read: {e}")).ok().flatten())
         });
     }
@@ -133,7 +133,7 @@ mod tests {
         let many = futures::future::join_all((0..PRUNE_ABOVE).map(|_| run(&master))).await;
 
         let mut leader = Leader::new(master.cluster.ctx().unwrap(), tokio::sync::mpsc::channel(1).0);
-        leader.retention.checked(make_room(&raft, PRUNE_ABOVE).await.unwrap());
+        leader.retention.checked(prune_to_limit(&raft, PRUNE_ABOVE).await.unwrap());
         let author = leader.ctx.peer;
         assert!(leader.over_quota(&author).unwrap().contains("records"));
         assert_eq!(leader.over_quota(&leecher.cluster.ctx().unwrap().peer), None);
@@ -145,7 +145,7 @@ mod tests {
         for kept in [plain, of_another] {
             master.cluster.task(kept).await.unwrap();
         }
-        leader.retention.checked(make_room(&raft, PRUNE_ABOVE).await.unwrap());
+        leader.retention.checked(prune_to_limit(&raft, PRUNE_ABOVE).await.unwrap());
         assert_eq!((leader.over_quota(&author), leader.retention.problem()), (None, None));
         drop(leader);
         leecher.stop().await;

@@ -88,7 +88,7 @@ impl Turns {
         turn
     }
 
-    /// Returns a turn to its author, whose task has left the queue for lack of room.
+    /// Returns a turn to its author, whose task was evicted from the full queue.
     pub fn give_back(&mut self, turn: Turn) {
         if let Some(last) = self.last.get_mut(&(turn.author, turn.class.kind)).filter(|last| **last == turn.number) {
             *last -= 1;

@@ -106,7 +106,7 @@ pub(in crate::cluster) fn tasks_full(author: Option<PeerId>) -> Alert {
 pub(in crate::cluster) struct UnreachedMasters(BTreeMap<(PeerId, PeerId), u64>);
 
 impl UnreachedMasters {
-    /// Takes the pairs of master and member of this moment; returns one problem for each master that stays unreached.
+    /// Takes the pairs of master and member that are unreached now; returns one problem for each master that stays unreached.
     pub(in crate::cluster) fn update(&mut self, pairs: Vec<(PeerId, PeerId)>, now_ms: u64) -> Vec<Alert> {
         self.0 = pairs.into_iter().map(|pair| (pair, self.0.get(&pair).copied().unwrap_or(now_ms))).collect();
         let lasting = self.0.iter().filter(|(_, since_ms)| now_ms.saturating_sub(**since_ms) >= UNREACHED_MS);
@@ -150,10 +150,10 @@ pub fn low_disk(member: &MemberResources) -> Option<Alert> {
     let MemberResources { peer, resources: Resources { disk_free, disk_total, .. }, disk_trend, .. } = *member;
     let low = disk_total > 0 && disk_free < LOW_BYTES && disk_free < disk_total / 100 * LOW_PERCENT;
     let soon = disk_trend.filter(|trend| *trend < 0).map(|trend| disk_free / trend.unsigned_abs());
-    let soon = soon.map(|hours| format!(", and is full in about {hours} hours if this goes on")).unwrap_or_default();
+    let soon = soon.map(|hours| format!(", and is full in about {hours} hours if this continues")).unwrap_or_default();
     let message = || {
         format!(
-            "the disk of {peer} has {} MiB left{soon}: make room there, or let another worker join and drain this one",
+            "the disk of {peer} has {} MiB left{soon}: free some space there, or let another worker join and drain this one",
             disk_free >> 20
         )
     };
@@ -167,7 +167,7 @@ pub struct Alerts {
 }
 
 impl Alerts {
-    /// Takes the problems of this moment; returns the alerts that open and those that close.
+    /// Takes the current problems; returns the alerts that open and those that close.
     pub fn update(&mut self, problems: Vec<Alert>, now_ms: u64) -> (Vec<Alert>, Vec<Alert>) {
         let (mut opened, mut before) = (Vec::new(), std::mem::take(&mut self.open));
         for mut problem in problems {

@@ -84,9 +84,9 @@ impl Clocks {
     }
 
     /// Records a master's clocks; `None` when its version reports none.
-    pub fn record_reading(&mut self, peer: PeerId, told: Option<ClockReading>, boot_ms: u64) {
+    pub fn record_reading(&mut self, peer: PeerId, reading: Option<ClockReading>, boot_ms: u64) {
         if let Some(master) = self.masters.get_mut(&peer) {
-            *master = match told {
+            *master = match reading {
                 Some(ClockReading { clock_ms, log_ms, .. }) => {
                     MasterClock::Heard { clock: difference(clock_ms, boot_ms), log: difference(log_ms, boot_ms) }
                 }

@@ -90,7 +90,7 @@ impl FailureDetector {
     }
 
     /// A member's health; one that is not watched is lost.
-    pub fn standing(&self, node: NodeId, now_ms: u64) -> MemberHealth {
+    pub fn status(&self, node: NodeId, now_ms: u64) -> MemberHealth {
         match self.seen.get(&node).map(|s| now_ms.saturating_sub(s.last_ms)) {
             Some(silent) if silent < SUSPECT_MS => MemberHealth::Alive,
             Some(silent) if silent < LOST_MS => MemberHealth::Suspect,
@@ -100,14 +100,14 @@ impl FailureDetector {
 
     /// The health of every watched member.
     pub fn all(&self, now_ms: u64) -> BTreeMap<NodeId, MemberHealth> {
-        self.seen.keys().map(|node| (*node, self.standing(*node, now_ms))).collect()
+        self.seen.keys().map(|node| (*node, self.status(*node, now_ms))).collect()
     }
 
     /// The changes to log now, repeated until [`FailureDetector::logged`].
     pub fn changes(&self, now_ms: u64) -> Vec<HealthChange> {
         let mut out = Vec::new();
         for (&node, seen) in &self.seen {
-            match self.standing(node, now_ms) {
+            match self.status(node, now_ms) {
                 MemberHealth::Lost if !seen.logged_lost => out.push(HealthChange::Lost(node)),
                 MemberHealth::Alive if seen.logged_lost => out.push(HealthChange::Back(node)),
                 _ => {}
@@ -118,6 +118,13 @@ impl FailureDetector {
 }
 
 // Names of 0.1.0.
+impl FailureDetector {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `status`")]
+    pub fn standing(&self, node: NodeId, now_ms: u64) -> MemberHealth {
+        self.status(node, now_ms)
+    }
+}
 #[doc(hidden)]
 #[deprecated(note = "renamed to `MemberHealth`")]
 pub type Standing = MemberHealth;
@@ -138,8 +145,8 @@ mod tests {
     fn a_silent_member_is_suspect_then_lost_and_logged_once() {
         let mut health = FailureDetector::default();
         health.watch(A, false, 1_000);
-        assert_eq!(health.standing(A, 3_999), MemberHealth::Alive);
-        assert_eq!(health.standing(A, 4_000), MemberHealth::Suspect);
+        assert_eq!(health.status(A, 3_999), MemberHealth::Alive);
+        assert_eq!(health.status(A, 4_000), MemberHealth::Suspect);
         assert!(health.changes(10_999).is_empty(), "suspicion is not logged");
         assert_eq!(health.changes(11_000), vec![HealthChange::Lost(A)]);
         assert_eq!(health.changes(12_000), vec![HealthChange::Lost(A)], "repeated until it is logged");
@@ -162,26 +169,26 @@ mod tests {
         health.heard(early, 80_000);
         health.tick(80_000);
         assert_eq!(health.changes(80_000), []);
-        assert_eq!([A, lost].map(|node| health.standing(node, 80_000)), [MemberHealth::Alive, MemberHealth::Lost]);
+        assert_eq!([A, lost].map(|node| health.status(node, 80_000)), [MemberHealth::Alive, MemberHealth::Lost]);
         // A leader that stalls again and again still finds silent members.
         (1..=9).for_each(|stall| health.tick(80_000 + stall * 5_000));
         assert_eq!(health.changes(125_000), [HealthChange::Lost(A)]);
-        assert_eq!(health.standing(early, 126_000), MemberHealth::Lost);
+        assert_eq!(health.status(early, 126_000), MemberHealth::Lost);
     }
 
     #[test]
     fn a_new_leader_watches_from_now_and_keeps_members_lost_in_the_log() {
         let mut health = FailureDetector::default();
         health.watch(A, true, 50_000);
-        assert_eq!(health.standing(A, 50_000), MemberHealth::Lost);
+        assert_eq!(health.status(A, 50_000), MemberHealth::Lost);
         assert!(health.changes(50_000).is_empty());
         health.heard(A, 50_100);
         assert_eq!(health.changes(50_100), vec![HealthChange::Back(A)]);
         health.watch(A, true, 60_000);
-        assert_eq!(health.standing(A, 50_200), MemberHealth::Alive, "watching again changes nothing");
+        assert_eq!(health.status(A, 50_200), MemberHealth::Alive, "watching again changes nothing");
         health.heard(A, 40_000);
-        assert_eq!(health.standing(A, 50_200), MemberHealth::Alive, "an old beat does not age it");
+        assert_eq!(health.status(A, 50_200), MemberHealth::Alive, "an old beat does not age it");
         health.forget(A);
-        assert_eq!(health.standing(A, 50_200), MemberHealth::Lost);
+        assert_eq!(health.status(A, 50_200), MemberHealth::Lost);
     }
 }

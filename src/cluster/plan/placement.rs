@@ -29,7 +29,7 @@ pub enum Fitness {
     Fit,
     /// It is silent, but may come back soon.
     Away,
-    /// It cannot copy what another holder of the group has: it goes on trying, but does not count.
+    /// It cannot copy what another holder of the group has: it keeps trying, but does not count.
     Failing,
     /// It is silent for long: its copies are made elsewhere, and it stays a holder until they are.
     Lost,

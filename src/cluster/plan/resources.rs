@@ -9,7 +9,7 @@ use crate::base::{NodeId, PeerId, Role};
 /// How far apart the samples of a trend are, in milliseconds, and how many are kept: a day's.
 const SAMPLE_MS: u64 = 5 * 60_000;
 const MAX_SAMPLES: usize = 288;
-/// The shortest time over which a trend is told, in milliseconds.
+/// The shortest time over which a trend is reported, in milliseconds.
 const SHORTEST_MS: u64 = 10 * 60_000;
 
 /// The resources of a member's machine.

@@ -176,7 +176,7 @@ mod tests {
         let mut load = [0u32, 0];
         for _ in 0..30 {
             let workers = [worker(0, &k, 10, load[0]), worker(1, &k, 20, load[1])];
-            let Placement::Assign(node) = choose(&want(&none, 0), &workers) else { panic!("there is room") };
+            let Placement::Assign(node) = choose(&want(&none, 0), &workers) else { panic!("a slot is free") };
             load[node.0 as usize] += 1;
         }
         assert_eq!(load, [10, 20]);

@@ -154,7 +154,7 @@ impl StateMachine {
         Snapshot { meta, snapshot: SnapshotFile { home: self.snapshots.clone(), content, received: None } }
     }
 
-    /// Stands for a missing snapshot: openraft gets the metadata of the state, from which one can be built.
+    /// Replaces a missing snapshot: openraft gets the metadata of the state, from which one can be built.
     fn placeholder(&self) -> SnapshotOf {
         let Applied { last, membership } = self.applied_record();
         self.snapshot_of(SnapshotMetaOf { last_log_id: last, last_membership: membership }, None)

@@ -1,4 +1,4 @@
-//! Replaces a leader whose process has died without waiting until its lease is over.
+//! Replaces a leader whose process has died without waiting until its lease has expired.
 //!
 //! When the leader's stream ends, or two heartbeats are missing, a follower looks whether the leader's machine refuses
 //! connections. If it does, the follower gives up the lease that it has granted, and asks for an election by pre-votes.
@@ -78,7 +78,7 @@ impl Succession {
     /// Starts the task, which stops with `tasks`.
     pub fn start(self, pulse: Arc<Pulse>, tasks: &Tasks) {
         let heartbeat = self.heartbeat();
-        // After more, the election timeouts are over.
+        // After more, the election timeouts have expired.
         let silent = 5 * heartbeat / 2..Duration::from_millis(2 * self.timing.election_max_ms);
         tasks.spawn("raft succession", async move {
             let mut look = interval(heartbeat);

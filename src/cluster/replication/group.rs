@@ -110,7 +110,7 @@ impl From<Group> for u32 {
     }
 }
 
-/// The id that starts with `prefix` and goes on with `rest`.
+/// The id that starts with `prefix` and continues with `rest`.
 fn padded(prefix: &[u8], rest: u8) -> PinId {
     PinId(std::array::from_fn(|at| prefix.get(at).copied().unwrap_or(rest)))
 }

@@ -175,7 +175,7 @@ impl Progress {
         out
     }
 
-    /// The members that have no room for a copy.
+    /// The members that have no space for a copy.
     pub fn full(&self, now_ms: u64) -> BTreeSet<NodeId> {
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
         let full = reports.iter().filter(|(_, (at, report))| report.full && now_ms.saturating_sub(*at) < VALID_MS);

@@ -119,7 +119,7 @@ impl Copies {
         }
     }
 
-    /// Awaits `work` while the running copies go on.
+    /// Awaits `work` while the running copies continue.
     async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
         let copying = async {
             while let Some(ended) = self.running.next().await {
@@ -218,7 +218,7 @@ fn ask(ctx: &Arc<Ctx>, report: ReplicaReport) -> BoxFuture<'static, Result<HeldG
     })
 }
 
-/// Takes in the groups that this member has to hold. Far from the leader that takes seconds, so the copies go on.
+/// Takes in the groups that this member has to hold. Far from the leader that takes seconds, so the copies continue.
 async fn follow(
     ctx: &Arc<Ctx>,
     replicas: &mut Replicas,

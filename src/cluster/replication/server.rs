@@ -56,7 +56,7 @@ pub async fn change_pins(
     let most_ids = if add { MAX_REPLIES / 2 } else { MAX_REPLIES / 10 * 9 };
     let id = if id != NO_ID && side.raft.state().meta().map_err(storage)?.replies < most_ids { id } else { NO_ID };
     if add {
-        check_room(side, pool.checked()?)?;
+        check_capacity(side, pool.checked()?)?;
         side.progress.origins().adding(from.peer, side.raft.applied());
         let put = |cid: &Cid| PinChange::Put { id: pool.pin_id(cid), cid: *cid, holders: Vec::new() };
         log(ctx, id, cids.iter().map(put).collect()).await?;
@@ -95,7 +95,7 @@ async fn log(ctx: &Ctx, id: [u8; 16], mut changes: Vec<PinChange>) -> Result<Rep
 }
 
 /// Refuses a new pool when [`MAX_POOLS`] are in use.
-fn check_room(side: &MasterSide, pool: Pool) -> Result<(), ClusterError> {
+fn check_capacity(side: &MasterSide, pool: Pool) -> Result<(), ClusterError> {
     if pool.is_default() {
         return Ok(());
     }

@@ -48,7 +48,7 @@ pub struct ReplicaReport {
     /// Whether a copy has failed for lack of space.
     #[serde(default, skip_serializing_if = "is_default")]
     pub full: bool,
-    /// Groups of which it has copies from before its start or a restore, and that it was not told to hold.
+    /// Groups of which it has copies from before its start or a restore, and that are not assigned to it.
     pub orphans: BTreeSet<Group>,
     /// What the member's machine has left.
     pub resources: Resources,

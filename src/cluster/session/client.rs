@@ -72,18 +72,18 @@ pub(in crate::cluster) async fn run_on(ctx: Arc<Ctx>, kv: Arc<dyn Kv>, stall_lim
     for (task, fence) in runner.list() {
         runner.cancel(task, fence);
     }
-    futures::join!(runner.flush(), tell_stopping(&ctx));
+    futures::join!(runner.flush(), report_stopping(&ctx));
 }
 
 /// Lets the leader assign this node's tasks again at once.
-async fn tell_stopping(ctx: &Arc<Ctx>) {
-    let told = match ctx.leader() {
+async fn report_stopping(ctx: &Arc<Ctx>) {
+    let reported = match ctx.leader() {
         Some(leader) if leader == ctx.peer => ctx.call_any_master(RpcRequest::Stopping, OPEN_LIMIT).await,
         Some(leader) => ctx.call(leader, RpcRequest::Stopping, OPEN_LIMIT).await,
         None => return,
     };
-    if let Err(e) = told {
-        tracing::debug!("the leader was not told that this node stops; its tasks wait for their leases: {e}");
+    if let Err(e) = reported {
+        tracing::debug!("the leader was not notified that this node stops; its tasks wait for their leases: {e}");
     }
 }
 
@@ -172,7 +172,7 @@ enum SessionEnd {
     Lost,
 }
 
-/// Waits between sessions while attempts go on.
+/// Waits between sessions while attempts continue.
 async fn pause(runner: &mut Runner, ends: &mut mpsc::Receiver<PendingOutcome>, wait: Duration) {
     let pause = tokio::time::sleep(wait);
     tokio::pin!(pause);
@@ -207,7 +207,7 @@ fn hello(ctx: &Ctx, mut kinds: Vec<String>, runner: &Runner) -> ToLeader {
     }
 }
 
-/// Opens a session while attempts go on; `None` when another master is elected first.
+/// Opens a session while attempts continue; `None` when another master is elected first.
 async fn open(
     ctx: &Arc<Ctx>,
     peer: PeerId,
@@ -318,7 +318,7 @@ async fn serve(
     (up, mut downs): (mpsc::Sender<ToLeader>, mpsc::Receiver<ToWorker>),
     group: &crate::base::Tasks,
 ) -> SessionEnd {
-    let mut outgoing: std::collections::VecDeque<ToLeader> = runner.untold().into();
+    let mut outgoing: std::collections::VecDeque<ToLeader> = runner.undelivered().into();
     let mut beat = tokio::time::interval(Duration::from_millis(BEAT_MS));
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut check = tokio::time::interval(CHECK);
@@ -349,7 +349,7 @@ async fn serve(
                 if let Err(full) = up.try_send(ToLeader::Beat { seq, running: runner.list() }) {
                     outgoing.push_front(full.into_inner());
                 }
-                match runner.tell_again() {
+                match runner.due_for_resend() {
                     Ok(again) => outgoing.extend(again),
                     Err(e) => tracing::debug!("accepted outcomes cannot be read from the outbox: {e}"),
                 }

@@ -256,7 +256,7 @@ impl Outbox {
 
     /// Returns accepted outcomes to send again, whose tasks should have been deleted by `now_ms`. The next ones follow
     /// when these are decided, and that is saved.
-    pub fn tell_again(&mut self, now_ms: u64) -> Result<Vec<(u64, PendingOutcome)>, ClusterError> {
+    pub fn due_for_resend(&mut self, now_ms: u64) -> Result<Vec<(u64, PendingOutcome)>, ClusterError> {
         if !self.again.is_empty() || !self.removed.is_empty() {
             return Ok(Vec::new());
         }
@@ -283,7 +283,7 @@ impl Outbox {
     }
 
     /// All outcomes that a new session has to send.
-    pub fn untold(&self) -> impl Iterator<Item = (u64, &PendingOutcome)> {
+    pub fn undelivered(&self) -> impl Iterator<Item = (u64, &PendingOutcome)> {
         let all = self.waiting.iter().chain(&self.again).map(|(seq, entry)| (*seq, entry));
         all.filter(|(seq, _)| !self.withheld.contains(seq))
     }
@@ -327,6 +327,19 @@ pub(super) fn shorten(mut outcome: Outcome) -> Outcome {
 }
 
 // Names of 0.1.0.
+impl Outbox {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `due_for_resend`")]
+    pub fn tell_again(&mut self, now_ms: u64) -> Result<Vec<(u64, PendingOutcome)>, ClusterError> {
+        self.due_for_resend(now_ms)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `undelivered`")]
+    pub fn untold(&self) -> impl Iterator<Item = (u64, &PendingOutcome)> {
+        self.undelivered()
+    }
+}
 #[doc(hidden)]
 #[deprecated(note = "renamed to `PendingOutcome`")]
 pub type Waiting = PendingOutcome;
@@ -343,7 +356,8 @@ mod tests {
     #[test]
     fn outcomes_with_an_output_are_saved_at_once_and_others_when_they_wait() {
         let kv: Arc<dyn Kv> = Arc::new(MemoryKv::default());
-        let kept = || Outbox::open(kv.clone()).unwrap().untold().map(|(seq, w)| (seq, w.task.0[0])).collect::<Vec<_>>();
+        let kept =
+            || Outbox::open(kv.clone()).unwrap().undelivered().map(|(seq, w)| (seq, w.task.0[0])).collect::<Vec<_>>();
         let mut outbox = Outbox::open(kv.clone()).unwrap();
         let cid = crate::base::Cid::try_from("bafkqaaa").unwrap();
         let output = Outcome::Success { result: Some(cid), bytes: 0 };
@@ -377,19 +391,21 @@ mod tests {
         let due = entry.known_ms + 1;
         let seq = outbox.put(entry.clone()).unwrap();
         outbox.decided(seq, true, 0).unwrap();
-        assert!(outbox.is_empty() && outbox.tell_again(due - 1).unwrap().is_empty());
+        assert!(outbox.is_empty() && outbox.due_for_resend(due - 1).unwrap().is_empty());
         assert_eq!(outbox.held().unwrap(), [(entry.task, entry.fence)]);
         // A worker that is killed before the response sends it again.
-        assert_eq!(outbox.tell_again(due).unwrap().len(), 1);
+        assert_eq!(outbox.due_for_resend(due).unwrap().len(), 1);
         let mut outbox = Outbox::open(kv.clone()).unwrap();
-        let again = outbox.tell_again(due).unwrap();
+        let again = outbox.due_for_resend(due).unwrap();
         assert_eq!(again[0].1, entry);
-        assert!(outbox.is_empty() && outbox.untold().count() == 1 && outbox.tell_again(due).unwrap().is_empty());
+        assert!(
+            outbox.is_empty() && outbox.undelivered().count() == 1 && outbox.due_for_resend(due).unwrap().is_empty()
+        );
         // The task still exists: sent again later. Deleted: never again.
         outbox.decided(again[0].0, true, due).unwrap();
-        assert!(outbox.tell_again(due + RESEND_MS).unwrap().is_empty());
-        let again = outbox.tell_again(due + RESEND_MS + 1).unwrap();
+        assert!(outbox.due_for_resend(due + RESEND_MS).unwrap().is_empty());
+        let again = outbox.due_for_resend(due + RESEND_MS + 1).unwrap();
         outbox.decided(again[0].0, false, due).unwrap();
-        assert!(outbox.tell_again(u64::MAX).unwrap().is_empty());
+        assert!(outbox.due_for_resend(u64::MAX).unwrap().is_empty());
     }
 }

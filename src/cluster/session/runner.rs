@@ -267,7 +267,7 @@ impl Runner {
         };
         // Outputs have to be released as fast as they were made, so the next ones wait for no timer. The next heartbeat
         // reads them again after an error.
-        let again = if resending { self.tell_again().unwrap_or_default() } else { Vec::new() };
+        let again = if resending { self.due_for_resend().unwrap_or_default() } else { Vec::new() };
         if self.outbox.withholds() || self.outbox.resend_awaits_write() && !self.failing {
             self.begin_write();
         }
@@ -335,13 +335,13 @@ impl Runner {
     }
 
     /// All undelivered outcomes, which each new session sends again.
-    pub fn untold(&self) -> Vec<ToLeader> {
-        self.outbox.untold().map(|(seq, w)| complete(seq, w.clone())).collect()
+    pub fn undelivered(&self) -> Vec<ToLeader> {
+        self.outbox.undelivered().map(|(seq, w)| complete(seq, w.clone())).collect()
     }
 
     /// Accepted outcomes to send again, because their tasks should have been deleted.
-    pub fn tell_again(&mut self) -> Result<Vec<ToLeader>, ClusterError> {
-        let again = self.outbox.tell_again((self.log_ms)())?;
+    pub fn due_for_resend(&mut self) -> Result<Vec<ToLeader>, ClusterError> {
+        let again = self.outbox.due_for_resend((self.log_ms)())?;
         Ok(again.into_iter().map(|(seq, w)| complete(seq, w)).collect())
     }
 
@@ -384,4 +384,19 @@ impl Runner {
 
 fn complete(seq: u64, PendingOutcome { task, fence, outcome, .. }: PendingOutcome) -> ToLeader {
     ToLeader::Complete { seq, task, fence, outcome }
+}
+
+// Names of 0.1.0.
+impl Runner {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `due_for_resend`")]
+    pub fn tell_again(&mut self) -> Result<Vec<ToLeader>, ClusterError> {
+        self.due_for_resend()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `undelivered`")]
+    pub fn untold(&self) -> Vec<ToLeader> {
+        self.undelivered()
+    }
 }

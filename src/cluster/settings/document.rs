@@ -61,7 +61,7 @@ pub struct Proposal {
     pub votes: BTreeMap<NodeId, bool>,
 }
 
-/// Where a proposal stands.
+/// The status of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoteResult {
     /// A majority agrees.
@@ -101,7 +101,7 @@ impl Document {
         text.map_or_else(|| Ok(Document::default()), serde_json::from_str)
     }
 
-    /// The text for the log, which has room for the latest changes only.
+    /// The text for the log, which holds the latest changes only.
     pub fn text(&mut self) -> String {
         loop {
             let text = serde_json::to_string(self).expect("plain data becomes JSON");
@@ -166,7 +166,7 @@ impl Document {
         Some(id)
     }
 
-    /// Applies or drops a proposal once the votes of `masters` decide it; returns it as it stands.
+    /// Applies or drops a proposal once the votes of `masters` decide it; returns its new status.
     pub fn settle(&mut self, id: u64, masters: &BTreeSet<NodeId>, author: Author) -> Option<(Proposal, VoteResult)> {
         let at = self.proposals.iter().position(|proposal| proposal.id == id)?;
         let verdict = self.proposals[at].verdict(masters);

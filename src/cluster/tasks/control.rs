@@ -60,7 +60,7 @@ impl Cluster {
         submit::sign_with_priority(&ctx, priority, kind, input, params, life.max(MIN_TASK_LIFETIME))
     }
 
-    /// Submits a task of [`Cluster::sign_task`] to a master, without waiting for room.
+    /// Submits a task of [`Cluster::sign_task`] to a master, without waiting for capacity.
     pub(crate) async fn offer_task(&self, signed: &SignedSpec) -> Result<Submitted, ClusterError> {
         let ctx = self.ctx()?;
         signed.spec.check(&ctx.cluster, ctx.log_ms())?;

@@ -288,7 +288,7 @@ pub async fn output(
         match ctx.call_member(worker, request, WORKER_LIMIT + wait).await {
             Ok(read) => read,
             Err(error @ ClusterError::Outdated { .. }) => return Err(error),
-            // A caller that waits goes on until the worker is back, or until the next attempt.
+            // A caller that waits continues until the worker is back, or until the next attempt.
             Err(_) if running && wait_ms > 0 => {
                 tokio::time::sleep(wait.saturating_sub(began.elapsed())).await;
                 RpcResponse::Output(Box::new(TaskOutput { offset, printed: offset, ..TaskOutput::default() }))

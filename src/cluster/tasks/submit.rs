@@ -26,7 +26,7 @@ use super::topics::{Payload, tasks_topic};
 const REPEAT: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(15) };
 /// The retry interval while no peer subscribes to the topic or no leader is known.
 const RETRY: Duration = Duration::from_millis(100);
-/// The backoff between calls while the cluster has no room for a task.
+/// The backoff between calls while the cluster has no capacity for a task.
 const NO_ROOM: Backoff = Backoff { base: RETRY, max: Duration::from_secs(1) };
 /// Timeout of the question why a task is pending; masters of version 1.0 never answer it.
 const WAITS_LIMIT: Duration = Duration::from_millis(1_500);
@@ -153,7 +153,7 @@ pub async fn direct(ctx: &Arc<Ctx>, signed: SignedSpec, limit: Duration) -> Resu
     send(ctx, signed, limit).await
 }
 
-/// As [`direct`], for a spec that this node has just signed or verified. Workers and leechers wait for room until `limit`.
+/// As [`direct`], for a spec that this node has just signed or verified. Workers and leechers wait for capacity until `limit`.
 pub(in crate::cluster) async fn send(
     ctx: &Arc<Ctx>,
     signed: SignedSpec,
@@ -186,7 +186,7 @@ fn with_task(error: ClusterError, spec: &TaskSpec, limit: Duration) -> ClusterEr
     }
 }
 
-/// As [`send`], without waiting for room.
+/// As [`send`], without waiting for capacity.
 pub(super) async fn offer(ctx: &Arc<Ctx>, signed: &SignedSpec, limit: Duration) -> Result<Submitted, ClusterError> {
     let id = signed.spec.id();
     let RpcResponse::Receipt(receipt) = ask(ctx, RpcRequest::Submit(Box::new(signed.clone())), limit).await? else {

@@ -114,7 +114,7 @@ async fn a_worker_unpins_an_output_whose_task_record_is_gone() {
     let seq = outbox.put(PendingOutcome::new(TaskId([7; 32]), Fence { epoch: 1, index: 3 }, output, 0)).unwrap();
     outbox.decided(seq, true, 0).unwrap();
     poll("it is dropped", async || (worker.data.refused.load(Ordering::SeqCst) > 0).then_some(())).await;
-    let gone = async || Outbox::open(worker.repo.state().clone()).unwrap().tell_again(u64::MAX).unwrap().is_empty();
+    let gone = async || Outbox::open(worker.repo.state().clone()).unwrap().due_for_resend(u64::MAX).unwrap().is_empty();
     poll("it is not reported again", async || gone().await.then_some(())).await;
     for node in [worker, master] {
         node.stop().await;

@@ -53,7 +53,7 @@ async fn a_new_pin_counts_as_copied_beside_more_failed_ones_than_a_report_lists(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
-async fn new_workers_take_the_pins_that_full_ones_have_no_room_for() {
+async fn new_workers_take_the_pins_that_full_ones_have_no_space_for() {
     let master = Node::start().await;
     master.cluster.init().await.unwrap();
     let mut workers = Vec::new();

@@ -1,4 +1,4 @@
-//! Members are removed, drained, leave and switch roles while the cluster goes on.
+//! Members are removed, drained, leave and switch roles while the cluster continues.
 
 use super::*;
 

@@ -162,7 +162,7 @@ impl DataPlane for CountingDataPlane {
             });
         }
         if self.full.load(Ordering::SeqCst) {
-            return Box::pin(async { Err(CopyError { reason: "no room".into(), full: true }) });
+            return Box::pin(async { Err(CopyError { reason: "no space".into(), full: true }) });
         }
         let broken = self.broken.load(Ordering::SeqCst) || cid.codec() == UNAVAILABLE_CODEC;
         if !broken {

@@ -19,7 +19,7 @@ async fn all_old_outputs_are_released_after_one_heartbeat() {
         outbox.decided(seq, true, 0).unwrap();
     }
     let (mut runner, mut ends) = Runner::new(node.data.clone(), outbox, node.tasks.child(), Default::default());
-    let mut messages = runner.tell_again().unwrap();
+    let mut messages = runner.due_for_resend().unwrap();
     assert!(messages.len() < COUNT / 2);
     while node.data.refused.load(Ordering::SeqCst) < COUNT {
         for message in messages {

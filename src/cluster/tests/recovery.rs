@@ -1,4 +1,4 @@
-//! A cluster goes on after the majority of its masters, or all of them, were lost for good.
+//! A cluster continues after the majority of its masters, or all of them, were lost for good.
 
 use super::*;
 

@@ -37,8 +37,8 @@ async fn an_unknown_kind_is_refused_with_a_list_of_known_kinds() {
     // The task waits for a worker that is briefly offline.
     let dir = worker.stop().await;
     let task = submit(&leecher, "own", Via::Direct).await.unwrap().id;
-    let told = async || leecher.cluster.task_waits(task).await.unwrap();
-    assert!(poll("what it waits for", told).await.contains("1 of 1 workers are away"));
+    let reason = async || leecher.cluster.task_waits(task).await.unwrap();
+    assert!(poll("what it waits for", reason).await.contains("1 of 1 workers are away"));
     let back = CountingDataPlane { kinds: vec!["own".into()], ..CountingDataPlane::default() };
     let worker = Node::start_with(Clock::default(), dir, back).await;
     leecher.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
@@ -69,8 +69,8 @@ async fn a_custom_kind_waits_for_the_first_worker_that_runs_it() {
     for _ in 0..9 {
         last = Some(submit(&master, "rendering", Via::Direct).await.unwrap().id);
     }
-    let told = async || master.cluster.task_waits(last?).await.unwrap();
-    assert!(poll("what the last waits for", told).await.contains("no worker has room"));
+    let reason = async || master.cluster.task_waits(last?).await.unwrap();
+    assert!(poll("what the last waits for", reason).await.contains("no worker has a free slot"));
     worker.data.gate.send_replace(true);
     master.cluster.wait_outcome(last.unwrap(), TIMEOUT).await.unwrap();
     for node in [worker, master] {

@@ -19,7 +19,7 @@ async fn authors_take_turns_and_priority_brings_tasks_forward() {
     master.cluster.init().await.unwrap();
     let (worker, leecher) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Leecher).await);
     until(&master, "the worker is there", |status| status.members.iter().any(|m| m.role == Role::Worker)).await;
-    // The worker has room for eight and ends none.
+    // The worker has eight slots and ends none.
     worker.data.gate.send_replace(false);
     let many = submit(&master, 0, 60).await;
     let few = submit(&leecher, 0, 4).await;
@@ -62,7 +62,7 @@ async fn an_author_with_too_many_tasks_waits_and_others_do_not() {
     })
     .await;
     worker.data.gate.send_replace(true);
-    poll("there is room again", async || one().await.ok()).await;
+    poll("there is capacity again", async || one().await.ok()).await;
     for node in [leecher, worker, master] {
         node.stop().await;
     }

@@ -85,14 +85,14 @@ impl Content {
 
     /// Blocks sweeps while a possibly unreachable `root` becomes a root of the collection; otherwise a sweep could
     /// remove part of its DAG first. Waits for a running sweep, and fetches the root again if blocks were removed since
-    /// `moment`.
+    /// `generation`.
     pub(super) async fn block_sweeps(
         &self,
         root: &Cid,
-        moment: RemovalGeneration,
+        generation: RemovalGeneration,
     ) -> Result<RwLockReadGuard<'_, ()>, ContentError> {
         let guard = self.sweep_lock.read().await;
-        if self.repo.blocks().removed_since(moment) {
+        if self.repo.blocks().removed_since(generation) {
             self.block_get(root).await?;
         }
         Ok(guard)

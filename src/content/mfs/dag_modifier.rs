@@ -148,8 +148,8 @@ impl<'a> DagModifier<'a> {
     /// Writes the next bytes.
     pub(super) async fn write(&mut self, mut bytes: Bytes) -> Result<(), ContentError> {
         while !bytes.is_empty() {
-            let room = BUFFER_BYTES - self.buffer.len();
-            self.buffer.extend_from_slice(&bytes.split_to(room.min(bytes.len())));
+            let free = BUFFER_BYTES - self.buffer.len();
+            self.buffer.extend_from_slice(&bytes.split_to(free.min(bytes.len())));
             if self.buffer.len() == BUFFER_BYTES {
                 self.flush().await?;
             }

@@ -80,7 +80,7 @@ pub enum MfsError {
         size: u64,
     },
     /// The gap between the file's end and the write offset is too large.
-    #[error("the offset {offset} lies {gap} bytes behind the file's end; at most {limit} are filled with zeros")]
+    #[error("the offset {offset} is {gap} bytes past the file's end; at most {limit} are filled with zeros")]
     Gap {
         /// The write offset.
         offset: u64,

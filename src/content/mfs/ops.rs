@@ -94,7 +94,7 @@ impl Mfs {
     /// Copies content (`/ipfs/…`) or a node of the tree to `to`. Only the root block is fetched, the rest when it is
     /// read. A `to` with a trailing slash names the directory to copy into.
     pub async fn cp(&self, from: &str, to: &FilesPath, options: &CpOptions, flush: bool) -> Result<(), ContentError> {
-        let moment = self.content.repo().blocks().removal_generation();
+        let generation = self.content.repo().blocks().removal_generation();
         let (name, cid) = match content_path(from) {
             Some(path) => {
                 let name = path.segments.last().cloned().unwrap_or_else(|| path.root.to_string());
@@ -106,7 +106,7 @@ impl Mfs {
         if let Some(cid) = &cid {
             // Fetched before this change takes the lock.
             FsNode::decode(cid, &self.content.block_get(cid).await?)?;
-            _sweep_guard = Some(self.content.block_sweeps(cid, moment).await?);
+            _sweep_guard = Some(self.content.block_sweeps(cid, generation).await?);
         }
         let mut tx = self.begin(flush).await?;
         let cid = match cid {
@@ -330,7 +330,7 @@ impl Transaction {
 
     async fn remove(&mut self, path: &FilesPath, recursive: bool, force: bool) -> Result<(), ContentError> {
         if path.is_root() {
-            return Err(MfsError::Root { what: "removing", hint: "; remove what lies in it" }.into());
+            return Err(MfsError::Root { what: "removing", hint: "; remove its entries" }.into());
         }
         let found = match self.tree.lookup(path.names()).await {
             Err(ContentError::Mfs(MfsError::NotADirectory { .. })) if force => None,

@@ -94,10 +94,10 @@ impl PrefetchWindow {
         let (recent, since) = self.recent;
         self.recent = (recent * (-now.saturating_duration_since(since).as_secs_f64() / QUEUE_SECONDS).exp(), now);
         let (end, queue) = (read.min(self.passed) + WINDOW_BYTES, LEAST_QUEUE_BYTES.max(self.recent.0 as u64));
-        let has_room = |offset, requests, queued| offset < end && requests < MAX_REQUESTS && queued < queue;
+        let has_capacity = |offset, requests, queued| offset < end && requests < MAX_REQUESTS && queued < queue;
         let (mut offset, mut step, mut requested) = (self.passed, PrefetchStep::default(), Vec::new());
         for (position, part) in &mut self.parts {
-            if !has_room(offset, self.requests, self.queued) {
+            if !has_capacity(offset, self.requests, self.queued) {
                 break;
             }
             match part {
@@ -107,7 +107,7 @@ impl PrefetchWindow {
                     break;
                 }
                 WindowPart::Links(links) => {
-                    while has_room(offset, self.requests, self.queued)
+                    while has_capacity(offset, self.requests, self.queued)
                         && let Some((number, (cid, declared))) = links.next()
                     {
                         self.links -= 1;

@@ -350,9 +350,9 @@ impl ExportFolder {
             match some {
                 Ok((some, bad)) => {
                     count += some;
-                    let room = MAX_LISTED.saturating_sub(skipped.len());
-                    unnamed += bad.len().saturating_sub(room);
-                    let named = bad.into_iter().take(room);
+                    let remaining = MAX_LISTED.saturating_sub(skipped.len());
+                    unnamed += bad.len().saturating_sub(remaining);
+                    let named = bad.into_iter().take(remaining);
                     skipped.extend(named.map(|(cid, reason)| left("block", cid.to_string(), reason)));
                 }
                 Err(ContentError::Import { after, source }) => {

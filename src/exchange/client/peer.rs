@@ -156,8 +156,8 @@ impl PeerState {
     }
 
     /// Whether it can get a request for `bytes`. While sessions compete, the size does not matter: small blocks would
-    /// take all room before a large one fits.
-    pub(super) fn has_room(&self, bytes: usize, contended: bool, limits: &ClientLimits) -> bool {
+    /// take the whole window before a large one fits.
+    pub(super) fn has_capacity(&self, bytes: usize, contended: bool, limits: &ClientLimits) -> bool {
         let requests = match self.timeouts {
             _ if self.oversized_message.is_some() => 1,
             0 => limits.asks_per_peer,

@@ -93,7 +93,7 @@ impl BitswapClient {
     }
 
     /// Whether a block was only requested again, from peers that are silent or after all had refused it. The search for it
-    /// goes on then, instead of beginning anew with each such request.
+    /// continues then, instead of beginning anew with each such request.
     fn is_in_doubt(&self, session: &SessionState, cid: &Cid) -> bool {
         let Some(want) = self.wants.get(cid).filter(|_| session.wants.contains(cid)) else { return false };
         let doubtful = |id: &PeerId| {
@@ -103,8 +103,8 @@ impl BitswapClient {
         !want.requests.is_empty() && want.requests.iter().all(doubtful)
     }
 
-    /// Schedules the sessions that were blocked by full windows, which may have room again. They take turns: those that
-    /// get room now come last the next time.
+    /// Schedules the sessions that were blocked by full windows, which may have capacity again. They take turns: those that
+    /// are served now come last the next time.
     pub(super) fn schedule_blocked(&mut self, now: Instant) {
         let mut served = 0;
         for _ in 0..self.blocked.len() {
@@ -161,7 +161,7 @@ impl BitswapClient {
                 continue;
             }
             let bytes = peer.request_bytes(session.known_block_bytes());
-            if !peer.has_room(bytes, contended, &self.limits) {
+            if !peer.has_capacity(bytes, contended, &self.limits) {
                 best_full = best_full.min(class);
                 continue;
             }

@@ -37,7 +37,7 @@ impl BitswapClient {
     }
 
     /// Whether a peer may still deliver a block of the session: one that has a request for it or gets it when its window
-    /// has room, or one that has delivered before and has not refused it. Unknown peers do not count, since many never
+    /// has capacity, or one that has delivered before and has not refused it. Unknown peers do not count, since many never
     /// answer a want-have.
     pub(crate) fn may_deliver(&self, id: SessionId) -> bool {
         let is_proven = |id: &PeerId| self.peers.get(id).is_some_and(|peer| !peer.is_unproven());

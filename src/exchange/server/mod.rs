@@ -129,7 +129,7 @@ struct Ledger {
 impl Ledger {
     /// Whether the next response fits into the peer's `share` of outstanding bytes. A peer without any gets a response
     /// of any size, or of up to `reserve` bytes when no share is left.
-    fn has_room(&self, share: usize, reserve: usize) -> bool {
+    fn has_capacity(&self, share: usize, reserve: usize) -> bool {
         let next = self.queue.first_key_value().map_or(0, |(_, queued)| queued.bytes);
         match self.outstanding {
             0 => share > 0 || next <= reserve,
@@ -251,7 +251,7 @@ impl BitswapServer {
             }
             self.forget(&peer, &entry.cid);
         }
-        if !self.make_room(&peer, entry.priority) {
+        if !self.evict_for(&peer, entry.priority) {
             return;
         }
         self.seq += 1;
@@ -276,8 +276,8 @@ impl BitswapServer {
         }
     }
 
-    /// Makes room for a want of `priority`: evicts one for a missing block, else one of lower priority.
-    fn make_room(&mut self, peer: &PeerId, priority: i32) -> bool {
+    /// Frees a slot for a want of `priority`: evicts one for a missing block, else one of lower priority.
+    fn evict_for(&mut self, peer: &PeerId, priority: i32) -> bool {
         let Some(ledger) = self.peers.get(peer) else { return false };
         if ledger.wants.len() < self.limits.wants_per_peer {
             return true;
@@ -373,7 +373,7 @@ impl BitswapServer {
             .active
             .iter()
             .filter_map(|p| self.peers.get(p).map(|l| (l, p)))
-            .filter(|(l, _)| l.jobs < self.limits.peer_jobs && l.has_room(share, reserve))
+            .filter(|(l, _)| l.jobs < self.limits.peer_jobs && l.has_capacity(share, reserve))
             .min_by_key(|(l, p)| (l.served, **p))
             .map(|(_, p)| *p)?;
         let ledger = self.peers.get_mut(&peer)?;

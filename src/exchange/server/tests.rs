@@ -115,7 +115,7 @@ fn wantlists_are_capped_also_full_ones() {
     let peer = PeerId::random();
     s.wants(peer, Version::V1_2, false, (0..1024).map(|n| ask(n, WantKind::Have, None)));
     s.wants(peer, Version::V1_2, false, [block(5000, 10)]);
-    assert_eq!(s.wants_of(&peer), 1024, "a missing one made room");
+    assert_eq!(s.wants_of(&peer), 1024, "a missing one was evicted");
     assert!(s.pop().unwrap().blocks.iter().any(|b| b.0 == cid(5000)));
 }
 

@@ -58,7 +58,7 @@ async fn bad_providers_hardly_delay_a_fetch_from_good_ones() {
     let (alone, among) = (fetch(&good, &want).await, fetch(&all, &want).await);
     tasks.stop();
     println!("{alone:?} from good ones alone, {among:?} among bad ones");
-    // Twice the time is the goal, measured apart; on a busy machine a test needs room.
+    // Twice the time is the goal, measured apart; on a busy machine a test needs a margin.
     assert!(among < alone * 4 + Duration::from_secs(5), "{alone:?} from good ones alone, {among:?} among bad ones");
 }
 

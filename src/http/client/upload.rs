@@ -244,17 +244,17 @@ impl FormWriter {
         let mut done = 0;
         loop {
             // One byte more than the size of a small file: a short read then detects its end.
-            let room = if size < SMALL_BYTES { size as usize + 1 } else { PIECE_BYTES };
-            if self.piece.len() + room > PIECE_BYTES {
+            let reserved = if size < SMALL_BYTES { size as usize + 1 } else { PIECE_BYTES };
+            if self.piece.len() + reserved > PIECE_BYTES {
                 self.flush()?;
             }
             let start = self.piece.len();
-            if room == PIECE_BYTES {
+            if reserved == PIECE_BYTES {
                 // In a development build `resize` writes byte by byte, which takes longer than all the rest.
-                self.piece = vec![0; room];
+                self.piece = vec![0; reserved];
             } else {
                 self.piece.reserve_exact(PIECE_BYTES - start);
-                self.piece.resize(start + room, 0);
+                self.piece.resize(start + reserved, 0);
             }
             let read = loop {
                 match from.read(&mut self.piece[start..]) {
@@ -269,7 +269,7 @@ impl FormWriter {
             }
             (self.counted.bytes, done) = (self.counted.bytes + n as u64, done + n as u64);
             // A short read at the expected size is the end; other short reads may come from a pipe.
-            if n == 0 || (n < room && done == size) {
+            if n == 0 || (n < reserved && done == size) {
                 return if size >= SMALL_BYTES { self.flush() } else { Ok(()) };
             }
             if size >= SMALL_BYTES {

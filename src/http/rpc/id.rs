@@ -56,11 +56,11 @@ async fn other(node: &Node, peer: PeerId, params: &Params) -> Result<IdReply, Ht
     let peers = net.peers();
     let known = || peers.connected().into_iter().find(|info| info.peer == peer && info.agent_version.is_some());
     if known().is_none() && !params.flag("offline")?.unwrap_or(false) {
-        let mut news = peers.subscribe();
+        let mut events = peers.subscribe();
         if !peers.is_connected(&peer) {
             net.dht().connect(peer).await?;
         }
-        let identified = async { while known().is_none() && !matches!(news.recv().await, Err(RecvError::Closed)) {} };
+        let identified = async { while known().is_none() && !matches!(events.recv().await, Err(RecvError::Closed)) {} };
         // Without an identify message its fields stay empty.
         let _ = tokio::time::timeout(IDENTIFY_LIMIT, identified).await;
     }

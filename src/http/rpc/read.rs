@@ -32,8 +32,8 @@ pub async fn cat(State(node): State<Node>, Args(params): Args) -> Result<Respons
     let mut files = resolve_all(&params, |path| content.open(path))?.boxed();
     let (mut parts, mut total) = (Vec::new(), 0u64);
     loop {
-        let room = limit.map_or(u64::MAX, |limit| limit - total);
-        if room == 0 {
+        let remaining = limit.map_or(u64::MAX, |limit| limit - total);
+        if remaining == 0 {
             break;
         }
         let Some(file) = files.try_next().await? else { break };
@@ -41,7 +41,7 @@ pub async fn cat(State(node): State<Node>, Args(params): Args) -> Result<Respons
             skip -= file.size();
             continue;
         }
-        let take = (file.size() - skip).min(room);
+        let take = (file.size() - skip).min(remaining);
         total = total.saturating_add(take);
         parts.push((file, skip..skip + take));
         skip = 0;

@@ -90,7 +90,7 @@ async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Bod
         None => HEAL_LIMIT,
         Some(text) => duration::parse(text)?,
     };
-    let mend = match (heal, drop) {
+    let repair = match (heal, drop) {
         (true, _) => {
             node.online()?;
             Repair::Heal(if limit.is_zero() { Duration::MAX } else { limit })
@@ -103,7 +103,7 @@ async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Bod
     let cluster =
         crate::base::spawn_blocking(move || Cluster::check_files(&dir, id)).await.map_err(ContentError::joined)?;
     let cluster = cluster.into_iter().map(|(file, reason)| Ok(VerifyEvent::Fault(Box::new(Fault::of(file, reason)))));
-    let found = stream::iter(cluster).chain(content(&node, &params)?.verify(mend));
+    let found = stream::iter(cluster).chain(content(&node, &params)?.verify(repair));
     // `None` marks the end, for the summary.
     let all = found.map(|found| found.map(Some)).chain(stream::iter([Ok(None)]));
     let lines = all.scan(VerifyCounts::default(), move |counts, found| {

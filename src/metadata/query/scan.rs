@@ -39,7 +39,7 @@ fn short_hash(bytes: &[u8]) -> [u8; 8] {
     std::array::from_fn(|at| digest[at])
 }
 
-/// What stands for a CID in the index.
+/// A CID's key in the index.
 pub fn cid_hash(cid: &Cid) -> [u8; 8] {
     short_hash(cid.hash().digest())
 }

@@ -40,10 +40,11 @@ fn peer(replica: &Replica) -> PeerId {
 
 /// Returns whether the caller and the called member got new entries.
 async fn compare(caller: &Replica, called: &Replica, in_vain: &mut FruitlessSyncs) -> (bool, bool) {
-    let ((near, far), news) = (tokio::io::duplex(64 * 1024), Cell::new(false));
+    let ((near, far), received) = (tokio::io::duplex(64 * 1024), Cell::new(false));
     let calling = caller.compare(peer(called), near.compat(), in_vain, false);
-    let (new, ()) = tokio::try_join!(calling, called.answer(peer(caller), far.compat(), || news.set(true))).unwrap();
-    (new > 0, news.get())
+    let (new, ()) =
+        tokio::try_join!(calling, called.answer(peer(caller), far.compat(), || received.set(true))).unwrap();
+    (new > 0, received.get())
 }
 
 #[tokio::test]

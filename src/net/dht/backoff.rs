@@ -1,6 +1,6 @@
 //! Sans-IO: the DHT servers that lookups skip for a while, because they did not answer.
 //!
-//! Other servers go on naming a dead one until they ask it themselves. Without this list every lookup would dial it again,
+//! Other servers keep naming a dead one until they ask it themselves. Without this list every lookup would dial it again,
 //! and wait for it.
 
 use std::{
@@ -11,7 +11,7 @@ use std::{
 use crate::base::{PeerId, backoff::Backoff};
 
 const BACKOFF: Backoff = Backoff { base: Duration::from_secs(2), max: Duration::from_secs(60) };
-/// The most servers in the list; the one whose backoff ends first makes room.
+/// The most servers in the list; the one whose backoff ends first is evicted.
 const MAX_SERVERS: usize = 1024;
 
 /// Servers that did not answer: their failures in a row, and the end of their backoff.

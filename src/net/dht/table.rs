@@ -99,7 +99,7 @@ impl RoutingTable {
         true
     }
 
-    /// Adds a server known from earlier, which may not answer any more, if its bucket has room.
+    /// Adds a server known from earlier, which may not answer any more, if its bucket is not full.
     pub(super) fn restore(&mut self, peer: PeerId, now: Instant) {
         let position = kad_id(&peer.to_bytes());
         let bucket = self.bucket(&position);

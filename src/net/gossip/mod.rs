@@ -55,7 +55,7 @@ pub struct Gossip {
 }
 
 impl Gossip {
-    /// Subscribes to a topic. The queue has room for `bound` messages; further ones are ignored and counted.
+    /// Subscribes to a topic. The queue holds `bound` messages; further ones are ignored and counted.
     /// Dropping the receiver ends the subscription.
     ///
     /// # Errors

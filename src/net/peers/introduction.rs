@@ -51,7 +51,7 @@ impl Reports {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reports the peer. The token is cancelled when the receiver is done; `None` without a receiver that has room.
+    /// Reports the peer. The token is cancelled when the receiver is done; `None` if there is no receiver or its queue is full.
     fn report(&self, peer: PeerId) -> Option<CancellationToken> {
         let (mut inner, now) = (self.inner(), time::now());
         inner.recent.retain(|_, (at, done)| now < *at + PAUSE || !done.is_cancelled());
@@ -66,7 +66,7 @@ impl Reports {
 }
 
 /// A peer's addresses to send to another peer. `seen` and `recipient` are the remote addresses of their connections.
-fn told(announced: &[Multiaddr], seen: &Multiaddr, recipient: &Multiaddr) -> Vec<Multiaddr> {
+fn addresses_for(announced: &[Multiaddr], seen: &Multiaddr, recipient: &Multiaddr) -> Vec<Multiaddr> {
     let mut addrs = address::ip(seen).map(|outer| address::translated(announced, outer)).unwrap_or_default();
     // Most NATs keep the port; a QUIC connection may show the one that was chosen instead.
     if !addrs.is_empty() && !address::is_tcp(seen) && !addrs.contains(seen) {
@@ -138,7 +138,7 @@ impl Peers {
         announced: &[Multiaddr],
     ) -> Option<Vec<Multiaddr>> {
         let state = &self.dialer.state;
-        Some(told(announced, &state.seen_at(peer)?, &state.seen_at(recipient)?))
+        Some(addresses_for(announced, &state.seen_at(peer)?, &state.seen_at(recipient)?))
     }
 
     /// Dials addresses that the cluster gave, in any profile. When the peer dials this node at the same time, QUIC passes
@@ -178,7 +178,7 @@ mod tests {
     fn told_to(recipient: &str, seen: &str, announced: &[&str]) -> Vec<String> {
         let at = |text: &str| text.parse::<Multiaddr>().unwrap();
         let announced: Vec<_> = announced.iter().map(|text| at(text)).collect();
-        told(&announced, &at(seen), &at(recipient)).iter().map(ToString::to_string).collect()
+        addresses_for(&announced, &at(seen), &at(recipient)).iter().map(ToString::to_string).collect()
     }
 
     #[test]

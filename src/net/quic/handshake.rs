@@ -54,7 +54,7 @@ fn transport(max_streams: u32, keep_alive_s: u32) -> Arc<TransportConfig> {
         .max_concurrent_uni_streams(0u32.into())
         .datagram_receive_buffer_size(None)
         .allow_spin(false)
-        // One stream that is not read leaves room for the others.
+        // One stream that is not read leaves receive window for the others.
         .stream_receive_window(10_000_000u32.into())
         .receive_window(15_000_000u32.into())
         .keep_alive_interval(Some(Duration::from_secs(keep_alive_s.into())))

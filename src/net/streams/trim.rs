@@ -29,7 +29,7 @@ pub(super) struct TrimCandidate<K> {
 pub(super) struct TrimTarget {
     all: usize,
     inbound: usize,
-    /// The low water mark: a trim goes on to this number, as far as there are idle connections.
+    /// The low water mark: a trim continues down to this number, as far as there are idle connections.
     low: usize,
 }
 

@@ -113,7 +113,7 @@ pub enum JobError {
     #[error(transparent)]
     Node(#[from] NodeError),
     /// A stage after the first cannot run.
-    #[error("{error}; the results of the stage before are pinned, and '--over {before}' goes on with them")]
+    #[error("{error}; the results of the stage before are pinned, and '--over {before}' continues with them")]
     Stage {
         /// The folder with the results of the stage before.
         before: Box<Cid>,
@@ -156,7 +156,7 @@ impl RunningJobs {
         self.stopping.cancel();
         self.stages.close();
         if tokio::time::timeout(Self::STOP_LIMIT, self.stages.wait()).await.is_err() {
-            tracing::warn!("some tasks of this node's jobs may go on; 'ipfs-kit task list' shows them");
+            tracing::warn!("some tasks of this node's jobs may continue; 'ipfs-kit task list' shows them");
         }
     }
 }

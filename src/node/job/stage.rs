@@ -278,7 +278,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Submits a task; waits while the cluster has no room for it or cannot be reached.
+    /// Submits a task; waits while the cluster has no capacity for it or cannot be reached.
     async fn submit<F>(&self, cluster: &Cluster, sign: impl Fn() -> F) -> Result<TaskId, ClusterError>
     where
         F: Future<Output = Result<SignedSpec, ClusterError>>,

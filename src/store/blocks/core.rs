@@ -204,7 +204,7 @@ impl Core {
 
     /// Stops writing until the next start; the first reason is kept.
     pub(super) fn poison(&self, reason: &dyn std::fmt::Display) {
-        tracing::error!(%reason, "the block store cannot be written any more; reading goes on");
+        tracing::error!(%reason, "the block store cannot be written any more; reading continues");
         let _ = self.poison.set(reason.to_string());
     }
 
@@ -351,7 +351,7 @@ impl Core {
     ) -> Result<CheckedRecord, &'static str> {
         let checked = record::check(&record, salt, with_data)?;
         let fine = checked.cid.hash().to_bytes() == hash && checked.meta.len() == location.meta_len as usize;
-        if fine { Ok(checked) } else { Err("another block lies there") }
+        if fine { Ok(checked) } else { Err("another block is stored there") }
     }
 
     /// Retains a segment that the disk cannot read completely; false if it was abandoned and has no live blocks.

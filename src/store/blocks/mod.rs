@@ -203,7 +203,7 @@ impl Blocks {
         self.put_new(blocks, Job::Fetched).await
     }
 
-    /// The blocks that are not stored yet, if the storage limit has room for them.
+    /// The blocks that are not stored yet, if they fit within the storage limit.
     fn admitted(&self, blocks: Vec<NewBlock>) -> Result<Vec<KeyedBlock>, StoreError> {
         let blocks = self.inner.core.filter_missing(blocks);
         self.inner.core.admit(blocks.iter().map(|keyed| disk_size(&keyed.new)).sum())?;

@@ -80,7 +80,7 @@ pub(super) fn open(
 pub(super) fn create(dir: &Path, segment: u32) -> io::Result<(u64, ActiveSegment)> {
     if segment > MAX_SEGMENT {
         return Err(io::Error::other(format!(
-            "segment files are numbered up to {MAX_SEGMENT}; go on in a new repo, with 'ipfs-kit repo export' and 'ipfs-kit repo import'"
+            "segment files are numbered up to {MAX_SEGMENT}; continue in a new repo, with 'ipfs-kit repo export' and 'ipfs-kit repo import'"
         )));
     }
     let salt = random::u64();

@@ -337,7 +337,7 @@ async fn after_the_last_segment_number_the_store_is_read_only() {
     blocks.put(vec![block(2, 20_000)]).await.unwrap();
     for _ in 0..2 {
         let refused = blocks.put(vec![block(3, 20_000)]).await.unwrap_err();
-        assert!(refused.to_string().contains("up to 16777215; go on in a new repo"), "{refused}");
+        assert!(refused.to_string().contains("up to 16777215; continue in a new repo"), "{refused}");
     }
     assert_eq!((all(&blocks).await.len(), blocks.verify().await.unwrap().blocks), (2, 2));
 }

@@ -562,10 +562,10 @@ fn write_parts(file: &File, mut at: u64, scratch: &[u8], parts: &[Part]) -> io::
     }
     let mut rest: &mut [&[u8]] = &mut slices;
     while !rest.is_empty() {
-        let mut room = CALL_BYTES;
+        let mut remaining = CALL_BYTES;
         let within = rest.iter().take(MAX_SLICES).map_while(|slice| {
-            let part = &slice[..slice.len().min(room)];
-            (room > 0).then(|| IoSlice::new(part)).inspect(|_| room -= part.len())
+            let part = &slice[..slice.len().min(remaining)];
+            (remaining > 0).then(|| IoSlice::new(part)).inspect(|_| remaining -= part.len())
         });
         let bufs: Vec<IoSlice<'_>> = within.collect();
         let mut n = match pwritev(file, &bufs, at) {

@@ -87,14 +87,14 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
         let step = |hit: u64, other: u64| weight.max(weight.saturating_mul(other) / hit.max(1));
         if self.recent_ghosts.take(&key).is_some() {
             self.target = (self.target + step(recent_ghost_bytes, frequent_ghost_bytes)).min(self.capacity);
-            self.make_room(weight, false);
+            self.evict_for(weight, false);
             self.frequent.push(key, value, weight);
         } else if self.frequent_ghosts.take(&key).is_some() {
             self.target = self.target.saturating_sub(step(frequent_ghost_bytes, recent_ghost_bytes));
-            self.make_room(weight, true);
+            self.evict_for(weight, true);
             self.frequent.push(key, value, weight);
         } else {
-            self.make_room(weight, false);
+            self.evict_for(weight, false);
             self.recent.push(key, value, weight);
         }
         self.trim_ghosts();
@@ -117,7 +117,7 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
     }
 
     /// Evicts values until `weight` bytes fit; `frequent`: after a hit on a ghost of that list.
-    fn make_room(&mut self, weight: u64, frequent: bool) {
+    fn evict_for(&mut self, weight: u64, frequent: bool) {
         while self.recent.bytes + self.frequent.bytes + weight > self.capacity {
             let over = self.recent.bytes > self.target || (frequent && self.recent.bytes == self.target);
             let from_recent = !self.recent.items.is_empty() && (over || self.frequent.items.is_empty());

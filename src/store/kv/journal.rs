@@ -215,7 +215,7 @@ fn replay(bytes: &[u8], mark: JournalMark) -> Result<(Vec<Op>, u64, usize), (usi
         end += frames::HEAD_BYTES + body.len();
     }
     if frames::any_from(next, &bytes[end..], MAGIC, mark.salt, BYTES) {
-        return Err((end, "a bad frame lies before good ones"));
+        return Err((end, "a bad frame precedes good ones"));
     }
     Ok((ops, next, end))
 }

@@ -136,7 +136,7 @@ impl Wal {
         let shared = &self.inner.shared;
         let mut state = shared.lock();
         while state.queued_bytes > MAX_QUEUED_BYTES && state.poison.is_none() {
-            state = shared.room.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = shared.not_full.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         let refused = match state.check(&entries) {
             Ok(()) => {

@@ -127,7 +127,7 @@ impl Replay {
         let rest = &bytes[out.end..];
         out.torn = !frames::without_padding(rest).is_empty();
         if out.torn && frame::any(rest, head.salt) {
-            return Err(bad(out.end, "a bad record lies before good ones"));
+            return Err(bad(out.end, "a bad record precedes good ones"));
         }
         self.started = true;
         Ok(out)

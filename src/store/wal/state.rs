@@ -48,8 +48,8 @@ pub(super) struct Shared {
     state: Mutex<LogState>,
     /// The queue is no longer empty.
     pub wake: Condvar,
-    /// The queue has room again.
-    pub room: Condvar,
+    /// The queue is no longer full.
+    pub not_full: Condvar,
 }
 
 impl Shared {
@@ -68,7 +68,7 @@ impl Shared {
             poison: None,
             closed: false,
         };
-        Shared { state: Mutex::new(state), wake: Condvar::new(), room: Condvar::new() }
+        Shared { state: Mutex::new(state), wake: Condvar::new(), not_full: Condvar::new() }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, LogState> {

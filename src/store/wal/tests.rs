@@ -387,7 +387,7 @@ async fn a_failed_write_stops_the_log() {
             Ok(()) => index += 1,
             Err(e) => break e,
         }
-        assert!(index < 100, "the log went on without its folder");
+        assert!(index < 100, "the log continued without its folder");
     };
     assert!(first.to_string().contains("then restart"), "{first}");
     let later = append(&wal, vec![(index + 1, Bytes::new())]).unwrap_err();

@@ -90,7 +90,7 @@ pub(super) fn read(dir: &Path) -> Result<LogFiles, StoreError> {
         file.read_to_end(&mut newest).map_err(&io)?;
         let scanned = replay.segment(segment, &newest).map_err(damaged)?;
         if scanned.torn && numbers.last() != Some(&segment) {
-            let reason = "a bad record lies before a later segment".into();
+            let reason = "a bad record precedes a later segment".into();
             return Err(damaged(Corruption { offset: scanned.end as u64, reason }));
         }
         found.push((segment, scanned, newest.len() as u64));
@@ -207,7 +207,7 @@ impl Writer {
             // It may refer to an entry that is still queued, and must not be durable before that.
             let committed = if state.is_empty() { state.committed.take() } else { None };
             drop(state);
-            shared.room.notify_all();
+            shared.not_full.notify_all();
             match self.write(&items, committed, shared) {
                 Ok(locs) => {
                     shared.lock().written(locs.into_iter());
@@ -225,7 +225,7 @@ impl Writer {
                     state.poison = Some(text.clone());
                     let waiting = state.take_all();
                     drop(state);
-                    shared.room.notify_all();
+                    shared.not_full.notify_all();
                     for item in items.into_iter().chain(waiting) {
                         item.finish(Err(io::Error::new(e.kind(), text.clone())));
                     }
@@ -345,7 +345,7 @@ impl Writer {
         frame
     }
 
-    /// Starts the next segment, with room for `needed` bytes after its first frame.
+    /// Starts the next segment, with space for `needed` bytes after its first frame.
     fn rotate(&mut self, needed: u64, shared: &Shared) -> io::Result<()> {
         let needed = needed + HEAD_BYTES as u64 + self.first_frame().len() as u64 + FRAME_HEAD_BYTES as u64;
         let segment = self.head.segment + 1;

@@ -33,7 +33,7 @@ fn prefix(task: &TaskId, fence: &Fence) -> String {
     format!("{task}.{fence}.")
 }
 
-/// Makes room for what another attempt prints; returns where its files begin.
+/// Removes the oldest logs to free space for another attempt; returns where its files begin.
 pub fn prepare(repo: &Path, task: &TaskId, fence: &Fence) -> io::Result<PathBuf> {
     let folder = repo.join(FOLDER);
     fs::create_dir_all(&folder)?;

@@ -204,7 +204,7 @@ fn save_output(mut printed: PipeReader, mut writer: Writer) -> JoinHandle<String
         let (mut tail, mut buffer) = (VecDeque::with_capacity(2 * TAIL_BYTES), [0; TAIL_BYTES]);
         let mut saved = true;
         while let Ok(read @ 1..) = printed.read(&mut buffer) {
-            // The program goes on when the disk is full.
+            // The program continues when the disk is full.
             saved = saved && writer.write(&buffer[..read]).is_ok();
             tail.extend(&buffer[..read]);
             tail.drain(..tail.len().saturating_sub(TAIL_BYTES));

@@ -152,21 +152,22 @@ pub(super) fn write_row(rows: &mut Vec<u8>, table: &str, key: &[u8], value: &[u8
     rows.extend_from_slice(value);
 }
 
-/// Writes the state of `kv` durably to `path`, calling `room` regularly to check the free disk space. Blocks.
+/// Writes the state of `kv` durably to `path`, calling `check_space` regularly to check the free disk space. Blocks.
 ///
 /// At feature level 0 some masters read `IPKSNAP1` only, and later tables are empty.
 pub(super) fn write(
     kv: &dyn Kv,
     level: u32,
     path: &Path,
-    room: &dyn Fn() -> io::Result<()>,
+    check_space: &dyn Fn() -> io::Result<()>,
 ) -> io::Result<SnapshotMetaOf> {
     if level == 0
-        && let Some(meta) = write_as(Format::One, &STATE_TABLES, kv, path, room)?
+        && let Some(meta) = write_as(Format::One, &STATE_TABLES, kv, path, check_space)?
     {
         return Ok(meta);
     }
-    write_as(Format::Two, &STATE_TABLES, kv, path, room)?.ok_or_else(|| bad("the store gave its tables out of order"))
+    write_as(Format::Two, &STATE_TABLES, kv, path, check_space)?
+        .ok_or_else(|| bad("the store gave its tables out of order"))
 }
 
 /// [`write()`] in one format; `None` if that format lacks a table with rows. `live` are the tables of the state.
@@ -175,7 +176,7 @@ pub(super) fn write_as(
     live: &[&str],
     kv: &dyn Kv,
     path: &Path,
-    room: &dyn Fn() -> io::Result<()>,
+    check_space: &dyn Fn() -> io::Result<()>,
 ) -> io::Result<Option<SnapshotMetaOf>> {
     let (magic, tables) = match format {
         Format::One => (MAGIC_1, &TABLES_1[..]),
@@ -211,7 +212,7 @@ pub(super) fn write_as(
         if rows.len() >= FRAME_BYTES {
             unchecked += rows.len();
             if unchecked >= ROOM_BYTES {
-                room()?;
+                check_space()?;
                 unchecked = 0;
             }
             write_frame(&mut out, ROWS, &rows)?;

@@ -131,7 +131,7 @@ impl RaftServer {
             let (path, file, have) = home.partial.open(&name)?;
             // The new state needs as much again, and until it has replaced the old one still more.
             if let Err(full) = home.check_free_space(bytes.saturating_mul(3).saturating_sub(have)) {
-                // Without the others there may be room for the next attempt.
+                // Without the others there may be disk space for the next attempt.
                 home.partial.clear()?;
                 return Err(full);
             }

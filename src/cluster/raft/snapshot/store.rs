@@ -237,7 +237,7 @@ impl SnapshotStore {
                         %error,
                         folder = %self.folder.display(),
                         "no snapshot of the cluster's state can be written there, so the log cannot be shortened; free some \
-                         space on its disk, or check it. The master goes on and tries again by itself"
+                         space on its disk, or check it. The master continues and tries again by itself"
                     );
                 }
                 status.postponed =

@@ -85,7 +85,7 @@ impl Link for ResumableLink {
             if *network.broken.borrow() {
                 return Err("the link is broken".into());
             }
-            let listener = network.listeners.lock().unwrap().get(&to.peer).cloned().ok_or("nobody listens")?;
+            let listener = network.listeners.lock().unwrap().get(&to.peer).cloned().ok_or("no listener")?;
             let (near, a) = io::duplex(64 * 1024);
             let (b, far) = io::duplex(64 * 1024);
             let (pumped, tasks) = (network.clone(), network.tasks.clone());
@@ -109,7 +109,7 @@ impl Link for ResumableLink {
                 }
             });
             let stream: BoxDuplex = Box::new(far.compat());
-            listener.send(InboundStream { peer: me, stream }).await.map_err(|_| "nobody listens any more")?;
+            listener.send(InboundStream { peer: me, stream }).await.map_err(|_| "the listener has closed")?;
             Ok((Box::new(near.compat()) as BoxDuplex, true))
         })
     }

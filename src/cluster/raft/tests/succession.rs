@@ -1,4 +1,4 @@
-//! A dead leader is replaced before its lease is over; one that a single follower cannot reach stays.
+//! A dead leader is replaced before its lease has expired; one that a single follower cannot reach stays.
 
 use super::{masters::Masters, *};
 

@@ -120,7 +120,7 @@ impl Link for TestLink {
                 }
                 inner.snapshots += usize::from(kind == StreamKind::Snapshot);
                 inner.open.push((me, to.peer, token.clone()));
-                inner.listeners.get(&(to.peer, kind)).cloned().ok_or("nobody listens")?
+                inner.listeners.get(&(to.peer, kind)).cloned().ok_or("no listener")?
             };
             let (near, mut a) = io::duplex(64 * 1024);
             let (mut b, far) = io::duplex(64 * 1024);
@@ -135,7 +135,7 @@ impl Link for TestLink {
                 }
             });
             let stream: BoxDuplex = Box::new(far.compat());
-            listener.send(InboundStream { peer: me, stream }).await.map_err(|_| "nobody listens any more")?;
+            listener.send(InboundStream { peer: me, stream }).await.map_err(|_| "the listener has closed")?;
             Ok(Box::new(near.compat()) as BoxDuplex)
         })
     }

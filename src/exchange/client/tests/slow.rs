@@ -124,7 +124,7 @@ fn sessions_take_turns_at_a_peer() {
 }
 
 #[test]
-fn a_session_with_small_blocks_leaves_room_for_one_with_large_blocks() {
+fn a_session_with_small_blocks_leaves_capacity_for_one_with_large_blocks() {
     let (mut sim, small) = slow(&[1e9], 0);
     let (peer, now) = (sim.nodes[0].id, sim.now);
     sim.client.sessions.get_mut(&small).unwrap().got(peer, 16_384);
@@ -139,7 +139,7 @@ fn a_session_with_small_blocks_leaves_room_for_one_with_large_blocks() {
 }
 
 #[test]
-fn blocks_that_wait_for_room_do_not_outrank_a_request_that_was_sent_before() {
+fn blocks_that_wait_for_capacity_do_not_outrank_a_request_that_was_sent_before() {
     let (mut sim, large) = slow(&[1e9], 0);
     let (peer, now) = (sim.nodes[0].id, sim.now);
     sim.want_all(large, 0..100);

@@ -126,7 +126,7 @@ impl Simulation {
         let one = *rest.choose(rng).unwrap();
         match rng.random_range(0..3) {
             0 => drop(masters.raft(one).snapshot_now().await),
-            // A leader that the others cannot call may go on, as long as it calls them.
+            // A leader that the others cannot call may continue, as long as it calls them.
             1 => {
                 let leader = masters.leader(&masters.running()).await;
                 drop(masters.raft(leader).transfer_leader(node(one)).await);
@@ -179,7 +179,7 @@ async fn five_masters_keep_their_promises_under_random_faults() {
     ];
     for _ in 0..faults {
         simulation.fail(&mut rng).await;
-        // Those from before the fault do not show that the others go on.
+        // Those from before the fault do not show that the others continue.
         while let Ok(next) = seen.try_recv() {
             invariants.iter_mut().for_each(|invariant| invariant.observe(&next));
         }
