@@ -260,7 +260,7 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
             tags: args.store.tags.iter().cloned().collect(),
             ..MetaRecord::default()
         };
-        meta::put(node.client(), roots.iter().map(record).collect()).await?;
+        meta::extend(node.client(), roots.iter().map(record).collect()).await?;
     }
     node.close().await;
     if !errors.all_failed() && !args.print.silent {

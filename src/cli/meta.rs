@@ -34,6 +34,8 @@ const REQUEST_BYTES: usize = 192 * 1024;
 const MAX_TABLE_BYTES: u64 = 1 << 30;
 /// The longest line of JSON, in bytes: the largest record fits with every character escaped.
 const MAX_LINE_BYTES: u64 = 128 * 1024;
+/// CIDs in one request for a removal.
+const REMOVALS: usize = 1_000;
 /// Requests of an import at once.
 const PARALLEL: usize = 4;
 
@@ -89,7 +91,7 @@ Examples:
         #[arg(long, default_value = "newest")]
         order: String,
         /// Most records, at most 10000
-        #[arg(long, default_value_t = 100)]
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
         limit: u32,
         /// Say how the records were found
         #[arg(long)]
@@ -187,10 +189,23 @@ fn property(text: &str) -> Result<(String, Property), String> {
     Ok((name.to_owned(), value))
 }
 
-/// Says what CIDs are.
-pub async fn put(client: &Client, records: Vec<MetaRecord>) -> Result<Vec<MetaRecord>, ClientError> {
-    let reply: MetaRecords = client.post_json("/api/v1/meta", &MetaRecords { records }).await?;
-    Ok(reply.records)
+/// Adds the name, title, size and tags of each record to this node's record about its CID.
+pub async fn extend(client: &Client, additions: Vec<MetaRecord>) -> Result<(), Failure> {
+    let (me, mut records) = (Some(client.id().await?.id), Vec::new());
+    for MetaRecord { cid, name, title, size, tags, .. } in additions {
+        let known: MetaRecords = client.get_json("/api/v1/meta", &[("arg", &cid)]).await?;
+        let mut own = known.records.into_iter().find(|record| record.author == me).unwrap_or_default();
+        own.tags.extend(tags);
+        records.push(MetaRecord { cid, name: own.name.or(name), title: title.or(own.title), size, ..own });
+    }
+    store(Box::new(records.into_iter().map(Ok)), client).await.map(drop)
+}
+
+/// Converts the CIDs of records to the multibase of `--cid-base`.
+fn rebase(records: &mut [MetaRecord], context: &Context) -> Result<(), Failure> {
+    let mut cids =
+        records.iter_mut().flat_map(|record| std::iter::once(&mut record.cid).chain(&mut record.derived_from));
+    cids.try_for_each(|cid| context.rebase(cid))
 }
 
 /// A record on one line.
@@ -277,18 +292,24 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
                 author,
                 time,
             };
-            let output = put(client, vec![record]).await?.pop().unwrap_or_default();
+            let mut stored: MetaRecords =
+                client.post_json("/api/v1/meta", &MetaRecords { records: vec![record] }).await?;
+            rebase(&mut stored.records, context)?;
+            let output = stored.records.pop().unwrap_or_default();
             context.show(&output, || whole(&output))
         }
         MetaCommand::Get { cid } => {
-            let output: MetaRecords = client.get_json("/api/v1/meta", &[("arg", &cid)]).await?;
+            let mut output: MetaRecords = client.get_json("/api/v1/meta", &[("arg", &cid)]).await?;
+            rebase(&mut output.records, context)?;
             if output.records.is_empty() {
                 return Err(Failure::new(format!("no node whose records are here says what {cid} is")));
             }
             context.show(&output, || lines(&output.records, whole))
         }
         MetaCommand::Rm { cids } => {
-            client.post_json::<serde_json::Value>("/api/v1/meta/rm", &json!({"cids": cids})).await?;
+            for part in cids.chunks(REMOVALS) {
+                client.post_json::<serde_json::Value>("/api/v1/meta/rm", &json!({"cids": part})).await?;
+            }
             let output = RemoveOutput { removed: cids };
             context.show(&output, || {
                 output.removed.iter().map(|cid| format!("removed {cid}")).collect::<Vec<_>>().join("\n")
@@ -297,15 +318,20 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
         MetaCommand::Query { conditions, order, limit, explain } => {
             let (text, limit) = (conditions.join(" "), limit.to_string());
             let query = [("q", text.as_str()), ("order", &order), ("limit", &limit)];
-            let output: MetaFound = client.get_json("/api/v1/meta/query", &query).await?;
+            let mut output: MetaFound = client.get_json("/api/v1/meta/query", &query).await?;
+            rebase(&mut output.records, context)?;
             if explain {
                 context.note(&format!("index: {}; {} records compared", output.index, output.compared));
             }
-            context.show(&output, || lines(&output.records, line))
+            context.show(&output, || {
+                lines(&output.records, if context.common.quiet { |record| record.cid.clone() } else { line })
+            })
         }
         MetaCommand::Stats => {
             let output: MetaStats = client.get_json("/api/v1/meta/stats", &[]).await?;
-            context.show(&output, || format!("{} records, {} removed", output.records, output.removed))
+            context.show(&output, || {
+                format!("{} records, {} removed; digest {}", output.records, output.removed, output.digest)
+            })
         }
         MetaCommand::Locations { cid } => {
             let output: MetaLocations = client.get_json("/api/v1/meta/locations", &[("arg", &cid)]).await?;
@@ -332,7 +358,7 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
         MetaCommand::Export { .. } => export(client).await,
         MetaCommand::Import { file, csv } => {
             context.note_stdin(std::slice::from_ref(&file));
-            let output = import(&file, csv, client).await?;
+            let output = store(records(&file, csv)?, client).await?;
             context.show(&output, || format!("{} records imported", output.imported))
         }
     }
@@ -399,7 +425,11 @@ fn records(file: &Path, csv: bool) -> Result<Records, Failure> {
             let why = "it has more than 1 GiB; split the table, or use lines of JSON, which have no limit";
             return Err(Failure::new(format!("{}: {why}", file.display())));
         }
-        let records = meta_table::read(&bytes).map_err(|why| Failure::new(format!("{}: {why}", file.display())))?;
+        let refused = |why| Failure::new(format!("{}: {why}", file.display()));
+        let records = meta_table::read(&bytes).map_err(refused)?;
+        for record in &records {
+            record.check().map_err(|why| refused(format!("the row of {}: {why}", record.cid)))?;
+        }
         return Ok(Box::new(records.into_iter().map(Ok)));
     }
     let lines = std::iter::from_fn(move || {
@@ -413,12 +443,16 @@ fn records(file: &Path, csv: bool) -> Result<Records, Failure> {
             Err(error) => Some(Err(error.to_string())),
         }
     });
-    let record = |(number, line): (usize, Result<String, String>)| {
+    let name = file.display().to_string();
+    let record = move |(number, line): (usize, Result<String, String>)| {
         let record = line.and_then(|line| match line.trim_start_matches('\u{feff}').trim() {
             "" => Ok(None),
-            text => serde_json::from_str(text).map(Some).map_err(|error| error.to_string()),
+            text => {
+                let record: MetaRecord = serde_json::from_str(text).map_err(|error| error.to_string())?;
+                record.check().map(|()| Some(record))
+            }
         });
-        record.map_err(|why| format!("line {}: {why}", number + 1)).transpose()
+        record.map_err(|why| format!("{name}, line {}: {why}", number + 1)).transpose()
     };
     Ok(Box::new(lines.enumerate().filter_map(record)))
 }
@@ -428,13 +462,14 @@ async fn take_over(client: &Client, records: Vec<MetaRecord>) -> Result<MetaImpo
     client.post_json("/api/v1/meta/import", &MetaRecords { records }).await
 }
 
-async fn import(file: &Path, csv: bool, client: &Client) -> Result<MetaImported, Failure> {
+/// Stores the records before the first error, in requests that fit.
+async fn store(records: Records, client: &Client) -> Result<MetaImported, Failure> {
     // Several requests at once keep both ends busy.
     let (mut sent, mut total) = (FuturesOrdered::new(), 0);
     let (mut waiting, mut size, mut wrong) = (Vec::new(), 0, None);
     // The CIDs of the latest requests, the one being filled last.
     let mut cids = VecDeque::from([HashSet::new()]);
-    for record in records(file, csv)? {
+    for record in records {
         let record = match record {
             Ok(record) => record,
             Err(why) => {
@@ -464,9 +499,7 @@ async fn import(file: &Path, csv: bool, client: &Client) -> Result<MetaImported,
         total += stored?.imported;
     }
     match wrong {
-        Some(why) => {
-            Err(Failure::new(format!("{}, {why}; the {total} records before it are imported", file.display())))
-        }
+        Some(why) => Err(Failure::new(format!("{why}; the {total} records before it are imported"))),
         None => Ok(MetaImported { imported: total }),
     }
 }

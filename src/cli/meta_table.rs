@@ -1,6 +1,9 @@
 //! Records about CIDs as tables with separated columns, as spreadsheets save and open them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::Read,
+};
 
 use encoding_rs::{UTF_8, WINDOWS_1252};
 
@@ -52,13 +55,13 @@ fn number(text: &str) -> Option<i64> {
     text.parse().ok().or_else(|| text.parse().ok().and_then(whole))
 }
 
-/// The value of a property in a cell or on the command line. Numbers that begin with a zero are texts, such as a phone number's.
+/// The value of a property in a cell or on the command line. It stays a text if a number would change its spelling, as
+/// for `+4930`, `0041` and `1.0`.
 pub fn property(text: &str) -> Property {
-    let counts = !(text.len() > 1 && text.starts_with('0'));
-    match (text.to_lowercase().as_str(), number(text)) {
+    match (text.to_lowercase().as_str(), text.parse::<i64>()) {
         ("true", _) => Property::Flag(true),
         ("false", _) => Property::Flag(false),
-        (_, Some(number)) if counts => Property::Number(number),
+        (_, Ok(number)) if number.to_string() == text => Property::Number(number),
         _ => Property::Text(text.to_owned()),
     }
 }
@@ -69,19 +72,40 @@ pub fn read(bytes: &[u8]) -> Result<Vec<MetaRecord>, String> {
     // Excel may name the separator in a line of its own.
     let text = text.strip_prefix("sep=").and_then(|rest| rest.split_once('\n')).map_or(&*text, |(_, table)| table);
     let mut rows = csv::ReaderBuilder::new();
-    let mut rows = rows.delimiter(separator(text)).flexible(true).trim(csv::Trim::All).from_reader(text.as_bytes());
-    let header = rows.headers().map_err(|e| e.to_string())?.clone();
+    let rows = rows.delimiter(separator(text)).flexible(true).has_headers(false).trim(csv::Trim::All);
+    let rows = rows.from_reader(text.as_bytes().chain(&b"\n\0"[..])).into_records();
+    // The reader takes all lines after an unclosed quote for one cell, and then the added last line too.
+    let mut rows = rows.filter(|row| !row.as_ref().is_ok_and(|row| *row == ["\0"][..])).map(|row| {
+        let row = row.map_err(|e| e.to_string())?;
+        let line = row.position().map_or(0, csv::Position::line);
+        match row.as_slice().ends_with("\n\0") {
+            true => Err(format!("line {line} has a quote that is not closed; in a quoted cell, write a quote twice")),
+            false => Ok((line, row)),
+        }
+    });
+    let (_, header) = rows.next().transpose()?.unwrap_or_default();
     let columns: Vec<String> = header.iter().map(str::to_lowercase).collect();
     if !columns.iter().any(|column| column == "cid") {
         return Err("its first line names no column 'cid'".into());
     }
-    let mut out = Vec::new();
-    for row in rows.records() {
-        let row = row.map_err(|e| e.to_string())?;
+    let (mut out, mut seen) = (Vec::new(), BTreeSet::new());
+    let is_field = |column: &String| COLUMNS.contains(&column.as_str());
+    for (column, title) in columns.iter().zip(&header).filter(|(column, _)| !column.is_empty()) {
+        if !seen.insert(if is_field(column) { column } else { title }) {
+            return Err(format!("two columns are named '{title}'; rename one"));
+        }
+    }
+    for row in rows {
+        let (line, row) = row?;
         if row.iter().all(str::is_empty) {
             continue;
         }
-        let line = row.position().map_or(0, csv::Position::line);
+        if row.iter().skip(header.len()).any(|cell| !cell.is_empty()) {
+            let (cells, named) = (row.len(), header.len());
+            return Err(format!(
+                "line {line} has {cells} cells for {named} columns; quote cells that have the separator"
+            ));
+        }
         let mut record = MetaRecord::default();
         for ((column, title), cell) in columns.iter().zip(&header).zip(&row).filter(|(_, cell)| !cell.is_empty()) {
             let (text, parts) = (cell.to_owned(), || cell.split(INNER).map(|part| part.trim().to_owned()));

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Entry, MetadataError, Stamp,
     query::scan::{cid_hash, terms},
+    record::as_v1,
     tables::{self, META, SEGMENTS, SUMMARIES, TERMS, damaged},
 };
 use crate::{
@@ -25,7 +26,7 @@ use crate::{
 /// The key of [`VERSION`] in the table [`META`].
 const VERSION_KEY: &[u8] = b"indexed";
 /// The format of the index, which is rebuilt when it is another one.
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 /// The tables of version 1.
 const FORMER_TABLES: [&str; 2] = ["numbers", "by_id"];
 /// Entry numbers of a segment.
@@ -284,7 +285,7 @@ impl Index {
         Ok(())
     }
 
-    /// The entries of all authors about a CID, with their numbers.
+    /// The entries of all authors about either version of a CID, with their numbers.
     pub fn about(&mut self, kv: &dyn Kv, cid: &Cid) -> Result<Vec<(u64, Entry)>, MetadataError> {
         if self.by_cid.is_none() {
             let mut keys = tables::long_list();
@@ -297,7 +298,7 @@ impl Index {
         let (bits, mut out) = (self.cid_bits(big_endian(&cid_hash(cid))), Vec::new());
         for number in self.by_cid.iter().flat_map(|keys| keys.numbers(bits)).filter(|number| self.is_live(*number)) {
             let entry = tables::entry(kv, number)?.ok_or_else(|| damaged("an entry is missing"))?;
-            if entry.cid == *cid {
+            if as_v1(&entry.cid) == as_v1(cid) {
                 out.push((number, entry));
             }
         }

@@ -138,11 +138,15 @@ impl Metadata {
         self.put_at(records, time::unix_ms()).await
     }
 
-    async fn put_at(&self, records: Vec<(Cid, Option<Record>)>, now_ms: u64) -> Result<Vec<Entry>, MetadataError> {
+    async fn put_at(&self, mut records: Vec<(Cid, Option<Record>)>, now_ms: u64) -> Result<Vec<Entry>, MetadataError> {
         let key = self.inner.repo.keypair().clone();
         let entries = self.with(move |store| {
+            let me = key.public().to_peer_id();
+            for (cid, _) in &mut records {
+                *cid = store.recorded_version(&me, *cid)?;
+            }
             let cids: Vec<Cid> = records.iter().map(|(cid, _)| *cid).collect();
-            let stamps = store.stamps(&key.public().to_peer_id(), now_ms, &cids)?;
+            let stamps = store.stamps(&me, now_ms, &cids)?;
             let entries = signature::sign(&key, records.into_iter().zip(stamps))?;
             store.insert(entries.clone(), &[], Durability::Immediate)?;
             Ok(entries)

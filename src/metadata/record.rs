@@ -47,7 +47,7 @@ pub struct Record {
 
 /// The value of a property.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "a property is a text, a whole number, true or false; write a decimal as a text")]
 pub enum Property {
     /// True or false.
     Flag(bool),
@@ -57,15 +57,27 @@ pub enum Property {
     Text(String),
 }
 
+/// The form in which CIDs are compared: both versions name the same content.
+pub(super) fn as_v1(cid: &Cid) -> Cid {
+    Cid::new_v1(cid.codec(), *cid.hash())
+}
+
 impl Record {
     /// The texts whose words are searched.
     pub(super) fn texts(&self) -> impl Iterator<Item = &String> {
         [&self.name, &self.title, &self.description, &self.creator].into_iter().flatten().chain(&self.tags)
     }
 
-    /// Checks the limits that the size alone does not set.
-    fn check(&self) -> Result<(), MetadataError> {
-        let invalid = |reason: String| Err(MetadataError::Invalid { reason });
+    /// Checks the limits before the record is signed; author, CID and stamp may still make it too large.
+    pub(crate) fn check(&self) -> Result<(), MetadataError> {
+        self.check_with(cbor::to_vec(self).len()).map_err(|reason| MetadataError::Invalid { reason })
+    }
+
+    /// Checks the limits of a record whose encoding has so many `bytes`.
+    fn check_with(&self, bytes: usize) -> Result<(), String> {
+        if bytes > MAX_ENTRY_BYTES {
+            return Err(format!("it takes {bytes} bytes, at most {MAX_ENTRY_BYTES} are allowed"));
+        }
         let counts = [
             ("tags", self.tags.len()),
             ("sources", self.derived_from.len()),
@@ -73,14 +85,11 @@ impl Record {
             ("properties", self.properties.len()),
         ];
         if let Some((what, count)) = counts.into_iter().find(|(_, count)| *count > MAX_ITEMS) {
-            return invalid(format!("it has {count} {what}, at most {MAX_ITEMS} are allowed"));
+            return Err(format!("it has {count} {what}, at most {MAX_ITEMS} are allowed"));
         }
         let names = self.tags.iter().chain(self.properties.keys());
         if let Some(name) = names.into_iter().find(|name| name.is_empty() || name.len() > MAX_NAME_BYTES) {
-            return invalid(format!(
-                "tags and names of properties have 1 to {MAX_NAME_BYTES} bytes, not {}",
-                name.len()
-            ));
+            return Err(format!("tags and names of properties have 1 to {MAX_NAME_BYTES} bytes, not {}", name.len()));
         }
         Ok(())
     }
@@ -139,14 +148,9 @@ impl Entry {
 
     /// [`Entry::message`], if the entry is within the limits.
     pub(super) fn checked_message(&self) -> Result<Vec<u8>, MetadataError> {
-        self.record.as_ref().map_or(Ok(()), Record::check)?;
         let message = self.message();
-        let bytes = message.len();
-        if bytes > MAX_ENTRY_BYTES {
-            return Err(MetadataError::Invalid {
-                reason: format!("it takes {bytes} bytes, at most {MAX_ENTRY_BYTES} are allowed"),
-            });
-        }
+        let checked = self.record.as_ref().map_or(Ok(()), |record| record.check_with(message.len()));
+        checked.map_err(|why| MetadataError::Invalid { reason: format!("{why}; it is about {}", self.cid) })?;
         Ok(message)
     }
 

@@ -18,7 +18,7 @@ use super::{
     tables::{self, AUTHORS, COUNTS, ENTRIES, META, PAGE, damaged, decode},
 };
 use crate::{
-    base::{Cid, PeerId, cbor},
+    base::{Cid, Codec, PeerId, cbor},
     store::{Batch, Durability, Kv},
 };
 
@@ -149,6 +149,15 @@ impl Store {
         *locked(&self.totals)
     }
 
+    /// The version of `cid` about which `author` has a record, or else `cid`. A new record must have it to replace that one.
+    pub(super) fn recorded_version(&self, author: &PeerId, cid: Cid) -> Result<Cid, MetadataError> {
+        if Codec::from(cid.codec()) != Codec::DagPb {
+            return Ok(cid);
+        }
+        let own = self.get(&cid)?.into_iter().filter(|entry| entry.author == *author);
+        Ok(own.map(|entry| entry.cid).min_by_key(|recorded| *recorded != cid).unwrap_or(cid))
+    }
+
     /// Stamps for new entries of this node about `cids`, greater than its earlier ones. The clocks of other authors have no
     /// effect: their entries never compete with these.
     pub fn stamps(&self, me: &PeerId, now_ms: u64, cids: &[Cid]) -> Result<Vec<Stamp>, MetadataError> {
@@ -171,7 +180,8 @@ impl Store {
         self.with_index(|index| {
             let mut given: HashMap<Cid, Stamp> = HashMap::new();
             let next = |cid: &Cid| {
-                let stored = index.about(&*self.kv, cid)?.into_iter().find(|(_, old)| old.author == *me);
+                let stored =
+                    index.about(&*self.kv, cid)?.into_iter().find(|(_, old)| (old.author, old.cid) == (*me, *cid));
                 let last = given.entry(*cid).or_insert(stored.map(|(_, old)| old.stamp).unwrap_or_default());
                 *last = last.next(now_ms);
                 Ok(*last)
@@ -238,7 +248,8 @@ impl Store {
                 hash_map::Entry::Vacant(free) => free.insert(self.usage(&entry.author)?),
             };
             let full = [(stored, MAX_ENTRIES), (*count, MAX_OF_AUTHOR)].into_iter().find(|(has, max)| has >= max);
-            match (index.about(&*self.kv, &entry.cid)?.into_iter().find(|(_, old)| old.author == entry.author), full) {
+            let is_same = |(_, old): &(u64, Entry)| (old.author, old.cid) == (entry.author, entry.cid);
+            match (index.about(&*self.kv, &entry.cid)?.into_iter().find(is_same), full) {
                 (Some((_, old)), _) if precedence(&entry, &old).is_le() => continue,
                 (Some(old), _) => changes.replaced.push(old),
                 (None, Some((_, max))) if own => return Err(MetadataError::Full { max }),

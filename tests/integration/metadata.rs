@@ -122,3 +122,130 @@ fn five_members_agree_after_three_were_killed_while_they_wrote() {
     let exported = String::from_utf8(cluster.leecher.ok(&["meta", "export"])).unwrap();
     assert!(acknowledged.len() >= 240 && acknowledged.iter().all(|cid| exported.contains(cid)));
 }
+
+/// A daemon in a new folder.
+fn alone(namespace: &str) -> (tempfile::TempDir, Daemon) {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(&folder.path().join("repo"), &Start { namespace, ..Start::default() });
+    (folder, daemon)
+}
+
+/// The names of the records that match, sorted and joined.
+fn names(node: &Daemon, query: &str) -> String {
+    let found = node.json(&["meta", "query", "--order", "name", query]);
+    found["records"].as_array().unwrap().iter().map(|record| record["name"].as_str().unwrap()).collect()
+}
+
+#[test]
+fn properties_keep_their_spelling_and_decimals_compare_as_numbers() {
+    let (_folder, node) = alone("decimals");
+    let put = |name: &str, properties: &[&str]| {
+        let (cid, flags) = (cid(name), properties.iter().flat_map(|property| ["--property", property]));
+        node.json(&[vec!["meta", "put", &cid, "--name", name], flags.collect()].concat())["properties"].clone()
+    };
+    let stored = put("a", &["version=1.0", "phone=+4930123", "code=1234e10", "price=9.99", "n=1024", "t=-0.5"]);
+    let expected = serde_json::json!({
+        "version": "1.0", "phone": "+4930123", "code": "1234e10", "price": "9.99", "n": 1024, "t": "-0.5"
+    });
+    assert_eq!(stored, expected);
+    put("b", &["price=10.00", "version=1.10", "zip=0041"]);
+    put("c", &["price=20", "version=1.1", "zip=41"]);
+    put("d", &["price=20.5"]);
+    for (query, expected) in [
+        ("version=1.0", "a"),
+        ("version=1.10", "b"),
+        ("phone=+4930123", "a"),
+        ("zip=41", "c"),
+        ("zip=0041", "b"),
+        ("n=1k", "a"),
+        ("price=10", "b"),
+        ("price<20", "ab"),
+        ("price>20", "d"),
+        ("price>9.99 price<=20.25", "bc"),
+        ("t<0 t>-1", "a"),
+    ] {
+        assert_eq!(names(&node, query), expected, "{query}");
+    }
+}
+
+#[test]
+fn a_malformed_query_is_an_error_and_names_and_words_may_be_in_any_script() {
+    let (_folder, node) = alone("queries");
+    let about = ["--title", "東京の年次報告書", "--property", "Page count=12", "--property", "Pages=3"];
+    node.ok(&[&["meta", "put", &cid("a"), "--name", "İstanbul"], &about[..]].concat());
+    for query in ["\"page count\"=12", "pages=3", "PAGES>2", "name~İstanbul", "報告"] {
+        assert_eq!(names(&node, query), "İstanbul", "{query}");
+    }
+    assert_eq!(node.ok(&["-q", "meta", "query"]), format!("{}\n", cid("a")).as_bytes());
+    for (query, why) in [
+        ("tag=zzz or", "both sides"),
+        ("or tag=zzz", "both sides"),
+        ("tag=zzz or ()", "empty"),
+        ("???", "no word"),
+        ("size > 1", "without spaces"),
+        ("size >1", "without spaces"),
+        ("cid=zzz", "no CID"),
+    ] {
+        let error = node.fails(&["meta", "query", query]);
+        assert!(error.contains(why), "{query}: {error}");
+    }
+}
+
+#[test]
+fn a_record_is_about_both_versions_of_a_cid_and_add_extends_it() {
+    let (folder, node) = alone("versions");
+    let file = folder.path().join("report.txt");
+    fs::write(&file, "a report").unwrap();
+    let add = ["--cid-base", "base32", "add", file.to_str().unwrap(), "--tag", "extra"];
+    let v0 = node.json(&add[2..4])["cid"].as_str().unwrap().to_owned();
+    node.ok(&["meta", "put", &v0, "--title", "Annual", "--tag", "report", "--property", "pages=12"]);
+    let v1 = node.json(&add)["cid"].as_str().unwrap().to_owned();
+    assert_ne!(v0, v1);
+    let record = &node.json(&["meta", "get", &v0])["records"][0];
+    assert_eq!((&record["title"], &record["properties"]["pages"]), (&"Annual".into(), &12.into()));
+    assert_eq!(record["tags"], serde_json::json!(["extra", "report"]));
+
+    assert_eq!(names(&node, &format!("cid={v1}")), "report.txt");
+    assert_eq!(node.json(&["--cid-base", "base32", "meta", "get", &v1])["records"][0]["cid"], *v1);
+    node.ok(&["meta", "put", &v1, "--name", "second"]);
+    assert_eq!(names(&node, ""), "second");
+    node.ok(&["meta", "rm", &v1]);
+    assert_eq!(names(&node, ""), "");
+}
+
+#[test]
+fn an_import_stops_at_the_first_bad_record_and_refuses_tables_that_would_lose_cells() {
+    let (folder, node) = alone("bad-imports");
+    let lines = folder.path().join("records.jsonl");
+    let line = |n: usize| {
+        let (description, tag) = ("x".repeat(10_000), "t".repeat(if n == 30 { 200 } else { 1 }));
+        format!("{}\n", serde_json::json!({"cid": cid(&n.to_string()), "description": description, "tags": [tag]}))
+    };
+    fs::write(&lines, (1..80).map(line).collect::<String>()).unwrap();
+    let error = node.fails(&["meta", "import", lines.to_str().unwrap()]);
+    assert!(error.contains("line 30: ") && error.contains("the 29 records before"), "{error}");
+
+    let (table, a, b) = (folder.path().join("records.csv"), cid("a"), cid("b"));
+    for (text, why) in [
+        (format!("cid,title,tags\n{a},Report, annual,finance\n"), "line 2 has 4 cells"),
+        (format!("cid,title\n{a},\"12 inch\n{b},b\n"), "line 2 has a quote that is not closed"),
+        (format!("cid,note,note\n{a},one,two\n"), "two columns"),
+        (format!("cid,title\n{a},a\nzzz,b\n"), "zzz"),
+    ] {
+        fs::write(&table, &text).unwrap();
+        let error = node.fails(&["meta", "import", table.to_str().unwrap()]);
+        assert!(error.contains(why), "{text}: {error}");
+    }
+    assert_eq!(node.json(&["meta", "stats"])["records"], 29);
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn more_records_are_removed_than_fit_into_one_request() {
+    let (folder, node) = alone("many-removals");
+    let (file, cids) = (folder.path().join("cids.csv"), Vec::from_iter((0..4_500).map(|n| cid(&n.to_string()))));
+    fs::write(&file, format!("cid\n{}", cids.join("\n"))).unwrap();
+    node.ok(&["meta", "import", file.to_str().unwrap()]);
+    node.ok(&["meta", "rm"].into_iter().chain(cids.iter().map(String::as_str)).collect::<Vec<_>>());
+    assert_eq!(node.json(&["meta", "stats"])["records"], 0);
+}

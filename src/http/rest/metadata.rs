@@ -179,6 +179,12 @@ impl MetaRecord {
         }
     }
 
+    /// What the node would refuse this record for.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let (_, record) = self.clone().read().map_err(|error| error.to_string())?;
+        record.check().map_err(|error| error.to_string())
+    }
+
     fn read(self) -> Result<(Cid, Record), HttpError> {
         let MetaRecord { name, title, description, creator, media_type, size, tags, locations, properties, .. } = self;
         let derived_from = self.derived_from.iter().map(|text| cid::parse(text)).collect::<Result<_, _>>()?;

@@ -2,14 +2,16 @@
 //!
 //! [`parse`] reads it, [`scan`] chooses the index that finds the candidates, and [`Condition::matches`] decides for each.
 
+mod number;
 mod parse;
 pub mod scan;
 
 use super::{
     MetadataError,
-    record::{Entry, Property},
+    record::{Entry, Property, Record, as_v1},
 };
 
+pub use number::Number;
 pub use scan::Scan;
 
 /// Most records that a query returns.
@@ -40,7 +42,7 @@ pub enum Field {
     Tag,
     /// When the record was written.
     Time,
-    /// A property by its name.
+    /// A property by its name in lower case.
     Property(String),
 }
 
@@ -76,10 +78,10 @@ pub enum Condition {
         field: Field,
         /// How.
         operator: Operator,
-        /// With what, in lower case.
+        /// With what; in lower case for [`Operator::Equal`], except for peer ids, and CIDs in version 1.
         text: String,
         /// The same as a number, where that is possible.
-        number: Option<i64>,
+        number: Option<Number>,
     },
 }
 
@@ -129,9 +131,17 @@ impl Query {
     }
 }
 
-/// The words of a text, in lower case.
+/// The words of a text, in lower case. Chinese and Japanese have no spaces, so each of their characters is a word.
 pub fn words(text: &str) -> impl Iterator<Item = String> {
-    text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).map(str::to_lowercase)
+    let is_word = |c: char| matches!(c, '\u{3040}'..='\u{30ff}' | '\u{3400}'..='\u{9fff}' | '\u{20000}'..='\u{3ffff}');
+    let parts = text.split(|c: char| !c.is_alphanumeric()).flat_map(move |run| run.split_inclusive(is_word));
+    let words = parts.flat_map(move |part| <[_; 2]>::from(part.split_at(part.trim_end_matches(is_word).len())));
+    words.filter(|word| !word.is_empty()).map(str::to_lowercase)
+}
+
+/// The values of the properties whose name is `name` in lower case.
+fn properties<'r>(record: &'r Record, name: &str) -> impl Iterator<Item = &'r Property> {
+    record.properties.iter().filter(move |(found, _)| found.to_lowercase() == name).map(|(_, value)| value)
 }
 
 impl Field {
@@ -142,27 +152,26 @@ impl Field {
         match self {
             Field::Text => record.texts().cloned().collect(),
             Field::Creator => one(&record.creator),
-            Field::Cid => vec![entry.cid.to_string()],
+            Field::Cid => vec![as_v1(&entry.cid).to_string()],
             Field::Author => vec![entry.author.to_string()],
             Field::Name => one(&record.name),
             Field::Title => one(&record.title),
             Field::Description => one(&record.description),
             Field::Type => one(&record.media_type),
             Field::Tag => record.tags.iter().cloned().collect(),
-            Field::Size | Field::Time => self.number(entry).map(|number| number.to_string()).into_iter().collect(),
-            Field::Property(name) => record.properties.get(name).map(Property::to_string).into_iter().collect(),
+            Field::Size | Field::Time => self.numbers(entry).iter().map(|number| number.floor.to_string()).collect(),
+            Field::Property(name) => properties(record, name).map(Property::to_string).collect(),
         }
     }
 
-    fn number(&self, entry: &Entry) -> Option<i64> {
+    fn numbers(&self, entry: &Entry) -> Vec<Number> {
+        let Some(record) = &entry.record else { return Vec::new() };
+        let whole = |number: Option<u64>| Vec::from_iter(number.and_then(|n| i64::try_from(n).ok()).map(Number::from));
         match self {
-            Field::Size => entry.record.as_ref()?.size.and_then(|size| i64::try_from(size).ok()),
-            Field::Time => i64::try_from(entry.stamp.ms).ok(),
-            Field::Property(name) => match entry.record.as_ref()?.properties.get(name)? {
-                Property::Number(number) => Some(*number),
-                _ => None,
-            },
-            _ => None,
+            Field::Size => whole(record.size),
+            Field::Time => whole(Some(entry.stamp.ms)),
+            Field::Property(name) => properties(record, name).filter_map(Number::of).collect(),
+            _ => Vec::new(),
         }
     }
 }
@@ -189,7 +198,7 @@ impl Condition {
                 Operator::Equal if matches!(field, Field::Cid | Field::Author) => {
                     field.texts(entry).iter().any(|found| found == text)
                 }
-                Operator::Equal if *field == Field::Size => number.is_some() && field.number(entry) == *number,
+                Operator::Equal if number.is_some_and(|number| field.numbers(entry).contains(&number)) => true,
                 Operator::Equal => field.texts(entry).iter().any(|found| fits(&found.to_lowercase(), text)),
                 Operator::Words => {
                     let found: Vec<String> = field.texts(entry).iter().flat_map(|text| words(text)).collect();
@@ -200,11 +209,13 @@ impl Condition {
                     wanted.iter().all(|word| found.iter().any(|found| fits(found, word)))
                 }
                 _ => {
-                    let order = match number {
-                        Some(limit) => field.number(entry).map(|found| found.cmp(limit)),
-                        None => field.texts(entry).first().and_then(|found| Some(day(found)?.cmp(&day(text)?))),
+                    let orders: Vec<_> = match number {
+                        Some(limit) => field.numbers(entry).iter().map(|found| found.cmp(limit)).collect(),
+                        None => {
+                            field.texts(entry).iter().filter_map(|found| Some(day(found)?.cmp(&day(text)?))).collect()
+                        }
                     };
-                    order.is_some_and(|order| match operator {
+                    orders.iter().any(|order| match operator {
                         Operator::Less => order.is_lt(),
                         Operator::LessOrEqual => order.is_le(),
                         Operator::Greater => order.is_gt(),

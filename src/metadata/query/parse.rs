@@ -1,11 +1,12 @@
 //! Sans-IO: reads a condition.
 //!
 //! `or` binds weakest, then `and`, which may be left out, then `not`. A comparison is `FIELD OPERATOR VALUE` without spaces; a
-//! value alone is searched in all texts. Values with spaces, parentheses or operators stand in double quotes.
+//! value alone is searched in all texts. Names and values with spaces, parentheses or operators need double quotes.
 
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 
-use super::{Condition, Field, MetadataError, Operator};
+use super::{Condition, Field, MetadataError, Number, Operator, as_v1, words};
+use crate::base::cid;
 
 /// The longest query, in bytes.
 const MAX_BYTES: usize = 4096;
@@ -73,6 +74,12 @@ impl<'a> Parser<'a> {
         while self.take("or") {
             any.push(self.all()?);
         }
+        // An empty part would match every record.
+        match (any.contains(&Condition::All(Vec::new())), any.len(), self.depth) {
+            (true, 2.., _) => return Err(self.wrong("'or' needs a condition on both sides")),
+            (true, _, 2..) => return Err(self.wrong("the parentheses are empty")),
+            _ => {}
+        }
         self.depth -= 1;
         Ok(if any.len() == 1 { any.remove(0) } else { Condition::Any(any) })
     }
@@ -117,13 +124,18 @@ impl<'a> Parser<'a> {
 
     fn compare(&mut self) -> Result<Condition, MetadataError> {
         let rest = self.rest();
-        let name = rest.find(|c: char| !c.is_alphanumeric() && !"_-.".contains(c)).unwrap_or(rest.len());
-        let operator = OPERATORS.iter().find(|(sign, _)| name > 0 && rest[name..].starts_with(sign));
-        let Some((sign, operator)) = operator else {
-            let text = self.value()?;
-            return Ok(Condition::Compare { field: Field::Text, operator: Operator::Words, text, number: None });
+        let end = match rest.strip_prefix('"') {
+            Some(quoted) => quoted.find('"').map(|at| at + 2),
+            None => rest.find(|c: char| !c.is_alphanumeric() && !"_-.".contains(c)),
         };
-        let field = match rest[..name].to_lowercase().as_str() {
+        let (name, after) = rest.split_at(end.unwrap_or(rest.len()));
+        let Some((sign, operator)) = OPERATORS.iter().find(|(sign, _)| after.starts_with(sign)) else {
+            return self.words(Field::Text);
+        };
+        if name.is_empty() {
+            return Err(self.wrong("write a comparison without spaces, as in size>10"));
+        }
+        let field = match name.trim_matches('"').to_lowercase().as_str() {
             "text" => Field::Text,
             "cid" => Field::Cid,
             "author" => Field::Author,
@@ -135,14 +147,24 @@ impl<'a> Parser<'a> {
             "size" => Field::Size,
             "tag" => Field::Tag,
             "time" => Field::Time,
-            _ => Field::Property(rest[..name].to_owned()),
+            other => Field::Property(other.to_owned()),
         };
-        self.at += name + sign.len();
+        self.at += name.len() + sign.len();
+        if *operator == Some(Operator::Words) {
+            return self.words(field);
+        }
         let start = self.at;
-        let text = self.value()?;
-        let text = if matches!(field, Field::Cid | Field::Author) { text } else { text.to_lowercase() };
-        let number = self.number(&field, &text);
-        let compares = operator.is_some_and(|o| !matches!(o, Operator::Equal | Operator::Words));
+        let text = match (&field, self.value()?) {
+            (Field::Cid, text) => {
+                as_v1(&cid::parse(&text).map_err(|_| self.wrong(format!("'{text}' is no CID")))?).to_string()
+            }
+            (Field::Author, text) => text,
+            (_, text) => text.to_lowercase(),
+        };
+        let compares = operator.is_some_and(|operator| operator != Operator::Equal);
+        // The version 1.10 is not 1.1.
+        let is_spelling = !compares && matches!(field, Field::Property(_)) && text.contains('.');
+        let number = self.number(&field, &text).filter(|_| !is_spelling);
         let is_day = matches!(field, Field::Property(_)) && text.len() == 10 && super::day(&text).is_some();
         if number.is_none() && !is_day && (compares || field == Field::Size || field == Field::Time) {
             self.at = start;
@@ -158,6 +180,14 @@ impl<'a> Parser<'a> {
         }
         let compare = |operator| Condition::Compare { field: field.clone(), operator, text: text.clone(), number };
         Ok(operator.map_or_else(|| Condition::Not(Box::new(compare(Operator::Equal))), compare))
+    }
+
+    fn words(&mut self, field: Field) -> Result<Condition, MetadataError> {
+        let text = self.value()?;
+        if words(&text).next().is_none() {
+            return Err(self.wrong(format!("'{text}' has no word to search for")));
+        }
+        Ok(Condition::Compare { field, operator: Operator::Words, text, number: None })
     }
 
     /// A value up to the next space or parenthesis, or in quotes.
@@ -176,8 +206,8 @@ impl<'a> Parser<'a> {
         Ok(quoted[..end].to_owned())
     }
 
-    fn number(&self, field: &Field, text: &str) -> Option<i64> {
-        let digits = text.find(|c: char| !c.is_ascii_digit() && c != '-').unwrap_or(text.len());
+    fn number(&self, field: &Field, text: &str) -> Option<Number> {
+        let digits = text.find(|c: char| !c.is_ascii_digit() && !"-.".contains(c)).unwrap_or(text.len());
         let (number, unit) = text.split_at(digits);
         if *field != Field::Time {
             let factor = match unit {
@@ -188,7 +218,7 @@ impl<'a> Parser<'a> {
                 "t" | "tib" => 1i64 << 40,
                 _ => return None,
             };
-            return number.parse::<i64>().ok()?.checked_mul(factor);
+            return Number::parse(number, factor);
         }
         let seconds = match unit {
             "s" => 1,
@@ -201,11 +231,11 @@ impl<'a> Parser<'a> {
                 // A day alone is its midnight.
                 let in_utc = || TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
                 let at = text.parse::<Timestamp>().ok().or_else(in_utc)?;
-                return Some(at.as_millisecond());
+                return Some(at.as_millisecond().into());
             }
         };
         let ago = number.parse::<i64>().ok()?.checked_mul(seconds)?.checked_mul(1_000)?;
-        i64::try_from(self.now_ms).ok()?.checked_sub(ago)
+        i64::try_from(self.now_ms).ok()?.checked_sub(ago).map(Number::from)
     }
 }
 
@@ -227,16 +257,17 @@ mod tests {
         assert_eq!(read("tag!=x"), read("not tag=x"));
         assert_eq!(read(""), Condition::All(Vec::new()));
         assert_eq!(read("tag=\"A b\""), read("TAG=\"a B\""));
-        assert_ne!(read("order"), read("or"), "a word that begins with an operator");
+        assert_eq!(read("order"), read("\"order\""), "a word that begins with an operator");
     }
 
     #[test]
     fn numbers_have_units_and_times_count_back() {
         let number = |text: &str| match condition(text, 10 * DAY).unwrap() {
-            Condition::Compare { number, .. } => number.unwrap(),
+            Condition::Compare { number, .. } => number.unwrap().floor,
             other => panic!("{other:?}"),
         };
         assert_eq!(number("size>10MiB"), 10 << 20);
+        assert_eq!(number("size>1.5k"), 1_536);
         assert_eq!(number("pages>=7"), 7);
         assert_eq!(number("time>7d"), 3 * DAY as i64);
         assert_eq!(number("time<1970-01-03"), 2 * DAY as i64);

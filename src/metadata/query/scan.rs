@@ -9,10 +9,10 @@ use std::{
 
 use sha2::{Digest, Sha256};
 
-use super::{Condition, Field, Operator, words};
+use super::{Condition, Field, Number, Operator, words};
 use crate::{
     base::{Cid, PeerId},
-    metadata::record::{Entry, Property},
+    metadata::record::Entry,
 };
 
 /// Longest term of a text, in bytes; longer ones are cut, so every candidate is checked anyway.
@@ -79,11 +79,9 @@ pub fn terms(entry: &Entry) -> Vec<Vec<u8>> {
     }
     for (name, value) in &record.properties {
         out.push(text_term(Kind::Property, &format!("{name}={value}")));
-        if let Property::Number(number) = value {
-            out.push(number_term(Kind::Number, name, *number));
-        }
+        out.extend(Number::of(value).map(|number| number_term(Kind::Number, name, number.floor)));
     }
-    out.extend(Field::Size.number(entry).map(|size| number_term(Kind::Size, "", size)));
+    out.extend(Field::Size.numbers(entry).iter().map(|size| number_term(Kind::Size, "", size.floor)));
     out.extend(record.texts().flat_map(|text| words(text)).map(|word| text_term(Kind::Word, &word)));
     out.sort_unstable();
     out.dedup();
@@ -160,13 +158,12 @@ pub fn times(condition: &Condition) -> RangeInclusive<u64> {
     }
 }
 
-fn bounds(operator: Operator, number: i64) -> (i64, i64) {
+/// The least and the greatest floor of the numbers that match.
+fn bounds(operator: Operator, Number { floor, .. }: Number) -> (i64, i64) {
     match operator {
-        Operator::Less => (i64::MIN, number.saturating_sub(1)),
-        Operator::LessOrEqual => (i64::MIN, number),
-        Operator::Greater => (number.saturating_add(1), i64::MAX),
-        Operator::GreaterOrEqual => (number, i64::MAX),
-        Operator::Equal => (number, number),
+        Operator::Less | Operator::LessOrEqual => (i64::MIN, floor),
+        Operator::Greater | Operator::GreaterOrEqual => (floor, i64::MAX),
+        Operator::Equal => (floor, floor),
         Operator::Words => (i64::MIN, i64::MAX),
     }
 }
@@ -195,7 +192,7 @@ fn pattern(kind: Kind, text: &str, about: String) -> Scan {
     Scan::between(term.clone(), &term, about, start.is_some())
 }
 
-fn compare(field: &Field, operator: Operator, text: &str, number: Option<i64>) -> Option<Scan> {
+fn compare(field: &Field, operator: Operator, text: &str, number: Option<Number>) -> Option<Scan> {
     let exact = |term: Vec<u8>, name| Scan::between(term.clone(), &term, format!("{name} {text}"), false);
     let numbers = |kind, name: &str, about: &str| {
         let (least, most) = bounds(operator, number?);
@@ -209,7 +206,11 @@ fn compare(field: &Field, operator: Operator, text: &str, number: Option<i64>) -
         (Field::Type, Operator::Equal) => pattern(Kind::Type, text, format!("type {text}")),
         (Field::Creator, Operator::Equal) => pattern(Kind::Creator, text, format!("creator {text}")),
         (Field::Property(name), Operator::Equal) => {
-            pattern(Kind::Property, &format!("{name}={text}"), format!("{name} {text}"))
+            let texts = pattern(Kind::Property, &format!("{name}={text}"), format!("{name} {text}"));
+            match numbers(Kind::Number, name, name) {
+                Some(numbers) => Scan::Union(vec![texts, numbers]),
+                None => texts,
+            }
         }
         (
             Field::Text | Field::Name | Field::Title | Field::Description | Field::Creator | Field::Tag,
