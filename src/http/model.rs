@@ -38,11 +38,18 @@ pub struct IdReply {
     /// The public key as protobuf in base64; empty when unknown.
     pub public_key: String,
     /// The addresses on which it listens, with `/p2p/…`.
+    #[serde(deserialize_with = "list_or_null")]
     pub addresses: Vec<String>,
     /// Its agent version.
     pub agent_version: String,
     /// The protocols that it supports.
+    #[serde(deserialize_with = "list_or_null")]
     pub protocols: Vec<String>,
+}
+
+/// Kubo sends null for an empty list.
+fn list_or_null<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    Option::deserialize(from).map(Option::unwrap_or_default)
 }
 
 /// One peer of `swarm/peers`.
@@ -263,4 +270,14 @@ pub struct RoutingPeer {
     pub id: String,
     /// Its multiaddresses.
     pub addrs: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_id_of_an_offline_kubo_has_null_for_its_lists() {
+        let json = r#"{"ID":"a","PublicKey":"b","Addresses":null,"AgentVersion":"kubo/0.40.1/","Protocols":null}"#;
+        let reply: super::IdReply = serde_json::from_str(json).unwrap();
+        assert!(reply.addresses.is_empty() && reply.protocols.is_empty());
+    }
 }

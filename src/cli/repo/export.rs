@@ -22,7 +22,7 @@ use crate::{
 #[command(after_help = json_help::<ExportOutput>(
     "The folder appears when it is complete and durable. The repo can be used and changed during the export.
 Keys are exported only with --with-keys: anyone who reads them can impersonate this node.
-The exit code is 1 when damaged blocks were left out.
+The exit code is 1 when damaged or lost blocks were left out.
 
 Examples:
   ipfs-kit repo export backup
@@ -91,7 +91,7 @@ pub async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
     match output.damaged {
         0 => Ok(()),
         n => Err(Failure::new(format!(
-            "{n} damaged blocks were left out ({}); all else is in the export; 'ipfs-kit pin verify' says what they belong to",
+            "{n} damaged or lost blocks were left out ({}); all else is in the export; 'ipfs-kit pin verify' says what they belong to",
             output.left_out.join(", ")
         ))),
     }

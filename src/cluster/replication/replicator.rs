@@ -51,7 +51,7 @@ const QUICK: Duration = Duration::from_secs(2);
 /// Pause after a failed call.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The start of the owners of all copies.
-const OWNERS: &str = "pin:";
+const OWNERS: &str = crate::store::pins::CLUSTER_COPIES;
 
 /// The owner of the garbage-collection root of a copy. A group's owners have a common prefix.
 fn owner(pin: &PinId) -> String {

@@ -4,7 +4,10 @@
 //! are always listed after the cursor, so the export has every block that a root reached when the root was read, unless
 //! it was removed in between; then the roots are read again.
 
-use std::{collections::HashSet, time::Duration};
+use std::{
+    collections::{BTreeSet, HashSet},
+    time::Duration,
+};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream, stream::BoxStream};
@@ -12,13 +15,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{PinRow, TransferError};
 use crate::{
-    base::Cid,
+    base::{Cid, spawn_blocking},
     content::{
         Content, ContentError,
-        block_source::{Sender, channel_stream, empty_dir, stream_closed},
+        block_source::{Sender, channel_stream, check_pending_links, empty_dir, stream_closed},
+        cid_set::CidSet,
     },
     dag::car,
-    store::{Cursor, StoreError},
+    store::{Cursor, Pin, PinKind, StoreError, pins::CLUSTER_COPIES},
 };
 
 /// Approximate size of the pieces of the archive.
@@ -62,7 +66,7 @@ pub struct Exported {
     pub pins: u64,
     /// The root of the files tree, when it is not empty.
     pub files_root: Option<String>,
-    /// Number of damaged blocks that are missing in it.
+    /// Number of damaged blocks, and of lost pinned ones, that are missing in it.
     pub damaged: u64,
     /// The first thousand of them.
     pub left_out: Vec<String>,
@@ -102,6 +106,7 @@ impl Content {
             out.blocks().await?;
             out.roots().await?;
             out.count_damaged().await?;
+            out.count_missing().await?;
             let done = std::mem::take(&mut out.done);
             out.send(ExportPiece::Done(done)).await
         })
@@ -169,12 +174,7 @@ impl Exporter {
     /// Counts and lists all known damaged blocks that were not restored.
     async fn count_damaged(&mut self) -> Result<(), ContentError> {
         let blocks = self.content.repo().blocks().clone();
-        for cid in &self.unread {
-            self.done.damaged += 1;
-            if self.done.left_out.len() < MAX_LISTED {
-                self.done.left_out.push(cid.to_string());
-            }
-        }
+        self.unread.clone().iter().for_each(|cid| self.leave_out(cid));
         let unread: HashSet<_> = self.unread.iter().map(|cid| *cid.hash()).collect();
         for damage in blocks.lost().await? {
             if let Some(cid) = &damage.cid {
@@ -192,6 +192,48 @@ impl Exporter {
         Ok(())
     }
 
+    /// Counts and lists the pinned blocks that the store does not know at all, as after the loss of a file.
+    async fn count_missing(&mut self) -> Result<(), ContentError> {
+        let (repo, mut seen) = (self.content.repo().clone(), CidSet::default());
+        let damaged = repo.blocks().lost().await?.into_iter().filter_map(|damage| damage.cid);
+        let mut counted: HashSet<_> = damaged.chain(self.unread.iter().copied()).map(|cid| *cid.hash()).collect();
+        let generation = repo.blocks().removal_generation();
+        let mut pages = pins_and_copies(&self.content).await?;
+        while let Some(page) = pages.try_next().await? {
+            for pin in page {
+                let (source, mut open) = (self.content.source(pin.cid).offline(), vec![pin.cid]);
+                while let Some(cid) = open.pop() {
+                    match source.links(&cid).await {
+                        Ok(links) if pin.kind == PinKind::Recursive => {
+                            open.extend(links.into_iter().filter(|cid| seen.insert(cid)));
+                            check_pending_links(open.len())?;
+                        }
+                        Err(ContentError::NotFoundOffline { .. }) => {
+                            // It may have been unpinned and collected meanwhile.
+                            let unsure =
+                                repo.blocks().removed_since(generation) && repo.pins().get(&pin.cid)?.is_none();
+                            if !unsure && counted.insert(*cid.hash()) {
+                                self.leave_out(&cid);
+                            }
+                        }
+                        // Blocks that cannot be read are counted already.
+                        Ok(_) | Err(_) => {}
+                    }
+                    // The index answers most without a wait.
+                    tokio::task::coop::consume_budget().await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn leave_out(&mut self, cid: &Cid) {
+        self.done.damaged += 1;
+        if self.done.left_out.len() < MAX_LISTED {
+            self.done.left_out.push(cid.to_string());
+        }
+    }
+
     /// Sends the roots, and the blocks stored since the last listing.
     async fn roots(&mut self) -> Result<(), ContentError> {
         let mut delay = FIRST_DELAY;
@@ -200,7 +242,7 @@ impl Exporter {
             let files = self.content.files().root()?;
             self.done.files_root = (files != *empty_dir().cid()).then(|| files.to_string());
             self.done.pins = 0;
-            let mut pages = self.content.pin_pages();
+            let mut pages = pins_and_copies(&self.content).await?;
             while let Some(page) = pages.try_next().await? {
                 for some in page.chunks(PINS) {
                     self.done.pins += some.len() as u64;
@@ -217,4 +259,26 @@ impl Exporter {
         }
         Err(TransferError::Restless { tries: MAX_ATTEMPTS }.into())
     }
+}
+
+/// Pages of the pins, and then of the copies that the node holds for its cluster, as pins: an import has no other way to
+/// keep them from garbage collection.
+async fn pins_and_copies(
+    content: &Content,
+) -> Result<BoxStream<'static, Result<Vec<Pin>, ContentError>>, ContentError> {
+    // First, since the copies become pins when the membership ends.
+    let pins = content.repo().pins().clone();
+    let holds = spawn_blocking(move || pins.holds(CLUSTER_COPIES)).await.map_err(ContentError::joined)??;
+    let (mut pages, mut copies) = (content.pin_pages(), BTreeSet::from_iter(holds.into_iter().map(|(_, cid)| cid)));
+    let all = channel_stream(1, move |sender| async move {
+        while let Some(page) = pages.try_next().await? {
+            for pin in page.iter().filter(|pin| pin.kind == PinKind::Recursive) {
+                copies.remove(&pin.cid);
+            }
+            sender.send(Ok(page)).await.map_err(stream_closed)?;
+        }
+        let pin = |cid| Pin { cid, kind: PinKind::Recursive, name: Some("cluster".into()) };
+        sender.send(Ok(copies.into_iter().map(pin).collect())).await.map_err(stream_closed)
+    });
+    Ok(all.boxed())
 }

@@ -460,3 +460,35 @@ async fn damaged_blocks_are_listed_and_others_exported() {
     assert_eq!((moved.pins_brought, left.len()), (2, 1));
     assert!(left[0].contains(&victim.to_string()));
 }
+
+#[tokio::test]
+async fn copies_that_a_member_holds_for_the_cluster_are_exported_as_pins() {
+    let dir = tempfile::tempdir().unwrap();
+    let from = content(&dir.path().join("repo"));
+    let add = async |owner: &str, pin| {
+        let options = AddOptions { pin, hold: Some(owner.into()), ..AddOptions::default() };
+        let cid = from.add_bytes(owner.to_owned(), options).await.unwrap().cid;
+        from.repo().pins().hold(owner, &cid).await.unwrap();
+        cid
+    };
+    let (copy, own, _output) = (add("pin:a", false).await, add("pin:b", true).await, add("cluster:c", false).await);
+    let out = dir.path().join("export");
+    assert_eq!(export(&from, &out).await.pins, 2);
+    let to = content(&dir.path().join("to"));
+    import(&to, Arc::new(ExportFolder::open(&out).unwrap()), FilesImport::No).await.unwrap();
+    let names = [copy, own].map(|cid| to.repo().pins().get(&cid).unwrap().unwrap().name);
+    assert_eq!(names, [Some("cluster".into()), None]);
+}
+
+#[tokio::test]
+async fn an_export_lists_pinned_blocks_that_the_store_has_lost() {
+    let dir = tempfile::tempdir().unwrap();
+    let from = filled(dir.path()).await;
+    let pins = pins(&from);
+    let pin = |kind| pins.iter().find(|pin| pin.kind == kind).unwrap().cid;
+    let child = from.repo().blocks().links(&pin(PinKind::Recursive)).await.unwrap().unwrap()[0];
+    let lost = [child, pin(PinKind::Direct)];
+    from.repo().blocks().remove(lost.into()).await.unwrap();
+    let done = export(&from, &dir.path().join("export")).await;
+    assert_eq!((done.damaged, BTreeSet::from_iter(done.left_out)), (2, lost.map(|cid| cid.to_string()).into()));
+}

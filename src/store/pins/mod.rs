@@ -44,6 +44,9 @@ pub const MAX_NAME_BYTES: usize = 255;
 /// Longest owner of a hold, in bytes.
 pub const MAX_OWNER_BYTES: usize = 255;
 
+/// The prefix of the owners that hold a member's copies of the cluster's pins.
+pub(crate) const CLUSTER_COPIES: &str = "pin:";
+
 const PINS: &str = "pins";
 const HOLDS: &str = "holds";
 
