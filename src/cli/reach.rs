@@ -71,12 +71,7 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
             folder.display()
         )));
     }
-    if !folder.is_dir() {
-        return Err(Failure::new(format!(
-            "there is no repo at {0}: make one with 'ipfs-kit --repo {0} init', or name another with --repo",
-            folder.display()
-        )));
-    }
+    require_repo(&folder)?;
     tracing::info!(repo = %folder.display(), "no daemon runs; opening the repo in this process");
     let settings = context.settings()?;
     let config = settings.config(folder)?;
@@ -112,4 +107,15 @@ async fn daemon_on(folder: &Path) -> Result<Option<Client>, Failure> {
     };
     let Ok(client) = Client::connect(&address) else { return Ok(None) };
     Ok(client.serves(folder).await.then_some(client))
+}
+
+/// Fails without a folder at this path, where opening the repo would create one.
+pub fn require_repo(folder: &Path) -> Result<(), Failure> {
+    if folder.is_dir() {
+        return Ok(());
+    }
+    Err(Failure::new(format!(
+        "there is no repo at {0}: make one with 'ipfs-kit --repo {0} init', or name another with --repo",
+        folder.display()
+    )))
 }

@@ -87,6 +87,7 @@ pub async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Fail
             Err(Failure::new(why))
         }
         RecoveryCommand::Recover { confirm: true, timing } => {
+            reach::require_repo(&context.repo()?)?;
             let repo = open(context).await?;
             let recovered = match timing {
                 None => Cluster::recover(&repo).await,

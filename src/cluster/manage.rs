@@ -345,6 +345,8 @@ async fn leave(ctx: &Arc<Ctx>) -> Result<(), ClusterError> {
     match left {
         // A master that has missed the reply to its removal is refused as removed, and keeps asking for the leader.
         Err(error) if error.is_member_removed() || ctx.removed.is_cancelled() => Ok(()),
+        // It was admitted after a recovery that the restored backup does not know.
+        Err(ClusterError::Refused { kind: Kind::NotFound, .. }) if ctx.role == Role::Worker => Ok(()),
         left => left,
     }
 }

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::watch;
+use tokio::sync::{OwnedMutexGuard, oneshot, watch};
 
 use crate::base::{Cid, Multiaddr, Role, Tasks, random};
 
@@ -94,7 +94,7 @@ pub struct Cluster {
 struct Inner {
     parts: Dependencies,
     /// Held while founding or joining, and after a removal, so that only one membership begins.
-    beginning: tokio::sync::Mutex<()>,
+    beginning: Arc<tokio::sync::Mutex<()>>,
     ctx: Mutex<Option<Arc<Ctx>>>,
     role: watch::Sender<Option<Role>>,
     published: Mutex<Published>,
@@ -141,7 +141,7 @@ impl Cluster {
         let cluster = Cluster {
             inner: Arc::new(Inner {
                 parts,
-                beginning: tokio::sync::Mutex::default(),
+                beginning: Arc::default(),
                 ctx: Mutex::default(),
                 role: watch::Sender::new(None),
                 published: Mutex::default(),
@@ -178,6 +178,17 @@ impl Cluster {
         *self.inner.ctx.lock().unwrap_or_else(PoisonError::into_inner) = Some(ctx.clone());
         self.inner.role.send_replace(Some(ctx.role));
         Ok(ctx)
+    }
+
+    /// As [`Cluster::begin`], even if the caller goes: services that were started halfway would run without a membership.
+    async fn begin_detached(&self, file: MemberFile, guard: OwnedMutexGuard<()>) -> Result<(), ClusterError> {
+        let (cluster, (done, begun)) = (self.clone(), oneshot::channel());
+        self.inner.parts.tasks.spawn("membership start", async move {
+            let result = cluster.begin(file).await.map(drop);
+            drop((guard, cluster));
+            let _ = done.send(result);
+        });
+        begun.await.map_err(|_| ClusterError::Stopped)?
     }
 
     /// After a removal by a master, or the end of a role that this node gives up for another. Boxed, because the next
@@ -270,10 +281,10 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::init`].
     pub async fn init_with(&self, timing: Timing) -> Result<ClusterStatus, ClusterError> {
-        let _guard = self.inner.beginning.lock().await;
+        let guard = self.inner.beginning.clone().lock_owned().await;
         self.check_not_member()?;
         let file = service::found(&self.inner.parts, timing).await?;
-        self.begin(file).await?;
+        self.begin_detached(file, guard).await?;
         self.status().await
     }
 
@@ -284,7 +295,7 @@ impl Cluster {
     /// [`ClusterError::Clock`] when this node's wrong clock misjudges the token's expiry, [`ClusterError::Refused`]
     /// when the members refuse this node, [`ClusterError::JoinFailed`] when none can be reached.
     pub async fn join(&self, addrs: Vec<Multiaddr>, token: &Token, role: Role) -> Result<(), ClusterError> {
-        let _guard = self.inner.beginning.lock().await;
+        let guard = self.inner.beginning.clone().lock_owned().await;
         self.check_not_member()?;
         let Dependencies { repo, net, clock, .. } = &self.inner.parts;
         let addrs = match addrs.is_empty() {
@@ -311,7 +322,7 @@ impl Cluster {
         let mut file = MemberFile::new(joined.admission.certificate, joined.admission.masters);
         file.timing = joined.admission.timing;
         member_file::save(repo.dir(), &file)?;
-        self.begin(file).await.map(drop)
+        self.begin_detached(file, guard).await
     }
 
     /// This node's membership, if it is in a cluster.

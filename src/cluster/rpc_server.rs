@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
 use crate::{
-    base::{HasKind, Kind, PeerId, Role, frame, random, time},
+    base::{HasKind, Kind, NodeId, PeerId, Role, frame, random, time},
     net::{Class, Inbound, Stream},
 };
 
@@ -216,7 +216,9 @@ async fn admit(ctx: &Ctx, member: MemberInfo, token_id: [u8; 16]) -> Result<crat
 /// Fails, on a master, for the certificate of a removed member.
 pub(super) async fn refuse_removed(ctx: &Arc<Ctx>, from: &Certificate) -> Result<(), ClusterError> {
     let removed = match (&ctx.master, from.node) {
-        (Some(side), Some(node)) => side.raft.state().was_removed(&from.peer, node).map_err(storage)?,
+        (Some(side), Some(node)) => {
+            side.raft.state().was_removed(&from.peer, node).map_err(storage)? || is_of_another_log(side, node).await?
+        }
         (Some(side), None) => leechers::is_removed(ctx, side, from).await?,
         (None, _) => false,
     };
@@ -225,6 +227,14 @@ pub(super) async fn refuse_removed(ctx: &Arc<Ctx>, from: &Certificate) -> Result
         return Err(ClusterError::Refused { kind: Kind::Denied, message });
     }
     Ok(())
+}
+
+/// Whether `node` was admitted after another restoration of the same backup. Only a confirmed leader can tell that from
+/// an admission that it has not applied yet.
+async fn is_of_another_log(side: &MasterSide, node: NodeId) -> Result<bool, ClusterError> {
+    let is_unknown = || side.raft.state().is_unknown(node).map_err(storage);
+    let leads = side.raft.watch().borrow().is_leader;
+    Ok(leads && is_unknown()? && side.raft.read_barrier().await.is_ok() && is_unknown()?)
 }
 
 /// Answers a member whose certificate was verified; `level` is the highest feature level its build supports.

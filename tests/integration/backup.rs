@@ -1,8 +1,8 @@
-//! `cluster backup` writes a complete file or none.
+//! `cluster backup` and `cluster recover` leave nothing behind when they fail.
 
 use std::{fs, os::unix::fs::PermissionsExt};
 
-use crate::common::{Daemon, Start, binary_path, program};
+use crate::common::{Daemon, Start, binary, binary_path, program};
 
 #[test]
 fn a_failed_backup_leaves_no_file_and_can_be_repeated() {
@@ -22,4 +22,13 @@ fn a_failed_backup_leaves_no_file_and_can_be_repeated() {
     let written = fs::metadata(&file).unwrap();
     assert_eq!((written.len(), written.permissions().mode() & 0o777), (size, 0o600));
     assert!(master.fails(&args).contains("exists; choose another name"));
+}
+
+#[test]
+fn a_recovery_with_a_mistyped_repo_creates_none() {
+    let folder = tempfile::tempdir().unwrap();
+    let typo = folder.path().join("typo");
+    let failed = binary().arg("--repo").arg(&typo).args(["cluster", "recover", "--confirm"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&failed.stderr).contains("there is no repo at"), "{failed:?}");
+    assert!(!typo.exists());
 }

@@ -103,9 +103,15 @@ impl<R: StateRead> StateReader<R> {
         // First, since a snapshot may replace an empty state between the two reads.
         let epoch = self.meta()?.epoch;
         Ok(match self.member(node)? {
-            Some(member) => member.state == MemberState::Removed,
+            // Two restorations of one backup have the same epoch, and may give one id to different peers.
+            Some(member) => member.state == MemberState::Removed || member.peer != *peer,
             None => node.epoch() < epoch,
         })
+    }
+
+    /// Whether `node` is of this epoch, but has not been admitted as far as this state knows.
+    pub(in crate::cluster) fn is_unknown(&self, node: NodeId) -> Result<bool, StateError> {
+        Ok(self.member(node)?.is_none() && node.epoch() == self.meta()?.epoch)
     }
 
     /// A number, not 0, that changes whenever the log is replaced. The epoch does not if a backup is older than a recovery.

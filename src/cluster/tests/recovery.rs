@@ -223,3 +223,68 @@ async fn a_backup_has_all_acknowledged_changes_or_fails() {
     assert_eq!(restored.cluster.task(task.id).await.unwrap(), task);
     restored.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_of_an_earlier_restoration_of_the_same_backup_is_no_member() {
+    let (lost, folder) = (Node::start().await, tempfile::tempdir().unwrap());
+    lost.cluster.init().await.unwrap();
+    let backup = folder.path().join("backup");
+    lost.cluster.backup(&backup).await.unwrap();
+    lost.stop().await;
+    let first = restored(&backup).await;
+    until(&first, "it leads", |status| status.leader.is_some()).await;
+    // Its id is beyond the log of the second restoration.
+    for _ in 0..5 {
+        noop(&first).await;
+    }
+    let worker = Node::joined(&first, Role::Worker).await;
+    first.stop().await;
+    let second = restored(&backup).await;
+    until(&second, "it leads", |status| status.leader.is_some()).await;
+
+    // Both restorations have the same epoch, so their members may have the same ids.
+    let (ctx, own) = (second.cluster.ctx().unwrap(), worker.cluster.ctx().unwrap().certificate());
+    let colliding = Certificate { node: ctx.node, ..own };
+    assert!(rpc_server::refuse_removed(&ctx, &colliding).await.is_err());
+    drop(ctx);
+    let _ = worker.cluster.meet(second.addrs()).await;
+    poll("it is no member", async || worker.cluster.membership().is_none().then_some(())).await;
+    for node in [worker, second] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_of_a_later_epoch_than_the_restored_one_can_leave() {
+    let (lost, folder) = (Node::start().await, tempfile::tempdir().unwrap());
+    lost.cluster.init().await.unwrap();
+    let backups = ["old", "new"].map(|name| folder.path().join(name));
+    lost.cluster.backup(&backups[0]).await.unwrap();
+    lost.stop().await;
+    let lost = restored(&backups[0]).await;
+    lost.cluster.backup(&backups[1]).await.unwrap();
+    lost.stop().await;
+    let lost = restored(&backups[1]).await;
+    let worker = Node::joined(&lost, Role::Worker).await;
+    lost.stop().await;
+    let master = restored(&backups[0]).await;
+    worker.cluster.meet(master.addrs()).await.unwrap();
+    worker.cluster.leave(true).await.unwrap();
+    for node in [worker.join(&master, Role::Worker).await, master] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_whose_services_have_begun_to_start_is_a_member_even_if_the_caller_has_gone() {
+    let node = Node::start().await;
+    let (mut founding, state) = (Box::pin(node.cluster.init()), node.repo.dir().join("cluster.redb"));
+    let ended = std::future::poll_fn(|cx| match founding.as_mut().poll(cx) {
+        std::task::Poll::Pending if state.exists() => std::task::Poll::Ready(None),
+        polled => polled.map(Some),
+    });
+    ended.await.transpose().unwrap();
+    drop(founding);
+    poll("it is a member", async || node.cluster.membership()).await;
+    node.stop().await;
+}
