@@ -4,7 +4,10 @@ use std::{future::Future, time::Duration};
 
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::TaskTracker,
+};
 
 /// Runs `work` on a thread that may block. It is boxed for the same reason as [`Tasks::spawn`]'s task: tokio's part is
 /// compiled for each type of result only.
@@ -79,6 +82,11 @@ impl Tasks {
     /// Stops all tasks of the group without waiting for them.
     pub fn stop(&self) {
         self.stop.cancel();
+    }
+
+    /// Stops all tasks of the group when the guard is dropped, unless it is disarmed.
+    pub(crate) fn stop_on_drop(&self) -> DropGuard {
+        self.stop.clone().drop_guard()
     }
 
     /// Stops the group and waits until all its tasks have ended; false after the timeout `limit`.

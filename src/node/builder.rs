@@ -138,6 +138,8 @@ impl NodeBuilder {
 
         let repo = open(&config).await?;
         let (tasks, metadata) = (Tasks::new(), Metadata::new(repo.clone()));
+        // A caller that drops this future has no node to stop.
+        let unfinished = tasks.stop_on_drop();
         let storage = watch::Sender::new(config.storage.clone());
         storage_limit::apply(&config.storage, &repo)?;
         let (content, online, notices, runner) = if self.offline {
@@ -190,6 +192,7 @@ impl NodeBuilder {
             node.stop().await;
             return Err(error);
         }
+        unfinished.disarm();
         Ok(node)
     }
 }
@@ -332,6 +335,27 @@ mod tests {
         let error = start().await.err().unwrap().to_string();
         assert!(error.contains("in use"), "a node that runs keeps its repo: {error}");
         assert!(node.stop().await);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_start_that_is_cancelled_while_it_joins_releases_the_repo() {
+        let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let builder =
+            |n: usize| Node::builder().repo(folders[n].path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+        let master = builder(0).start().await.unwrap();
+        let cluster = &master.online().unwrap().cluster;
+        cluster.init().await.unwrap();
+        let token = cluster.token_create(Role::Worker, Duration::from_secs(600)).await.unwrap().to_string();
+        assert!(master.stop().await);
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = format!("/ip4/127.0.0.1/tcp/{}", silent.local_addr().unwrap().port()).parse().unwrap();
+        tokio::select! {
+            started = builder(1).join(Join { addresses: vec![address], token, role: None }).start() => {
+                panic!("{:?}", started.err());
+            }
+            dialled = silent.accept() => drop(dialled.unwrap()),
+        }
+        assert!(builder(1).start().await.unwrap().stop().await);
     }
 
     #[test]

@@ -44,7 +44,8 @@ const STOP_LIMIT: Duration = Duration::from_secs(4);
 /// The part of that for flushing the files tree (MFS).
 const FLUSH_LIMIT: Duration = Duration::from_secs(1);
 
-/// A node. Cheap to clone; all clones are the same node.
+/// A node. Cheap to clone; all clones are the same node. Its services run, and keep the repo locked, until
+/// [`Node::stop`]: dropping it does not end them.
 #[derive(Clone)]
 pub struct Node {
     inner: Arc<Inner>,

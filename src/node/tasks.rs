@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use tokio::sync::oneshot;
+
 use super::Node;
 use crate::{
     base::{Cid, random},
@@ -16,7 +18,7 @@ impl Node {
     /// Runs a task of this kind here; tasks beyond the setting `tasks.parallel` wait. Its result is kept for ten minutes.
     ///
     /// # Errors
-    /// Those of the task, and [`WorkError::Stopped`] on a node without a network.
+    /// Those of the task, and [`WorkError::Stopped`] on a node that has no network or stops.
     pub async fn run_task(
         &self,
         kind: String,
@@ -24,13 +26,82 @@ impl Node {
         params: BTreeMap<String, String>,
     ) -> Result<TaskResult, WorkError> {
         let (runner, task) = (self.inner.runner.clone().ok_or(WorkError::Stopped)?, TaskId(random::bytes()));
-        let done = runner.run_here(task, kind, input, params).await?;
-        if done.cid.is_some() {
-            self.inner.tasks.spawn("result of a task", async move {
+        // A task that fails or is dropped may have stored an output too.
+        let ((keep, kept), holder) = (oneshot::channel(), runner.clone());
+        self.inner.tasks.spawn("result of a task", async move {
+            if kept.await.is_ok() {
                 tokio::time::sleep(KEPT).await;
-                runner.release_here(&task).await;
-            });
+            }
+            holder.release_here(&task).await;
+        });
+        let done = tokio::select! {
+            biased;
+            () = self.inner.tasks.stopped() => return Err(WorkError::Stopped),
+            done = runner.run_here(task, kind, input, params) => done?,
+        };
+        if done.cid.is_some() {
+            let _ = keep.send(());
         }
         Ok(done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::BoxFuture;
+    use tokio::sync::mpsc;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::work::{TaskContext, TaskHandler};
+
+    const GUARD: Duration = Duration::from_secs(30);
+
+    /// Stores an output and sends its token; then it fails or never ends.
+    struct Unfinished(mpsc::Sender<CancellationToken>);
+
+    impl TaskHandler for Unfinished {
+        fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
+            let started = self.0.clone();
+            Box::pin(async move {
+                context.output("half").await?;
+                started.send(context.cancel.clone()).await.unwrap();
+                if context.params.is_empty() { std::future::pending().await } else { Err(WorkError::failed("no")) }
+            })
+        }
+    }
+
+    async fn start(folder: &tempfile::TempDir) -> (Node, mpsc::Receiver<CancellationToken>) {
+        let (started, tokens) = mpsc::channel(4);
+        let builder = Node::builder().repo(folder.path()).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+        (builder.task_handler("unfinished", Unfinished(started)).start().await.unwrap(), tokens)
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_task_that_fails_or_is_dropped_releases_its_output() {
+        let folder = tempfile::tempdir().unwrap();
+        let (node, mut tokens) = start(&folder).await;
+        tokio::select! {
+            ended = node.run_task("unfinished".into(), None, [].into()) => panic!("{ended:?}"),
+            _ = tokens.recv() => {}
+        }
+        node.run_task("unfinished".into(), None, [("fail".into(), String::new())].into()).await.unwrap_err();
+        let released = async {
+            while !node.repo().pins().holds("").unwrap().is_empty() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(GUARD, released).await.unwrap();
+        assert!(node.stop().await);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn stopping_the_node_cancels_a_task_and_its_threads() {
+        let folder = tempfile::tempdir().unwrap();
+        let (node, mut tokens) = start(&folder).await;
+        let running = tokio::time::timeout(GUARD, node.run_task("unfinished".into(), None, [].into()));
+        let (ended, (token, _)) = tokio::join!(running, async { (tokens.recv().await.unwrap(), node.stop().await) });
+        assert!(token.is_cancelled());
+        assert!(matches!(ended, Ok(Err(WorkError::Stopped))), "{ended:?}");
     }
 }

@@ -180,6 +180,9 @@ impl TaskRunner {
         if let Some(input) = spec.input {
             self.content.protect(input).await?;
         }
+        // The handler's threads must also stop when this future is dropped, as at the end of a membership.
+        let cancel = cancel.child_token();
+        let dropped = cancel.clone().drop_guard();
         let context = TaskContext {
             content: self.content.clone(),
             task,
@@ -199,6 +202,9 @@ impl TaskRunner {
             () = cancel.cancelled() => return Err(WorkError::Stopped),
             done = AssertUnwindSafe(run).catch_unwind() => done,
         };
+        if done.is_ok() {
+            dropped.disarm();
+        }
         // The next attempts run meanwhile, and share the syncs.
         drop(slot);
         let result = done.map_err(|_| WorkError::failed("the handler panicked; see the worker's log"))??;
@@ -379,7 +385,7 @@ impl DataPlane for TaskRunner {
     fn membership_ended(&self) -> BoxFuture<'static, ()> {
         let pins = self.content.repo().pins().clone();
         Box::pin(async move {
-            for prefix in ["pin:", "cluster:"] {
+            for prefix in [crate::store::pins::CLUSTER_COPIES, "cluster:"] {
                 if let Err(error) = pins.pin_holds(prefix, "cluster").await {
                     tracing::warn!(%error, "what this node has kept for the cluster cannot become its own pins");
                 }
