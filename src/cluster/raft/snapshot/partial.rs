@@ -51,17 +51,22 @@ impl PartialSnapshots {
         let path = self.folder.join(format!("{PREFIX}{name}"));
         let mut others = self.list()?;
         others.retain(|(_, other)| *other != path);
-        let now = Duration::from_millis(time::unix_ms());
         let excess = (others.len() + 1).saturating_sub(MAX_PARTS);
         for (at, (modified, path)) in others.into_iter().enumerate() {
-            let modified = modified.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-            if at < excess || modified + PART_AGE < now {
+            if at < excess || is_expired(modified) {
                 fs::remove_file(path)?;
             }
         }
         let file = OpenOptions::new().create(true).append(true).open(&path)?;
         let have = file.metadata()?.len();
         Ok((path, file, have))
+    }
+
+    /// Removes the partial files that are too old, unless a snapshot is being received. Blocks.
+    pub fn expire(&self) -> io::Result<()> {
+        let Ok(_held) = self.receiving.try_lock() else { return Ok(()) };
+        let mut old = self.list()?.into_iter().filter(|(modified, _)| is_expired(*modified));
+        old.try_for_each(|(_, path)| fs::remove_file(path))
     }
 
     /// Removes all partial files. Blocks.
@@ -81,6 +86,11 @@ impl PartialSnapshots {
         all.sort_unstable();
         Ok(all)
     }
+}
+
+fn is_expired(modified: SystemTime) -> bool {
+    let modified = modified.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    modified + PART_AGE < Duration::from_millis(time::unix_ms())
 }
 
 /// See [`PartialSnapshots::receiving`].

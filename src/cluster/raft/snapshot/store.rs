@@ -35,6 +35,8 @@ const LOG_GRACE: Duration = Duration::from_secs(2);
 const LOG_BYTES: u64 = 32 << 20;
 /// Between attempts to build a snapshot.
 const BUILD_RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(60) };
+/// Of so many attempts one begins although a file of the last one's size would not fit: the state may have shrunk.
+const PROBE_EVERY: u32 = 8;
 
 /// An open snapshot file; it stays readable after it is replaced.
 #[derive(Clone, Debug)]
@@ -248,7 +250,10 @@ impl SnapshotStore {
     }
 
     fn build_at(&self, path: &Path) -> io::Result<(SnapshotMetaOf, SnapshotContent)> {
-        self.check_free_space(self.current_bytes())?;
+        self.partial.expire()?;
+        let failures = self.status().postponed.as_ref().map_or(0, |postponed| postponed.failures);
+        let is_probe = (failures + 1).is_multiple_of(PROBE_EVERY);
+        self.check_free_space(if is_probe { 0 } else { self.current_bytes() })?;
         // The state the snapshot covers becomes durable first: the log behind it may be purged.
         self.kv.sync().map_err(io::Error::other)?;
         tracing::debug!(snapshot_step = "the state is synced");
@@ -460,5 +465,25 @@ mod tests {
         assert_eq!(store.oldest_needed(), Some(0));
         store.status().outgoing.as_mut().unwrap().moved -= PART_AGE;
         assert_eq!((store.oldest_needed(), Arc::strong_count(&content.file)), (None, 1));
+    }
+
+    #[test]
+    fn the_size_of_an_old_snapshot_does_not_prevent_a_smaller_one_for_good() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = SnapshotStore::open(Arc::new(MemoryKv::default()), folder.path(), None).unwrap();
+        let disk = rustix::fs::statvfs(folder.path()).unwrap();
+        File::create(folder.path().join(CURRENT)).unwrap().set_len(disk.f_blocks * disk.f_frsize).unwrap();
+        assert_eq!(store.build().unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert!((0..10).any(|_| store.build().is_ok()));
+    }
+
+    #[test]
+    fn a_build_frees_the_space_of_abandoned_partial_files() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = SnapshotStore::open(Arc::new(MemoryKv::default()), folder.path(), None).unwrap();
+        let [(old, file, _), (recent, ..)] = ["old", "recent"].map(|name| store.partial.open(name).unwrap());
+        file.set_modified(file.metadata().unwrap().modified().unwrap() - 2 * PART_AGE).unwrap();
+        store.build().unwrap();
+        assert_eq!((old.exists(), recent.exists()), (false, true));
     }
 }
