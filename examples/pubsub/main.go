@@ -40,6 +40,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
 )
 
 // The types of proto/task.cddl, with their fields in its order.
@@ -62,24 +63,29 @@ type (
 		ExpiresMs  *uint64 `cbor:"expires_ms"`
 		Signature  []byte  `cbor:"signature"`
 	}
-	newcomer struct {
+	joinRequest struct {
 		Role      string   `cbor:"role"`
 		StorageID []byte   `cbor:"storage_id"`
 		PeerKey   []byte   `cbor:"peer_key"`
 		Addrs     [][]byte `cbor:"addrs"`
 	}
 	join struct {
-		Join newcomer `cbor:"join"`
+		Join joinRequest `cbor:"join"`
 	}
 	call struct {
 		Certificate *certificate `cbor:"certificate"`
-		Ask         join         `cbor:"ask"`
+		Ask         any          `cbor:"ask"`
 	}
 	tokenProof struct {
 		ID        []byte `cbor:"id"`
 		Ceiling   string `cbor:"ceiling"`
 		ExpiresMs uint64 `cbor:"expires_ms"`
 		Proof     []byte `cbor:"proof"`
+	}
+	member struct {
+		Peer      []byte   `cbor:"peer"`
+		Role      string   `cbor:"role"`
+		Addresses [][]byte `cbor:"addresses"`
 	}
 	answer struct {
 		Challenge *struct {
@@ -89,6 +95,9 @@ type (
 		Admitted *struct {
 			Certificate certificate `cbor:"certificate"`
 		} `cbor:"admitted"`
+		Status *struct {
+			Members []member `cbor:"members"`
+		} `cbor:"status"`
 		Elsewhere cbor.RawMessage `cbor:"elsewhere"`
 		Error     *struct {
 			Message string `cbor:"message"`
@@ -128,6 +137,7 @@ type (
 			Task   []byte  `cbor:"task"`
 			State  string  `cbor:"state"`
 			Result []byte  `cbor:"result"`
+			Worker []byte  `cbor:"worker"`
 			Error  *string `cbor:"error"`
 		} `cbor:"outcome"`
 	}
@@ -202,7 +212,7 @@ func becomeLeecher(ctx context.Context, self host.Host, master peer.ID, admits t
 	defer stream.Close()
 	publicKey := must(crypto.MarshalPublicKey(self.Peerstore().PubKey(self.ID())))
 	storage := random(16)
-	if err = send(stream, call{Ask: join{newcomer{Role: "leecher", StorageID: storage, PeerKey: publicKey}}}); err != nil {
+	if err = send(stream, call{Ask: join{joinRequest{Role: "leecher", StorageID: storage, PeerKey: publicKey}}}); err != nil {
 		return none, err
 	}
 	asked, err := receive(stream)
@@ -236,6 +246,38 @@ func becomeLeecher(ctx context.Context, self host.Host, master peer.ID, admits t
 	return admitted.Admitted.Certificate, nil
 }
 
+// members asks a master for the masters and workers of the cluster.
+func members(ctx context.Context, self host.Host, master peer.ID, own certificate) ([]member, error) {
+	stream, err := self.NewStream(ctx, master, "/ipfs-kit/cluster/1.0.0")
+	if err != nil {
+		return nil, err
+	}
+	defer stream.Close()
+	if err = send(stream, call{Certificate: &own, Ask: "status"}); err != nil {
+		return nil, err
+	}
+	answered, err := receive(stream)
+	switch {
+	case err != nil:
+		return nil, err
+	case answered.Error != nil:
+		return nil, errors.New(answered.Error.Message)
+	case answered.Status == nil:
+		return nil, errors.New("the master did not list the members")
+	}
+	return answered.Status.Members, nil
+}
+
+func (m member) connect(ctx context.Context, self host.Host) error {
+	to := peer.AddrInfo{ID: peer.ID(m.Peer)}
+	for _, bytes := range m.Addresses {
+		if address, err := multiaddr.NewMultiaddrBytes(bytes); err == nil {
+			to.Addrs = append(to.Addrs, address)
+		}
+	}
+	return self.Connect(ctx, to)
+}
+
 type params map[string]string
 
 func (p params) String() string { return "" }
@@ -258,7 +300,7 @@ func (p params) encode() cbor.RawMessage {
 }
 
 func main() {
-	member := flag.String("member", "", "address of a master, with /p2p/")
+	address := flag.String("member", "", "address of a master, with /p2p/")
 	tokenText := flag.String("token", "", "what 'ipfs-kit cluster token create --role leecher' printed")
 	kind := flag.String("kind", "noop", "kind of task")
 	input := flag.String("input", "", "CID of the input")
@@ -274,15 +316,23 @@ func main() {
 		log.Fatalf("-token is no token: %v", err)
 	}
 	self := must(libp2p.New(libp2p.ListenAddrStrings("/ip4/0.0.0.0/tcp/0")))
-	gossip := must(pubsub.NewGossipSub(ctx, self))
+	// Members close the stream after a larger message.
+	gossip := must(pubsub.NewGossipSub(ctx, self, pubsub.WithMaxMessageSize(64<<10)))
 	// Before the connection, because Bitswap learns of peers when they connect.
 	store := blockstore.NewBlockstore(dssync.MutexWrap(datastore.NewMapDatastore()))
 	dag := merkledag.NewDAGService(blockservice.New(store, bitswap.New(ctx, bsnet.NewFromIpfsHost(self), nil, store)))
-	master := must(peer.AddrInfoFromString(*member))
+	master := must(peer.AddrInfoFromString(*address))
 	if err := self.Connect(ctx, *master); err != nil {
 		log.Fatal(err)
 	}
 	own := must(becomeLeecher(ctx, self, master.ID, admits))
+	// Receipts then arrive even if one master stops.
+	known := must(members(ctx, self, master.ID, own))
+	for _, other := range known {
+		if other.Role == "master" {
+			go other.connect(ctx, self)
+		}
+	}
 
 	spec := taskSpec{
 		Cluster: admits.Cluster, Author: []byte(self.ID()), Nonce: random(16), Kind: *kind, Params: with.encode(),
@@ -309,19 +359,29 @@ func main() {
 			time.Sleep(time.Second)
 		}
 	}()
-	result := outcome(ctx, receipts, admits.Cluster, id[:])
+	result, worker := outcome(ctx, receipts, admits.Cluster, id[:])
 	if result == nil {
 		return
 	}
-	// The worker has it. In a cluster of one node that is the member above; in a larger one, connect to the worker first.
+	// Only the worker has it, and that may have joined meanwhile.
+	if current, err := members(ctx, self, master.ID, own); err == nil {
+		known = current
+	}
+	at := slices.IndexFunc(known, func(m member) bool { return bytes.Equal(m.Peer, worker) })
+	if at < 0 {
+		log.Fatalf("%s has the result %s, but is no member any more", peer.ID(worker), must(cid.Cast(result)))
+	}
+	if err := known[at].connect(ctx, self); err != nil {
+		log.Fatalf("the worker with the result %s cannot be reached: %v", must(cid.Cast(result)), err)
+	}
 	root := must(dag.Get(ctx, must(cid.Cast(result))))
 	if file, is := must(unixfile.NewUnixfsFile(ctx, dag, root)).(files.File); is {
 		must(io.Copy(os.Stdout, file))
 	}
 }
 
-// outcome waits for the receipts of a task; returns the result's CID, or nil without a result.
-func outcome(ctx context.Context, receipts *pubsub.Subscription, cluster, task []byte) []byte {
+// outcome waits for the receipts of a task; returns the result's CID, or nil without a result, and the worker.
+func outcome(ctx context.Context, receipts *pubsub.Subscription, cluster, task []byte) (result, worker []byte) {
 	accepted := false
 	for {
 		var heard message[receipt]
@@ -348,7 +408,7 @@ func outcome(ctx context.Context, receipts *pubsub.Subscription, cluster, task [
 					}
 					log.Fatalf("the task is %s: %s", body.Outcome.State, reason)
 				}
-				return body.Outcome.Result
+				return body.Outcome.Result, body.Outcome.Worker
 			}
 		}
 	}

@@ -13,4 +13,8 @@ counts() { [ "$(submit -kind word-count -input "$CID" -param b=2 -param aa=1 | j
 fails() { ! submit -kind word-count && grep -q 'need the CID of an input' "$SCRATCH/said"; }
 check "a Go program submits a task over gossipsub and reads its result" counts
 check "and is told why a task fails" fails
+start_daemon worker --join "${SWARM_OF[node]}" --token "$(kit node cluster token create --role worker)" || exit 1
+printf 'these are four longer-words\n' >"$SCRATCH/words"
+CID=$(kit worker add -q "$SCRATCH/words")
+check "and reads a result that only a worker has" counts
 verdict "interop pubsub"

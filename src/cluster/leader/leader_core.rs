@@ -357,6 +357,9 @@ impl Leader {
                     self.submitted_via.insert(task, Via::Gossip);
                 }
             }
+            Ok(None) if signed.spec.not_after_ms <= self.ctx.log_ms() => {
+                tracing::debug!(%task, "a spec is dropped: its deadline has passed");
+            }
             Ok(None) if self.work.len() < MAX_WORK => {
                 let author = &signed.certificate;
                 let removed = match author.node {

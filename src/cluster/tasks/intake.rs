@@ -34,7 +34,7 @@ async fn subscribe(ctx: &Ctx, topic: &str) -> Option<mpsc::Receiver<Incoming>> {
     }
 }
 
-/// Validates specs, and on a master hands them to the leader task. Forged, foreign and expired specs are rejected,
+/// Validates specs, and on a master hands them to the leader task. Forged, foreign and long expired specs are rejected,
 /// floods are not forwarded.
 pub async fn specs(ctx: Arc<Ctx>) {
     let Some(mut incoming) = subscribe(&ctx, &tasks_topic(&ctx.cluster)).await else { return };

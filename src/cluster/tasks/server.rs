@@ -253,12 +253,17 @@ pub async fn explain(side: &MasterSide, task: TaskId) -> Result<RpcResponse, Clu
     let (answer, reply) = oneshot::channel();
     side.leader_task.send(LeaderMsg::Explain { task, answer }).await.map_err(|_| ClusterError::Stopped)?;
     let lost = |_| ClusterError::NoLeader { reason: "the masters are electing a leader".into() };
-    reply
-        .await
-        .map_err(lost)?
-        .map_err(storage)?
-        .map(|found| RpcResponse::Explanation(Box::new(found)))
-        .ok_or(ClusterError::NoTask { task })
+    if let Some(found) = reply.await.map_err(lost)?.map_err(storage)? {
+        return Ok(RpcResponse::Explanation(Box::new(found)));
+    }
+    let (answer, reply) = oneshot::channel();
+    side.leader_task.send(LeaderMsg::PendingReason { task, answer }).await.map_err(|_| ClusterError::Stopped)?;
+    Err(match reply.await.map_err(lost)? {
+        Some(why) => {
+            ClusterError::Refused { kind: Kind::NotFound, message: format!("task {task} is not accepted: {why}") }
+        }
+        None => ClusterError::NoTask { task },
+    })
 }
 
 /// What the last attempt at a task has printed, from the member that runs or ran it. `offset` counts from the start of

@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::base::cbor;
-use crate::cluster::model::{ClusterId, Receipt, SignedSpec, SpecError};
+use crate::cluster::{
+    model::{ClusterId, Receipt, SignedSpec, SpecError},
+    state::TASK_KEPT_MS,
+};
 
 /// The largest payload, in bytes; gossipsub's own limit is 64 KiB a message.
 pub const MAX_PAYLOAD_BYTES: usize = 60 * 1024;
@@ -64,11 +67,14 @@ fn unpack<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<Vec<T>, SpecEr
 }
 
 /// Decodes and verifies a payload of the tasks topic. One invalid spec invalidates the message, because its
-/// publisher signed it as a whole.
+/// publisher signed it as a whole. A spec stays valid after its deadline for as long as its record is kept: its author
+/// may have missed the receipts.
 pub fn read_specs(bytes: &[u8], cluster: &ClusterId, now_ms: u64) -> Result<Vec<SignedSpec>, SpecError> {
     let specs: Vec<SignedSpec> = unpack(bytes)?;
-    for spec in &specs {
-        spec.verify(cluster, now_ms)?;
+    for signed in &specs {
+        let last_ms = signed.spec.not_after_ms.saturating_sub(1);
+        let is_kept = now_ms.saturating_sub(last_ms) <= TASK_KEPT_MS;
+        signed.verify(cluster, if is_kept { now_ms.min(last_ms) } else { now_ms })?;
     }
     Ok(specs)
 }
@@ -128,10 +134,11 @@ mod tests {
     }
 
     #[test]
-    fn one_forged_or_expired_spec_invalidates_the_message() {
+    fn one_forged_or_long_expired_spec_invalidates_the_message() {
         let id = cluster().0.id();
         let pack = |items| Payload::pack(items, || 1).remove(0);
-        assert!(read_specs(&pack(vec![spec(1, 5_000), spec(2, 900)]), &id, 1_000).is_err());
+        let expired = pack(vec![spec(1, 5_000), spec(2, 900)]);
+        assert!(read_specs(&expired, &id, 1_000).is_ok() && read_specs(&expired, &id, 900 + TASK_KEPT_MS).is_err());
         let mut forged = spec(3, 5_000);
         forged.spec.priority = 9;
         assert!(read_specs(&pack(vec![spec(1, 5_000), forged]), &id, 1_000).is_err());

@@ -104,6 +104,32 @@ async fn a_wait_for_a_task_without_cached_receipts_publishes_it_at_once() {
     master.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_spec_past_its_deadline_gets_its_receipts_again_but_is_not_accepted() {
+    let master = Node::start().await;
+    let topic = tasks_topic(&master.cluster.init().await.unwrap().cluster);
+    master.data.gate.send_replace(false);
+    let leecher = Node::joined(&master, Role::Leecher).await;
+    let ctx = leecher.cluster.ctx().unwrap();
+    let sign = |life| tasks::submit::sign(&ctx, "noop", None, BTreeMap::new(), life).unwrap();
+    let (late, known, fresh) = (sign(Duration::from_secs(1)), sign(Duration::from_secs(3)), sign(TIMEOUT));
+    // A direct submission has no receipts on the topic.
+    let task = master.cluster.submit_signed(known.clone(), Via::Direct, TIMEOUT).await.unwrap().id;
+    master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
+    let specs = vec![late.clone(), known, fresh.clone()];
+    let outcome = poll("the outcome is repeated", async || {
+        ctx.net.gossip().publish(&topic, Payload::pack(specs.clone(), random::u64).remove(0)).await.ok()?;
+        ctx.receipts.get(&fresh.spec.id()).accepted.and(ctx.receipts.get(&task).outcome)
+    });
+    let outcome = outcome.await.body;
+    assert!(matches!(outcome, ReceiptBody::Outcome { state: TaskState::TimedOut, .. }), "{outcome:?}");
+    assert!(matches!(master.cluster.task(late.spec.id()).await, Err(ClusterError::NoTask { .. })));
+    drop(ctx);
+    for node in [leecher, master] {
+        node.stop().await;
+    }
+}
+
 /// A peer in no cluster, with a DHT protocol of its own so that it discovers no other peer.
 pub(super) async fn unauthenticated_peer(tasks: &Tasks) -> (Net, crate::base::Keypair) {
     let keypair = crate::base::Keypair::generate_ed25519();
@@ -147,7 +173,7 @@ async fn forged_and_expired_specs_are_not_forwarded() {
     let signed_by_another = honest().spec.sign(ctx.certificate(), &keypair).unwrap();
     let mut altered = honest();
     altered.spec.priority = 9;
-    let past = TaskSpec { not_after_ms: time::unix_ms() - 1, ..honest().spec };
+    let past = TaskSpec { not_after_ms: time::unix_ms() - 2 * state::TASK_KEPT_MS, ..honest().spec };
     let expired = past.sign(ctx.certificate(), ctx.repo.keypair()).unwrap();
     let pack = |specs: Vec<SignedSpec>| Payload::pack(specs, random::u64).remove(0);
     let bare = UncertifiedSpec { spec: own(), signature: vec![7; 64] };

@@ -30,6 +30,21 @@ async fn a_submission_by_gossip_names_the_quota_that_refuses_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn explain_names_the_quota_that_has_refused_a_published_task() {
+    let (master, leecher) = at_quota().await;
+    let signed = tasks::submit::sign(&leecher.cluster.ctx().unwrap(), "noop", None, [].into(), TIMEOUT).unwrap();
+    poll("the reason", async || {
+        leecher.cluster.submit_signed(signed.clone(), Via::Gossip, Duration::from_secs(1)).await.unwrap_err();
+        let error = master.cluster.explain_task(signed.spec.id()).await.unwrap_err();
+        error.to_string().contains("tasks.per_author").then_some(())
+    })
+    .await;
+    for node in [leecher, master] {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_submission_without_an_answer_names_its_task_and_no_earlier_refusal() {
     let (master, leecher) = at_quota().await;
