@@ -34,8 +34,6 @@ const REQUEST_BYTES: usize = 192 * 1024;
 const MAX_TABLE_BYTES: u64 = 1 << 30;
 /// The longest line of JSON, in bytes: the largest record fits with every character escaped.
 const MAX_LINE_BYTES: u64 = 128 * 1024;
-/// CIDs in one request for a removal.
-const REMOVALS: usize = 1_000;
 /// Requests of an import at once.
 const PARALLEL: usize = 4;
 
@@ -201,6 +199,21 @@ pub async fn extend(client: &Client, additions: Vec<MetaRecord>) -> Result<(), F
     store(Box::new(records.into_iter().map(Ok)), client).await.map(drop)
 }
 
+/// Removes this node's records, in requests that fit. Each request removes all of its records or none.
+async fn remove(client: &Client, cids: &[String]) -> Result<(), Failure> {
+    let longest = cids.iter().map(|cid| cid.len() + "\"\",".len()).max().unwrap_or(1);
+    let at_once = (REQUEST_BYTES / longest).max(1);
+    for (number, part) in cids.chunks(at_once).enumerate() {
+        match client.post_json::<serde_json::Value>("/api/v1/meta/rm", &json!({"cids": part})).await {
+            Err(error) if number > 0 => {
+                return Err(Failure::new(format!("{error}; the first {} records are removed", number * at_once)));
+            }
+            removed => drop(removed?),
+        }
+    }
+    Ok(())
+}
+
 /// Converts the CIDs of records to the multibase of `--cid-base`.
 fn rebase(records: &mut [MetaRecord], context: &Context) -> Result<(), Failure> {
     let mut cids =
@@ -307,9 +320,7 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
             context.show(&output, || lines(&output.records, whole))
         }
         MetaCommand::Rm { cids } => {
-            for part in cids.chunks(REMOVALS) {
-                client.post_json::<serde_json::Value>("/api/v1/meta/rm", &json!({"cids": part})).await?;
-            }
+            remove(client, &cids).await?;
             let output = RemoveOutput { removed: cids };
             context.show(&output, || {
                 output.removed.iter().map(|cid| format!("removed {cid}")).collect::<Vec<_>>().join("\n")

@@ -142,9 +142,7 @@ impl Metadata {
         let key = self.inner.repo.keypair().clone();
         let entries = self.with(move |store| {
             let me = key.public().to_peer_id();
-            for (cid, _) in &mut records {
-                *cid = store.recorded_version(&me, *cid)?;
-            }
+            store.match_versions(&me, records.iter_mut().map(|(cid, _)| cid))?;
             let cids: Vec<Cid> = records.iter().map(|(cid, _)| *cid).collect();
             let stamps = store.stamps(&me, now_ms, &cids)?;
             let entries = signature::sign(&key, records.into_iter().zip(stamps))?;

@@ -149,13 +149,18 @@ impl Store {
         *locked(&self.totals)
     }
 
-    /// The version of `cid` about which `author` has a record, or else `cid`. A new record must have it to replace that one.
-    pub(super) fn recorded_version(&self, author: &PeerId, cid: Cid) -> Result<Cid, MetadataError> {
-        if Codec::from(cid.codec()) != Codec::DagPb {
-            return Ok(cid);
+    /// Gives each CID the version under which `author` has a record already, so that a new record replaces that one.
+    pub(super) fn match_versions<'c>(
+        &self,
+        author: &PeerId,
+        cids: impl Iterator<Item = &'c mut Cid>,
+    ) -> Result<(), MetadataError> {
+        let mut chosen = HashMap::new();
+        for cid in cids.filter(|cid| Codec::from(cid.codec()) == Codec::DagPb) {
+            let recorded = self.get(cid)?.into_iter().find(|entry| entry.author == *author);
+            *cid = *chosen.entry(*cid.hash()).or_insert(recorded.map_or(*cid, |entry| entry.cid));
         }
-        let own = self.get(&cid)?.into_iter().filter(|entry| entry.author == *author);
-        Ok(own.map(|entry| entry.cid).min_by_key(|recorded| *recorded != cid).unwrap_or(cid))
+        Ok(())
     }
 
     /// Stamps for new entries of this node about `cids`, greater than its earlier ones. The clocks of other authors have no

@@ -211,6 +211,9 @@ fn a_record_is_about_both_versions_of_a_cid_and_add_extends_it() {
     assert_eq!(names(&node, ""), "second");
     node.ok(&["meta", "rm", &v1]);
     assert_eq!(names(&node, ""), "");
+    fs::write(&file, format!("cid,name\n{v0},a\n{v1},b\n")).unwrap();
+    node.ok(&["meta", "import", "--csv", file.to_str().unwrap()]);
+    assert_eq!(names(&node, ""), "b");
 }
 
 #[test]

@@ -151,16 +151,19 @@ pub fn times(condition: &Condition) -> RangeInclusive<u64> {
             all.iter().map(times).fold(0..=u64::MAX, |a, b| *a.start().max(b.start())..=*a.end().min(b.end()))
         }
         Condition::Compare { field: Field::Time, operator, number: Some(ms), .. } => {
-            let (least, most) = bounds(*operator, *ms);
+            let (least, most) = bounds(&Field::Time, *operator, *ms);
             least.max(0) as u64..=most.max(0) as u64
         }
         _ => 0..=u64::MAX,
     }
 }
 
-/// The least and the greatest floor of the numbers that match.
-fn bounds(operator: Operator, Number { floor, .. }: Number) -> (i64, i64) {
+/// The least and the greatest floor of the numbers of `field` that match. Only properties have decimals.
+fn bounds(field: &Field, operator: Operator, number: Number) -> (i64, i64) {
+    let floor = number.floor;
     match operator {
+        Operator::Less if number == floor.into() => (i64::MIN, floor.saturating_sub(1)),
+        Operator::Greater if !matches!(field, Field::Property(_)) => (floor.saturating_add(1), i64::MAX),
         Operator::Less | Operator::LessOrEqual => (i64::MIN, floor),
         Operator::Greater | Operator::GreaterOrEqual => (floor, i64::MAX),
         Operator::Equal => (floor, floor),
@@ -195,7 +198,7 @@ fn pattern(kind: Kind, text: &str, about: String) -> Scan {
 fn compare(field: &Field, operator: Operator, text: &str, number: Option<Number>) -> Option<Scan> {
     let exact = |term: Vec<u8>, name| Scan::between(term.clone(), &term, format!("{name} {text}"), false);
     let numbers = |kind, name: &str, about: &str| {
-        let (least, most) = bounds(operator, number?);
+        let (least, most) = bounds(field, operator, number?);
         Some(Scan::between(number_term(kind, name, least), &number_term(kind, name, most), about.into(), least < most))
     };
     Some(match (field, operator) {
