@@ -54,9 +54,9 @@ struct ExportOutput {
     files_root: Option<String>,
     /// Name of a key that was written; none without `--with-keys`
     keys: Vec<String>,
-    /// Number of damaged blocks that were left out
+    /// Number of damaged or lost blocks that were left out
     damaged: u64,
-    /// CID of a damaged block that was left out; the first thousand
+    /// CID of such a block; the first thousand
     left_out: Vec<String>,
 }
 

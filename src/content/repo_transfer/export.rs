@@ -4,10 +4,7 @@
 //! are always listed after the cursor, so the export has every block that a root reached when the root was read, unless
 //! it was removed in between; then the roots are read again.
 
-use std::{
-    collections::{BTreeSet, HashSet},
-    time::Duration,
-};
+use std::{collections::HashSet, time::Duration};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream, stream::BoxStream};
@@ -198,7 +195,7 @@ impl Exporter {
         let damaged = repo.blocks().lost().await?.into_iter().filter_map(|damage| damage.cid);
         let mut counted: HashSet<_> = damaged.chain(self.unread.iter().copied()).map(|cid| *cid.hash()).collect();
         let generation = repo.blocks().removal_generation();
-        let mut pages = pins_and_copies(&self.content).await?;
+        let mut pages = copies_and_pins(&self.content);
         while let Some(page) = pages.try_next().await? {
             for pin in page {
                 let (source, mut open) = (self.content.source(pin.cid).offline(), vec![pin.cid]);
@@ -242,7 +239,7 @@ impl Exporter {
             let files = self.content.files().root()?;
             self.done.files_root = (files != *empty_dir().cid()).then(|| files.to_string());
             self.done.pins = 0;
-            let mut pages = pins_and_copies(&self.content).await?;
+            let mut pages = copies_and_pins(&self.content);
             while let Some(page) = pages.try_next().await? {
                 for some in page.chunks(PINS) {
                     self.done.pins += some.len() as u64;
@@ -261,24 +258,22 @@ impl Exporter {
     }
 }
 
-/// Pages of the pins, and then of the copies that the node holds for its cluster, as pins: an import has no other way to
-/// keep them from garbage collection.
-async fn pins_and_copies(
-    content: &Content,
-) -> Result<BoxStream<'static, Result<Vec<Pin>, ContentError>>, ContentError> {
-    // First, since the copies become pins when the membership ends.
+/// Pages of the copies that the node holds for its cluster, as pins, and then of its pins. An import has no other way to
+/// keep the copies from garbage collection. They come first, since they become pins when the membership ends.
+fn copies_and_pins(content: &Content) -> BoxStream<'static, Result<Vec<Pin>, ContentError>> {
     let pins = content.repo().pins().clone();
-    let holds = spawn_blocking(move || pins.holds(CLUSTER_COPIES)).await.map_err(ContentError::joined)??;
-    let (mut pages, mut copies) = (content.pin_pages(), BTreeSet::from_iter(holds.into_iter().map(|(_, cid)| cid)));
-    let all = channel_stream(1, move |sender| async move {
-        while let Some(page) = pages.try_next().await? {
-            for pin in page.iter().filter(|pin| pin.kind == PinKind::Recursive) {
-                copies.remove(&pin.cid);
+    let copies = stream::try_unfold(None, move |after| {
+        let pins = pins.clone();
+        let reading = spawn_blocking(move || {
+            let (mut holds, mut page) = (pins.holds_after(CLUSTER_COPIES, after.as_ref(), PINS)?, Vec::new());
+            for (_, cid) in &holds {
+                if pins.get(cid)?.is_none_or(|own| own.kind != PinKind::Recursive) {
+                    page.push(Pin { cid: *cid, kind: PinKind::Recursive, name: Some("cluster".into()) });
+                }
             }
-            sender.send(Ok(page)).await.map_err(stream_closed)?;
-        }
-        let pin = |cid| Pin { cid, kind: PinKind::Recursive, name: Some("cluster".into()) };
-        sender.send(Ok(copies.into_iter().map(pin).collect())).await.map_err(stream_closed)
+            Ok(holds.pop().map(|last| (page, Some(last))))
+        });
+        async move { reading.await.map_err(ContentError::joined)? }
     });
-    Ok(all.boxed())
+    copies.chain(content.pin_pages()).boxed()
 }

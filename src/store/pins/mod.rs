@@ -235,10 +235,22 @@ impl Pins {
 
     /// Holds whose owner starts with `prefix`, ordered by owner.
     pub fn holds(&self, prefix: &str) -> Result<Vec<(String, Cid)>, StoreError> {
+        self.holds_after(prefix, None, usize::MAX)
+    }
+
+    /// At most `limit` of those that follow the hold `after`.
+    pub(crate) fn holds_after(
+        &self,
+        prefix: &str,
+        after: Option<&(String, Cid)>,
+        limit: usize,
+    ) -> Result<Vec<(String, Cid)>, StoreError> {
+        let after = after.map(|(owner, cid)| hold_key(owner, &cid.to_bytes()));
+        let from = after.as_deref().map_or(Bound::Included(prefix.as_bytes()), Bound::Excluded);
         let mut to = prefix.as_bytes().to_vec();
         // No byte of UTF-8 is 0xff.
         to.push(0xff);
-        let rows = self.state.scan(HOLDS, Bound::Included(prefix.as_bytes()), Bound::Excluded(&to), usize::MAX)?;
+        let rows = self.state.scan(HOLDS, from, Bound::Excluded(&to), limit)?;
         rows.into_iter()
             .map(|(key, _)| {
                 let at = key.iter().position(|&b| b == 0).ok_or_else(|| damaged("a hold without an owner"))?;
