@@ -13,7 +13,7 @@ use crate::config::address;
 
 /// Connects the daemon to a peer.
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<ConnectOutput>("With /p2p/PEER in the address the peer must prove that it is PEER.
+#[command(after_help = json_help::<ConnectOutput>("With /p2p/PEER in the address the peer must prove that it is PEER; if PEER is connected already, the address is not tried.
 
 Examples:
   ipfs-kit connect /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...
@@ -28,7 +28,7 @@ pub struct ConnectArgs {
 pub struct ConnectOutput {
     /// ID of the peer that answered
     id: String,
-    /// Multiaddress that was dialled
+    /// Multiaddress that was given
     address: String,
     /// true
     connected: bool,

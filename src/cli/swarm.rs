@@ -128,7 +128,7 @@ pub enum PeeringCommand {
     #[command(after_help = json_help::<AddrsOutput>("Examples:
   ipfs-kit swarm peering ls"))]
     Ls,
-    /// Close the connections to peers
+    /// Stop reconnecting to peers; 'swarm disconnect' closes their connections
     #[command(after_help = json_help::<PeeringOutput>("Examples:
   ipfs-kit swarm peering rm 12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8"))]
     Rm {

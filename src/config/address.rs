@@ -36,6 +36,14 @@ pub fn peer(text: &str) -> Result<Multiaddr, ConfigError> {
     Ok(Multiaddr::empty().with(first).with(Protocol::Tcp(port)))
 }
 
+/// A multiaddress that ends in `/p2p/PEER`.
+pub(crate) fn with_peer(text: &str) -> Result<Multiaddr, ConfigError> {
+    let address = peer(text)?;
+    let is_named = matches!(address.iter().last(), Some(Protocol::P2p(_)));
+    let reason = || format!("{address} names no peer; add /p2p/PEER, as 'ipfs-kit id' there shows it");
+    if is_named { Ok(address) } else { Err(ConfigError::Setting { reason: reason() }) }
+}
+
 /// A swarm listen address: an IP address with a supported transport.
 pub fn swarm(text: &str) -> Result<Multiaddr, ConfigError> {
     let address = peer(text)?;

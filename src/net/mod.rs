@@ -239,7 +239,11 @@ impl Net {
         let discovery = Discovery::start(peers.clone(), dht.clone(), tasks);
         discovery.set_bootstrap_peers(connectivity.bootstrap);
         for address in &connectivity.peering {
-            discovery.add_peering(address)?;
+            match discovery.add_peering(address) {
+                // All nodes of a group may have the same list.
+                Ok(_) | Err(NetError::OwnAddress) => {}
+                Err(error) => return Err(error),
+            }
         }
         if let Some(name) = connectivity.rendezvous {
             tasks.spawn("rendezvous", rendezvous::meet(dht.clone(), name));

@@ -43,7 +43,7 @@ fn a_ban_survives_a_crash_and_still_ends_in_time() {
     let daemon = start("own");
     daemon.json(&["connect", &pardoned.address()]);
     eventually("the short ban ends", || daemon.run(&["connect", &short.address()]).status.success().then_some(()));
-    assert!(daemon.fails(&["connect", &long.address()]).contains("block list"));
+    assert!(daemon.fails(&["connect", &long.address()]).contains("swarm unban"));
 }
 
 #[test]
@@ -141,4 +141,27 @@ fn peers_are_named_in_any_spelling() {
     assert_eq!(String::from_utf8_lossy(&out.stdout), format!("disconnect {id} success\n"));
     let (_, _, body) = http(&daemon, &format!("POST /api/v0/swarm/connect?arg=/p2p/{absent}"), &[], "");
     assert!(body.contains("DHT") || body.contains("not found"), "{body}");
+}
+
+#[test]
+fn a_peering_list_may_name_the_node_itself_and_doctor_names_the_peers_that_are_away() {
+    let folder = tempfile::tempdir().unwrap();
+    let (repo, settings) = (folder.path().join("repo"), folder.path().join("settings.yaml"));
+    let daemon = Daemon::start(&repo, &Start::default());
+    let (own, away) = (daemon.address(), PeerId::random().to_string());
+    let (bare, other) = (own.split_once("/p2p/").unwrap().0, own.replace(&daemon.peer, &away));
+    daemon.fails(&["swarm", "peering", "add", &other, bare]);
+    assert!(!daemon.json(&["swarm", "peering", "ls"]).to_string().contains(&away), "all or none");
+    daemon.stop();
+
+    std::fs::write(&settings, format!("discovery: {{peering: [{bare}]}}\n")).unwrap();
+    let checked = binary().arg("--config").arg(&settings).arg("--repo").arg(&repo).args(["config", "check"]).output();
+    assert!(!checked.unwrap().status.success(), "an address without a peer");
+    std::fs::write(&settings, format!("discovery: {{peering: [{own}, {other}]}}\n")).unwrap();
+    let daemon =
+        Daemon::start(&repo, &Start { extra: vec!["--config", settings.to_str().unwrap()], ..Start::default() });
+    let doctor = || http(&daemon, "GET /api/v1/doctor", &[], "").2;
+    assert!(doctor().contains(&away), "{}", doctor());
+    daemon.ok(&["swarm", "peering", "rm", &other]);
+    assert!(!doctor().contains(&away));
 }

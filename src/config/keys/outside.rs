@@ -132,9 +132,9 @@ pub(super) const PEERING: Key = Key {
     name: "discovery.peering",
     variable: "IPFS_KIT_DISCOVERY_PEERING",
     shape: Shape::List("multiaddresses that end in /p2p/PEER"),
-    about: "peers to stay connected to",
+    about: "peers to stay connected to; the node's own entry is skipped",
     unset: "none",
-    set: |_, value| list(value)?.iter().try_for_each(|text| address::peer(text).map(drop).map_err(unusable)),
+    set: |_, value| list(value)?.iter().try_for_each(|text| address::with_peer(text).map(drop).map_err(unusable)),
     show: |_| Value::Unset,
 };
 

@@ -30,6 +30,7 @@ fn every_setting_changes_only_its_own_value() {
             Shape::List(_) if key.name == "tasks.handlers" => "thumbnail=/bin/thumb --size 9".into(),
             Shape::List(_) if key.name == "tasks.labels" => "gpu, gpus=2".into(),
             Shape::List(_) if key.name == "metadata.authors" => crate::base::PeerId::random().to_string(),
+            Shape::List(_) if key.name == "discovery.peering" => format!("/p2p/{}", crate::base::PeerId::random()),
             Shape::List(_) => "/ip4/10.0.0.1/tcp/1".into(),
             Shape::Text(_) => match key.name {
                 "api.address" => "127.0.0.1:1".into(),

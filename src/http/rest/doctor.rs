@@ -23,7 +23,7 @@ pub struct DoctorReply {
 /// One finding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// `peers`, `dht` or `reachability`
+    /// `peers`, `dht`, `reachability` or `peering`
     pub about: String,
     /// Whether it is as it should be
     pub ok: bool,
@@ -41,11 +41,17 @@ fn finding(about: &str, found: impl Into<String>, advice: Option<String>) -> Fin
 pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpError> {
     let net = &node.online()?.net;
     let reachability = net.peers().reachability();
-    let findings = vec![
+    let mut findings = vec![
         peers(net.peers().connected().len(), reachability.is_public),
         dht(net.dht().routing_table_size()),
         reached(&reachability, &net.peers().listen_addrs()),
     ];
+    let away = net.discovery().peering().into_iter().filter(|(peer, _)| !net.peers().is_connected(peer));
+    findings.extend(away.map(|(peer, addresses)| {
+        let address = addresses.first().map(ToString::to_string).unwrap_or_default();
+        let advice = format!("'ipfs-kit connect {address}/p2p/{peer}' tries at once, and says why it fails.");
+        finding("peering", format!("The peer {peer} is not connected."), Some(advice))
+    }));
     Ok(Json(DoctorReply { healthy: findings.iter().all(|finding| finding.ok), findings }))
 }
 

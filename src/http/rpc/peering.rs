@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::form::Args;
 use crate::{
     config::address,
-    dag::cids,
     http::{
         HttpError,
         model::RoutingPeer,
@@ -45,7 +44,7 @@ async fn lines(peers: Vec<crate::base::PeerId>, trailers: bool) -> Result<Respon
 pub async fn add(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
     let discovery = node.online()?.net.discovery();
     params.arg("address")?;
-    let addresses = params.args().map(address::peer).collect::<Result<Vec<_>, _>>()?;
+    let addresses = params.args().map(address::with_peer).collect::<Result<Vec<_>, _>>()?;
     let peers = addresses.iter().map(|address| discovery.add_peering(address)).collect::<Result<Vec<_>, _>>()?;
     lines(peers, params.trailers).await
 }
@@ -64,8 +63,7 @@ pub async fn list(State(node): State<Node>) -> Result<Json<PeeringReply>, HttpEr
 pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
     let discovery = node.online()?.net.discovery();
     params.arg("ID")?;
-    let named = |text| cids::peer_named(text).ok_or_else(|| HttpError::invalid(format!("'{text}' is no peer ID")));
-    let peers = params.args().map(named).collect::<Result<Vec<_>, _>>()?;
+    let peers = params.args().map(super::swarm::peer_in).collect::<Result<Vec<_>, _>>()?;
     for peer in &peers {
         // As in Kubo, one that is not in the list is no error.
         let _ = discovery.remove_peering(peer);

@@ -296,6 +296,10 @@ fn dial_error(peer: Option<PeerId>, error: &DialError) -> NetError {
             Some(peer) => NetError::NoAddress { peer },
             None => NetError::Unreachable { target: target(), reason: "no address was given".into() },
         },
+        DialError::Denied { cause } if cause.downcast_ref::<libp2p_allow_block_list::Blocked>().is_some() => {
+            let reason = format!("{}; 'ipfs-kit swarm unban PEER' ends its ban", root_cause(cause));
+            NetError::Refused { target: target(), reason }
+        }
         DialError::Denied { cause } => NetError::Refused { target: target(), reason: root_cause(cause) },
         DialError::Transport(errors) => NetError::Unreachable { target: target(), reason: transport_errors(errors) },
         other => NetError::Unreachable { target: target(), reason: other.to_string() },
