@@ -82,7 +82,9 @@ fn shown(key: &str, value: u64) -> String {
 fn line(setting: &SettingReply) -> String {
     let origin = setting.revision.map_or("default".into(), |revision| format!("revision {revision}"));
     let guarded = if setting.guarded { ", guarded" } else { "" };
-    format!("{} {} ({origin}{guarded}): {}", setting.key, shown(&setting.key, setting.value), setting.about)
+    let is_unset = setting.revision.is_none() && keys::find(&setting.key).is_some();
+    let value = if is_unset { "each member's own".into() } else { shown(&setting.key, setting.value) };
+    format!("{} {value} ({origin}{guarded}): {}", setting.key, setting.about)
 }
 
 fn proposal(reply: &ProposalReply) -> String {
@@ -110,7 +112,7 @@ fn history(reply: &HistoryReply) -> String {
         for setting in &change.settings {
             let (before, after) = (value(&setting.key, setting.before), value(&setting.key, setting.after));
             let at = time::utc(change.time_ms);
-            lines.push(format!("{} {at} {} {}: {before} -> {after}", change.revision, change.node, setting.key));
+            lines.push(format!("{} {at} (node {}) {}: {before} -> {after}", change.revision, change.node, setting.key));
         }
     }
     if lines.is_empty() { "no setting was changed yet".into() } else { lines.join("\n") }

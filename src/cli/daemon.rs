@@ -64,7 +64,7 @@ pub struct DaemonArgs {
     #[arg(long, value_name = "NAME")]
     pub dht_namespace: Option<String>,
     /// Join a cluster through this member, a multiaddress or HOST:PORT; may be repeated
-    #[arg(long, value_name = "ADDR", requires = "token")]
+    #[arg(long, value_name = "ADDR")]
     pub join: Vec<String>,
     /// The join token, made by 'ipfs-kit cluster token create'; without --join, masters are searched by mDNS and the DHT
     #[arg(long, value_name = "TOKEN")]
@@ -108,8 +108,16 @@ impl DaemonArgs {
         config.dht_namespace = self.dht_namespace.clone().or(config.dht_namespace);
         config.kad_protocol()?;
         config.storage.collect |= self.enable_gc;
+        let addresses: Vec<_> = self.join.iter().map(|text| address::peer(text)).collect::<Result<_, _>>()?;
+        if !addresses.is_empty() && self.token.is_none() {
+            if config.token_file.is_none() {
+                return Err(Failure::new("--join needs --token TOKEN, or the setting cluster.token_file"));
+            }
+            config.join_addresses.clone_from(&addresses);
+            // A member looks for its masters there; it may have deleted its token since the first join.
+            config.join = join_from_settings(&config).ok();
+        }
         if let Some(token) = &self.token {
-            let addresses = self.join.iter().map(|text| address::peer(text)).collect::<Result<_, _>>()?;
             config.join = Some(Join { addresses, token: token.clone(), role: config.role });
         } else if !config.join_addresses.is_empty() && Cluster::role_on_disk(&config.repo)?.is_none() {
             config.join = Some(join_from_settings(&config)?);

@@ -61,6 +61,13 @@ impl Watcher {
 }
 
 impl Cluster {
+    /// On a master, sets the metric of the alert `no-leader`. It has to ask: a follower knows its last leader only.
+    pub(crate) async fn measure_leader(&self) {
+        let Some(ctx) = self.ctx().ok().filter(|ctx| ctx.master.is_some()) else { return };
+        let status = ctx.call_any_master(RpcRequest::Status, CALL_LIMIT).await;
+        ctx.metrics.no_leader(!matches!(status, Ok(RpcResponse::Status(status)) if status.leader.is_some()));
+    }
+
     /// The alerts as they open and close, checked once a second; without a leader `no-leader` opens and the others stay.
     /// The stream ends with this node's membership.
     ///

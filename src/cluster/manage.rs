@@ -238,7 +238,7 @@ impl Cluster {
         }
         let peer = member.peer;
         // Leechers are not in the log.
-        let unlisted = (role == Role::Leecher).then_some(Member { role, state: MemberState::Removed, ..member });
+        let unlisted = (role == Role::Leecher).then_some(Member { role, state: MemberState::Alive, ..member });
         ask_to_switch(&ctx, peer, role, token, unlisted).await
     }
 
@@ -297,7 +297,8 @@ async fn ask_to_switch(
             };
             if let Some(member) = switched {
                 // It starts its services after the admission.
-                while ctx.probe(peer).await.is_none() {
+                let is_new = |answer| matches!(answer, RpcResponse::Elsewhere { .. }) || role == Role::Master;
+                while !ctx.probe(peer).await.is_some_and(is_new) {
                     tokio::time::sleep(LEADER_PAUSE).await;
                 }
                 return Ok(member);

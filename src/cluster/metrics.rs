@@ -9,6 +9,7 @@ use super::plan::alerts::{Alert, NAMES};
 
 type Pair = (&'static str, &'static str);
 
+const NO_LEADER: &str = "no-leader";
 /// The `topic` label of task specs.
 pub const TASKS: &str = "tasks";
 /// The `topic` label of receipts.
@@ -19,7 +20,7 @@ pub const RECEIPTS: &str = "receipts";
 pub enum MessageVerdict {
     /// Valid: processed and forwarded.
     Accepted,
-    /// Forged, expired, malformed or of another cluster: not forwarded, and its sender is penalised.
+    /// Forged, expired, malformed or of another cluster: not forwarded.
     Rejected,
     /// Over its publisher's rate limit: not forwarded, without a penalty.
     Ignored,
@@ -58,7 +59,7 @@ impl ClusterMetrics {
         registry.register("cluster_attempts", "Attempts at tasks that run here now", counts.running.clone());
         registry.register("cluster_relayed", "Connections between members that pass here now", counts.relayed.clone());
         let alerts = counts.alerts.clone();
-        registry.register("cluster_alerts", "Open alerts by name, on the leader", alerts);
+        registry.register("cluster_alerts", "Open alerts by name, on the leader; no-leader on every master", alerts);
         counts
     }
 
@@ -92,9 +93,14 @@ impl ClusterMetrics {
         self.relayed.inc_by(change);
     }
 
-    /// Sets the open alerts.
+    /// Sets the alert that no leader can report.
+    pub(super) fn no_leader(&self, is_open: bool) {
+        self.alerts.get_or_create(&[("name", NO_LEADER)]).set(is_open.into());
+    }
+
+    /// Sets the other open alerts.
     pub fn alerts(&self, open: &[Alert]) {
-        for name in NAMES {
+        for name in NAMES.into_iter().filter(|name| *name != NO_LEADER) {
             let count = open.iter().filter(|alert| alert.name == name).count();
             self.alerts.get_or_create(&[("name", name)]).set(count as i64);
         }

@@ -457,7 +457,8 @@ impl Cluster {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         let token = Token::create(&side.key, random::bytes(), role, ctx.clock.now_ms().saturating_add(ttl_ms));
         if let Err(error) = tokens::record(&ctx, &token).await {
-            tracing::warn!(%error, "the new join token is not in the list of tokens; it can be revoked by its text");
+            tracing::warn!(%error, "the new join token is listed once there is a leader; it can be revoked by its text");
+            ctx.tasks.spawn("token record", tokens::record_later(ctx.clone(), token.clone()));
         }
         Ok(token)
     }

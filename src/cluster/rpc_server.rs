@@ -265,7 +265,11 @@ pub async fn answer(
         }
         ask => ask,
     };
-    let Some(side) = &ctx.master else { return Ok(redirect(ctx)) };
+    let Some(side) = &ctx.master else {
+        // A master that waits for the switch must not take the old membership for the new one.
+        let busy = ClusterError::Busy { what: "a member that switches its role" };
+        return if ctx.switching.is_cancelled() { Err(busy) } else { Ok(redirect(ctx)) };
+    };
     // Lists have every acknowledged change.
     if matches!(ask, RpcRequest::Tasks { after: None, .. } | RpcRequest::Pins { group: None, after: None, .. }) {
         ctx.catch_up(side, LOG_LIMIT).await?;

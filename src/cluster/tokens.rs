@@ -91,11 +91,21 @@ pub(super) async fn record(ctx: &Arc<Ctx>, token: &Token) -> Result<(), ClusterE
     };
     log_value::change(ctx, &key(&token.id), RECORD_LIMIT, |old| {
         let mut records = parse(old).map_err(damaged)?;
-        records.retain(|known| known.id != record.id);
+        // It may have been revoked meanwhile.
+        if records.iter().any(|known| known.id == record.id) {
+            return Ok(((), None));
+        }
         records.push(record.clone());
         Ok(((), Some(text(records, now_ms))))
     })
     .await
+}
+
+/// Repeats [`record`] until it succeeds or the token expires.
+pub(super) async fn record_later(ctx: Arc<Ctx>, token: Token) {
+    while ctx.clock.now_ms() < token.expires_ms && record(&ctx, &token).await.is_err() {
+        tokio::time::sleep(RECORD_LIMIT).await;
+    }
 }
 
 impl Cluster {

@@ -142,5 +142,6 @@ fn gossipsub(options: &NetOptions, registry: &mut Registry) -> Result<Gossipsub,
     let signed = gossipsub::MessageAuthenticity::Signed(options.keypair.clone());
     let gossip = Gossipsub::new_with_subscription_filter(signed, config, filter).map_err(setup)?;
     let registry = registry.sub_registry_with_prefix("gossipsub");
-    Ok(gossip.with_metrics(registry, gossipsub::MetricsConfig::default()))
+    // Peers have no scores here, and OpenMetrics forbids the default's negative buckets beside a sum.
+    Ok(gossip.with_metrics(registry, gossipsub::MetricsConfig { score_buckets: vec![0.0], ..Default::default() }))
 }

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     base::{Multiaddr, Role, Tasks, time},
-    cluster::{Cluster, ClusterOptions, Timing, Token, model::needs::Feature},
+    cluster::{Cluster, ClusterOptions, Timing, Token, model::needs::Feature, settings::members::MemberValues},
     config::{self, Config, DEFAULT_SWARM_PORT, Join},
     content::Content,
     exchange::Exchange,
@@ -145,6 +145,8 @@ impl NodeBuilder {
         let (content, online, notices, runner) = if self.offline {
             (with_block_timeout(Content::new(repo.clone(), None, None), &config), None, Vec::new(), None)
         } else {
+            // Before the cluster can replace them. It reports a file that cannot be read.
+            let started = MemberValues::load(repo.dir()).unwrap_or_default();
             let assembled = assemble(&config, &self.connectivity, (self.handlers, self.labels), &repo, &tasks).await;
             let (content, online, notices, runner) = match assembled {
                 Ok(services) => services,
@@ -160,7 +162,7 @@ impl NodeBuilder {
             storage_limit::start(&content, storage.subscribe(), &tasks);
             if let Some(own) = self.own_settings {
                 let (repo, net, rates) = (repo.clone(), online.net.clone(), self.connectivity.rates);
-                let adopter = Adopter { repo, net, storage: storage.clone(), rates, own };
+                let adopter = Adopter { repo, net, storage: storage.clone(), rates, own, started };
                 tasks.spawn("the cluster's settings", adopter.run(online.cluster.clone()));
             }
             let (net, cluster) = (online.net.clone(), online.cluster.clone());

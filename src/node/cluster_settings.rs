@@ -6,7 +6,7 @@ use tokio::sync::watch;
 
 use crate::{
     cluster::{Cluster, settings::members::MemberValues},
-    config::{ConfigError, Settings, Storage},
+    config::{ConfigError, LIVE, Settings, Storage, cluster_keys},
     net::{Net, RateLimits},
     store::Repo,
 };
@@ -20,6 +20,8 @@ pub struct Adopter {
     pub rates: RateLimits,
     /// The names of the settings that this node decides itself.
     pub own: BTreeSet<&'static str>,
+    /// The cluster's values that the node has started with.
+    pub started: MemberValues,
 }
 
 impl Adopter {
@@ -36,7 +38,18 @@ impl Adopter {
                 Ok(()) => tracing::info!(revision = values.revision, "the cluster's settings are adopted"),
                 Err(error) => tracing::warn!(%error, "the cluster's settings cannot be adopted"),
             }
+            let pending = self.needing_restart(&values).join(", ");
+            if !pending.is_empty() {
+                tracing::warn!("restart this daemon to apply the cluster's settings {pending}");
+            }
         }
+    }
+
+    fn needing_restart(&self, now: &MemberValues) -> Vec<&'static str> {
+        let value = |of: &MemberValues, name| of.values.get(name).map(|(value, _)| *value);
+        let names = cluster_keys().iter().map(|key| key.name);
+        let at_start = names.filter(|name| !LIVE.contains(name) && !self.own.contains(name));
+        at_start.filter(|name| value(now, *name) != value(&self.started, *name)).collect()
     }
 
     fn adopt(&self, values: &MemberValues) -> Result<(), ConfigError> {

@@ -120,8 +120,12 @@ fn hashes(
 }
 
 fn line(path: &[u8], hash: &[u8]) -> Bytes {
-    // The input itself is a file.
-    let path = if path.is_empty() { b"-" } else { path };
+    // To `sha256sum` a dash is the standard input, here the input that is itself a file.
+    let path: &[u8] = match path {
+        b"" => b"-",
+        b"-" => b"./-",
+        path => path,
+    };
     let mut out = Vec::with_capacity(path.len() + 70);
     if path.iter().any(|byte| matches!(byte, b'\\' | b'\n' | b'\r')) {
         out.push(b'\\');
@@ -138,4 +142,12 @@ fn line(path: &[u8], hash: &[u8]) -> Bytes {
     }
     out.push(b'\n');
     out.into()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_file_named_like_the_standard_input_gets_a_path() {
+        assert_eq!([&b""[..], b"-"].map(|path| super::line(path, &[1])), ["01  -\n", "01  ./-\n"]);
+    }
 }

@@ -1,8 +1,9 @@
 //! What a cluster decides for its members: values of their own settings, and which machine runs a task.
 
+use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::common::{Daemon, Start, binary, eventually};
+use crate::common::{Cluster, Daemon, Start, binary, eventually, http};
 
 /// Value and origin of a setting, by the member's repo.
 fn setting(member: &Daemon, name: &str) -> (String, String) {
@@ -68,4 +69,73 @@ fn members_adopt_settings_and_run_the_tasks_that_fit_their_machines() {
     let members = why["members"].as_array().unwrap();
     assert!(members.iter().any(|member| member["note"] == "has no gpu=2"), "{why}");
     assert!(master.fails(&["task", "submit", "noop", "--needs", "GPU"]).contains("NAME=NUMBER"));
+}
+
+#[test]
+fn a_guarded_setting_is_proposed_as_its_error_says_and_an_impossible_value_is_refused() {
+    let cluster = Cluster::start(3, 0);
+    let master = &cluster.masters[0];
+    let error = master.fails(&["cluster", "config", "set", "swarm.idle_timeout", "30s"]);
+    let advised: Vec<&str> = error.split_once("ipfs-kit ").unwrap().1.split_whitespace().collect();
+    assert_eq!(master.json(&advised)["value"], 30_000, "{error}");
+    assert!(master.fails(&["cluster", "config", "propose", "pins.min_copies", "3"]).contains("ascending order"));
+    let reset = String::from_utf8(master.ok(&["cluster", "config", "set", "tasks.parallel", "default"])).unwrap();
+    assert!(reset.starts_with("tasks.parallel each member's own"), "{reset}");
+}
+
+#[test]
+fn a_new_member_warns_of_the_settings_that_need_its_restart() {
+    let (folder, namespace) = (tempfile::tempdir().unwrap(), "restart-only");
+    let master = Daemon::start(&folder.path().join("master"), &Start { namespace, ..Start::default() });
+    master.json(&["cluster", "init"]);
+    master.json(&["cluster", "config", "set", "tasks.time_limit", "2s"]);
+    master.json(&["cluster", "config", "set", "storage.gc_interval", "30m"]);
+    let token = master.json(&["cluster", "token", "create", "--role", "worker"]);
+    let [token_file, log, settings] = ["token", "log", "worker.yaml"].map(|name| folder.path().join(name));
+    std::fs::write(&token_file, token["token"].as_str().unwrap()).unwrap();
+    let text = format!("cluster: {{token_file: {token_file:?}}}\nlogging: {{file: {log:?}}}\n");
+    std::fs::write(&settings, text).unwrap();
+    let address = master.address();
+    let extra = vec!["--config", settings.to_str().unwrap(), "--join", &address];
+    let _worker = Daemon::start(&folder.path().join("worker"), &Start { namespace, extra, ..Start::default() });
+    let warning = eventually("the warning", || {
+        std::fs::read_to_string(&log).ok()?.lines().find(|line| line.contains("restart")).map(str::to_owned)
+    });
+    assert!(warning.contains("tasks.time_limit") && !warning.contains("gc_interval"), "{warning}");
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn a_follower_switches_a_worker_to_a_leecher_and_back_at_once() {
+    let cluster = Cluster::start(3, 1);
+    for _ in 0..3 {
+        for role in ["leecher", "worker"] {
+            let member = cluster.masters[1].json(&["cluster", "set-role", &cluster.workers[0].peer, role]);
+            assert_eq!((&member["role"], &member["state"]), (&role.into(), &"alive".into()));
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn the_last_master_is_heard_while_the_others_are_frozen_and_lists_its_tokens_later() {
+    let cluster = Cluster::start(3, 0);
+    let (last, others) = cluster.masters.split_first().unwrap();
+    let metrics = || http(last, "GET /metrics", &[], "").2;
+    assert!(metrics().contains("cluster_alerts{name=\"no-leader\"} 0"));
+    let scored = eventually("gossipsub's histogram", || Some(metrics()).filter(|all| all.contains("per_mesh_bucket")));
+    assert!(!scored.contains("le=\"-"), "OpenMetrics forbids negative buckets beside a sum");
+    last.json(&["cluster", "transfer-leader", &others[0].peer]);
+    cluster.leecher.status_when("the new leader", |status| status["leader"] == others[0].peer.as_str());
+    let tokens = || last.json(&["cluster", "token", "list"])["tokens"].as_array().unwrap().len();
+    let before = tokens();
+
+    others.iter().for_each(|master| master.signal(Signal::STOP));
+    let (code, _, status) = http(&cluster.leecher, "GET /api/v1/cluster/status", &[], "");
+    assert!(code == 200 && status.contains("\"leader\":null"), "{status}");
+    assert!(metrics().contains("cluster_alerts{name=\"no-leader\"} 1"));
+    last.json(&["cluster", "token", "create", "--role", "worker"]);
+    others.iter().for_each(|master| master.signal(Signal::CONT));
+    last.status_when("a leader", |status| !status["leader"].is_null());
+    eventually("the token is listed", || (tokens() == before + 1).then_some(()));
 }

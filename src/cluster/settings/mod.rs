@@ -136,6 +136,14 @@ fn number(key: &ClusterKey, text: &str) -> Result<Option<u64>, ClusterError> {
     number.map(Some).map_err(|why| refused(Kind::Invalid, why))
 }
 
+/// A text that [`number`] reads as `value`. A member's durations are stored in milliseconds, but read as seconds.
+fn spelling(key: &ClusterKey, value: Option<u64>) -> String {
+    let Some(value) = value else { return "default".into() };
+    let texts = [value.to_string(), format!("{}s", value / 1_000), format!("{value}ms"), (value > 0).to_string()];
+    let found = texts.iter().find(|text| number(key, text).is_ok_and(|read| read == Some(value)));
+    found.unwrap_or(&texts[0]).clone()
+}
+
 /// The value of a setting, or its default.
 fn value(document: &Document, name: &str) -> u64 {
     let default = KEYS.iter().find(|key| key.name == name).map_or(0, |key| key.default);
@@ -315,6 +323,10 @@ impl Cluster {
         let key = key(&*self.ctx()?, name)?;
         let number = number(key, value)?;
         self.edit_settings(|document, masters, author| {
+            // Otherwise the deciding vote would fail.
+            let mut accepted = document.clone();
+            accepted.set([(name.to_owned(), number)].into(), author);
+            check(&accepted)?;
             let many = || refused(Kind::Busy, "too many proposals are open; vote on them first");
             let id = document.propose(name, number, author).ok_or_else(many)?;
             document.settle(id, masters, author).ok_or_else(|| unknown_proposal(id))
@@ -347,7 +359,7 @@ fn set(
     let guarded = |name: &String| key(ctx, name).is_ok_and(|key| key.guarded);
     let changes = values.iter().find(|(name, value)| guarded(name) && document.value(name) != **value);
     if let (Some((name, value)), true) = (changes, masters.len() > 1) {
-        let value = value.map_or_else(|| "default".to_owned(), |value| value.to_string());
+        let value = spelling(key(ctx, name)?, *value);
         let why = format!(
             "a majority of the masters has to agree to a change of {name}: ipfs-kit cluster config propose {name} {value}"
         );

@@ -72,7 +72,7 @@ pub struct RollbackReply {
 pub struct SettingReply {
     /// Its name
     pub key: String,
-    /// Its value
+    /// Its value; durations of members' settings in milliseconds
     pub value: u64,
     /// Revision that set it; null when it has its default
     pub revision: Option<u64>,

@@ -59,6 +59,7 @@ pub async fn metrics(State(node): State<Node>) -> Result<Response, HttpError> {
     number("cache_capacity_bytes", "Limit for the memory of blocks.", "gauge", cache.capacity);
     number("cache_recent_bytes", "Part of the limit for blocks that were read once.", "gauge", cache.recent_bytes);
     let Ok(online) = node.online() else { return Ok(openmetrics(text + "# EOF\n")) };
+    online.cluster.measure_leader().await;
     number("peers", "Peers connected.", "gauge", online.net.peers().connected().len() as u64);
     number("dht_peers", "Peers in the DHT's routing table.", "gauge", online.net.dht().routing_table_size() as u64);
     let stat = online.exchange.stat();

@@ -304,6 +304,8 @@ pub async fn list(State(node): State<Node>, params: Params) -> Result<axum::Json
     let mut states: Vec<TaskState> = match params.text("state") {
         None => TaskState::ALL.into_iter().filter(|state| !state.is_final()).collect(),
         Some("all") => TaskState::ALL.to_vec(),
+        // A task stays assigned while it runs.
+        Some("running") => vec![TaskState::Assigned, TaskState::Running],
         Some(text) => {
             let unknown = || HttpError::invalid(format!("'{text}' is no state of a task, nor is it 'all'"));
             vec![named(text).ok_or_else(unknown)?]
