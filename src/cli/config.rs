@@ -129,7 +129,7 @@ struct Setting {
     allowed: String,
     /// Environment variable that sets it
     variable: &'static str,
-    /// What it does
+    /// Its description
     about: &'static str,
     /// The value in the text form.
     #[serde(skip)]

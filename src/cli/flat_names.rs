@@ -3,7 +3,7 @@
 
 use std::ffi::OsString;
 
-/// What each name may stand for; the first that fits the arguments is meant.
+/// The commands that each name may stand for; the first that fits the arguments is meant.
 const NAMES: [(&str, &[&[&str]]); 4] = [
     ("cluster-pin", &[&["cluster", "pin", "add"]]),
     ("cluster-add", &[&["add", "--cluster"]]),

@@ -63,7 +63,7 @@ Examples:
         /// A parameter of every task; may be repeated
         #[arg(long = "param", value_name = "KEY=VALUE", value_parser = pair)]
         params: Vec<(String, String)>,
-        /// What the machines that run its tasks have to have: a label, cores=N or memory=SIZE; may be repeated
+        /// A requirement for the machines that run its tasks: a label, cores=N or memory=SIZE; may be repeated
         #[arg(long, value_name = "NEED", value_parser = need)]
         needs: Vec<String>,
         /// Priority of its tasks, as in `task submit`

@@ -37,7 +37,7 @@ const MAX_LINE_BYTES: u64 = 128 * 1024;
 /// Requests of an import at once.
 const PARALLEL: usize = 4;
 
-/// Says what CIDs are, and finds them by it. The members of a cluster share these records.
+/// Writes and searches metadata records about CIDs. The members of a cluster share them.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit meta put CID --title \"Annual report\" --tag report
@@ -49,26 +49,26 @@ pub struct MetaArgs {
 
 #[derive(Subcommand, Debug)]
 enum MetaCommand {
-    /// Say what a CID is, in place of what this node said before
+    /// Write this node's record about a CID, replacing its earlier one
     #[command(after_help = json_help::<MetaRecord>("Type and size are found out if this node has the content.
 
 Examples:
   ipfs-kit meta put CID --title \"Annual report\" --tag report --tag finance
   ipfs-kit meta put CID --name report.pdf --property pages=12"))]
     Put(Box<PutArgs>),
-    /// Show what all nodes say about a CID
+    /// Show the records of all nodes about a CID
     #[command(after_help = json_help::<MetaRecords>("Examples:
   ipfs-kit meta get CID"))]
     Get {
-        /// What the records are about
+        /// The content that the records describe
         #[arg(value_name = "CID")]
         cid: String,
     },
-    /// Remove what this node says about CIDs
+    /// Remove this node's records about CIDs
     #[command(after_help = json_help::<RemoveOutput>("Examples:
   ipfs-kit meta rm CID"))]
     Rm {
-        /// What the records are about
+        /// The content that the records describe
         #[arg(value_name = "CID", required = true)]
         cids: Vec<String>,
     },
@@ -103,7 +103,7 @@ Examples:
     #[command(after_help = json_help::<MetaLocations>("Examples:
   ipfs-kit meta locations CID"))]
     Locations {
-        /// What the copies are of
+        /// The content to find
         #[arg(value_name = "CID")]
         cid: String,
     },
@@ -140,7 +140,7 @@ Examples:
 
 #[derive(Args, Debug)]
 struct PutArgs {
-    /// What the record is about
+    /// The content that the record describes
     #[arg(value_name = "CID")]
     cid: String,
     /// Name of the file or folder
@@ -164,7 +164,7 @@ struct PutArgs {
     /// Tag; may be repeated
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
-    /// What it was made from; may be repeated
+    /// The CIDs of its sources; may be repeated
     #[arg(long, value_name = "CID")]
     derived_from: Vec<String>,
     /// Where a copy is, as a peer ID or a URL; may be repeated [default: this node, if it pins the CID]
@@ -177,7 +177,7 @@ struct PutArgs {
 
 #[derive(Serialize, JsonSchema)]
 struct RemoveOutput {
-    /// CIDs about which this node says nothing now
+    /// CIDs whose records were removed
     removed: Vec<String>,
 }
 
@@ -315,7 +315,7 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
             let mut output: MetaRecords = client.get_json("/api/v1/meta", &[("arg", &cid)]).await?;
             rebase(&mut output.records, context)?;
             if output.records.is_empty() {
-                return Err(Failure::new(format!("no node whose records are here says what {cid} is")));
+                return Err(Failure::new(format!("this node has no record about {cid}; 'ipfs-kit meta put' writes one")));
             }
             context.show(&output, || lines(&output.records, whole))
         }

@@ -49,7 +49,7 @@ struct Peer {
     /// With `--scores`: reputation from 0 (banned) to 1; 0.5 is neutral
     #[serde(skip_serializing_if = "Option::is_none")]
     score: Option<f64>,
-    /// What the score is made of
+    /// The reasons for the score
     #[serde(skip_serializing_if = "Vec::is_empty")]
     reasons: Vec<String>,
 }

@@ -164,7 +164,7 @@ struct VerifiedPin {
 struct BadBlock {
     /// CID of a missing or damaged block
     cid: String,
-    /// What is wrong with it
+    /// The problem
     error: String,
 }
 

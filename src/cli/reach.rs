@@ -12,7 +12,7 @@ use crate::{
     node::Node,
 };
 
-/// What a command needs of its node.
+/// The access to a node that a command needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     /// The repo, through the daemon when one runs.

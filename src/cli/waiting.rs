@@ -136,7 +136,7 @@ fn text(reply: &WaitsReply, quiet: Duration) -> Option<String> {
     ))
 }
 
-/// What happens to the request for the block.
+/// The progress of the request for the block.
 fn progress(peers: usize, wait: &WaitReply) -> String {
     let WaitReply { coming, asked, refused, providers, .. } = *wait;
     let count = |n: usize, what: &str| format!("{n} {what}{}", if n == 1 { "" } else { "s" });

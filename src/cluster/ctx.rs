@@ -40,7 +40,7 @@ use super::{
 /// The most masters whose addresses are kept.
 const MAX_MASTERS: usize = 64;
 
-/// What a member has only as a master.
+/// The state that only masters have.
 pub struct MasterSide {
     /// The cluster's key.
     pub key: ClusterKey,

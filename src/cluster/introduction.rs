@@ -88,7 +88,7 @@ async fn ask(ctx: &Ctx, peer: PeerId) {
     }
 }
 
-/// What both members do after an introduction; `asked` is true for the one that has asked for it.
+/// Connects to the other member after an introduction; `asked` is true for the one that has asked for it.
 async fn connect(
     ctx: &Ctx,
     master: PeerId,

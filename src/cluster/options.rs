@@ -62,7 +62,7 @@ pub struct CopyError {
     pub full: bool,
 }
 
-/// What the cluster needs from the node's data side; implemented by the layer above.
+/// The cluster's interface to content and task handlers; implemented by the layer above.
 pub trait DataPlane: Send + Sync + 'static {
     /// Whether the whole DAG under `cid` is stored locally.
     fn holds(&self, cid: Cid) -> BoxFuture<'static, bool>;
@@ -103,7 +103,7 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async {})
     }
 
-    /// What an attempt of this node has printed from `offset` on; waits up to `wait` for the first byte.
+    /// The log of an attempt of this node from `offset` on; waits up to `wait` for the first byte.
     fn output(&self, task: TaskId, fence: Fence, offset: u64, wait: Duration) -> BoxFuture<'static, TaskOutput> {
         let _ = (task, fence, offset, wait);
         Box::pin(async { TaskOutput::default() })

@@ -29,7 +29,7 @@ const MAX_HEAD_BYTES: usize = 4096;
 /// The snapshot in a repo.
 const SNAPSHOT: &str = "raft/snapshots/current.snapshot";
 
-/// What a backup has before the snapshot of the state.
+/// The header of a backup, before the snapshot of the state.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Head {

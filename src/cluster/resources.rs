@@ -33,7 +33,7 @@ pub(super) fn measure(repo: &Path, tasks: u32) -> Resources {
 }
 
 impl Cluster {
-    /// What the machines of masters and workers have left, by their last reports to the leader.
+    /// The free resources of masters and workers, by their last reports to the leader.
     ///
     /// # Errors
     /// [`ClusterError::NoLeader`] when the leader cannot be reached.

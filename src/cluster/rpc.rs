@@ -175,7 +175,7 @@ pub enum RpcRequest {
         /// In milliseconds, at most 20,000.
         wait_ms: u32,
     },
-    /// What the last attempt at a task has printed. A master passes it on to the member that runs or ran the task.
+    /// The log of a task's last attempt. A master passes it on to the member that runs or ran the task.
     Output {
         /// The task.
         task: TaskId,
@@ -438,7 +438,7 @@ pub enum RpcResponse {
     Tasks(Vec<TaskRecord>),
     /// Why a task runs where it does, or why nowhere.
     Explanation(Box<TaskExplanation>),
-    /// What an attempt has printed.
+    /// The log of an attempt.
     Output(Box<TaskOutput>),
     /// The request failed.
     Error(WireError),

@@ -48,7 +48,7 @@ pub enum ConfigError {
         line: usize,
         /// The column, from 1, in characters.
         column: usize,
-        /// What is wrong, and which values are allowed.
+        /// The reason, with the allowed values.
         reason: String,
     },
     /// An unreadable settings file.
@@ -56,7 +56,7 @@ pub enum ConfigError {
     File {
         /// The file.
         file: PathBuf,
-        /// What is wrong.
+        /// The reason.
         reason: String,
     },
     /// An invalid environment variable.
@@ -64,19 +64,19 @@ pub enum ConfigError {
     Variable {
         /// The variable.
         name: &'static str,
-        /// What is wrong, and which values are allowed.
+        /// The reason, with the allowed values.
         reason: String,
     },
     /// An invalid value for `config set`.
     #[error("{reason}")]
     Setting {
-        /// What is wrong, and which values are allowed.
+        /// The reason, with the allowed values.
         reason: String,
     },
     /// Settings that are valid alone, but not together.
     #[error("settings that do not go together: {reason}")]
     Together {
-        /// What is wrong.
+        /// The reason.
         reason: String,
     },
     /// No folder for the repo is known.

@@ -10,7 +10,7 @@ use crate::cluster::model::needs::Feature;
 pub struct TaskPrograms {
     /// Kinds, each with its program and arguments.
     pub commands: Vec<(String, Vec<String>)>,
-    /// What this machine has, for tasks that need it.
+    /// This machine's labels, for tasks that need them.
     pub labels: Vec<Feature>,
     /// How long one may run.
     pub time: Duration,

@@ -21,7 +21,7 @@ pub struct Position {
 pub struct ParseError {
     /// Its position.
     pub position: Position,
-    /// What is wrong.
+    /// The reason.
     pub reason: String,
 }
 

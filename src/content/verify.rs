@@ -22,7 +22,7 @@ use crate::{
 /// Interval of progress events.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What to do with damaged blocks.
+/// The handling of damaged blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repair {
     /// Leave them in place; they count as missing until the next start.

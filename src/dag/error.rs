@@ -11,7 +11,7 @@ pub enum DagError {
     Malformed {
         /// The format expected.
         codec: &'static str,
-        /// What is wrong.
+        /// The reason.
         reason: String,
     },
     /// The codec is not supported.
@@ -37,7 +37,7 @@ pub enum DagError {
     SizeMismatch {
         /// The node.
         cid: Box<Cid>,
-        /// What its parent or its own header says.
+        /// The size in its parent or its own header.
         declared: u64,
         /// The actual size.
         actual: u64,
@@ -61,7 +61,7 @@ pub enum DagError {
     NotAFile {
         /// The node.
         cid: Box<Cid>,
-        /// What it is.
+        /// Its actual type.
         found: &'static str,
     },
     /// A directory was needed.
@@ -69,7 +69,7 @@ pub enum DagError {
     NotADirectory {
         /// The node.
         cid: Box<Cid>,
-        /// What it is.
+        /// Its actual type.
         found: &'static str,
     },
     /// The codec holds no files.
@@ -99,15 +99,15 @@ pub enum DagError {
     /// Not a content path.
     #[error("'{path}' is not a content path: {reason}; write CID, CID/NAME or /ipfs/CID/NAME")]
     BadPath {
-        /// What was given, shortened.
+        /// The input, shortened.
         path: String,
-        /// What is wrong.
+        /// The reason.
         reason: String,
     },
     /// Settings of an import or a conversion that cannot be used, or not together.
     #[error("{reason}")]
     BadParams {
-        /// What is wrong.
+        /// The reason.
         reason: String,
     },
     /// The block cannot be made.

@@ -156,7 +156,7 @@ impl Exchange {
 }
 
 impl Exchange {
-    /// What was exchanged with a peer.
+    /// The Bitswap traffic with a peer.
     pub fn ledger(&self, peer: &PeerId) -> Ledger {
         self.inner.counters.ledgers.of(peer)
     }

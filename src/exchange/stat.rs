@@ -62,7 +62,7 @@ pub(super) struct Counters {
     pub(super) ledgers: Ledgers,
 }
 
-/// What was exchanged with one peer.
+/// The Bitswap traffic with one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ledger {
     /// Bytes of blocks sent to it.

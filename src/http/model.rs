@@ -215,7 +215,7 @@ pub struct PinVerifyLine {
 pub struct BadNode {
     /// Its CID.
     pub cid: String,
-    /// What is wrong with it.
+    /// The problem.
     pub err: String,
 }
 

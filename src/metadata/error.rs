@@ -20,7 +20,7 @@ pub enum MetadataError {
     Query {
         /// The position, counted from 1.
         at: usize,
-        /// What is wrong.
+        /// The reason.
         reason: String,
     },
     /// A record's signature or time is wrong, or its author may not publish.
@@ -40,7 +40,7 @@ pub enum MetadataError {
     /// Another member broke the protocol.
     #[error("metadata of another member cannot be read: {reason}")]
     Protocol {
-        /// What is wrong.
+        /// The reason.
         reason: String,
     },
     /// The stored metadata is damaged, or a newer version wrote it.

@@ -42,7 +42,7 @@ const SUMMARY_BYTES: usize = 2 + 8 + 8 + 32;
 /// The bits of an entry's number.
 const NUMBER_MASK: u64 = (1 << 40) - 1;
 
-/// What is kept in memory of every segment.
+/// The in-memory state of a segment.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Segment {
@@ -73,7 +73,7 @@ impl Segment {
     }
 }
 
-/// What reconciliation and lookups by CID need of an entry.
+/// The fields of an entry for reconciliation and lookups by CID.
 pub struct Summary {
     pub number: u64,
     pub ms: u64,

@@ -130,7 +130,7 @@ impl Metadata {
         done.await.map_err(|_| MetadataError::Stopped)?
     }
 
-    /// Says what CIDs are, in place of this node's earlier records about them; `None` removes those. Durable on return.
+    /// Stores records, replacing this node's earlier ones about their CIDs; `None` removes those. Durable on return.
     ///
     /// # Errors
     /// [`MetadataError::Invalid`] for a record beyond the limits, and then none is stored; errors of the disk.
@@ -158,7 +158,7 @@ impl Metadata {
         Ok(entries)
     }
 
-    /// What all authors say about a CID.
+    /// The records of all authors about a CID.
     ///
     /// # Errors
     /// Errors of the disk.

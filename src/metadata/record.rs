@@ -17,7 +17,7 @@ const MAX_ITEMS: usize = 64;
 /// Longest name of a tag or a property, in bytes.
 const MAX_NAME_BYTES: usize = 128;
 
-/// What a CID is. Every part may be missing.
+/// The description of a CID. Every part may be missing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Record {
@@ -36,7 +36,7 @@ pub struct Record {
     pub size: Option<u64>,
     /// Tags.
     pub tags: BTreeSet<String>,
-    /// What it was made from.
+    /// The CIDs of its sources.
     pub derived_from: Vec<Cid>,
     /// Where copies were when the record was written: peer IDs, or addresses such as URLs.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -120,13 +120,13 @@ impl Stamp {
     }
 }
 
-/// An author's newest word about a CID.
+/// An author's newest record about a CID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entry {
-    /// Who says it.
+    /// The author.
     pub author: PeerId,
-    /// About what.
+    /// The CID that it describes.
     pub cid: Cid,
     /// When.
     pub stamp: Stamp,

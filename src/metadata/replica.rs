@@ -37,7 +37,7 @@ pub struct Replica {
     verifier: Arc<Mutex<Verifier>>,
 }
 
-/// What became of a message's entries.
+/// The result of storing a message's entries.
 pub struct Ingested {
     pub new: usize,
     /// Why some were left out. The others count, since members may differ in their clocks and lists of authors.

@@ -40,7 +40,7 @@ fn tree(entries: &mut [Entry]) -> Result<[u8; 32], MetadataError> {
     Ok(parent(one, other))
 }
 
-/// What the signature covers: the entry itself, or the root that its path leads to.
+/// The signed bytes: the entry itself, or the root that its path leads to.
 fn signed_bytes(entry: &Entry) -> Result<Vec<u8>, MetadataError> {
     let message = entry.checked_message()?;
     match entry.path.as_chunks() {

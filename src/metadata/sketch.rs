@@ -14,7 +14,7 @@ pub const MAX_DIFFERENCE: u64 = 220;
 /// The first bytes of an id.
 pub type ShortId = [u8; 16];
 
-/// What the ids of a cell add up to.
+/// The sums of a cell's ids.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Cell {
     count: i16,

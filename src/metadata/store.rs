@@ -48,7 +48,7 @@ pub struct Totals {
     pub newest: Stamp,
 }
 
-/// What proved that an author may publish, and the time of the newest entry that came with it. It proves earlier entries, too.
+/// The credential that allowed an author to publish, and the time of the newest entry that came with it. It proves earlier entries, too.
 #[derive(Debug, Serialize, Deserialize)]
 struct Author {
     newest_ms: u64,
@@ -60,7 +60,7 @@ struct Author {
 pub struct Found {
     /// The records, in order.
     pub entries: Vec<Entry>,
-    /// What the index was asked for.
+    /// The index scan that found the candidates.
     pub index: String,
     /// How many records were compared with the query.
     pub compared: u64,
@@ -79,7 +79,7 @@ pub struct Store {
 /// The number of an author's entries, and the newest stamp among them.
 type Usage = (u64, Stamp);
 
-/// What an insertion changes.
+/// The changes of an insertion.
 #[derive(Default)]
 struct Changes {
     added: Vec<Entry>,
@@ -282,12 +282,12 @@ impl Store {
         bytes.map(|bytes| cbor::from_slice(&bytes, MAX_CREDENTIAL_BYTES + 64).map_err(damaged)).transpose()
     }
 
-    /// What proves that an author may publish.
+    /// The credential that allows an author to publish.
     pub fn credential(&self, author: &PeerId) -> Result<Option<ByteBuf>, MetadataError> {
         Ok(self.author(author)?.map(|author| author.credential))
     }
 
-    /// What all authors say about a CID.
+    /// The records of all authors about a CID.
     pub fn get(&self, cid: &Cid) -> Result<Vec<Entry>, MetadataError> {
         let entries = self.with_index(|index| index.about(&*self.kv, cid))?;
         Ok(entries.into_iter().map(|(_, entry)| entry).filter(|entry| entry.record.is_some()).collect())

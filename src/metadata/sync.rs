@@ -36,7 +36,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Decides who takes part in a space.
 pub trait Members: Send + Sync + 'static {
-    /// What proves that this node is a member.
+    /// This node's proof of membership.
     fn credential(&self) -> Option<Vec<u8>>;
     /// Whether a peer with this credential may read the space at the time `at_ms`, or publish in it.
     fn allows(&self, peer: &PeerId, credential: &[u8], at_ms: u64, publish: bool) -> bool;

@@ -84,7 +84,7 @@ pub enum Frame {
         space: String,
         /// Proves that the sender may read the space.
         credential: ByteBuf,
-        /// What the sender has.
+        /// The sender's counts and digest.
         totals: Totals,
         /// The receiver's digest with which the sender, as it is, has compared in vain.
         vain: Option<ByteBuf>,

@@ -134,7 +134,7 @@ pub(super) fn ip(address: &Multiaddr) -> Option<IpAddr> {
     }
 }
 
-/// What limits per address count: the IPv4 address, or the /56 network of an IPv6 one, which one site commonly has. `None`
+/// The key of limits per address: the IPv4 address, or the /56 network of an IPv6 one, which one site commonly has. `None`
 /// for `localhost`, from which a reverse proxy passes on all its clients.
 pub(super) fn origin(ip: IpAddr) -> Option<IpAddr> {
     match ip {

@@ -17,7 +17,7 @@ impl WebSocketCertificate {
     /// nodes with certificates of one private authority reach each other.
     ///
     /// # Errors
-    /// What is wrong with either.
+    /// The problem with the chain or the key.
     pub fn from_pem(chain: &[u8], key: &[u8]) -> Result<Self, String> {
         let chain = CertificateDer::pem_slice_iter(chain).map(|der| Ok(tls::Certificate::new(der?.to_vec())));
         let chain: Vec<_> = chain

@@ -21,7 +21,7 @@ pub enum NetError {
     /// The swarm could not be built.
     #[error("cannot set up the network: {reason}")]
     Setup {
-        /// What failed.
+        /// The failed operation.
         reason: String,
     },
     /// An address cannot be dialled.
@@ -84,7 +84,7 @@ pub enum NetError {
     /// A queue is full.
     #[error("the queue for {what} is full; try again later")]
     Busy {
-        /// What the queue holds.
+        /// The kind of items in the queue.
         what: &'static str,
     },
     /// An operation exceeded its time limit.
@@ -118,13 +118,13 @@ pub enum NetError {
     TooLarge {
         /// Its size.
         bytes: usize,
-        /// What is allowed.
+        /// The limit.
         limit: usize,
     },
     /// A value record is not valid.
     #[error("the value cannot be stored in the DHT: {reason}")]
     BadValue {
-        /// What is wrong with it.
+        /// The problem.
         reason: String,
     },
     /// The network is stopping.

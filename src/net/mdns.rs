@@ -40,7 +40,7 @@ const MAX_HELD: usize = 4096;
 /// How long mDNS pauses after more addresses than that, in seconds.
 const PAUSE: u64 = 600;
 
-/// What mDNS changes in the address book.
+/// A change of the address book by mDNS.
 #[derive(Debug)]
 pub(super) enum Event {
     /// A peer is announced at the address.
@@ -152,7 +152,7 @@ pub(super) struct Behaviour {
     /// libp2p's behaviour; `None` while mDNS is off or pauses.
     inner: Option<mdns::tokio::Behaviour>,
     listening: ListenAddresses,
-    /// What libp2p's behaviour holds: it reports each address once.
+    /// The addresses that libp2p's behaviour holds: it reports each address once.
     announced: HashSet<(PeerId, Multiaddr)>,
     candidates: Candidates,
     events: VecDeque<Event>,

@@ -39,7 +39,7 @@ const MAX_TESTED: usize = 64;
 /// The most addresses of a relayed peer that are dialled.
 const MAX_DIALLED_BACK: usize = 4;
 
-/// What the router said about opening ports.
+/// The router's response to port mapping.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum PortMapping {
     /// Nothing yet, or it was not asked.
@@ -66,7 +66,7 @@ pub struct Reachability {
     pub unreachable: Vec<Multiaddr>,
     /// Relays that pass on connections to this node.
     pub relays: Vec<PeerId>,
-    /// What the router said.
+    /// The router's response.
     pub port_mapping: PortMapping,
     /// Connections through a relay that became direct, and those that did not.
     pub punched: u64,
@@ -74,7 +74,7 @@ pub struct Reachability {
     pub not_punched: u64,
 }
 
-/// What is known of it, shared with the handles.
+/// The known reachability, shared with the handles.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     tested: BTreeMap<Multiaddr, bool>,

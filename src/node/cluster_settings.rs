@@ -11,7 +11,7 @@ use crate::{
     store::Repo,
 };
 
-/// What [`Adopter::run`] changes.
+/// The services that [`Adopter::run`] changes.
 pub struct Adopter {
     pub repo: Repo,
     pub net: Net,

@@ -100,7 +100,7 @@ impl Node {
         &self.inner.content
     }
 
-    /// What CIDs are, as this node and other members say.
+    /// The metadata records of this node and other members.
     pub fn metadata(&self) -> &Metadata {
         &self.inner.metadata
     }

@@ -2,7 +2,7 @@
 
 use crate::base::PeerId;
 
-/// What [`rank`] compares.
+/// The properties that [`rank`] compares.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct PeerStatus {
     /// Neither banned nor in backoff.

@@ -124,7 +124,7 @@ pub struct Score {
 }
 
 impl Score {
-    /// What the score is made of, in words.
+    /// The reasons for the score, in words.
     pub fn reasons(&self, now_ms: u64) -> Vec<String> {
         let mut out = Vec::new();
         let left = |until_ms: u64| time::span(until_ms.saturating_sub(now_ms));

@@ -23,7 +23,7 @@ pub enum StoreError {
     Layout {
         /// The folder.
         dir: PathBuf,
-        /// What is wrong and what to do.
+        /// The problem and its remedy.
         reason: String,
     },
     /// Stored data is corrupt.
@@ -33,7 +33,7 @@ pub enum StoreError {
         what: String,
         /// Byte offset of the damage.
         offset: u64,
-        /// What is wrong and what to do.
+        /// The problem and its remedy.
         reason: String,
     },
     /// The disk is full.

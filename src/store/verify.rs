@@ -18,7 +18,7 @@ pub struct Fault {
     pub offset: Option<u64>,
     /// The affected block, if known.
     pub cid: Option<Cid>,
-    /// What is wrong, and what to do.
+    /// The problem and its remedy.
     pub reason: String,
     /// Whether it was repaired.
     pub mended: bool,

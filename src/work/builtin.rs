@@ -14,7 +14,7 @@ use crate::{
     store::PinKind,
 };
 
-/// What a built-in kind does with its input.
+/// The operation of a built-in kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InputTask {
     /// Fetches the input, which is the result: the worker keeps it as long as a result.

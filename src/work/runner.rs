@@ -41,7 +41,7 @@ pub struct TaskRunner {
     registry: Arc<Registry>,
     capacity: u32,
     suspensions: Arc<Mutex<Suspensions>>,
-    /// What this machine has, for tasks that need it.
+    /// This machine's labels, for tasks that need them.
     labels: Arc<[Feature]>,
     /// The pace of copies of the cluster's pins.
     copies: Arc<Pace>,

@@ -64,7 +64,7 @@ Examples:
   ipfs-kit files cp /ipfs/CID /photos/        into a directory
   ipfs-kit files cp -p /a/b /backup/today/b   making the directories above"))]
 pub struct CpArgs {
-    /// What to copy
+    /// The source path
     #[arg(value_name = "SOURCE")]
     source: String,
     /// Destination; if it ends with a slash, the directory to copy into
@@ -91,7 +91,7 @@ pub async fn cp(args: CpArgs, flush: bool, context: &Context) -> Result<(), Fail
   ipfs-kit files mv /drafts/letter /sent/letter
   ipfs-kit files mv /drafts/letter /sent/"))]
 pub struct MvArgs {
-    /// What to move
+    /// The source path
     #[arg(value_name = "SOURCE")]
     source: String,
     /// Destination

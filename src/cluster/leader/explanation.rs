@@ -57,7 +57,7 @@ impl Leader {
         }
     }
 
-    /// What speaks for and against each member.
+    /// The reasons for and against each member.
     fn fits(&self, record: &TaskRecord) -> Result<Vec<MemberFit>, StateError> {
         let (kind, now) = (&record.spec.kind, boot_ms());
         let (open, loads) = (self.accepting(now), self.loads());

@@ -58,7 +58,7 @@ impl fmt::Display for Feature {
     }
 }
 
-/// What a task needs.
+/// A task's requirements for its machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Needs(Vec<Feature>);
 
@@ -86,7 +86,7 @@ impl Needs {
         self.0.iter().all(|need| need.is_met_by(kinds))
     }
 
-    /// What a member with these kinds and features lacks, for users; empty when it has everything.
+    /// The requirements that a member with these kinds and features misses, for users; empty when it has everything.
     pub fn missing(&self, kinds: &[String]) -> String {
         let missing = self.0.iter().filter(|need| !need.is_met_by(kinds)).map(ToString::to_string);
         missing.collect::<Vec<_>>().join(" and ")

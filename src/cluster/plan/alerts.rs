@@ -13,7 +13,7 @@ use crate::{
 /// A problem, with its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
-    /// What kind of problem, such as `member-lost`.
+    /// The kind of problem, such as `member-lost`.
     pub name: String,
     /// The member that has it.
     pub peer: Option<PeerId>,

@@ -41,7 +41,7 @@ pub struct MemberResources {
     pub node: NodeId,
     /// Its role.
     pub role: Role,
-    /// What it reported last.
+    /// Its last report.
     pub resources: Resources,
     /// By how many bytes an hour the free disk space changes; `None` until that is known.
     pub disk_trend: Option<i64>,

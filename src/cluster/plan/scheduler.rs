@@ -24,7 +24,7 @@ pub struct WorkerView<'a> {
     pub open: bool,
 }
 
-/// What the scheduler needs to know of a pending task.
+/// The scheduler's view of a pending task.
 #[derive(Clone, Debug)]
 pub struct TaskRequirements<'a> {
     /// Its kind.

@@ -33,7 +33,7 @@ use super::{
 
 type OpenRaft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// What the server hears of the leader.
+/// The leader's activity, as the server observes it.
 #[derive(Default)]
 pub(crate) struct Pulse {
     /// When an append or a heartbeat came last, in milliseconds since boot.

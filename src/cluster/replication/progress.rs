@@ -1,4 +1,4 @@
-//! What the leader knows of the copies from the members' reports.
+//! The leader's view of the copies, from the members' reports.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},

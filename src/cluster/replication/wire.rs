@@ -29,7 +29,7 @@ pub struct GroupVersion {
     pub version: u64,
 }
 
-/// What a member says of its copies.
+/// A member's report of its copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReplicaReport {
@@ -50,7 +50,7 @@ pub struct ReplicaReport {
     pub full: bool,
     /// Groups of which it has copies from before its start or a restore, and that are not assigned to it.
     pub orphans: BTreeSet<Group>,
-    /// What the member's machine has left.
+    /// The free resources of the member's machine.
     pub resources: Resources,
     /// The masters that it is not connected to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -135,7 +135,7 @@ impl Document {
         self.changes.push(Change { revision: self.revision, time_ms, by, before, after });
     }
 
-    /// What to set to return to a revision; `None` when the changes since then are not all known.
+    /// The values to set to return to a revision; `None` when the changes since then are not all known.
     pub fn values_at(&self, revision: u64) -> Option<Values> {
         let since: Vec<&Change> = self.changes.iter().filter(|change| change.revision > revision).collect();
         if revision > self.revision || since.len() as u64 != self.revision - revision {

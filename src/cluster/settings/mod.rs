@@ -17,12 +17,12 @@ const CHANGE_LIMIT: Duration = Duration::from_secs(10);
 /// The key of the [`Document`] in the log.
 pub(super) const KEY: &str = "settings";
 
-/// What a setting may be.
+/// The allowed values of a setting.
 #[derive(Clone, Copy, Debug)]
 pub enum Allowed {
     /// A whole number from the first to the second.
     Range(u64, u64),
-    /// What this function reads as a number: it gets the setting's name and a text, and its error says what is allowed.
+    /// The texts that this function reads as numbers: it gets the setting's name and a text, and its error says what is allowed.
     Read(fn(&str, &str) -> Result<u64, String>),
 }
 
@@ -33,11 +33,11 @@ pub struct ClusterKey {
     pub name: &'static str,
     /// Its value unless it is set.
     pub default: u64,
-    /// What it may be.
+    /// Its allowed values.
     pub allowed: Allowed,
     /// Whether a majority of the masters has to agree to a change.
     pub guarded: bool,
-    /// What it does.
+    /// Its description.
     pub about: &'static str,
 }
 
@@ -205,7 +205,7 @@ pub struct ClusterSetting {
     pub revision: Option<u64>,
     /// Whether a majority of the masters has to agree to a change.
     pub guarded: bool,
-    /// What it does.
+    /// Its description.
     pub about: &'static str,
 }
 

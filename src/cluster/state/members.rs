@@ -15,7 +15,7 @@ use super::{
     view::Overlay,
 };
 
-/// What a new epoch begins with.
+/// The initial membership of a new epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewEpoch {
     /// The epoch.

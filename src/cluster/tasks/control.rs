@@ -134,7 +134,7 @@ impl Cluster {
         }
     }
 
-    /// What the last attempt at a task has printed from `offset` on. Waits up to `wait` for more, 20 s at most. When
+    /// The log of a task's last attempt from `offset` on. Waits up to `wait` for more, 20 s at most. When
     /// `attempt` is no longer the last one, the output of the last one begins.
     ///
     /// # Errors

@@ -266,7 +266,7 @@ pub async fn explain(side: &MasterSide, task: TaskId) -> Result<RpcResponse, Clu
     })
 }
 
-/// What the last attempt at a task has printed, from the member that runs or ran it. `offset` counts from the start of
+/// The log of a task's last attempt, from the member that runs or ran it. `offset` counts from the start of
 /// the attempt `fence`, and is 0 for any other.
 pub async fn output(
     ctx: &Arc<Ctx>,
@@ -310,7 +310,7 @@ pub async fn output(
     Ok(RpcResponse::Output(Box::new(TaskOutput { fence: Some(last), worker: Some(worker), running, ..*read })))
 }
 
-/// What an attempt of this node has printed.
+/// The log of an attempt of this node.
 pub async fn own_output(ctx: &Ctx, task: TaskId, fence: Fence, offset: u64, wait_ms: u32) -> RpcResponse {
     let wait = Duration::from_millis(u64::from(wait_ms));
     RpcResponse::Output(Box::new(ctx.data.output(task, fence, offset, wait).await))

@@ -14,7 +14,7 @@ pub enum MfsError {
     NotFound {
         /// Where.
         path: String,
-        /// What to do, if known.
+        /// The remedy, if known.
         hint: &'static str,
     },
     /// The path exists.
@@ -56,7 +56,7 @@ pub enum MfsError {
     Root {
         /// The operation, such as `removing`.
         what: &'static str,
-        /// What to do instead.
+        /// The alternative.
         hint: &'static str,
     },
     /// A directory was to be moved into itself.

@@ -21,7 +21,7 @@ pub enum TransferError {
     NotOne {
         /// The folder.
         dir: PathBuf,
-        /// What is missing or unknown, and what to do.
+        /// The missing or unknown part, and the remedy.
         reason: String,
     },
     /// A running Kubo has locked the folder.

@@ -100,7 +100,7 @@ pub trait ImportSource: Send + Sync {
     }
 }
 
-/// What to do with the source's files tree.
+/// The handling of the source's files tree.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum FilesImport {
     /// Make it the local files tree, which must be empty or equal.

@@ -55,7 +55,7 @@ pub struct FaultReply {
     pub offset: Option<u64>,
     /// CID of the damaged block; null when there is none or it is not known
     pub cid: Option<String>,
-    /// What is wrong, and what to do
+    /// The problem and its remedy
     pub reason: String,
     /// Whether it was repaired, or removed where that was asked for
     pub mended: bool,

@@ -110,7 +110,7 @@ pub struct AlertsReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct AlertReply {
-    /// What kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full` or `no-leader`
+    /// The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full` or `no-leader`
     pub name: String,
     /// Peer ID of the member that has it; null when it is the cluster's
     pub peer: Option<String>,
@@ -126,7 +126,7 @@ impl From<Alert> for AlertReply {
     }
 }
 
-/// What the members' machines have left.
+/// The free resources of the members' machines.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ClusterResources {
@@ -134,7 +134,7 @@ pub struct ClusterResources {
     pub members: Vec<MemberResourcesReply>,
 }
 
-/// What a member's machine has left.
+/// The free resources of a member's machine.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct MemberResourcesReply {
@@ -306,7 +306,7 @@ pub async fn revoke_token(State(node): State<Node>, Json(request): Json<RevokeRe
     Ok(axum::Json(node.online()?.cluster.token_revoke(&request.token).await?.into()))
 }
 
-/// What the members' machines have left.
+/// The free resources of the members' machines.
 pub async fn resources(State(node): State<Node>) -> Reply<ClusterResources> {
     let members = node.online()?.cluster.resources().await?;
     Ok(axum::Json(ClusterResources { members: members.into_iter().map(MemberResourcesReply::from).collect() }))

@@ -78,7 +78,7 @@ pub struct SettingReply {
     pub revision: Option<u64>,
     /// Whether a majority of the masters has to agree to a change
     pub guarded: bool,
-    /// What it does
+    /// Its description
     pub about: String,
 }
 

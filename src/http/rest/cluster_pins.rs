@@ -158,7 +158,7 @@ pub async fn status(State(node): State<Node>, params: Params) -> Reply<ReplicasR
     };
     match tokio::time::timeout(Duration::from_millis(wait_ms).min(MAX_WAIT), waiting).await {
         Ok(reply) => reply.map(axum::Json),
-        // What there is by now tells why.
+        // The current status shows the reason.
         Err(_) => look().await.map(axum::Json),
     }
 }

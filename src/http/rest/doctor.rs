@@ -11,12 +11,12 @@ use crate::{
     node::Node,
 };
 
-/// What the doctor has found.
+/// The result of `doctor`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct DoctorReply {
     /// Whether nothing needs a change
     pub healthy: bool,
-    /// What was found
+    /// The result of each check
     pub findings: Vec<Finding>,
 }
 
@@ -27,9 +27,9 @@ pub struct Finding {
     pub about: String,
     /// Whether it is as it should be
     pub ok: bool,
-    /// What was found
+    /// The result of the check
     pub found: String,
-    /// What to change; null when nothing is
+    /// The remedy; null when none is needed
     pub advice: Option<String>,
 }
 

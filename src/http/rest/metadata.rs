@@ -50,14 +50,14 @@ pub struct MetaRecord {
     pub tags: BTreeSet<String>,
     /// CIDs that it was made from
     pub derived_from: Vec<String>,
-    /// Where copies were when it was said: peer IDs or URLs
+    /// Where copies were when it was written: peer IDs or URLs
     pub locations: BTreeSet<String>,
     /// Other properties by name: texts, whole numbers, true and false
     #[schemars(with = "serde_json::Value")]
     pub properties: BTreeMap<String, Property>,
-    /// Peer ID of the node that says it; ignored in a request
+    /// Peer ID of its author; ignored in a request
     pub author: Option<String>,
-    /// When it was said, as `2026-12-31T10:00:00Z`; ignored in a request
+    /// When it was written, as `2026-12-31T10:00:00Z`; ignored in a request
     pub time: Option<String>,
 }
 
@@ -85,7 +85,7 @@ pub struct MetaPage {
 pub struct MetaFound {
     /// The records that match
     pub records: Vec<MetaRecord>,
-    /// What the index was asked for
+    /// The index scan that found the candidates
     pub index: String,
     /// How many records were compared with the query
     pub compared: u64,
@@ -145,7 +145,7 @@ pub struct MetaLocation {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MetaRemoval {
-    /// What this node's records are about.
+    /// The CIDs whose records are to be removed.
     pub cids: Vec<String>,
 }
 
@@ -179,7 +179,7 @@ impl MetaRecord {
         }
     }
 
-    /// What the node would refuse this record for.
+    /// Checks the record as the node would.
     pub(crate) fn check(&self) -> Result<(), String> {
         let (_, record) = self.clone().read().map_err(|error| error.to_string())?;
         record.check().map_err(|error| error.to_string())
@@ -240,7 +240,7 @@ async fn store(node: &Node, request: MetaRecords) -> Result<Vec<Entry>, HttpErro
     Ok(node.metadata().put(records).await?)
 }
 
-/// Says what CIDs are, in place of what this node said before.
+/// Stores records, replacing this node's earlier ones about their CIDs.
 pub async fn put(State(node): State<Node>, Json(request): Json<MetaRecords>) -> Reply<MetaRecords> {
     Ok(axum::Json(MetaRecords { records: all(store(&node, request).await?) }))
 }
@@ -265,7 +265,7 @@ pub async fn remove(State(node): State<Node>, Json(request): Json<MetaRemoval>) 
     Ok(axum::Json(request))
 }
 
-/// What all authors say about a CID.
+/// The records of all authors about a CID.
 pub async fn get(State(node): State<Node>, params: Params) -> Reply<MetaRecords> {
     Ok(axum::Json(MetaRecords { records: all(node.metadata().get(params.cid()?).await?) }))
 }
@@ -329,7 +329,7 @@ pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLo
             add(record.peer.to_string(), "provider");
         }
     };
-    // What was found until then is the answer.
+    // The providers found until then are the answer.
     let _ = tokio::time::timeout(params.timeout()?.unwrap_or(SEARCH), searching).await;
     let records = node.metadata().get(cid).await?.into_iter().filter_map(|entry| entry.record);
     // This node knows better than a record whether it has a copy.

@@ -28,7 +28,7 @@ pub struct PeerScore {
     pub id: String,
     /// The score in [0, 1]; 0.5 for an unknown peer, 0 while banned.
     pub score: f64,
-    /// What it is made of, in words.
+    /// Its reasons, in words.
     pub reasons: Vec<String>,
 }
 
@@ -44,7 +44,7 @@ pub async fn scores(State(node): State<Node>) -> Result<Reply<Vec<PeerScore>>, H
     Ok(Reply(scores.map(one).collect()))
 }
 
-/// What the swarm uses of its limits.
+/// The swarm's resource usage and limits.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ResourcesReply {

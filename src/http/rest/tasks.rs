@@ -364,7 +364,7 @@ pub async fn explain(State(node): State<Node>, params: Params) -> Result<axum::J
     Ok(axum::Json(ExplainReply { id: id.to_string(), state: state.to_string(), reason, members, failures }))
 }
 
-/// What the last attempt at a task has printed.
+/// The log of a task's last attempt.
 pub async fn output(State(node): State<Node>, params: Params) -> Result<axum::Json<OutputReply>, HttpError> {
     let (id, offset) = (id(&params)?, params.number("offset")?.unwrap_or(0));
     let wrong = || HttpError::invalid("'attempt' is no attempt of an earlier answer");

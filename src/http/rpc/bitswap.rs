@@ -110,7 +110,7 @@ pub struct LedgerReply {
     pub exchanged: u64,
 }
 
-/// What was exchanged with a peer.
+/// The Bitswap traffic with a peer.
 pub async fn ledger(State(node): State<Node>, Args(params): Args) -> Result<Json<LedgerReply>, HttpError> {
     let peer = peer(params.arg("peer")?)?;
     let ledger = node.online()?.exchange.ledger(&peer);

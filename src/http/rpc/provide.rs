@@ -15,7 +15,7 @@ use crate::{
 pub struct StatReply {
     #[serde(flatten)]
     own: ProvideStat,
-    /// What of them has a key in Kubo's reply.
+    /// The figures that have a key in Kubo's reply.
     #[serde(rename = "Sweep")]
     sweep: Value,
 }

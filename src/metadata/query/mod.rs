@@ -63,7 +63,7 @@ pub enum Operator {
     GreaterOrEqual,
 }
 
-/// What a record must fulfil.
+/// A condition on a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// All of them; none is always true.
@@ -108,7 +108,7 @@ impl Order {
 /// A query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
-    /// What the records must fulfil.
+    /// The condition on the records.
     pub condition: Condition,
     /// The order of the results.
     pub order: Order,

@@ -95,7 +95,7 @@ pub enum Scan {
     Terms {
         /// Terms of one kind.
         range: Range<Vec<u8>>,
-        /// What they stand for, for people.
+        /// A description for users.
         about: String,
         /// Lower for fewer records.
         cost: u8,

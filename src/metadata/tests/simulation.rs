@@ -26,7 +26,7 @@ const MEMBERS: usize = 50;
 const HOUR_MS: u64 = 3_600_000;
 /// Members write until the split ends.
 const SPLIT_MS: std::ops::Range<u64> = 5_000..65_000;
-/// What a comparison takes: three round trips of 50 ms.
+/// The duration of a comparison: three round trips of 50 ms.
 const COMPARISON: Duration = Duration::from_millis(150);
 const STEP_MS: u64 = 50;
 

@@ -75,7 +75,7 @@ impl Records {
     }
 }
 
-/// What a server answered in time, or the rest of the exchange with a slow one.
+/// A server's timely response, or the rest of the exchange with a slow one.
 enum Reply<'a> {
     Done(Result<Message, NetError>),
     Slow(BoxFuture<'a, Result<Message, NetError>>),

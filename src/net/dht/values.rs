@@ -15,7 +15,7 @@ mod generated {
 
 /// The largest value, in bytes: the limit of IPNS records.
 pub(super) const MAX_VALUE: usize = 10 * 1024;
-/// What an IPNS signature covers, before the data.
+/// The prefix of the data that an IPNS signature covers.
 const SIGNED: &[u8] = b"ipns-signature:";
 
 /// Why a value is refused.

@@ -13,7 +13,7 @@ use socket2::{Domain, Socket, Type};
 
 use crate::base::Keypair;
 
-/// What go-libp2p asks for. Linux's default of 208 KiB overflows in a transfer, and the sender takes that for congestion.
+/// The buffer size that go-libp2p asks for. Linux's default of 208 KiB overflows in a transfer, and the sender takes that for congestion.
 const BUFFER_BYTES: usize = 7 << 20;
 
 pub(super) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {

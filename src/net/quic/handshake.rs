@@ -74,7 +74,7 @@ impl Handshakes {
         let (client, mut server) = (ClientConfig::new(Arc::new(client)), ServerConfig::with_crypto(Arc::new(server)));
         // The swarm's filters and limits know a connection by its first address.
         server.migration(false).validation_token.sent(0);
-        // What waits for the swarm; more packets are dropped.
+        // The limit of handshakes that wait for the swarm; more packets are dropped.
         server.max_incoming(1024).incoming_buffer_size_total(4 << 20);
         let settings = |keep_alive_s| {
             let (mut client, mut server) = (client.clone(), server.clone());

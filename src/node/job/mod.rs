@@ -25,7 +25,7 @@ use crate::{
     store::PinKind,
 };
 
-/// What a job does.
+/// The description of a job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]

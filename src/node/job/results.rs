@@ -60,7 +60,7 @@ fn count(total: &mut usize, entries: Vec<DirEntry>, depth: usize) -> Result<Vec<
     Ok(entries)
 }
 
-/// What `entries` add to `folder`.
+/// The additions of `entries` to `folder`.
 fn changes<'a>(
     node: &'a Node,
     folder: &'a Folder,

@@ -7,7 +7,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, getpid, kill_process};
 
-/// What the descendants use together.
+/// The total resource usage of the descendants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Processes.
@@ -83,7 +83,7 @@ fn living(roots: Roots<'_>, stop: bool) -> io::Result<Vec<Pid>> {
     Ok(found.filter_map(|(pid, _)| Pid::from_raw(*pid)).collect())
 }
 
-/// What the living descendants of this process use.
+/// The resource usage of this process's living descendants.
 pub fn usage() -> io::Result<Usage> {
     let living = living(Roots::Children, false)?;
     // `/proc/PID/statm` counts pages: all, resident, and those of the latter that are files or shared.

@@ -20,7 +20,7 @@ const MEASURE_DISK: Duration = Duration::from_secs(1);
 /// The least disk space that a file or folder counts as, in bytes: empty ones use up inodes.
 const ENTRY_BYTES: u64 = 4096;
 
-/// What a program has left in its output folder.
+/// The content of a program's output folder.
 pub enum Output {
     Empty,
     /// Files of this many bytes, their holes included.

@@ -1,4 +1,4 @@
-//! What the programs of tasks print: kept in the repo's folder `printed`, in files of half a MiB.
+//! The logs of tasks, kept in the repo's folder `printed`, in files of half a MiB.
 //!
 //! A file is called `TASK.FENCE.OFFSET`; the offset is that of its first byte in what the attempt printed. Of each attempt
 //! the last two files are kept, and the files of the last attempts. The supervisor writes, the daemon reads.
@@ -118,7 +118,7 @@ impl Writer {
     }
 }
 
-/// What an attempt has printed from `offset` on; waits up to `wait` for more.
+/// The log of an attempt from `offset` on; waits up to `wait` for more.
 pub async fn printed(repo: PathBuf, task: TaskId, fence: Fence, offset: u64, wait: Duration) -> TaskOutput {
     let began = time::now();
     loop {
@@ -158,7 +158,7 @@ fn read(folder: &Path, prefix: &str, offset: u64) -> io::Result<TaskOutput> {
     files.sort();
     let Some((last, path)) = files.last() else { return Ok(TaskOutput { offset, ..TaskOutput::default() }) };
     let printed = last + fs::metadata(path)?.len();
-    // What was before the first file is gone.
+    // The bytes before the first file are gone.
     let offset = offset.max(files[0].0).min(printed);
     let mut data = Vec::new();
     if let Some((first, path)) = files.iter().rev().find(|(first, _)| *first <= offset) {

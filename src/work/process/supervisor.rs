@@ -42,7 +42,7 @@ const DISK_EVERY: u32 = 5;
 /// How much of the end of the program's output is kept.
 const TAIL_BYTES: usize = 4096;
 
-/// What to run, and its limits.
+/// The command to run, and its limits.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Job {
     pub command: Vec<String>,

@@ -130,7 +130,7 @@ impl Masters {
     pub async fn agree(&self) {
         let running = self.running();
         let leader = self.leader(&running).await;
-        // What it has applied may not be in its status yet.
+        // The entries that it has applied may not be in its status yet.
         let last = self.raft(leader).status().last_log;
         for n in &running {
             self.until(*n, |s| s.applied >= last).await;

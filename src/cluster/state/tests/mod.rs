@@ -422,7 +422,7 @@ fn a_pin_is_superseded_only_by_one_that_is_still_newer() {
     machine.raise_level();
     let [old, new] = [1, 2].map(|n| PinId([n; 32]));
     let put = |id| PinChange::Put { id, cid: cid(1), holders: Vec::new() };
-    // What users change between the leader's decision and its log entry, and the pins that remain.
+    // The changes that users make between the leader's decision and its log entry, and the pins that remain.
     for (meanwhile, left) in
         [(vec![], vec![new]), (vec![put(old)], vec![old, new]), (vec![PinChange::Remove { id: new }], vec![old])]
     {

@@ -47,7 +47,7 @@ trait Invariant {
     fn end(&mut self, _: &State) {}
 }
 
-/// What clients and the driver of the faults share.
+/// The state that clients and the fault injector share.
 struct Simulation {
     masters: RwLock<Masters>,
     observations: mpsc::Sender<Observation>,

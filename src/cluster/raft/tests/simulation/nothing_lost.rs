@@ -1,4 +1,4 @@
-//! What was acknowledged is there in the end, unless a later write replaced it.
+//! Every acknowledged write is there in the end, unless a later write replaced it.
 
 use std::collections::HashMap;
 
