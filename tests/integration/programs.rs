@@ -4,13 +4,14 @@ use std::{
     collections::BTreeSet,
     fs,
     io::{BufRead, BufReader, Read},
+    os::unix::fs::PermissionsExt,
     path::Path,
     process::Stdio,
 };
 
 use rustix::process::Signal;
 
-use crate::common::{Daemon, Start, binary, eventually, with_role};
+use crate::common::{Daemon, Start, binary, eventually, http, with_role};
 
 /// What the test's program does, by its first argument.
 const PROGRAM: &str = r#"
@@ -40,6 +41,12 @@ pipe) mkdir output/deep; mkfifo output/deep/pipe ;;
 nested) cd output; mkdir -p "$(seq -s / -f %0200g 25)" ;;
 closed) echo secret >output/file; chmod 0 output/file ;;
 replace) rmdir output; ln -s tmp output ;;
+linked) echo x >tmp/a; ln -s ../tmp/a output/a ;;
+absolute) echo x >output/a; ln -s "$PWD/output/a" output/b ;;
+inner) echo x >output/a; ln -s a output/b; ln -s ../../elsewhere output/c ;;
+hard) fallocate -l 12M tmp/a; ln tmp/a output/a ;;
+shared) x=$(head -c 40M /dev/zero | tr '\0' a); for n in $(seq 12); do (sleep 2; : "$n") & done; wait ;;
+long) seq 500000 ;;
 bar) printf '10%%\r\033[2Jstopped\r\n'; exit 3 ;;
 group) trap "" TERM; kill 0; sleep 1; echo done >output/done ;;
 orphan) setsid sh -c 'echo $$ >"$0"; exec sleep 1000' "$2" & until [ -s "$2" ]; do :; done; kill -9 $PPID; sleep 1000 ;;
@@ -80,6 +87,10 @@ fn with_program(folder: &Path, start: Start) -> Daemon {
         .filter_map(|line| line.split_once(')').map(|(kind, _)| kind).filter(|kind| !kind.contains(' ')))
         .map(|kind| format!("    - {kind}=/bin/sh {} {kind} {}\n", program.display(), folder.join(kind).display()))
         .collect();
+    let crlf = folder.join("crlf.sh");
+    fs::write(&crlf, "#!/bin/sh\r\ntrue\r\n").unwrap();
+    fs::set_permissions(&crlf, PermissionsExt::from_mode(0o755)).unwrap();
+    let lines = format!("{lines}    - crlf={}\n", crlf.display());
     let settings = folder.join("settings.yaml");
     let limits = "  time_limit: 50s\n  memory: 300MiB\n  disk: 20MiB\n  processes: 40\n";
     fs::write(&settings, format!("tasks:\n{limits}  handlers:\n{lines}    - absent=/no/such/program\n")).unwrap();
@@ -462,4 +473,52 @@ fn a_running_task_is_followed_through_pipes_and_retried_with_its_deadline() {
     assert!((718..=720).contains(&minutes(&id(&["task", "retry", &task, "--timeout", "12h"]))));
     let error = daemon.fails(&["task", "submit", "noop", "--needs", "absent", "--direct", "--wait", "--timeout", "2s"]);
     assert!(error.contains("ipfs-kit task watch"), "{error}");
+}
+
+/// As [`master`], once it has founded its cluster.
+fn founded() -> (tempfile::TempDir, Daemon) {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = master(folder.path());
+    daemon.json(&["cluster", "init"]);
+    (folder, daemon)
+}
+
+#[test]
+fn a_result_has_no_links_into_the_folder_of_its_attempt() {
+    let (_folder, daemon) = founded();
+    for (kind, link) in [("linked", "output/a"), ("absolute", "output/b")] {
+        let error = daemon.fails(&["task", "submit", kind, "--wait"]);
+        assert!(error.contains(&format!("left {link}, a link to a file that is deleted")), "{error}");
+    }
+    assert!(daemon.json(&["task", "submit", "inner", "--wait"])["result"].is_string());
+}
+
+#[test]
+fn memory_that_processes_share_counts_once() {
+    let (_folder, daemon) = founded();
+    assert_eq!(daemon.json(&["task", "submit", "shared", "--wait"])["state"], "completed");
+}
+
+#[test]
+fn a_file_with_two_names_counts_once() {
+    let (_folder, daemon) = founded();
+    assert!(daemon.json(&["task", "submit", "hard", "--wait"])["result"].is_string());
+}
+
+#[test]
+fn a_log_says_how_much_of_it_is_gone() {
+    let (_folder, daemon) = founded();
+    let task = daemon.json(&["task", "submit", "long", "--wait"]);
+    let logs = daemon.run(&["task", "logs", task["id"].as_str().unwrap()]);
+    let printed: usize = (1..=500_000).map(|n| format!("{n}\n").len()).sum();
+    let note = format!("{} bytes", printed - logs.stdout.len());
+    assert!(String::from_utf8_lossy(&logs.stderr).contains(&note), "{note}: {:?}", logs.stderr);
+}
+
+#[test]
+fn a_script_that_cannot_start_is_reported_with_its_interpreter() {
+    let (_folder, daemon) = founded();
+    let (_, _, error) =
+        http(&daemon, "POST /api/v1/tasks/run", &[("Content-Type", "application/json")], r#"{"kind": "crlf"}"#);
+    assert!(error.contains("Windows line ends"), "{error}");
 }

@@ -209,6 +209,10 @@ async fn logs(client: &Client, context: &Context, id: &str, follow: bool) -> Res
         let part: OutputReply = client.get_json("/api/v1/tasks/output", &query).await?;
         if attempt.is_some() && part.attempt != attempt {
             context.note(&format!("another attempt begins on {}", part.worker.as_deref().unwrap_or("a worker")));
+            offset = 0;
+        }
+        if part.offset > offset {
+            context.note(&format!("[{} bytes of the log are no longer kept]", part.offset - offset));
         }
         output::write(part.text.as_bytes())?;
         output::flush()?;

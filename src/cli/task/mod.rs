@@ -304,7 +304,9 @@ async fn result(client: &Client, id: &str, output: Option<PathBuf>, context: &Co
     let cid = match (task.state.as_str(), task.result) {
         ("completed", Some(cid)) => cid,
         ("completed", None) => {
-            return Err(Failure::new(format!("task {id} completed without a result, as its kind does")));
+            return Err(Failure::new(format!(
+                "task {id} completed without a result: its kind has none, or its program wrote no file"
+            )));
         }
         (state, _) => {
             let why = task.error.map(|e| format!(" ({e})")).unwrap_or_default();

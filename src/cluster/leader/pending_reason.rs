@@ -31,8 +31,8 @@ impl Leader {
             TaskState::Assigned if self.pending.was_held(task) == Some(false) => {
                 let (input, worker) = (record.spec.input?, record.worker?);
                 Some(format!(
-                    "{worker} did not hold the input when it took the task, so it fetches it from the network; \
-                     'ipfs-kit routing findprovs {input}' shows who has it, 'ipfs-kit add' on a node that runs provides it"
+                    "{worker} did not hold the input when it took the task, so it fetches it first, unless \
+                     'ipfs-kit task logs' shows that it runs; 'ipfs-kit routing findprovs {input}' shows who has it, 'ipfs-kit add' on a node that runs provides it"
                 ))
             }
             _ => None,

@@ -174,6 +174,9 @@ pub struct OutputReply {
     pub worker: Option<String>,
     /// The text; bytes that are no UTF-8 are replaced.
     pub text: String,
+    /// The offset of the text: greater than the requested one when the bytes between are no longer kept.
+    #[serde(default)]
+    pub offset: u64,
     /// The offset of what follows.
     pub next: u64,
     /// How many bytes the attempt has printed by now.
@@ -390,6 +393,7 @@ pub async fn output(State(node): State<Node>, params: Params) -> Result<axum::Js
         attempt: fence.map(|fence| fence.to_string()),
         worker: worker.map(|worker| worker.to_string()),
         text: String::from_utf8_lossy(&data).into_owned(),
+        offset,
         next: offset + data.len() as u64,
         printed,
         running,

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, getpid, kill_process};
 pub struct Usage {
     /// Processes.
     pub processes: u64,
-    /// Resident memory in bytes, without mapped files and shared memory.
+    /// Resident memory in bytes, without mapped files.
     pub memory: u64,
 }
 
@@ -83,17 +83,29 @@ fn living(roots: Roots<'_>, stop: bool) -> io::Result<Vec<Pid>> {
     Ok(found.filter_map(|(pid, _)| Pid::from_raw(*pid)).collect())
 }
 
-/// The resource usage of this process's living descendants.
-pub fn usage() -> io::Result<Usage> {
+/// The resource usage of this process's living descendants. Up to `limit` the memory may be overestimated.
+pub fn usage(limit: u64) -> io::Result<Usage> {
     let living = living(Roots::Children, false)?;
-    // `/proc/PID/statm` counts pages: all, resident, and those of the latter that are files or shared.
-    let own_pages = |pid: &Pid| {
-        let text = fs::read_to_string(format!("/proc/{}/statm", pid.as_raw_nonzero())).ok()?;
-        let mut counts = text.split(' ').skip(1).map_while(|count| count.parse::<u64>().ok());
-        counts.next()?.checked_sub(counts.next()?)
+    let read = |pid: &Pid, file| {
+        let bytes = fs::read(format!("/proc/{}/{file}", pid.as_raw_nonzero())).ok()?;
+        Some(String::from_utf8_lossy(&bytes).into_owned())
     };
-    let pages: u64 = living.iter().filter_map(own_pages).sum();
-    Ok(Usage { processes: living.len() as u64, memory: pages * rustix::param::page_size() as u64 })
+    let statuses: Vec<String> = living.iter().map(|pid| read(pid, "status").unwrap_or_default()).collect();
+    let resident = |status: &String| sum(status, ["RssAnon:", "RssShmem:"]).unwrap_or(0);
+    let mut memory = statuses.iter().map(resident).sum();
+    // A forked process shares its parent's pages. The kernel has to walk all pages to give each process its share.
+    if memory > limit {
+        let share = |pid| sum(&read(pid, "smaps_rollup")?, ["Pss_Anon:", "Pss_Shmem:"]);
+        memory = living.iter().zip(&statuses).map(|(pid, status)| share(pid).unwrap_or_else(|| resident(status))).sum();
+    }
+    Ok(Usage { processes: living.len() as u64, memory })
+}
+
+/// The bytes in the lines `NAME: N kB` of these names.
+fn sum(text: &str, names: [&str; 2]) -> Option<u64> {
+    let kib =
+        |name| text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse::<u64>().ok();
+    names.into_iter().map(kib).sum::<Option<u64>>().map(|kib| kib * 1024)
 }
 
 /// Sends SIGKILL to the roots and their descendants; returns how many they were. They are stopped first, so that none starts

@@ -1,6 +1,7 @@
 //! The folder of one attempt.
 
 use std::{
+    collections::HashSet,
     fs,
     io::ErrorKind,
     os::unix::fs::{MetadataExt, PermissionsExt},
@@ -27,6 +28,8 @@ pub enum Output {
     Files(u64),
     /// A pipe, socket or device, by its path in the attempt's folder.
     Special(PathBuf),
+    /// A symbolic link that leads to a file of the attempt only while its folder exists, by its path there.
+    Dangling(PathBuf),
     /// The folder is gone, or something else has its name.
     Replaced,
     /// The rights or the length of a path that the program chose keep the worker from reading it.
@@ -111,14 +114,18 @@ impl Folder {
                         fs::File::open(entry)?;
                     }
                     bytes = bytes.saturating_add(found.len());
-                } else if !found.is_dir() && !found.is_symlink() {
-                    special = entry.strip_prefix(path).ok().map(Path::to_owned);
+                } else if found.is_symlink() {
+                    if will_dangle(entry, path)? {
+                        special = entry.strip_prefix(path).ok().map(|link| Output::Dangling(link.into()));
+                    }
+                } else if !found.is_dir() {
+                    special = entry.strip_prefix(path).ok().map(|file| Output::Special(file.into()));
                 }
                 Ok(())
             });
             match walked {
                 Ok(()) if count == 1 => Ok(Output::Empty),
-                Ok(()) => Ok(special.map_or(Output::Files(bytes), Output::Special)),
+                Ok(()) => Ok(special.unwrap_or(Output::Files(bytes))),
                 Err(error) if matches!(error.kind(), ErrorKind::InvalidFilename | ErrorKind::PermissionDenied) => {
                     Ok(Output::Unreadable(error))
                 }
@@ -154,6 +161,13 @@ impl Drop for Folder {
     }
 }
 
+/// Whether `link` leads into the attempt's `folder`, unless it is a relative link within the output.
+fn will_dangle(link: &Path, folder: &Path) -> std::io::Result<bool> {
+    let (Ok(target), folder) = (link.canonicalize(), folder.canonicalize()?) else { return Ok(false) };
+    let stays = target.starts_with(folder.join("output")) && link.read_link()?.is_relative();
+    Ok(!stays && target != folder && target.starts_with(folder))
+}
+
 /// Removes the folder of an attempt.
 pub fn remove(path: &Path) {
     if let Err(error) = crate::store::remove_tree(path)
@@ -165,11 +179,12 @@ pub fn remove(path: &Path) {
 
 /// The disk space of what is in `folder`, in bytes. What vanishes meanwhile or cannot be read is left out.
 pub fn disk_space(folder: &Path) -> u64 {
-    let (mut bytes, mut open) = (0, vec![folder.to_owned()]);
+    let (mut bytes, mut open, mut linked) = (0, vec![folder.to_owned()], HashSet::new());
     while let Some(folder) = open.pop() {
         for entry in fs::read_dir(folder).into_iter().flatten().map_while(Result::ok) {
             let Ok(found) = entry.metadata() else { continue };
-            bytes += ENTRY_BYTES.max(found.blocks() * 512);
+            let is_counted = found.is_file() && found.nlink() > 1 && !linked.insert(found.ino());
+            bytes += if is_counted { ENTRY_BYTES } else { ENTRY_BYTES.max(found.blocks() * 512) };
             if found.is_dir() {
                 open.push(entry.path());
             }

@@ -106,6 +106,13 @@ impl ProcessHandler {
                     let path = printable(&path.to_string_lossy());
                     failed(false, format!("{program} left {path}, which is neither a file, a folder nor a link"))
                 }
+                Output::Dangling(path) => {
+                    let (path, how) = (printable(&path.to_string_lossy()), "copy or move the file instead");
+                    failed(
+                        false,
+                        format!("{program} left {path}, a link to a file that is deleted with the attempt; {how}"),
+                    )
+                }
                 Output::Unreadable(why) => failed(false, format!("{program} left output that cannot be read: {why}")),
                 Output::Replaced => {
                     failed(false, format!("{program} removed or replaced the folder 'output'; it has to write into it"))

@@ -130,7 +130,12 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
     drop(command);
     let program = match started {
         Ok(child) => Pid::from_child(&child),
-        Err(error) => return Ok(Some(Verdict { end: End::NotStarted(error.to_string()), tail: String::new() })),
+        Err(error) => {
+            return Ok(Some(Verdict {
+                end: End::NotStarted(why_not_started(&job.command[0], &error)),
+                tail: String::new(),
+            }));
+        }
     };
     let reader = save_output(printed, Writer::new(job.printed.clone()));
     let mut byte = [0];
@@ -146,6 +151,19 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
     let end = end.map(|end| if end == End::Exited(0) && is_full() { End::Disk } else { end });
     let tail = reader.join().unwrap_or_default();
     Ok(end.map(|end| Verdict { end, tail }))
+}
+
+/// The kernel reports a script's missing interpreter as if the script were missing.
+fn why_not_started(program: &str, error: &std::io::Error) -> String {
+    let mut start = Vec::new();
+    let _ = std::fs::File::open(program).and_then(|file| file.take(256).read_to_end(&mut start));
+    let start = String::from_utf8_lossy(&start);
+    match (Errno::from_io_error(error), start.strip_prefix("#!").and_then(|rest| rest.split('\n').next())) {
+        (Some(Errno::NOENT), Some(line)) if line.ends_with('\r') => "it has Windows line ends; save it with LF".into(),
+        (Some(Errno::NOENT), Some(line)) => format!("its interpreter {:?} is missing", line.trim()),
+        (Some(Errno::NOEXEC), None) => format!("{error}; a script needs a first line such as #!/bin/sh"),
+        _ => error.to_string(),
+    }
 }
 
 /// Waits for the end of `program`. Reaps its orphans meanwhile, which would stay zombies and use up process ids.
@@ -169,7 +187,7 @@ async fn exceeded(job: &Job, is_full: impl Fn() -> bool) -> std::io::Result<End>
     measuring.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for round in 1u32.. {
         measuring.tick().await;
-        let usage = descendants::usage()?;
+        let usage = descendants::usage(job.memory)?;
         if usage.processes > job.processes {
             return Ok(End::Processes);
         }
