@@ -89,8 +89,9 @@ pub enum ContentError {
     },
     /// A block of a pinned or held DAG is missing, so its links are unknown.
     #[error(
-        "{cid} is pinned or held, or is part of something that is, and is missing or damaged; nothing was removed. 'pin \
-         verify' names the pins that are broken: fetch what is missing by 'pin add', or take them back by 'pin rm'"
+        "{cid} is part of a pin, a hold or the files tree, and is missing or damaged; nothing was removed. 'pin \
+         verify' names the pins that are broken: fetch what is missing by 'pin add', or take them back by 'pin rm'. \
+         For the files tree 'repo verify --heal' fetches it, and '--drop' gives up what is below it"
     )]
     KeptMissing {
         /// The missing CID.

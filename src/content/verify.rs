@@ -29,7 +29,7 @@ pub enum Repair {
     Nothing,
     /// Remove them.
     Drop,
-    /// Remove them and fetch them from the network, with this timeout per block.
+    /// Replace them by copies from the network, with this timeout per block; leave those that are not found.
     Heal(Duration),
 }
 
@@ -48,6 +48,15 @@ impl Content {
     pub fn verify(
         &self,
         repair: Repair,
+    ) -> impl Stream<Item = Result<VerifyEvent, ContentError>> + Send + Unpin + 'static {
+        self.verify_with(repair, repair == Repair::Drop)
+    }
+
+    /// As [`Content::verify`]; `drop` removes the damaged blocks that are not healed.
+    pub(crate) fn verify_with(
+        &self,
+        repair: Repair,
+        drop: bool,
     ) -> impl Stream<Item = Result<VerifyEvent, ContentError>> + Send + Unpin + 'static {
         let content = self.clone();
         channel_stream(64, move |sender| async move {
@@ -69,12 +78,14 @@ impl Content {
                     }
                 }
             };
-            let damaged = report.damaged.len() as u64;
+            let (damaged, mut gives_up) = (report.damaged.len() as u64, repair != Repair::Nothing);
             for damage in report.damaged {
-                let fault = content.repair(damage, repair).await?;
+                let fault = content.repair(damage, repair, drop).await?;
+                // A block that was not found can be healed later.
+                gives_up &= drop || fault.mended || fault.cid.is_none();
                 sender.send(Ok(VerifyEvent::Fault(Box::new(fault)))).await.map_err(stream_closed)?;
             }
-            if repair != Repair::Nothing {
+            if gives_up {
                 content.repo.blocks().give_up_unread();
             }
             content.check_roots(&sender).await?;
@@ -82,24 +93,30 @@ impl Content {
         })
     }
 
-    async fn repair(&self, damage: Damage, repair: Repair) -> Result<Fault, ContentError> {
+    async fn repair(&self, damage: Damage, repair: Repair, drop: bool) -> Result<Fault, ContentError> {
         let Damage { segment, offset, cid, mut reason } = damage;
         let mut mended = false;
-        if let Some(cid) = cid.filter(|_| repair != Repair::Nothing) {
+        if let Some(cid) = cid {
             let blocks = self.repo.blocks();
-            blocks.forget(vec![cid]).await?;
-            blocks.sync().await?;
-            reason.push_str(", removed");
-            mended = repair == Repair::Drop;
-            if let Repair::Heal(limit) = repair {
-                match self.with_timeout(limit).block_get(&cid).await {
-                    Ok(_) if blocks.has(&cid).await? => reason.push_str(", healed"),
-                    Ok(_) => reason.push_str(", failed to heal (it was fetched and could not be stored)"),
-                    Err(error) => reason.push_str(&format!(", failed to heal ({error})")),
-                }
-                mended = blocks.has(&cid).await?;
+            let outcome = match repair {
+                Repair::Heal(limit) => match self.with_timeout(limit).block_get(&cid).await {
+                    Ok(_) if blocks.has(&cid).await? => Ok(", healed"),
+                    Ok(_) => Err(", failed to heal (it was fetched and could not be stored)".to_owned()),
+                    Err(error) => Err(format!(", failed to heal ({error})")),
+                },
+                Repair::Drop => Ok(""),
+                Repair::Nothing => Err(String::new()),
+            };
+            mended = outcome.is_ok();
+            // Otherwise the damage stays known, for a later attempt and for garbage collection.
+            if mended || drop {
+                // A block that is stored again gets no tombstone.
+                blocks.forget(vec![cid]).await?;
                 blocks.sync().await?;
+                blocks.resolve_damage(segment, offset);
+                reason.push_str(", removed");
             }
+            reason.push_str(&outcome.map_or_else(|failure| failure, str::to_owned));
         }
         Ok(Fault { file: format!("blocks/{segment:08}.seg"), offset: Some(offset), cid, reason, mended })
     }
@@ -108,7 +125,9 @@ impl Content {
     async fn check_roots(&self, sender: &Sender<VerifyEvent>) -> Result<(), ContentError> {
         let missing = async |cid: Cid, why: &str| {
             let here = cid == *empty_dir().cid() || self.repo.blocks().has(&cid).await?;
-            let what = format!("{cid} {why} and is missing; fetch it by 'ipfs-kit pin add', or remove the reference");
+            let what = format!(
+                "{cid} {why} and is missing; fetch it by 'ipfs-kit pin add', or give it up by 'pin rm' or 'files chroot'"
+            );
             let fault = Fault { cid: Some(cid), ..Fault::of("repo.redb", what) };
             if here {
                 Ok(())

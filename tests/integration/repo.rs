@@ -289,3 +289,58 @@ fn a_journal_modified_under_a_daemon_is_reported() {
     let left = json(&repo, &["pin", "ls", "--type", "recursive"]).to_string();
     assert!(pins.iter().all(|cid| left.contains(cid)), "{left}");
 }
+
+#[test]
+fn a_damaged_directory_of_the_files_tree_stops_the_collection_until_it_is_healed() {
+    let place = tempfile::tempdir().unwrap();
+    let start = Start { namespace: "tree-damage", ..Start::default() };
+    let [own, other] = ["own", "other"].map(|name| Daemon::start(&place.path().join(name), &start));
+    let file = place.path().join("file");
+    std::fs::write(&file, "precious bytes").unwrap();
+    let mut cid = String::new();
+    for node in [&own, &other] {
+        cid = node.json(&["add", "--pin=false", file.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+        node.ok(&["files", "mkdir", "/d"]);
+        node.ok(&["files", "cp", &format!("/ipfs/{cid}"), "/d/precious-name"]);
+    }
+    let segment = own.repo.join("blocks/00000001.seg");
+    let at = std::fs::read(&segment).unwrap().windows(13).position(|some| some == b"precious-name").unwrap();
+    let opened = std::fs::OpenOptions::new().write(true).open(&segment).unwrap();
+    std::os::unix::fs::FileExt::write_all_at(&opened, b"P", at as u64).unwrap();
+
+    for verify in [&["repo", "verify"][..], &["repo", "verify", "--heal", "--heal-timeout", "1s"]] {
+        assert!(!own.run(verify).status.success());
+        assert!(own.fails(&["repo", "gc"]).contains("repo verify --heal"));
+    }
+    own.ok(&["connect", &other.address()]);
+    assert_eq!(own.json(&["repo", "verify", "--heal"])["damaged"][0]["mended"], true);
+    drop(other);
+    own.ok(&["repo", "gc"]);
+    assert_eq!(own.ok(&["cat", "--offline", &cid]), b"precious bytes");
+}
+
+#[test]
+fn damage_is_reported_until_its_block_is_stored_again_or_dropped() {
+    let place = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(&place.path().join("repo"), &Start { namespace: "reported", ..Start::default() });
+    let file = place.path().join("file");
+    let add = || daemon.ok(&["add", "--pin=false", file.to_str().unwrap()]);
+    let damage = |text: &str| {
+        std::fs::write(&file, text).unwrap();
+        add();
+        let segments = std::fs::read_dir(daemon.repo.join("blocks")).unwrap().map(|file| file.unwrap().path());
+        let segment = segments.filter(|file| file.extension().is_some_and(|ending| ending == "seg")).max().unwrap();
+        let at = std::fs::read(&segment).unwrap().windows(text.len()).position(|some| some == text.as_bytes());
+        let opened = std::fs::OpenOptions::new().write(true).open(&segment).unwrap();
+        std::os::unix::fs::FileExt::write_all_at(&opened, b"X", at.unwrap() as u64).unwrap();
+        daemon.fails(&["repo", "verify"]);
+        daemon.fails(&["repo", "verify"]);
+    };
+    damage("the first file");
+    add();
+    daemon.ok(&["repo", "gc"]);
+    assert_eq!(daemon.json(&["repo", "verify"]), json!({"damaged": []}));
+    damage("the second file");
+    daemon.fails(&["repo", "verify", "--drop", "--heal", "--heal-timeout", "1s"]);
+    assert_eq!(daemon.json(&["repo", "verify"]), json!({"damaged": []}));
+}

@@ -19,7 +19,7 @@ use crate::{
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<Listing<FaultReply>>(
     "The exit code is 1 when damage remains. Damaged blocks then count as missing; --drop removes them, and --heal
-also fetches them from the network.
+replaces those that it finds in the network.
 
 Examples:
   ipfs-kit repo verify
@@ -29,7 +29,7 @@ pub struct VerifyArgs {
     /// Remove damaged blocks
     #[arg(long)]
     pub drop: bool,
-    /// Remove damaged blocks and fetch them again; needs a daemon
+    /// Replace damaged blocks by copies from the network; needs a daemon
     #[arg(long)]
     pub heal: bool,
     /// Time limit for fetching each block with --heal; 0 = none

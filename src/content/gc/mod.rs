@@ -29,7 +29,7 @@ use super::{
     block_source::{BlockSource, channel_stream, empty_dir, stream_closed},
 };
 use crate::{
-    base::{Cid, cid::Multihash, time},
+    base::{Cid, Codec, cid::Multihash, time},
     dag,
     store::{
         Pin, PinKind,
@@ -76,7 +76,7 @@ impl Content {
         let Some(marker) = self.repo.blocks().marker() else { return Ok(()) };
         let (source, runtime) = (self.source(root).offline(), Handle::current());
         let walk = move || {
-            let mut walk = MarkWalk { marker, source, runtime, strict: false, tree: false };
+            let mut walk = MarkWalk { marker, source, runtime, strict: false, tree: false, damaged: None };
             walk.marker.keep(&root);
             walk.mark_reachable(|| Ok(()))
         };
@@ -167,12 +167,21 @@ struct MarkWalk<K> {
     strict: bool,
     /// The walk is in the files tree, of which only stored blocks can be marked.
     tree: bool,
+    /// The hashes of damaged blocks, with the store's count at their reading: the walk itself may find more.
+    damaged: Option<(usize, HashSet<Multihash>)>,
 }
 
 impl<K: AsMut<Marker>> MarkWalk<K> {
     /// A walk in which a missing block is an error.
     fn strict(content: &Content, marker: K, runtime: Handle) -> Self {
-        MarkWalk { marker, source: content.source(*empty_dir().cid()).offline(), runtime, strict: true, tree: false }
+        MarkWalk {
+            marker,
+            source: content.source(*empty_dir().cid()).offline(),
+            runtime,
+            strict: true,
+            tree: false,
+            damaged: None,
+        }
     }
 
     /// Marks all blocks that roots reach. The roots are read after the collection has begun: later ones call
@@ -232,6 +241,18 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
         self.tree && self.source.blocks.has_unread()
     }
 
+    /// Whether a missing block was lost to damage and may have had links. Unlike one that was never fetched, it may be the
+    /// only way to stored blocks.
+    fn is_damaged_branch(&mut self, cid: &Cid) -> Result<bool, ContentError> {
+        let count = self.source.blocks.damaged_since_opening();
+        if self.damaged.as_ref().is_none_or(|(read_at, _)| *read_at != count) {
+            let lost = self.runtime.block_on(self.source.blocks.lost())?;
+            self.damaged = Some((count, lost.into_iter().filter_map(|damage| Some(*damage.cid?.hash())).collect()));
+        }
+        let is_damaged = self.damaged.as_ref().is_some_and(|(_, damaged)| damaged.contains(cid.hash()));
+        Ok(is_damaged && Codec::from(cid.codec()) != Codec::Raw)
+    }
+
     /// Marks the DAGs below the marked roots; `check_cancelled` fails after cancellation.
     fn mark_reachable(&mut self, check_cancelled: impl Fn() -> Result<(), ContentError>) -> Result<(), ContentError> {
         loop {
@@ -239,6 +260,9 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
                 MarkStep::End => return Ok(()),
                 MarkStep::More => check_cancelled()?,
                 MarkStep::Missing(cid) if cid == *empty_dir().cid() => {}
+                MarkStep::Missing(cid) if self.tree && self.is_damaged_branch(&cid)? => {
+                    return Err(ContentError::KeptMissing { cid: Box::new(cid) });
+                }
                 MarkStep::Missing(_) if !self.strict && !self.may_be_unread() => {}
                 MarkStep::Missing(cid) => return Err(ContentError::KeptMissing { cid: Box::new(cid) }),
                 MarkStep::Unread(cid) => {
@@ -247,6 +271,9 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
                         Ok(links) => links.iter().for_each(|link| self.marker.as_mut().keep(link)),
                         Err(error) if self.strict || self.may_be_unread() => return Err(error),
                         Err(error @ ContentError::Store(_)) if self.tree => return Err(error),
+                        Err(_) if self.tree && self.is_damaged_branch(&cid)? => {
+                            return Err(ContentError::KeptMissing { cid: Box::new(cid) });
+                        }
                         Err(_) => {}
                     }
                 }

@@ -103,7 +103,7 @@ async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Bod
     let cluster =
         crate::base::spawn_blocking(move || Cluster::check_files(&dir, id)).await.map_err(ContentError::joined)?;
     let cluster = cluster.into_iter().map(|(file, reason)| Ok(VerifyEvent::Fault(Box::new(Fault::of(file, reason)))));
-    let found = stream::iter(cluster).chain(content(&node, &params)?.verify(repair));
+    let found = stream::iter(cluster).chain(content(&node, &params)?.verify_with(repair, drop));
     // `None` marks the end, for the summary.
     let all = found.map(|found| found.map(Some)).chain(stream::iter([Ok(None)]));
     let lines = all.scan(VerifyCounts::default(), move |counts, found| {

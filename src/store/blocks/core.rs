@@ -1,6 +1,7 @@
 //! State shared by readers and the writing threads: the index, open files, and reading of records.
 
 use std::{
+    collections::HashSet,
     fs::{File, OpenOptions},
     io::{self, IoSliceMut},
     num::NonZeroUsize,
@@ -94,6 +95,8 @@ pub(super) struct Core {
     pub damage: Vec<Damage>,
     /// Damage found after the opening.
     pub later_damage: Mutex<Vec<Damage>>,
+    /// Segments and offsets of [`Core::damage`] whose blocks were removed or replaced since.
+    resolved: Mutex<HashSet<(u32, u64)>>,
     /// A damaged block was dropped from the index.
     pub dropped: Notify,
     // Whether the filesystem supports preadv2 with RWF_NOWAIT.
@@ -147,6 +150,7 @@ impl Core {
             events: broadcast::channel(EVENT_BACKLOG).0,
             damage,
             later_damage: Mutex::default(),
+            resolved: Mutex::default(),
             dropped: Notify::new(),
             nowait: AtomicBool::new(true),
             _lock: lock,
@@ -253,7 +257,23 @@ impl Core {
             true => d.offset > 0,
             false => segment_path(&self.dir, d.segment).exists(),
         };
-        self.damage.iter().filter(left).cloned().collect()
+        let resolved = self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
+        self.damage.iter().filter(left).filter(|d| !resolved.contains(&(d.segment, d.offset))).cloned().collect()
+    }
+
+    /// Stops reporting the damage of earlier copies of these blocks.
+    pub(super) fn stored_again(&self, cids: impl Iterator<Item = Cid>) {
+        let mut later_damage = self.later_damage.lock().unwrap_or_else(PoisonError::into_inner);
+        if !later_damage.is_empty() {
+            let stored: HashSet<Multihash> = cids.map(|cid| *cid.hash()).collect();
+            later_damage.retain(|damage| damage.cid.is_none_or(|cid| !stored.contains(cid.hash())));
+        }
+    }
+
+    /// Stops reporting the damage at a segment and offset.
+    pub(super) fn resolve_damage(&self, at: (u32, u64)) {
+        self.later_damage.lock().unwrap_or_else(PoisonError::into_inner).retain(|d| (d.segment, d.offset) != at);
+        self.resolved.lock().unwrap_or_else(PoisonError::into_inner).insert(at);
     }
 
     /// Reads from the page cache without waiting for the disk; true if all of `buffer` was filled.

@@ -437,6 +437,16 @@ impl Blocks {
         self.job(|reply| Job::Move(tombstones, reply)).await
     }
 
+    /// Stops reporting the damage at this position, after [`Blocks::forget`].
+    pub(crate) fn resolve_damage(&self, segment: u32, offset: u64) {
+        self.inner.core.resolve_damage((segment, offset));
+    }
+
+    /// The number of blocks that were found damaged since the opening and are not repaired.
+    pub(crate) fn damaged_since_opening(&self) -> usize {
+        self.inner.core.later_damage.lock().unwrap_or_else(std::sync::PoisonError::into_inner).len()
+    }
+
     /// Blocks lost to damage, found at or after the opening; with their CIDs (as raw blocks) where these are known.
     pub async fn lost(&self) -> Result<Vec<Damage>, StoreError> {
         let core = Arc::clone(&self.inner.core);

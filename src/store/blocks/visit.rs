@@ -94,6 +94,12 @@ const HASHED_BYTES: usize = 1 << 20;
 /// Reads and hashes every block on all cores, and adds the number of checked blocks to `counted`; blocks.
 pub(super) fn verify(core: &Core, counted: &AtomicU64, stop: &CancellationToken) -> io::Result<VerifyReport> {
     let mut report = VerifyReport { damaged: core.damage_left(), ..VerifyReport::default() };
+    // Reads and earlier runs have dropped these from the index.
+    let is_absent = |cid: Cid| {
+        let index = core.index();
+        index.get(&index.key(&cid.hash().to_bytes())).is_none()
+    };
+    report.damaged.extend(lost(core).into_iter().filter(|damage| damage.cid.is_some_and(is_absent)));
     let all = core.index().sorted();
     let (chunks, next) = (all.chunks(CHUNK).collect::<Vec<_>>(), AtomicUsize::new(0));
     let work = || -> io::Result<VerifyReport> {
@@ -127,6 +133,7 @@ pub(super) fn verify(core: &Core, counted: &AtomicU64, stop: &CancellationToken)
         }
     }
     report.damaged.sort_by_key(|damage| (damage.segment, damage.offset));
+    report.damaged.dedup_by_key(|damage| (damage.segment, damage.offset));
     Ok(report)
 }
 

@@ -468,11 +468,12 @@ impl Writer {
             self.checkpoint.push(found);
         }
         drop(index);
+        let new = self.changes.iter().filter_map(|change| match change.cause {
+            Cause::New(cid, _) => Some(cid),
+            _ => None,
+        });
+        self.core.stored_again(new.clone());
         if subscribed {
-            let new = self.changes.iter().filter_map(|change| match change.cause {
-                Cause::New(cid, _) => Some(cid),
-                _ => None,
-            });
             let new: Vec<Cid> = new.collect();
             for some in new.chunks(EVENT_CIDS) {
                 let _ = self.core.events.send(some.into());
