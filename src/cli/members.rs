@@ -39,6 +39,7 @@ Examples:
     },
     /// End the membership of a node, running or lost
     #[command(after_help = json_help::<ChangedMember>("Its tasks run elsewhere. To be a member again, it joins with a new token.
+A lost member is removed even if it has the only copy of a pin: keep its repo until 'cluster alerts' has been empty for some minutes.
 Leechers are in no list: 'task status ID' shows the peer ID of a task's author.
 
 Examples:

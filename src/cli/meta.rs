@@ -315,7 +315,9 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
             let mut output: MetaRecords = client.get_json("/api/v1/meta", &[("arg", &cid)]).await?;
             rebase(&mut output.records, context)?;
             if output.records.is_empty() {
-                return Err(Failure::new(format!("this node has no record about {cid}; 'ipfs-kit meta put' writes one")));
+                return Err(Failure::new(format!(
+                    "this node has no record about {cid}; 'ipfs-kit meta put' writes one"
+                )));
             }
             context.show(&output, || lines(&output.records, whole))
         }

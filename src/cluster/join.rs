@@ -166,7 +166,7 @@ async fn check_clock(net: &Net, clock: &Clock, peer: PeerId, token: &Token, role
 /// Checks the certificate of a saved membership. If it has expired by this node's clock, the masters' time decides: a
 /// wrong clock after a start must not end the membership.
 pub async fn check_certificate(net: &Net, clock: &Clock, file: &MemberFile) -> Result<(), CertError> {
-    let check = |now_ms| file.certificate.verify(&file.cluster, now_ms);
+    let check = |now_ms| file.certificate.verify_shown_by(net.local_peer(), &file.cluster, now_ms);
     let checked = check(clock.own_ms());
     if !matches!(checked, Err(CertError::Expired { .. })) {
         return checked;

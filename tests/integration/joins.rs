@@ -111,3 +111,16 @@ fn a_member_that_was_removed_while_it_was_off_joins_again_with_a_token() {
         member.stop();
     }
 }
+
+#[test]
+fn a_worker_with_a_new_key_is_no_member_and_joins_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(folder.path(), "new-key");
+    let (address, token) = (master.address(), token(&master, "worker"));
+    let start = Start { join: Some((&address, &token, "worker")), namespace: "new-key", ..Start::default() };
+    let repo = Daemon::start(&folder.path().join("worker"), &start).stop();
+    let new = Daemon::start(&folder.path().join("new"), &Start::default()).stop();
+    std::fs::copy(new.join("identity.key"), repo.join("identity.key")).unwrap();
+    let worker = Daemon::start(&repo, &start);
+    assert!(master.json(&["cluster", "status"])["members"].to_string().contains(&worker.peer));
+}

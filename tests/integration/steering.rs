@@ -139,3 +139,11 @@ fn the_last_master_is_heard_while_the_others_are_frozen_and_lists_its_tokens_lat
     last.status_when("a leader", |status| !status["leader"].is_null());
     eventually("the token is listed", || (tokens() == before + 1).then_some(()));
 }
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn without_a_leader_the_alerts_say_so() {
+    let mut cluster = Cluster::start(1, 0);
+    cluster.masters.remove(0).stop();
+    assert_eq!(cluster.leecher.json(&["cluster", "alerts"])["alerts"][0]["name"], "no-leader");
+}

@@ -63,7 +63,10 @@ pub fn problems(has_leader: bool, members: &[MemberStatus]) -> Vec<Alert> {
             ("lost", Role::Master) => {
                 ("member-lost", "start it again, or remove it ('ipfs-kit cluster remove') and let another master join")
             }
-            ("lost", _) => ("member-lost", "start it again, or remove it ('ipfs-kit cluster remove')"),
+            ("lost", _) => (
+                "member-lost",
+                "start it again, or remove it ('ipfs-kit cluster remove'); keep its repo while it may have the only copy of a pin",
+            ),
             ("suspect", _) => ("member-silent", "it has been silent for some seconds; check its machine and network"),
             _ => continue,
         };

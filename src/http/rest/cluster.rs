@@ -10,9 +10,9 @@ use serde_json::json;
 
 use super::Json;
 use crate::{
-    base::Role,
+    base::{Role, time},
     cluster::{
-        Alert, AlertEvent, ClusterStatus, Timing, Token,
+        Alert, AlertEvent, ClusterError, ClusterStatus, Timing, Token,
         plan::{alerts::OF_THE_LEADER, resources::MemberResources},
         problems,
         tokens::TokenRecord,
@@ -314,7 +314,12 @@ pub async fn resources(State(node): State<Node>) -> Reply<ClusterResources> {
 
 /// The open alerts of the cluster.
 pub async fn alerts(State(node): State<Node>) -> Reply<AlertsReply> {
-    let alerts = node.online()?.cluster.alerts().await?;
+    let alerts = match node.online()?.cluster.alerts().await {
+        Err(ClusterError::NoLeader { .. } | ClusterError::Timeout { .. }) => {
+            problems(false, &[]).into_iter().map(|alert| Alert { since_ms: time::unix_ms(), ..alert }).collect()
+        }
+        alerts => alerts?,
+    };
     Ok(axum::Json(AlertsReply { alerts: alerts.into_iter().map(AlertReply::from).collect() }))
 }
 
