@@ -139,7 +139,7 @@ impl Ctx {
         applied.map_err(|_| behind)?.map(drop).map_err(|_| ClusterError::Stopped)
     }
 
-    /// Calls masters in turn until one answers; on a master, answers locally. A submission that a master has no capacity
+    /// Calls masters in turn until one answers; on a master, answers locally. A submission that a master has no room
     /// for fails at once: the leader has decided so, or this member has too many calls.
     pub async fn call_any_master(
         self: &Arc<Self>,
@@ -157,34 +157,13 @@ impl Ctx {
         let patience = ASK_LIMIT + Duration::from_millis(u64::from(ask.wait_ms().unwrap_or(0)));
         let tried = Mutex::new("no master is known".to_owned());
         let asking = async {
-            // Masters that have left a call unanswered come last. Otherwise the announcement of a leader that is silent too
-            // would restart every round before a master that answers has its turn.
-            let (mut silent, mut announced) = (Vec::new(), self.leader());
             'rounds: loop {
                 let (mut round, mut outdated) = (Round::default(), Vec::new());
-                loop {
-                    let mut candidates = self.candidates(round.named);
-                    let position = |peer: &PeerId| silent.iter().position(|silent| silent == peer);
-                    candidates.sort_by_key(|peer| position(peer).filter(|_| round.named != Some(*peer)));
-                    let Some(peer) = round.next(candidates) else { break };
+                while let Some(peer) = round.next(self.candidates(round.named)) {
                     let elections = self.elections();
-                    let answer = self.call(peer, ask.clone(), patience).await;
-                    silent.retain(|silent| *silent != peer);
-                    let is_silent = match &answer {
-                        Ok(_) => elections.any(),
-                        Err(error) => error.kind() == Kind::Timeout,
-                    };
-                    silent.extend(is_silent.then_some(peer));
-                    match answer {
+                    match self.call(peer, ask.clone(), patience).await {
                         // The announcement is newer than a redirect, and masters that have failed may answer now.
-                        Ok(RpcResponse::Elsewhere { .. }) if elections.any() => {
-                            // A new leader may have been silent only because it waited for the old one.
-                            if let Some(new) = self.leader().filter(|leader| announced != Some(*leader)) {
-                                silent.retain(|silent| *silent != new);
-                                announced = Some(new);
-                            }
-                            continue 'rounds;
-                        }
+                        Ok(RpcResponse::Elsewhere { .. }) if elections.any() => continue 'rounds,
                         Ok(RpcResponse::Elsewhere { leader, masters }) => {
                             self.update_masters(masters);
                             self.set_leader(leader);

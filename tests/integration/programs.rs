@@ -49,7 +49,7 @@ shared) x=$(head -c 40M /dev/zero | tr '\0' a); for n in $(seq 12); do (sleep 2;
 long) seq 500000 ;;
 bar) printf '10%%\r\033[2Jstopped\r\n'; exit 3 ;;
 group) trap "" TERM; kill 0; sleep 1; echo done >output/done ;;
-orphan) setsid sh -c 'echo $$ >"$0"; exec sleep 1000' "$2" & until [ -s "$2" ]; do :; done; kill -9 $PPID; sleep 1000 ;;
+orphan) rm -f "$2"; setsid sh -c 'echo $$ >"$0"; exec sleep 1000' "$2" & until [ -s "$2" ]; do :; done; kill -9 $PPID; sleep 1000 ;;
 fork) while :; do sleep 1000 & done ;;
 talk) echo begun; until [ -e "$2" ]; do sleep 0.05; done; echo "done, ünd so weiter" >&2 ;;
 split) printf 'a\303'; until [ -e "$2" ]; do sleep 0.05; done; printf '\244\n' ;;
@@ -63,8 +63,8 @@ esac
 
 /// Whether the process that wrote its number into `file` still runs.
 fn runs(file: &Path) -> bool {
-    let pid = fs::read_to_string(file).unwrap();
-    let stat = fs::read_to_string(format!("/proc/{}/stat", pid.trim())).unwrap_or_default();
+    let pid: u32 = fs::read_to_string(file).unwrap().trim().parse().unwrap();
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     !stat.is_empty() && !stat.contains(") Z ")
 }
 
