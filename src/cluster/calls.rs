@@ -28,6 +28,9 @@ struct Round {
     called: Vec<PeerId>,
     /// Masters whose call failed without a timeout, as the first call after their restart does.
     failed: Vec<PeerId>,
+    /// Masters whose call timed out. Others may keep naming one as the leader, which must not restart the round before a
+    /// master that answers has had its turn.
+    silent: Vec<PeerId>,
     /// The leader in the latest redirect.
     named: Option<PeerId>,
 }
@@ -69,7 +72,26 @@ impl Ctx {
 
     /// Calls one master. A repeatable call ends with a redirect when another master is elected meanwhile.
     pub async fn call(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> Result<RpcResponse, ClusterError> {
+        self.call_ignoring(&[], peer, ask, limit).await
+    }
+
+    /// As [`Ctx::call`], but the election of a `silent` master does not end it.
+    async fn call_ignoring(
+        &self,
+        silent: &[PeerId],
+        peer: PeerId,
+        ask: RpcRequest,
+        limit: Duration,
+    ) -> Result<RpcResponse, ClusterError> {
         let (repeatable, wait_ms, mut elections) = (ask.is_repeatable(), ask.wait_ms(), self.elections());
+        let successor = async {
+            loop {
+                let leader = elections.successor(peer).await;
+                if !silent.contains(&leader) {
+                    return leader;
+                }
+            }
+        };
         let calling = async {
             if rpc_pipeline::carries(&ask)
                 && let Some(answer) = self.pipelines.call(self, peer, ask.clone(), limit).await.transpose()
@@ -81,7 +103,7 @@ impl Ctx {
         tokio::select! {
             biased;
             answer = calling => answer.inspect_err(|e| self.note_removal(e)),
-            leader = elections.successor(peer), if repeatable => {
+            leader = successor, if repeatable => {
                 Ok(RpcResponse::Elsewhere { leader: Some(leader), masters: self.masters() })
             }
             never = report_overdue(self, peer, wait_ms), if repeatable => never,
@@ -139,7 +161,7 @@ impl Ctx {
         applied.map_err(|_| behind)?.map(drop).map_err(|_| ClusterError::Stopped)
     }
 
-    /// Calls masters in turn until one answers; on a master, answers locally. A submission that a master has no room
+    /// Calls masters in turn until one answers; on a master, answers locally. A submission that a master has no capacity
     /// for fails at once: the leader has decided so, or this member has too many calls.
     pub async fn call_any_master(
         self: &Arc<Self>,
@@ -161,7 +183,7 @@ impl Ctx {
                 let (mut round, mut outdated) = (Round::default(), Vec::new());
                 while let Some(peer) = round.next(self.candidates(round.named)) {
                     let elections = self.elections();
-                    match self.call(peer, ask.clone(), patience).await {
+                    match self.call_ignoring(&round.silent, peer, ask.clone(), patience).await {
                         // The announcement is newer than a redirect, and masters that have failed may answer now.
                         Ok(RpcResponse::Elsewhere { .. }) if elections.any() => continue 'rounds,
                         Ok(RpcResponse::Elsewhere { leader, masters }) => {
@@ -182,8 +204,9 @@ impl Ctx {
                         }
                         Err(e) => {
                             self.forget_leader(peer);
-                            if e.kind() != Kind::Timeout {
-                                round.failed.push(peer);
+                            match e.kind() {
+                                Kind::Timeout => round.silent.push(peer),
+                                _ => round.failed.push(peer),
                             }
                             *lock(&tried) = e.to_string();
                         }
