@@ -10,9 +10,6 @@ use std::{
 
 use super::time;
 
-/// The longest wait before the rate is looked at again.
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
-
 /// A rate that several transfers share.
 #[derive(Debug)]
 pub struct Pace {
@@ -62,16 +59,12 @@ impl Pace {
         }
     }
 
-    /// Waits until more may pass.
-    pub async fn ready(&self) {
-        while self.is_limited() {
-            let free_at = self.free_at();
-            if free_at <= time::now() {
-                return;
-            }
-            // The rate may change meanwhile.
-            tokio::time::sleep_until(free_at.min(time::now() + LONGEST_WAIT).into()).await;
-        }
+    /// Takes back bytes that were counted in advance and have not come.
+    pub(crate) fn refund(&self, bytes: usize) {
+        let Some(rate) = self.rate() else { return };
+        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let owed = free_at.saturating_duration_since(time::now());
+        *free_at -= owed.min(Duration::from_secs_f64(bytes as f64 / rate as f64));
     }
 }
 

@@ -1,6 +1,7 @@
 //! [`BlockSource`]: reads blocks from the local store, then from the network if there is one.
 
 use std::{
+    collections::HashMap,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
@@ -14,12 +15,12 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
-    ContentError,
+    ContentError, Throttle,
     prefetch::{BlockPrefetch, Follow},
 };
 use crate::{
-    base::{Block, Cid, cid, pace::Pace, time},
-    dag::{self, DagError, ImportParams, dir::DirBuilder},
+    base::{Block, Cid, Codec, cid},
+    dag::{self, DagError, ImportParams, dir::DirBuilder, pb::PbNode},
     exchange::{Exchange, Session},
     store::Blocks,
 };
@@ -42,7 +43,7 @@ pub(crate) struct BlockSource {
     root: Cid,
     timeout: Duration,
     request: Option<Arc<str>>,
-    pace: Option<Arc<Pace>>,
+    throttle: Option<Arc<Throttle>>,
     prefetch: Option<Arc<BlockPrefetch>>,
     /// The bytes fetched so far, and their limit.
     fetched: Option<Arc<(AtomicU64, u64)>>,
@@ -56,8 +57,8 @@ impl BlockSource {
         timeout: Duration,
         request: Option<Arc<str>>,
     ) -> Self {
-        let (session, pace, prefetch, fetched) = Default::default();
-        BlockSource { blocks, exchange, session, root, timeout, request, pace, prefetch, fetched }
+        let (session, throttle, prefetch, fetched) = Default::default();
+        BlockSource { blocks, exchange, session, root, timeout, request, throttle, prefetch, fetched }
     }
 
     /// The same source, which fails once it has fetched more than `bytes`.
@@ -65,10 +66,9 @@ impl BlockSource {
         BlockSource { fetched: Some(Arc::new((AtomicU64::new(0), bytes))), ..self }
     }
 
-    /// The same source, which fetches blocks at this pace.
-    pub(crate) fn with_pace(mut self, pace: Option<Arc<Pace>>) -> Self {
-        self.pace = pace;
-        self
+    /// The same source, which fetches blocks within this limit.
+    pub(super) fn with_throttle(self, throttle: Option<Arc<Throttle>>) -> Self {
+        BlockSource { throttle, ..self }
     }
 
     /// The same source for a depth-first reader of all blocks below `root`, which are fetched ahead of it.
@@ -87,14 +87,14 @@ impl BlockSource {
         }
     }
 
-    /// The limit of its pace, in bytes a second.
+    /// The limit of its throttle, in bytes a second.
     pub(super) fn rate(&self) -> Option<u64> {
-        self.pace.as_ref()?.rate()
+        self.throttle.as_ref()?.pace.rate()
     }
 
     /// The session, once a block was missing, unless blocks have to come at a pace.
     pub(crate) fn unpaced_session(&self) -> Option<&Session> {
-        self.session.get().filter(|_| self.exchange.is_some() && self.pace.is_none())
+        self.session.get().filter(|_| self.exchange.is_some() && self.throttle.is_none())
     }
 
     /// The same source without the network.
@@ -105,10 +105,14 @@ impl BlockSource {
 
     /// The block's bytes.
     pub(crate) async fn get(&self, cid: &Cid) -> Result<Bytes, ContentError> {
+        self.get_sized(cid, None).await
+    }
+
+    async fn get_sized(&self, cid: &Cid, declared: Option<u64>) -> Result<Bytes, ContentError> {
         cid::admit(cid)?;
         let bytes = match self.blocks.get(cid).await? {
             Some(bytes) => bytes,
-            None => self.fetch(cid).await?,
+            None => self.fetch(cid, declared).await?,
         };
         self.count(bytes.len() as u64);
         Ok(bytes)
@@ -119,12 +123,12 @@ impl BlockSource {
         cid::admit(cid)?;
         match self.blocks.get_anew(cid).await? {
             Some(bytes) => Ok(bytes),
-            None => self.fetch(cid).await,
+            None => self.fetch(cid, None).await,
         }
     }
 
     /// Fetches a block that is not stored.
-    async fn fetch(&self, cid: &Cid) -> Result<Bytes, ContentError> {
+    async fn fetch(&self, cid: &Cid, declared: Option<u64>) -> Result<Bytes, ContentError> {
         if cid == empty_dir().cid() {
             return Ok(empty_dir().data().clone());
         }
@@ -132,15 +136,11 @@ impl BlockSource {
             return Err(ContentError::NotFoundOffline { cid: Box::new(*cid) });
         };
         let session = self.session.get_or_init(|| exchange.session_of(&self.root, self.request.clone()));
-        if let Some(pace) = &self.pace {
-            pace.ready().await;
-        }
-        // The pace counts from the request, or every round trip would lower the rate.
-        let requested = time::now();
-        let bytes = session.get_within(cid, self.timeout).await?;
-        if let Some(pace) = &self.pace {
-            pace.pass(bytes.len(), requested);
-        }
+        let fetch = async { session.get_within(cid, self.timeout).await };
+        let bytes = match self.throttle.as_ref().filter(|throttle| throttle.pace.is_limited()) {
+            Some(throttle) => Box::pin(throttle.run(declared, fetch)).await?,
+            None => fetch.await?,
+        };
         if let Some(&(ref fetched, limit)) = self.fetched.as_deref() {
             let count = fetched.fetch_add(bytes.len() as u64, Ordering::Relaxed) + bytes.len() as u64;
             if count > limit {
@@ -152,15 +152,29 @@ impl BlockSource {
 
     /// Fetches a block if needed, protects it from running garbage collections, and returns its size in bytes.
     pub(crate) async fn claim(&self, cid: &Cid) -> Result<u64, ContentError> {
+        self.claim_sized(cid, None).await
+    }
+
+    /// As [`BlockSource::claim`], with one of the [`BlockSource::declared_sizes`].
+    pub(super) async fn claim_sized(&self, cid: &Cid, declared: Option<u64>) -> Result<u64, ContentError> {
         if let Some(bytes) = self.blocks.claim(cid) {
             return Ok(bytes.into());
         }
-        self.get(cid).await?;
+        self.get_sized(cid, declared).await?;
         match self.blocks.claim(cid) {
             Some(bytes) => Ok(bytes.into()),
             None if cid == empty_dir().cid() => Ok(0),
             None => Err(ContentError::NotStored { cid: Box::new(*cid) }),
         }
+    }
+
+    /// The sizes in the links of a block, which only a throttle needs.
+    pub(super) async fn declared_sizes(&self, cid: &Cid) -> Result<HashMap<Cid, u64>, ContentError> {
+        if self.rate().is_none() || Codec::from(cid.codec()) != Codec::DagPb {
+            return Ok(HashMap::new());
+        }
+        let links = PbNode::decode_shared(&self.get(cid).await?)?.links;
+        Ok(links.into_iter().filter(|link| link.tsize > 0).map(|link| (link.cid, link.tsize)).collect())
     }
 
     /// The CIDs a block links to; the index has them for stored blocks.

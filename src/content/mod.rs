@@ -43,6 +43,7 @@ mod stat;
 pub mod tar;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod tree;
 mod verify;
 
@@ -71,11 +72,12 @@ pub(crate) use prefetch::PrefetchBudget;
 pub use refs::{Reference, RefsOptions};
 pub use stat::NodeStat;
 pub use tar::TarMetadata;
+pub(crate) use throttle::Throttle;
 pub use tree::TreeAdder;
 pub use verify::{Repair, VerifyEvent};
 
 use crate::{
-    base::{Cid, MAX_BLOCK_BYTES, MAX_MADE_BLOCK_BYTES, pace::Pace},
+    base::{Cid, MAX_BLOCK_BYTES, MAX_MADE_BLOCK_BYTES},
     exchange::Exchange,
     routing::Routing,
     store::Repo,
@@ -96,7 +98,7 @@ pub struct Content {
     /// Request ID that its exchange sessions are listed under.
     request: Option<Arc<str>>,
     /// At which blocks are fetched.
-    pace: Option<Arc<Pace>>,
+    throttle: Option<Arc<Throttle>>,
     /// Whether blocks are synced that get no pin and no hold.
     syncs: bool,
     files: Arc<mfs::TreeState>,
@@ -117,7 +119,7 @@ impl Content {
             timeout,
             max_supplied_bytes,
             request,
-            pace: None,
+            throttle: None,
             syncs: true,
             files,
             collection_lock,
@@ -125,9 +127,9 @@ impl Content {
         }
     }
 
-    /// The same content, which fetches blocks from others at this pace.
-    pub(crate) fn with_pace(&self, pace: Arc<Pace>) -> Self {
-        Content { pace: Some(pace), ..self.clone() }
+    /// The same content, which fetches blocks from others within this limit.
+    pub(crate) fn with_throttle(&self, throttle: Arc<Throttle>) -> Self {
+        Content { throttle: Some(throttle), ..self.clone() }
     }
 
     /// The same content, whose fetches, and adds without a pin or a hold, leave the sync to the caller.
@@ -177,7 +179,7 @@ impl Content {
             self.timeout,
             self.request.clone(),
         )
-        .with_pace(self.pace.clone())
+        .with_throttle(self.throttle.clone())
     }
 
     /// Adds a file, a symbolic link or, when `recursive`, a folder of the local file system. Syncs and pins once at the

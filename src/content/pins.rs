@@ -18,6 +18,7 @@ use super::{
     Content, ContentError, PinEntry, PinFilter, PinType,
     block_source::{BlockSource, channel_stream, check_pending_links, stream_closed},
     cid_set::CidSet,
+    throttle::CHUNK_BYTES,
 };
 use crate::{
     base::Cid,
@@ -29,8 +30,6 @@ const CONCURRENT_FETCHES: usize = 64;
 /// While blocks are small there are more, for this many bytes, so that a round trip brings more than 64 of them.
 const AHEAD_BYTES: u64 = 4 * 1024 * 1024;
 const MAX_FETCHES: usize = 768;
-/// The usual size of a large block.
-const CHUNK_BYTES: u64 = 256 * 1024;
 /// Leaves counted from the index before the task yields to the runtime.
 const LEAVES_PER_YIELD: usize = 4096;
 /// Pins read from the store at a time.
@@ -317,26 +316,27 @@ pub(super) async fn fetch_all(
     let mut seen = CidSet::default();
     seen.insert(&root);
     // Boxed, as most entries have no base and the stack may be long.
-    let mut open = vec![(root, base.map(Box::new))];
+    let mut open = vec![(root, base.map(Box::new), None)];
     let mut coming = FuturesUnordered::new();
     let mut leaves = 0;
     loop {
         let window = fetch_window(progress.blocks(), progress.bytes(), source.rate());
         while coming.len() < window {
-            let Some((cid, base)) = open.pop() else { break };
+            let Some((cid, base, declared)) = open.pop() else { break };
             coming.push(async move {
-                let bytes = source.claim(&cid).await?;
+                let bytes = source.claim_sized(&cid, declared).await?;
                 let links = source.links(&cid).await?;
+                let sizes = if links.is_empty() { HashMap::new() } else { source.declared_sizes(&cid).await? };
                 let before = match &base {
                     Some(base) => source.clone().offline().links(base).await?,
                     None => Vec::new(),
                 };
                 progress.count(bytes);
-                Ok::<_, ContentError>((links, before))
+                Ok::<_, ContentError>((links, before, sizes))
             });
         }
         let Some(found) = coming.next().await else { return Ok(()) };
-        let (links, before) = found?;
+        let (links, before, sizes) = found?;
         let new = changed(links, before);
         let new: Vec<_> = new.into_iter().filter(|(cid, _)| seen.insert(cid)).collect();
         // Most links of a local DAG lead to leaves, which the index knows without a read.
@@ -350,15 +350,15 @@ pub(super) async fn fetch_all(
         }
         // Pushed in reverse, as the stack returns the last link first.
         check_pending_links(open.len() + new.len())?;
-        open.extend(new.into_iter().rev());
+        open.extend(new.into_iter().rev().map(|(cid, base)| (cid, base, sizes.get(&cid).copied())));
     }
 }
 
 /// The concurrent requests after `blocks` with `bytes` in all, under a limit of `rate` bytes a second.
 pub(super) fn fetch_window(blocks: u64, bytes: u64, rate: Option<u64>) -> usize {
     let window = (blocks * AHEAD_BYTES / bytes.max(1)).min(4 * blocks);
-    // If the next blocks are large, they pass the limit in one burst.
-    let burst = rate.map_or(u64::MAX, |rate| rate / CHUNK_BYTES);
+    // If the next blocks are larger than expected, they pass the limit in one burst.
+    let burst = rate.map_or(u64::MAX, |rate| rate / CHUNK_BYTES as u64);
     (window.min(burst) as usize).clamp(CONCURRENT_FETCHES, MAX_FETCHES)
 }
 

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Registry, TaskContext, TaskResult, WorkError, process, suspension::Suspensions};
 use crate::{
-    base::{Cid, PeerId, alongside, pace::Pace, time},
+    base::{Cid, PeerId, alongside, time},
     cluster::{
         Assignment, BoxFuture, ClusterId, CopyError, DataPlane, Fence, Outcome, SUSPENDED, TaskId, TaskOutcome,
         TaskOutput, TaskSpec,
@@ -28,7 +28,7 @@ use crate::{
         settings::ClusterKey,
     },
     config::cluster_keys,
-    content::{CONCURRENT_PINS, Content, ContentError, PrefetchBudget},
+    content::{CONCURRENT_PINS, Content, ContentError, PrefetchBudget, Throttle},
 };
 
 /// Pins of more than one block that are copied at once; each wants many blocks.
@@ -43,8 +43,8 @@ pub struct TaskRunner {
     suspensions: Arc<Mutex<Suspensions>>,
     /// This machine's labels, for tasks that need them.
     labels: Arc<[Feature]>,
-    /// The pace of copies of the cluster's pins.
-    copies: Arc<Pace>,
+    /// The bandwidth limit for copies of the cluster's pins.
+    copies: Arc<Throttle>,
     /// A permit for each of the [`COPIED_DAGS`].
     copied_dags: Arc<Semaphore>,
     /// Slots of tasks that run without a cluster.
@@ -73,7 +73,7 @@ fn cluster_owner(task: &TaskId, fence: &Fence) -> String {
 impl TaskRunner {
     /// A runner for the kinds of `registry`, with at most `capacity` concurrent attempts (enforced by the leader).
     pub fn new(content: Content, registry: Registry, capacity: u32) -> Self {
-        let (registry, copies, capacity) = (Arc::new(registry), Arc::new(Pace::new(0)), capacity.max(1));
+        let (registry, copies, capacity) = (Arc::new(registry), Arc::new(Throttle::unlimited()), capacity.max(1));
         let here = Arc::new(Semaphore::new(capacity as usize));
         TaskRunner {
             content,
@@ -355,12 +355,12 @@ impl DataPlane for TaskRunner {
     }
 
     fn set_copy_rate(&self, rate: u64) {
-        self.copies.set_rate(rate);
+        self.copies.pace.set_rate(rate);
     }
 
     fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), CopyError>> {
         let failed = |error: ContentError| CopyError { full: error.is_full(), reason: error.to_string() };
-        let (content, dags) = (self.content.with_pace(self.copies.clone()), self.copied_dags.clone());
+        let (content, dags) = (self.content.with_throttle(self.copies.clone()), self.copied_dags.clone());
         Box::pin(async move {
             // Until the hold is written.
             let _adding = content.repo().blocks().adding();

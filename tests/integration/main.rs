@@ -7,6 +7,7 @@ mod backup;
 mod cli;
 mod common;
 mod config;
+mod copy_rate;
 mod crash;
 mod examples;
 mod files;

@@ -1,0 +1,106 @@
+//! [`Throttle`]: a bandwidth limit for fetches of blocks, such as `pins.copy_rate`.
+//!
+//! A request is charged before it is sent, by the block's expected size, and corrected when the block arrives. Charging only
+//! on arrival would let all concurrent requests pass in one burst.
+
+use std::{
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
+
+use tokio::sync::Mutex;
+
+use crate::base::{pace::Pace, time};
+
+/// The usual size of a large block, and the most that a request is charged: a link declares the size of a whole DAG.
+pub(super) const CHUNK_BYTES: usize = 256 * 1024;
+/// How far requests may be ahead of the rate, so that late timers do not lower it.
+const BURST: Duration = Duration::from_millis(250);
+/// The longest sleep: a refund or a new rate may end the wait early.
+const RECHECK: Duration = Duration::from_millis(50);
+
+/// One limit for many fetches, which pass in the order of their requests.
+#[derive(Debug)]
+pub(crate) struct Throttle {
+    pub(crate) pace: Pace,
+    queue: Mutex<()>,
+    /// The expected size of a block whose size is not declared, such as a root: a decaying maximum of the latest.
+    estimate: AtomicUsize,
+}
+
+impl Throttle {
+    pub(crate) fn unlimited() -> Self {
+        Throttle { pace: Pace::new(0), queue: Mutex::default(), estimate: AtomicUsize::new(CHUNK_BYTES) }
+    }
+
+    /// Runs `fetch` when the rate allows it. `declared` is the size in the link to the block.
+    pub(super) async fn run<B: AsRef<[u8]>, E>(
+        &self,
+        declared: Option<u64>,
+        fetch: impl Future<Output = Result<B, E>>,
+    ) -> Result<B, E> {
+        let head = self.queue.lock().await;
+        while let Some(wait) = self.pace.free_at().checked_duration_since(time::now() + BURST) {
+            tokio::time::sleep(wait.min(RECHECK)).await;
+        }
+        let estimate = || self.estimate.load(Ordering::Relaxed);
+        // A block that no peer has delays the others by a second at most.
+        let most = self.pace.rate().unwrap_or(0).min(CHUNK_BYTES as u64);
+        let charged = declared.unwrap_or(estimate() as u64).min(most) as usize;
+        self.pace.pass(charged, time::now());
+        drop(head);
+
+        let block = fetch.await?;
+        let bytes = block.as_ref().len();
+        match bytes.checked_sub(charged) {
+            Some(more) => self.pace.pass(more, time::now()),
+            None => self.pace.refund(charged - bytes),
+        }
+        if declared.is_none() {
+            self.estimate.store(bytes.max(estimate() / 8 * 7), Ordering::Relaxed);
+        }
+        Ok(block)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    /// A guard against hanging tests.
+    const LIMIT: Duration = Duration::from_secs(30);
+
+    fn at_rate(rate: u64) -> Throttle {
+        let throttle = Throttle::unlimited();
+        throttle.pace.set_rate(rate);
+        throttle
+    }
+
+    async fn fetch(throttle: &Throttle, declared: Option<u64>, bytes: usize) {
+        throttle.run(declared, async { Ok::<_, ()>(vec![0; bytes]) }).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_block_counts_with_its_true_size_whatever_its_link_declares() {
+        let throttle = at_rate(1_000);
+        for declared in [Some(u64::MAX), None, Some(1)] {
+            fetch(&throttle, declared, 1).now_or_never().expect("the excess is refunded");
+        }
+        fetch(&throttle, Some(1), CHUNK_BYTES).await;
+        let mut next = Box::pin(fetch(&throttle, Some(1), 1));
+        assert!(futures::poll!(&mut next).is_pending());
+        throttle.pace.set_rate(0);
+        tokio::time::timeout(LIMIT, next).await.expect("lifting the limit ends the wait");
+    }
+
+    #[tokio::test]
+    async fn an_unanswered_request_delays_the_next_only_briefly() {
+        let throttle = at_rate(1_000);
+        let mut unanswered = Box::pin(throttle.run(None, std::future::pending::<Result<Vec<u8>, ()>>()));
+        let mut next = Box::pin(fetch(&throttle, None, 1));
+        assert!(futures::poll!(&mut unanswered).is_pending() && futures::poll!(&mut next).is_pending());
+        tokio::time::timeout(LIMIT, next).await.unwrap();
+    }
+}
