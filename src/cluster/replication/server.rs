@@ -315,9 +315,19 @@ fn runs_first_release(ctx: &Ctx, peer: PeerId) -> bool {
 
 /// Where the copies of a pin are, on the leader.
 pub fn pin_status(side: &MasterSide, cid: Cid) -> Result<RpcResponse, ClusterError> {
-    let newest = pins_of(side.raft.state(), &cid).map_err(storage)?.pop();
-    let status = newest.map(|(id, pin)| status_of(side, &id, &pin)).transpose()?;
-    Ok(RpcResponse::PinStatus(status.map(Box::new)))
+    let mut pins = pins_of(side.raft.state(), &cid).map_err(storage)?;
+    let Some((id, newest)) = pins.pop() else { return Ok(RpcResponse::PinStatus(None)) };
+    let mut status = status_of(side, &id, &newest)?;
+    // While its numbers change, the former holders may have the only copies.
+    for (id, former) in &pins {
+        for copy in status_of(side, id, former)?.replicas {
+            if copy.state == "pinned" && status.replicas.iter().all(|listed| listed.node != copy.node) {
+                let reason = Some("until the copies for the pin's new numbers are complete".into());
+                status.replicas.push(ReplicaStatus { reason, ..copy });
+            }
+        }
+    }
+    Ok(RpcResponse::PinStatus(Some(Box::new(status))))
 }
 
 /// Where the copies of one record of a pin are.

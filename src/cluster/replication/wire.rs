@@ -142,6 +142,6 @@ pub struct ReplicaStatus {
     pub node: NodeId,
     /// `pinned`, `copying`, `failed` or `away`.
     pub state: String,
-    /// Why it failed.
+    /// Why it is missing, or will be dropped.
     pub reason: Option<String>,
 }

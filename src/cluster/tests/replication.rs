@@ -363,6 +363,8 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
     }
     assert!(one.iter().all(|pin| holders(pin) == 1) && three.iter().all(|pin| holders(pin) == 3));
     assert_eq!(master.cluster.pins(None).await.unwrap().pins.len(), 30, "each CID is listed once");
+    let moving = master.cluster.pin_status(three[0]).await.unwrap().unwrap();
+    assert_eq!((moving.replicas.len(), moving.complete()), (3, 1), "the copy that will go is listed: {moving:?}");
     workers.iter().for_each(|worker| worker.data.broken.store(false, Ordering::SeqCst));
     master.cluster.retry_pins().await.unwrap();
     have(&one, 3).await;

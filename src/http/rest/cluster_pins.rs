@@ -82,7 +82,7 @@ pub struct CopyReply {
     pub peer: String,
     /// `pinned`, `copying`, `failed` or `away`
     pub state: String,
-    /// Why it is not pinned there, as far as known
+    /// Why it is not pinned there, as far as known; or until when it stays
     pub reason: Option<String>,
 }
 
