@@ -1,5 +1,7 @@
 //! CBOR encoding and decoding, with a size limit.
 
+use std::io;
+
 use serde::{Serialize, de::DeserializeOwned};
 
 /// Why decoding failed.
@@ -28,9 +30,32 @@ const MAX_DEPTH: usize = 64;
 /// When the value's `Serialize` fails, which none of this crate's types do.
 pub fn to_vec<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     // Few values are shorter, and growing from nothing takes four reallocations to get here.
-    let mut out = Vec::with_capacity(128);
+    let mut out = Output(Vec::with_capacity(128));
     ciborium::into_writer(value, &mut out).expect("writing to memory and plain data cannot fail");
-    out
+    out.0
+}
+
+/// ciborium writes most headers as one byte and an empty rest, for each of which a plain `Vec` calls `memcpy`.
+struct Output(Vec<u8>);
+
+impl io::Write for Output {
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match bytes {
+            [] => {}
+            [byte] => self.0.push(*byte),
+            _ => self.0.extend_from_slice(bytes),
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Decodes exactly one value from at most `limit` bytes; trailing bytes are an error.

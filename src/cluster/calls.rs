@@ -14,6 +14,8 @@ use super::{
     rpc_pipeline, rpc_server,
     state::{Command, FEATURE_LEVEL, Reply, Request},
 };
+use futures::future::BoxFuture;
+
 use crate::base::{HasKind, Kind, NodeId, PeerId, random, time};
 
 /// Time limit of a call to one master, after which the next one is called.
@@ -46,6 +48,10 @@ impl Round {
     }
 }
 
+/// A call over the network. Unboxed, its kilobytes would be copied with the future of every caller, also on the leader, which
+/// makes no call.
+type PendingCall<'a> = BoxFuture<'a, Result<RpcResponse, ClusterError>>;
+
 impl Ctx {
     /// The other masters in the order to call them: `first`, the connected leader, connected masters with the former
     /// leader last, the rest.
@@ -61,18 +67,15 @@ impl Ctx {
     }
 
     /// Calls a peer that need not be a master, and is therefore not believed if it says that this node was removed.
-    pub async fn call_member(
-        &self,
-        peer: PeerId,
-        ask: RpcRequest,
-        limit: Duration,
-    ) -> Result<RpcResponse, ClusterError> {
-        rpc::call(&self.net, peer, &Call { certificate: Some(self.certificate()), ask }, limit).await
+    pub fn call_member(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> PendingCall<'_> {
+        Box::pin(async move {
+            rpc::call(&self.net, peer, &Call { certificate: Some(self.certificate()), ask }, limit).await
+        })
     }
 
     /// Calls one master. A repeatable call ends with a redirect when another master is elected meanwhile.
-    pub async fn call(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> Result<RpcResponse, ClusterError> {
-        self.call_ignoring(&[], peer, ask, limit).await
+    pub fn call(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> PendingCall<'_> {
+        Box::pin(self.call_ignoring(&[], peer, ask, limit))
     }
 
     /// As [`Ctx::call`], but the election of a `silent` master does not end it.
@@ -176,6 +179,11 @@ impl Ctx {
                 Err(_) => Err(ClusterError::Timeout { what: "an answer of the cluster".into(), limit }),
             };
         }
+        let calling: PendingCall<'_> = Box::pin(self.call_in_turn(ask, limit));
+        calling.await
+    }
+
+    async fn call_in_turn(&self, ask: RpcRequest, limit: Duration) -> Result<RpcResponse, ClusterError> {
         let patience = ASK_LIMIT + Duration::from_millis(u64::from(ask.wait_ms().unwrap_or(0)));
         let tried = Mutex::new("no master is known".to_owned());
         let asking = async {

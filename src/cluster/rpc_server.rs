@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures::FutureExt;
 use tokio::sync::Semaphore;
 
 use crate::{
@@ -216,6 +217,7 @@ async fn admit(ctx: &Ctx, member: MemberInfo, token_id: [u8; 16]) -> Result<crat
 /// Fails, on a master, for the certificate of a removed member.
 pub(super) async fn refuse_removed(ctx: &Arc<Ctx>, from: &Certificate) -> Result<(), ClusterError> {
     let removed = match (&ctx.master, from.node) {
+        (Some(side), Some(node)) if side.raft.state().is_current(&from.peer, node).map_err(storage)? => false,
         (Some(side), Some(node)) => {
             side.raft.state().was_removed(&from.peer, node).map_err(storage)? || is_of_another_log(side, node).await?
         }
@@ -245,6 +247,25 @@ pub async fn answer(
     ask: RpcRequest,
 ) -> Result<RpcResponse, ClusterError> {
     refuse_removed(ctx, from).await?;
+    // A future is as large as its largest branch, and is copied for each call: the frequent requests have their own.
+    match (ask, &ctx.master) {
+        (RpcRequest::Submit(spec), Some(_)) => tasks::submit(ctx, from, *spec).boxed().await,
+        (RpcRequest::Run { spec, wait_ms }, Some(side)) => {
+            tasks::run(ctx, side, from, *spec, wait_ms.min(MAX_WAIT_MS)).boxed().await
+        }
+        (RpcRequest::ChangePins { cids, add, pool, id }, Some(_)) => {
+            replication::server::change_pins(ctx, from, cids, add, pool, id).boxed().await
+        }
+        (ask, _) => Box::pin(answer_other(ctx, from, level, ask)).await,
+    }
+}
+
+async fn answer_other(
+    ctx: &Arc<Ctx>,
+    from: &Certificate,
+    level: u32,
+    ask: RpcRequest,
+) -> Result<RpcResponse, ClusterError> {
     let ask = match ask {
         RpcRequest::SwitchRole { role, token } => {
             from.require(Role::Master)?;
@@ -277,8 +298,6 @@ pub async fn answer(
     match ask {
         RpcRequest::Join(_) => Err(ClusterError::Protocol { peer: from.peer, why: "it is a member already".into() }),
         RpcRequest::Hello { addrs, storage_id } => hello(ctx, side, from, level, addrs, storage_id).await,
-        RpcRequest::Submit(spec) => tasks::submit(ctx, from, *spec).await,
-        RpcRequest::Run { spec, wait_ms } => tasks::run(ctx, side, from, *spec, wait_ms.min(MAX_WAIT_MS)).await,
         RpcRequest::Propose(requests) => {
             from.require(Role::Master)?;
             replication::server::note_forwarded(side, from.peer, &requests);
@@ -317,11 +336,14 @@ pub async fn answer(
             }
             manage::transfer_leader(ctx, to).await.map(|()| RpcResponse::Done)
         }
-        RpcRequest::SwitchRole { .. } | RpcRequest::Meet { .. } | RpcRequest::Elected(_) => Err(unexpected(from.peer)),
+        // Answered above.
+        RpcRequest::Submit(_)
+        | RpcRequest::Run { .. }
+        | RpcRequest::ChangePins { .. }
+        | RpcRequest::SwitchRole { .. }
+        | RpcRequest::Meet { .. }
+        | RpcRequest::Elected(_) => Err(unexpected(from.peer)),
         RpcRequest::Introduce { peer, addrs } => introduction::introduce(ctx, from, peer, addrs).await,
-        RpcRequest::ChangePins { cids, add, pool, id } => {
-            replication::server::change_pins(ctx, from, cids, add, pool, id).await
-        }
         RpcRequest::Pins { group, since, after } => {
             replication::server::pins(ctx, side, group, since, after).map(RpcResponse::Pins)
         }

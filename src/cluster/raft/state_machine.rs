@@ -132,7 +132,7 @@ impl StateMachine {
 
     /// The last entry applied.
     pub fn applied(&self) -> Option<LogIdOf> {
-        self.applied_record().last
+        self.applied.lock().unwrap_or_else(PoisonError::into_inner).last
     }
 
     /// The last entry in the current snapshot.

@@ -17,6 +17,7 @@ use crate::{
     base::{Cid, NodeId},
     cluster::{
         ctx::Ctx,
+        plan::placement::GROUPS,
         raft::{Raft, State},
         settings,
         state::{Event, PinId, StateError},
@@ -73,6 +74,10 @@ impl Groups {
 
     /// The pools in use beside the default one.
     pub fn pools(&self) -> BTreeSet<Pool> {
+        // This is asked after every entry, and most clusters have only the default pool.
+        if self.groups.len() == GROUPS {
+            return BTreeSet::new();
+        }
         self.all().map(|group| group.pool).filter(|pool| !pool.is_default()).collect()
     }
 
@@ -235,6 +240,7 @@ fn follow(groups: &watch::Sender<Groups>, state: &State, events: Vec<(u64, Event
         return Ok(false);
     }
     let needed = changed.keys().map(|group| is_needed(state, *group)).collect::<Result<Vec<_>, _>>()?;
+    let may_be_unused = needed.contains(&false) || !placed.is_empty();
     groups.send_modify(|groups| {
         groups.used = used;
         for ((group, index), needed) in changed.into_iter().zip(needed) {
@@ -244,7 +250,9 @@ fn follow(groups: &watch::Sender<Groups>, state: &State, events: Vec<(u64, Event
         for (byte, index, holders) in placed {
             groups.set_holders(byte, index, holders);
         }
-        groups.forget_unused();
+        if may_be_unused {
+            groups.forget_unused();
+        }
     });
     Ok(false)
 }

@@ -18,14 +18,18 @@ use super::{
 
 /// Key prefix of a CID's pins. The length comes first, so that no prefix starts another.
 pub(super) fn cid_prefix(cid: &Cid) -> Vec<u8> {
-    let bytes = cid.to_bytes();
-    let mut out = (bytes.len() as u16).to_be_bytes().to_vec();
-    out.extend_from_slice(&bytes);
+    let mut out = Vec::with_capacity(2 + cid.encoded_len() + size_of::<PinId>());
+    out.extend([0; 2]);
+    cid.write_bytes(&mut out).expect("writing to memory cannot fail");
+    let length = (out.len() - 2) as u16;
+    out[..2].copy_from_slice(&length.to_be_bytes());
     out
 }
 
 fn cid_key(cid: &Cid, id: &PinId) -> Vec<u8> {
-    [&cid_prefix(cid)[..], &id.0].concat()
+    let mut key = cid_prefix(cid);
+    key.extend(id.0);
+    key
 }
 
 impl EntryContext<'_, '_> {

@@ -94,10 +94,14 @@ impl<R: StateRead> StateReader<R> {
         Ok(self.member(node)?.is_some_and(|m| m.state == MemberState::Removed))
     }
 
-    /// As [`StateReader::is_removed`], and whether its admission was lost with the log of an earlier epoch. For a current
-    /// member it reads only the index.
+    /// Whether `peer` is a member under the id `node`. It reads only the index.
+    pub(in crate::cluster) fn is_current(&self, peer: &PeerId, node: NodeId) -> Result<bool, StateError> {
+        Ok(node_of_peer(&self.tables, peer)? == Some(node))
+    }
+
+    /// As [`StateReader::is_removed`], and whether its admission was lost with the log of an earlier epoch.
     pub(in crate::cluster) fn was_removed(&self, peer: &PeerId, node: NodeId) -> Result<bool, StateError> {
-        if node_of_peer(&self.tables, peer)? == Some(node) {
+        if self.is_current(peer, node)? {
             return Ok(false);
         }
         // First, since a snapshot may replace an empty state between the two reads.
