@@ -1,7 +1,7 @@
 #!/bin/bash
 # Measures memory and CPU of a daemon with many connected idle peers, beside Kubo (IPFS_BIN). Both get limits that admit them all.
 #   idle.sh [PEERS [SECONDS]]     default 1000 and 30; TRANSPORTS may name some of "noise tls quic"
-# PROFILE (local) is our network profile. It runs in a network namespace of its own, where a public node finds nobody else.
+# PROFILE (local) is our network profile. It runs in a network namespace of its own, where a public node finds no other peer.
 [ -z "${IN_NAMESPACE:-}" ] && IN_NAMESPACE=1 exec unshare --map-root-user --net "$0" "$@"
 ip link set lo up || exit 1
 . "$(dirname "$0")/kubo.sh"

@@ -83,13 +83,13 @@ fn bare_file_append(bencher: Bencher<'_, '_>, entries: u64) {
     let (dir, _repo, _runtime) = repo();
     let mut file = File::create(dir.path().join("bare")).expect("a file can be made");
     for _ in 0..64 {
-        file.write_all(&vec![0; 1 << 20]).expect("there is room");
+        file.write_all(&vec![0; 1 << 20]).expect("there is space");
     }
     file.sync_all().expect("it syncs");
     let bytes = vec![0x5a; entries as usize * 256];
     let mut at = 0;
     bencher.counter(ItemsCount::new(entries)).bench_local(|| {
-        file.write_all_at(&bytes, at).expect("there is room");
+        file.write_all_at(&bytes, at).expect("there is space");
         file.sync_data().expect("it syncs");
         at += bytes.len() as u64;
     });

@@ -147,12 +147,12 @@ async fn wrong_and_unreachable_addresses_return_specific_errors() {
     assert!(matches!(c.net.peers().connect(c.address()).await, Err(NetError::OwnAddress)));
     let useless = c.net.peers().connect("/ip4/127.0.0.1/udp/5".parse().unwrap());
     assert!(matches!(useless.await, Err(NetError::BadAddress { .. })));
-    let nobody = PeerId::random();
-    let error = soon("connect", c.net.peers().connect_peer(nobody, vec![])).await.unwrap_err();
-    assert!(matches!(error, NetError::NoAddress { peer } if peer == nobody), "{error:?}");
+    let unknown = PeerId::random();
+    let error = soon("connect", c.net.peers().connect_peer(unknown, vec![])).await.unwrap_err();
+    assert!(matches!(error, NetError::NoAddress { peer } if peer == unknown), "{error:?}");
     // A public address named by another peer is not dialled.
     let public = vec!["/ip4/203.0.113.1/tcp/4001".parse().unwrap()];
-    let error = soon("connect", c.net.peers().connect_peer(nobody, public)).await.unwrap_err();
+    let error = soon("connect", c.net.peers().connect_peer(unknown, public)).await.unwrap_err();
     assert!(matches!(error, NetError::NoAddress { .. }), "{error:?}");
 }
 
@@ -346,7 +346,7 @@ async fn bare_peer(tasks: &Tasks) -> Multiaddr {
             break address.with_p2p(*swarm.local_peer_id()).unwrap();
         }
     };
-    tasks.spawn("stranger", async move {
+    tasks.spawn("raw peer", async move {
         loop {
             swarm.select_next_some().await;
         }
@@ -515,8 +515,8 @@ async fn provider_records_name_the_peer_that_returned_them() {
     // B finds the record in its own store.
     let own = soon("own", b.net.dht().find_providers(key, 10).await.recv()).await.unwrap();
     assert_eq!((own.peer, own.from), (a.id(), b.id()));
-    let mut nobody = c.net.dht().find_providers(b"nobody has this", 10).await;
-    assert!(soon("the end", nobody.recv()).await.is_none());
+    let mut empty = c.net.dht().find_providers(b"nobody has this", 10).await;
+    assert!(soon("the end", empty.recv()).await.is_none());
     assert!(soon("find", c.net.dht().find_peer(a.id())).await.unwrap().contains(&a.net.peers().listen_addrs()[0]));
     soon("bootstrap", c.net.dht().bootstrap()).await.unwrap();
     a.net.dht().stop_providing(key).await;

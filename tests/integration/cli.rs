@@ -204,8 +204,8 @@ fn a_repo_has_one_daemon_and_stale_addresses_are_ignored() {
     assert!(fails(&repo, &["peers"]).contains("no daemon runs"));
 
     // The address file of another repo's daemon is ignored.
-    let stranger = Daemon::start(&folder.path().join("stranger"), &Start::default());
-    std::fs::write(repo.join("api"), &stranger.api).unwrap();
+    let unrelated = Daemon::start(&folder.path().join("unrelated"), &Start::default());
+    std::fs::write(repo.join("api"), &unrelated.api).unwrap();
     assert_eq!(ok(&repo, &["cat", HELLO]), "hello world\n");
 
     // Several listen addresses replace the default.
@@ -216,10 +216,14 @@ fn a_repo_has_one_daemon_and_stale_addresses_are_ignored() {
     // The flag overrides the environment variable.
     let named = |flags: &[&str]| -> Value {
         let mut id = binary();
-        id.env("IPFS_KIT_API_URL", &stranger.api).arg("--repo").arg(&repo).args(flags).args(["id", "--format", "json"]);
+        id.env("IPFS_KIT_API_URL", &unrelated.api)
+            .arg("--repo")
+            .arg(&repo)
+            .args(flags)
+            .args(["id", "--format", "json"]);
         serde_json::from_slice(&id.output().unwrap().stdout).unwrap()
     };
-    assert_eq!(named(&[])["id"], stranger.peer.as_str());
+    assert_eq!(named(&[])["id"], unrelated.peer.as_str());
     assert_eq!(named(&["--api-url", &daemon.api])["id"], daemon.peer.as_str());
     daemon.signal(Signal::TERM);
     eventually("the daemon takes its address away", || (!repo.join("api").exists()).then_some(()));
@@ -262,9 +266,9 @@ fn two_daemons_exchange_content() {
     }
     assert!(!out.exists());
     let wrong = format!("{}/p2p/{}", two.swarm[0], one.peer);
-    let stranger = Daemon::start(&folder.path().join("three"), &start);
-    stranger.fails(&["connect", &wrong]);
-    assert!(stranger.fails(&["connect", "/ip4/127.0.0.1/tcp/1"]).contains("/tcp/1"));
+    let unrelated = Daemon::start(&folder.path().join("three"), &start);
+    unrelated.fails(&["connect", &wrong]);
+    assert!(unrelated.fails(&["connect", "/ip4/127.0.0.1/tcp/1"]).contains("/tcp/1"));
 }
 
 #[test]
@@ -443,12 +447,12 @@ fn a_full_disk_loses_nothing_acknowledged() {
     let hello = write(&folder.path().join("hello"), "hello world\n");
     assert_eq!(json(&repo, &["add", &hello])["cid"], HELLO);
     let big = write(&folder.path().join("big"), vec![7u8; 1 << 20].repeat(24));
-    let room = std::fs::metadata(repo.join("repo.redb")).unwrap().len() / 1024 + 4096;
+    let capacity = std::fs::metadata(repo.join("repo.redb")).unwrap().len() / 1024 + 4096;
     // Distinct chunks, which are not deduplicated.
     let mut bytes = std::fs::read(&big).unwrap();
     bytes.chunks_mut(1024).enumerate().for_each(|(n, chunk)| chunk[..8].copy_from_slice(&n.to_le_bytes()));
     write(&folder.path().join("big"), bytes);
-    let out = cramped(&repo, room as u32, &["add", &big]);
+    let out = cramped(&repo, capacity as u32, &["add", &big]);
     let text = String::from_utf8_lossy(&out.stderr).into_owned();
     assert_eq!(out.status.code(), Some(1), "{text}");
     assert!(out.stdout.is_empty() && text.starts_with("error: ") && text.contains("storing"), "{text}");
@@ -461,7 +465,7 @@ fn a_full_disk_loses_nothing_acknowledged() {
     assert!(out.status.code() == Some(1) && text.contains("standard output"), "{text}");
     // A `get` to a full disk leaves no partial file.
     let target = folder.path().join("target");
-    let out = cramped(&repo, room as u32, &["get", &cid, "-o", target.to_str().unwrap()]);
+    let out = cramped(&repo, capacity as u32, &["get", &cid, "-o", target.to_str().unwrap()]);
     let text = String::from_utf8_lossy(&out.stderr).into_owned();
     assert!(out.status.code() == Some(1) && text.contains("target"), "{text}");
     assert!(!target.exists());
@@ -614,7 +618,7 @@ fn a_stopping_daemon_does_not_wait_for_clients() {
     let parts: Vec<&str> = daemon.api.split('/').collect();
     let mut half = TcpStream::connect(format!("{}:{}", parts[2], parts[4])).unwrap();
     half.write_all(b"POST /api/v0/id HTTP/1.1\r\nHost").unwrap();
-    eventually("the wish is on its way", || {
+    eventually("the want is sent", || {
         let (_, _, body) = http(&daemon, "GET /metrics", &[], "");
         body.contains("ipfs_kit_bitswap_wants 1").then_some(())
     });

@@ -67,7 +67,7 @@ fn pages() -> Vec<Page> {
         let below: Vec<String> = below.into_iter().filter(|name| name != "help").collect();
         open.extend(below.iter().map(|name| [command.as_slice(), std::slice::from_ref(name)].concat()));
         let examples = section(&text, "Examples:").into_iter().filter(|line| line.contains("ipfs-kit"));
-        // Behind two spaces stands what it is for.
+        // Its description follows after two spaces.
         let examples = examples.map(|line| line.split("  ").next().unwrap().trim().to_owned()).collect();
         pages.push(Page { command, below, examples });
     }

@@ -22,7 +22,7 @@ struct Released {
     every_command: Vec<String>,
     /// Words and flags by command.
     commands: Lists,
-    /// Parameters by request; those of a POST below `/api/v1` stand in its JSON body.
+    /// Parameters by request; those of a POST below `/api/v1` are in its JSON body.
     routes: Lists,
     /// `KEY: TYPES` by command.
     json: Lists,
@@ -53,7 +53,7 @@ fn commands_take_the_flags_they_took() {
         let taken: BTreeSet<String> = own.iter().map(|flag| name(flag)).collect();
         let shared = released.every_command.iter().filter(|flag| !taken.contains(&name(flag)));
         let flags: Vec<Vec<&str>> = shared.chain(own).map(|flag| flag.split('|').collect()).collect();
-        // One run for all first spellings, one for all second ones: a flag may stand there once.
+        // One run for all first spellings, one for all second ones: a flag may appear there once.
         for round in 0..flags.iter().map(Vec::len).max().unwrap_or(1).max(2) {
             let spelled = flags.iter().map(|spellings| {
                 let word = spellings[round.min(spellings.len() - 1)];

@@ -28,7 +28,7 @@ fn page() -> (BTreeMap<String, Keys>, BTreeSet<String>) {
         if let Some(heading) = line.strip_prefix("## ") {
             commands = quoted(heading);
             for command in &commands {
-                assert!(tables.insert(command.clone(), Keys::new()).is_none(), "'{command}' stands on the page twice");
+                assert!(tables.insert(command.clone(), Keys::new()).is_none(), "'{command}' is on the page twice");
             }
         } else if line.starts_with("| `") {
             let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
@@ -37,8 +37,8 @@ fn page() -> (BTreeMap<String, Keys>, BTreeSet<String>) {
             assert!(types.iter().all(|t| TYPES.contains(&t.as_str())) && !what.is_empty(), "{line}");
             let key = quoted(key).remove(0);
             for command in &commands {
-                let table = tables.get_mut(command).expect("a table stands below its command");
-                assert!(table.insert(key.clone(), types.clone()).is_none(), "{command}: '{key}' stands there twice");
+                let table = tables.get_mut(command).expect("a table is below its command");
+                assert!(table.insert(key.clone(), types.clone()).is_none(), "{command}: '{key}' is there twice");
             }
         }
     }
@@ -115,7 +115,7 @@ impl Printed {
         self.take(command, &run.output().unwrap())
     }
 
-    /// What stands on the page and was never printed.
+    /// The documented keys that were never printed.
     fn missing(&self) -> Vec<String> {
         let mut out = Vec::new();
         for (command, table) in &self.tables {
@@ -419,14 +419,14 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     run(leecher, "swarm filters add", &["/ip4/10.0.0.0/ipcidr/8"]);
     assert_eq!(run(leecher, "swarm filters ls", &[])["filters"][0], "/ip4/10.0.0.0/ipcidr/8");
     run(leecher, "swarm filters rm", &["all"]);
-    let stranger = "12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8";
-    assert_eq!(run(leecher, "swarm ban", &[stranger])["banned"], true);
+    let unrelated = "12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8";
+    assert_eq!(run(leecher, "swarm ban", &[unrelated])["banned"], true);
     for command in ["peers", "swarm peers"] {
         let scores = run(leecher, command, &["--scores"]);
-        let banned = scores["peers"].as_array().unwrap().iter().find(|peer| peer["id"] == stranger);
+        let banned = scores["peers"].as_array().unwrap().iter().find(|peer| peer["id"] == unrelated);
         assert_eq!(banned.unwrap()["score"], 0.0, "{scores}");
     }
-    run(leecher, "swarm unban", &[stranger]);
+    run(leecher, "swarm unban", &[unrelated]);
     run(leecher, "doctor", &[]);
     run(leecher, "bitswap stat", &[]);
     run(leecher, "bitswap wantlist", &[]);
@@ -482,7 +482,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     assert!(again["id"] != task["id"], "{again}");
     let listed = run(leecher, "task list", &["--state", "all"]);
     assert!(listed["tasks"].as_array().unwrap().iter().any(|listed| listed["id"] == task["id"]), "{listed}");
-    // Nobody has the input.
+    // No peer has the input.
     let waiting = text(&run(leecher, "task submit", &["word-count", ABSENT]), "id");
     run(worker, "task list", &[]);
     assert_eq!(run(leecher, "task cancel", &[&waiting])["state"], "cancelled");

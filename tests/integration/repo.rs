@@ -147,7 +147,7 @@ fn the_storage_limit_holds_and_gc_frees_space() {
     let daemon = Daemon::start(&repo, &Start { namespace: "repo", extra, ..Start::default() });
     for number in 0..6 {
         let at = file("more", 1_000_000 + number);
-        eventually("there is room", || daemon.run(&["add", "--no-pin", &at]).status.success().then_some(()));
+        eventually("there is space", || daemon.run(&["add", "--no-pin", &at]).status.success().then_some(()));
     }
 }
 

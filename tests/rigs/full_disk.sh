@@ -52,7 +52,7 @@ for name in older newer; do kit one files write --create "/$name" "$SCRATCH/smal
 declare -A KEPT
 make_file "$SCRATCH/fill-1000000-first" 1000000 4
 KEPT[$(add one "$SCRATCH/fill-1000000-first")]=$SCRATCH/fill-1000000-first
-check "more than there is room for is refused" fails "error: " kit one add "$SCRATCH/huge"
+check "more than there is space for is refused" fails "error: " kit one add "$SCRATCH/huge"
 check "it is not pinned" test "$(pins_of one)" = 2
 # Ever smaller files until even small ones are refused.
 for size in 1000000 100000 10000 1000; do
@@ -69,9 +69,9 @@ check "in the end nothing is taken, and what to do is said" fails "free some spa
 check "reading continues" same one "$MEDIUM" "$SCRATCH/medium"
 head -c 1m /dev/zero >"$DISK/ballast"
 check "so is a new folder in the files tree, once others have used some of the reserve" fails "free some space" kit one files mkdir /more
-check "a removal from the files tree still finds room" kit one files rm /older
+check "a removal from the files tree still finds space" kit one files rm /older
 rm "$DISK/ballast"
-check "unpinning still finds room" kit one unpin "$MEDIUM"
+check "unpinning still finds space" kit one unpin "$MEDIUM"
 check "pinning, too" kit one pin "$MEDIUM"
 check "stopping is clean" stop_daemon one
 check "it starts again beside the full store" again one
@@ -104,23 +104,23 @@ check "what was acknowledged is still pinned" test "$(pins_of one)" = $((${#KEPT
 check "reading continues after that" same one "$MEDIUM" "$SCRATCH/medium"
 check "a file can be saved on another disk" kit one get "$MEDIUM" -o "$SCRATCH/saved"
 check "whole" cmp "$SCRATCH/saved" "$SCRATCH/medium"
-check "collecting needs a little room, and says so" fails "free some space" kit one repo gc
+check "collecting needs a little space, and says so" fails "free some space" kit one repo gc
 check "what is kept is there after that" same one "$MEDIUM" "$SCRATCH/medium"
 rm "$DISK/ballast"
-check "with room that repo is brought to today's layout, with all its pins" test "$("$REAL" --repo "$DISK/first" list-pins | wc -l)" = 3
+check "with space that repo is brought to today's layout, with all its pins" test "$("$REAL" --repo "$DISK/first" list-pins | wc -l)" = 3
 rm -r "$DISK/first"
 # Removes most of the files; the collection reports when the disk regains the space.
 for cid in "${!KEPT[@]}"; do
   case ${KEPT[$cid]} in */fill-1000000-*) kit one unpin "$cid" >/dev/null && VICTIM=$cid && unset "KEPT[$cid]" ;; esac
 done
-check "collecting says what a full disk needs to get its room back" fails "free as much elsewhere" kit one repo gc
+check "collecting says what a full disk needs to get its space back" fails "free as much elsewhere" kit one repo gc
 check "what was unpinned is gone all the same" fails "not found" kit one cat "$VICTIM" --offline
 mount -o remount,size=200m "$DISK"
 USED=$(df --output=used "$DISK" | tail -1)
-check "with room, collecting again gives it back" kit one repo gc
+check "with space, collecting again gives it back" kit one repo gc
 check "the disk has it" test "$(df --output=used "$DISK" | tail -1)" -lt $((USED / 2))
 SMALL=$(add one "$SCRATCH/small")
-check "with room again adding works" same one "$SMALL" "$SCRATCH/small"
+check "with space again adding works" same one "$SMALL" "$SCRATCH/small"
 killed one
 check "it starts after a kill" again one
 KEPT[$MEDIUM]=$SCRATCH/medium KEPT[$SMALL]=$SCRATCH/small
@@ -249,7 +249,7 @@ check "collecting again gives the rest back" kit worn repo gc --quiet
 check "which harms nothing" held
 stop_daemon worn
 
-echo "== no room for a master's log"
+echo "== no space for a master's log"
 REPO_OF[cramped]=$DISK/cramped
 start_daemon cramped --dht-namespace full || exit 1
 head -c 300m /dev/zero >"$DISK/ballast" 2>/dev/null
@@ -257,7 +257,7 @@ check "no cluster is founded, and why is said" fails "No space left" kit cramped
 rm "$DISK/ballast"
 stop_daemon cramped
 
-echo "== no room for a master's snapshots"
+echo "== no space for a master's snapshots"
 REPO_OF[tight]=$DISK/tight
 start_daemon tight --dht-namespace full || exit 1
 kit tight cluster init >/dev/null
@@ -275,7 +275,7 @@ check "it serves on" wait_for 50 leads
 check "nothing partial is left" test "$(ls "$DISK/tight/raft/snapshots")" = current.snapshot
 rm "$DISK/ballast"
 sound() { [ "$(head -c 7 "$SNAPSHOT")" = IPKSNAP ]; }
-check "with room it makes one by itself" wait_for 700 sound
+check "with space it makes one by itself" wait_for 700 sound
 check "and continues" kit tight task submit noop --direct
 stop_daemon tight
 

@@ -4,20 +4,20 @@
 . "$(dirname "$0")/internet.sh"
 . "$ROOT/tests/interop/peers.sh"
 ANY=/ip4/0.0.0.0/tcp/4001
-public stranger 2 && home node 1 port && ip -n "$NET-stranger" addr add 10.9.0.1/24 dev public || exit 1
+public remote 2 && home node 1 port && ip -n "$NET-remote" addr add 10.9.0.1/24 dev public || exit 1
 # The neighbour runs on the router.
 on nat-node "nft add rule ip home own iif lo accept" || exit 1
-start node kit public $ANY && start nat-node kit local /ip4/10.1.0.1/tcp/4001 && start stranger kit local $ANY || exit 1
+start node kit public $ANY && start nat-node kit local /ip4/10.1.0.1/tcp/4001 && start remote kit local $ANY || exit 1
 rpc node swarm/connect "/ip4/10.1.0.1/tcp/4001/p2p/${ID_OF[nat-node]}" >/dev/null &&
-  rpc node swarm/connect "/ip4/11.18.2.1/tcp/4001/p2p/${ID_OF[stranger]}" >/dev/null || exit 1
+  rpc node swarm/connect "/ip4/11.18.2.1/tcp/4001/p2p/${ID_OF[remote]}" >/dev/null || exit 1
 
 finds_publicly() { local found; found=$(finds "$@") && ! grep -E '/ip4/(10|127)\.' <<<"$found"; } # READER PROVIDER
 neighbour_finds() { add node 1000 && within 30 provides node nat-node && finds nat-node node | grep /ip4/10.1.0.2/; }
-stranger_finds() { within 30 provides node stranger && finds_publicly stranger node; }
-# The stranger announces to the node, whose own search then starts with the records that it keeps.
-node_finds() { add stranger 1000 && within 30 provides stranger node && finds_publicly node stranger; }
+remote_finds() { within 30 provides node remote && finds_publicly remote node; }
+# The remote peer announces to the node, whose own search then starts with the records that it keeps.
+node_finds() { add remote 1000 && within 30 provides remote node && finds_publicly node remote; }
 
 check "a neighbour finds the node's content, and its private address" neighbour_finds
-check "a peer in the internet finds it without that address" stranger_finds
+check "a peer in the internet finds it without that address" remote_finds
 check "the node keeps no private address of that peer" node_finds
 verdict "LAN DHT"

@@ -75,15 +75,15 @@ async fn members_without_a_direct_way_are_relayed_beyond_the_limits_of_public_re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_and_removed_members_are_neither_introduced_nor_relayed() {
-    let (master, stranger) = (founded().await, founded().await);
+async fn non_members_and_removed_members_are_neither_introduced_nor_relayed() {
+    let (master, non_member) = (founded().await, founded().await);
     let (worker, removed) = (hidden(&master, Role::Worker).await, hidden(&master, Role::Leecher).await);
     let (member, former, other) =
-        (worker.cluster.ctx().unwrap(), removed.cluster.ctx().unwrap(), stranger.cluster.ctx());
+        (worker.cluster.ctx().unwrap(), removed.cluster.ctx().unwrap(), non_member.cluster.ctx());
     let (at, wanted) = (master.net.local_peer(), worker.net.local_peer());
-    stranger.net.peers().connect(master.addrs()[0].clone()).await.unwrap();
+    non_member.net.peers().connect(master.addrs()[0].clone()).await.unwrap();
     master.cluster.remove_leecher(removed.net.local_peer(), true).await.unwrap();
-    for peer in [stranger.net.local_peer(), removed.net.local_peer(), PeerId::random()] {
+    for peer in [non_member.net.local_peer(), removed.net.local_peer(), PeerId::random()] {
         let response = member.call(at, RpcRequest::Introduce { peer, addrs: Vec::new() }, TIMEOUT).await;
         assert_eq!(response.unwrap_err().kind(), Kind::NotFound);
     }
@@ -97,7 +97,7 @@ async fn strangers_and_removed_members_are_neither_introduced_nor_relayed() {
     let response: Result<RpcResponse, _> = member.call(at, request, TIMEOUT).await;
     assert_eq!(response.unwrap_err().kind(), Kind::Denied);
     drop((member, former));
-    for node in [removed, worker, stranger, master] {
+    for node in [removed, worker, non_member, master] {
         node.stop().await;
     }
 }

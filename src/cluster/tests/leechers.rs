@@ -9,7 +9,7 @@ async fn submit(node: &Node, via: Via, limit: Duration) -> Result<(), ClusterErr
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_leecher_becomes_a_worker() {
-    let (master, stranger) = (Node::start().await, Node::start().await);
+    let (master, non_member) = (Node::start().await, Node::start().await);
     master.cluster.init().await.unwrap();
     let leecher = Node::joined(&master, Role::Leecher).await;
     let name = leecher.net.local_peer().to_string();
@@ -24,11 +24,11 @@ async fn a_running_leecher_becomes_a_worker() {
     .await;
 
     // No token is made for a peer that is no member.
-    stranger.net.peers().connect(master.addrs()[0].clone()).await.unwrap();
+    non_member.net.peers().connect(master.addrs()[0].clone()).await.unwrap();
     let tokens = master.cluster.tokens().await.unwrap();
-    let error = master.cluster.set_role(&stranger.net.local_peer().to_string(), Role::Master).await.unwrap_err();
+    let error = master.cluster.set_role(&non_member.net.local_peer().to_string(), Role::Master).await.unwrap_err();
     assert_eq!((error.kind(), master.cluster.tokens().await.unwrap()), (Kind::NotFound, tokens));
-    for node in [stranger, leecher, master] {
+    for node in [non_member, leecher, master] {
         node.stop().await;
     }
 }

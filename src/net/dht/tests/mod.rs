@@ -79,10 +79,13 @@ async fn providers_without_addresses_are_looked_up() {
     let named = providers([wire::peer(provider, &[]), wire::peer(lost, &[])]);
     let request = |peer: PeerId| (MessageType::FindNode, peer.to_bytes());
     let mut closest = wire::request(MessageType::FindNode, &provider.to_bytes());
-    let nobody = closest.clone();
+    let no_providers = closest.clone();
     closest.closer_peers.push(wire::peer(provider, &[at(7)]));
-    let answers =
-        [((MessageType::GetProviders, b"key".to_vec()), named), (request(provider), closest), (request(lost), nobody)];
+    let answers = [
+        ((MessageType::GetProviders, b"key".to_vec()), named),
+        (request(provider), closest),
+        (request(lost), no_providers),
+    ];
     let (server, _unanswered) = server(answers.into()).await;
     let node = Node::new().await;
     node.meet(&server).await;
