@@ -16,8 +16,8 @@ use crate::base::{pace::Pace, time};
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;
 /// How far requests may be ahead of the rate, so that late timers do not lower it.
 const BURST: Duration = Duration::from_millis(250);
-/// The longest sleep: a refund or a new rate may end the wait early.
-const RECHECK: Duration = Duration::from_millis(50);
+/// Waiting requests pass at this interval: small ones share messages and syncs, and a refund or a new rate is noticed.
+const TICK: Duration = Duration::from_millis(25);
 
 /// One limit for many fetches, which pass in the order of their requests.
 #[derive(Debug)]
@@ -40,8 +40,8 @@ impl Throttle {
         fetch: impl Future<Output = Result<B, E>>,
     ) -> Result<B, E> {
         let head = self.queue.lock().await;
-        while let Some(wait) = self.pace.free_at().checked_duration_since(time::now() + BURST) {
-            tokio::time::sleep(wait.min(RECHECK)).await;
+        while self.pace.free_at() > time::now() + BURST {
+            tokio::time::sleep(TICK).await;
         }
         let estimate = || self.estimate.load(Ordering::Relaxed);
         // A block that no peer has delays the others by a second at most.

@@ -8,7 +8,7 @@ use crate::{
         ClusterError,
         ctx::{Ctx, MasterSide},
         error::storage,
-        model::{Certificate, MemberState, PinRecord},
+        model::{Certificate, Member, MemberState, PinRecord},
         plan::{health::MemberHealth, placement::GROUPS},
         rpc::{self, RpcResponse, unexpected},
         settings,
@@ -129,6 +129,7 @@ pub fn pins(
     let mut page = PinsPage { next: rows.last().map(|(id, _)| *id).filter(|_| more), applied, ..PinsPage::default() };
     let results = of.is_some() && settings::copy_results(state).map_err(storage)?;
     let newest_only = of.is_none() && !side.progress.groups.borrow().pools().is_empty();
+    let holders = of.map(|group| complete_holders(ctx, side, group)).transpose()?.unwrap_or_default();
     for (id, pin) in rows.into_iter().filter(|(_, pin)| pin.task.is_none() || results) {
         if newest_only && pins_of(state, &pin.cid).map_err(storage)?.last().is_some_and(|(newest, _)| *newest != id) {
             continue;
@@ -137,20 +138,53 @@ pub fn pins(
         if pin.index > since {
             page.pins.push((id, pin.cid));
             if of.is_some() {
-                page.sources.extend(source(ctx, side, &pin)?.map(|peer| (id, peer)));
+                page.sources.extend(source(ctx, side, &holders, &id, &pin)?.map(|peer| (id, peer)));
             }
         }
     }
     Ok(page)
 }
 
-/// The member to ask first for a pin's content: the worker of a result, or the member that has added the pin; if it is up.
-fn source(ctx: &Ctx, side: &MasterSide, pin: &PinRecord) -> Result<Option<PeerId>, ClusterError> {
+fn is_up(ctx: &Ctx, peer: &PeerId) -> bool {
+    *peer == ctx.peer || ctx.net.peers().is_connected(peer)
+}
+
+fn is_away(side: &MasterSide, member: &Member) -> bool {
+    member.state == MemberState::Lost
+        || matches!(side.health.borrow().get(&member.node), Some(MemberHealth::Suspect | MemberHealth::Lost))
+}
+
+/// The running holders of a group, each with the log index up to which it has all pins.
+fn complete_holders(ctx: &Ctx, side: &MasterSide, group: Group) -> Result<Vec<(PeerId, u64)>, ClusterError> {
+    let (holders, mut out) = (side.progress.groups.borrow().holders_since(group).to_vec(), Vec::new());
+    for (node, since) in holders {
+        let version = side.progress.reported(node, now_ms()).and_then(|report| report.complete_version(group));
+        let Some(version) = version.filter(|version| *version >= since) else { continue };
+        let member = side.raft.state().member(node).map_err(storage)?;
+        out.extend(member.filter(|m| is_up(ctx, &m.peer) && !is_away(side, m)).map(|member| (member.peer, version)));
+    }
+    Ok(out)
+}
+
+/// The member to ask first for a pin's content: one of the [`complete_holders`], which share the pins by their ids; or else
+/// the worker of a result, or the member that has added the pin, if it is up.
+fn source(
+    ctx: &Ctx,
+    side: &MasterSide,
+    holders: &[(PeerId, u64)],
+    id: &PinId,
+    pin: &PinRecord,
+) -> Result<Option<PeerId>, ClusterError> {
+    let mut having = holders.iter().filter(|(_, version)| *version >= pin.index).map(|(peer, _)| *peer);
+    let PinId([.., last]) = *id;
+    if let Some(chosen) = usize::from(last).checked_rem(having.clone().count()) {
+        return Ok(having.nth(chosen));
+    }
     let peer = match pin.holders.first() {
         Some(node) => side.raft.state().member(*node).map_err(storage)?.map(|member| member.peer),
         None => side.progress.origins().of(pin, time::unix_ms()),
     };
-    Ok(peer.filter(|peer| *peer == ctx.peer || ctx.net.peers().is_connected(peer)))
+    Ok(peer.filter(|peer| is_up(ctx, peer)))
 }
 
 /// Takes a member's report and answers with its groups, as soon as they differ from those it has read.
@@ -338,11 +372,9 @@ pub(super) fn status_of(side: &MasterSide, id: &PinId, pin: &PinRecord) -> Resul
     let mut replicas = Vec::with_capacity(holders.len());
     for (node, since) in holders {
         let Some(member) = state.member(node).map_err(storage)? else { continue };
-        let away = member.state == MemberState::Lost
-            || matches!(side.health.borrow().get(&node), Some(MemberHealth::Suspect | MemberHealth::Lost));
         let report = side.progress.reported(node, now_ms());
         let (state, reason) = match report {
-            _ if away => ("away", None),
+            _ if is_away(side, &member) => ("away", None),
             None => ("away", Some("it has not reported its copies yet".into())),
             Some(report) => state_of(&report, id, pin.index, since),
         };

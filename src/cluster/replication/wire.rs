@@ -68,6 +68,13 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl ReplicaReport {
+    /// The version of a group of which the member has every pin.
+    pub(super) fn complete_version(&self, group: Group) -> Option<u64> {
+        let mut open = self.missing.iter().chain(self.failed.iter().map(|(pin, _)| pin));
+        let is_open = self.unlisted_until(group).is_some() || open.any(|pin| Group::of(pin) == group);
+        self.groups.iter().find(|held| held.group == group && !is_open).map(|held| held.version)
+    }
+
     /// The highest log index that a pin of this group may have which is missing or failed, but not listed; `None` if all
     /// are listed.
     pub(super) fn unlisted_until(&self, group: Group) -> Option<u64> {

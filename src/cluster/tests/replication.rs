@@ -465,6 +465,8 @@ async fn a_member_that_copies_content_is_told_which_member_has_it() {
     leader.cluster.init_with(Timing::WAN).await.unwrap();
     leader.cluster.set_setting("tasks.copy_results", "1").await.unwrap();
     let maker = Node::with_kinds(&["echo"]).await.join(&leader, Role::Worker).await;
+    // With copies of its own it could be named for all pins.
+    maker.data.broken.store(true, Ordering::SeqCst);
     let copier = Node::joined(&leader, Role::Worker).await;
     let follower = Node::joined(&leader, Role::Master).await;
     let mut expected = BTreeMap::from([(cid(0), maker.net.local_peer())]);
@@ -476,6 +478,24 @@ async fn a_member_that_copies_content_is_told_which_member_has_it() {
     poll("all are copied", async || expected.keys().all(|cid| holds(&copier, cid)).then_some(())).await;
     assert_eq!(*copier.data.hints.lock().unwrap(), expected);
     for node in [copier, maker, follower, leader] {
+        node.stop().await;
+    }
+}
+
+/// A master that adds a pin rarely has its content.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_later_copy_is_fetched_from_a_holder_instead_of_the_member_that_added_the_pin() {
+    let (master, pin) = (Node::start().await, cid(1));
+    master.cluster.init().await.unwrap();
+    let holder = Node::joined(&master, Role::Worker).await;
+    master.cluster.pin_add(vec![pin]).await.unwrap();
+    let peer = holder.net.local_peer();
+    let only_there = |status: &PinStatus| status.complete() == 1 && status.replicas.iter().all(|r| r.peer == peer);
+    copied(&master, &[pin], "the worker's copy", only_there).await;
+    let copier = Node::joined(&master, Role::Worker).await;
+    poll("a second copy", async || holds(&copier, &pin).then_some(())).await;
+    assert_eq!(*copier.data.hints.lock().unwrap(), [(pin, peer)].into());
+    for node in [copier, holder, master] {
         node.stop().await;
     }
 }
