@@ -1,6 +1,8 @@
 //! `pins.copy_rate` limits the bytes that a worker fetches at every moment, not only on average.
 
-use std::{fs, path::Path, time::Instant};
+use std::{fs, path::Path};
+
+use ipfs_kit::base::time;
 
 use crate::common::{Cluster, eventually};
 
@@ -22,11 +24,11 @@ fn assert_copied_within_rate(folder: &Path, chunks: usize) {
     master.ok(&["cluster", "config", "set", "pins.copy_rate", &RATE.to_string()]);
     let root = master.json(&["add", "-r", folder.to_str().unwrap()]);
     let entries = String::from_utf8(master.ok(&["refs", root["cid"].as_str().unwrap()])).unwrap();
-    let began = Instant::now();
+    let began = time::now();
     master.ok(&["cluster", "pin", "add"].into_iter().chain(entries.lines()).collect::<Vec<_>>());
     eventually("the copies", || {
         let received = worker.json(&["bitswap", "stat"])["bytes_received"].as_u64().unwrap();
-        let elapsed = began.elapsed();
+        let elapsed = time::now() - began;
         assert!(received <= BURST + RATE * elapsed.as_millis() as u64 / 1_000, "{received} bytes in {elapsed:?}");
         (received >= (chunks * CHUNK) as u64).then_some(())
     });
