@@ -70,6 +70,17 @@ fn output_before_a_failure_is_delivered() {
 }
 
 #[test]
+fn to_files_does_not_change_a_name_that_is_not_utf8() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = start(folder.path());
+    let add = |to, name| http(&daemon, &format!("POST /api/v0/add?to-files={to}"), &[FORM], form(name, b"hello"));
+    let (status, _, body) = add("/", "caf%E9");
+    assert!(status != 200 && body.contains("is not UTF-8"), "{status} {body}");
+    add("/renamed", "caf%E9");
+    assert_eq!(daemon.ok(&["files", "ls"]), b"renamed\n");
+}
+
+#[test]
 fn ls_works_with_and_without_streaming() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path());

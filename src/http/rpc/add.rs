@@ -98,6 +98,9 @@ async fn run(
         let head = part::PartHeaders::read(part.headers());
         let path = head.path;
         any = true;
+        if to_files.as_ref().is_some_and(FilesPath::names_directory) {
+            check_root_name(&path)?;
+        }
         match part.media_type().as_deref() {
             // An unnamed directory is the wrapping directory.
             Some("application/x-directory") if path.is_empty() => {}
@@ -137,6 +140,15 @@ async fn run(
         }
     }
     Ok(())
+}
+
+/// Refuses a root whose name no path of the files tree can spell.
+fn check_root_name(path: &[u8]) -> Result<(), HttpError> {
+    let name = path.split(|byte| *byte == b'/').next().unwrap_or_default();
+    str::from_utf8(name).map(drop).map_err(|_| {
+        let name = name.escape_ascii();
+        HttpError::invalid(format!("to-files: the name {name} is not UTF-8; give a path that ends with a new name"))
+    })
 }
 
 /// Copies the roots into the files tree: into `to` when it ends with a slash, else to the path `to`.
