@@ -29,6 +29,7 @@ mod pings;
 mod port_mapping;
 mod quic;
 mod reachability;
+mod relay_client;
 mod rendezvous;
 mod resources;
 mod security;

@@ -32,8 +32,6 @@ use crate::base::{Multiaddr, PeerId, time};
 const GRACE: Duration = Duration::from_secs(1);
 /// Relays with a reservation at a time.
 const MAX_RELAYS: usize = 2;
-/// How long a relay that refused, or ended, a reservation is not asked again.
-const RELAY_BACKOFF: Duration = Duration::from_secs(120);
 /// The most tested addresses that are remembered.
 const MAX_TESTED: usize = 64;
 /// The most addresses of a relayed peer that are dialled.
@@ -111,8 +109,6 @@ pub(super) struct Driver {
     started: Instant,
     /// Relays asked for a reservation, by the listener of their circuits.
     relays: HashMap<ListenerId, PeerId>,
-    /// When a relay may be asked again.
-    backoffs: HashMap<PeerId, Instant>,
     /// Whether this node answers requests of the public DHT: others must reach it. `None` when it never does.
     serving: Option<watch::Sender<bool>>,
     /// Whether this node is a relay for others.
@@ -135,7 +131,6 @@ impl Driver {
         serving: Option<watch::Sender<bool>>,
         opened: mpsc::Receiver<Multiaddr>,
     ) -> Self {
-        let (relays, backoffs) = Default::default();
         // A server's public address needs no proof.
         let had_unsolicited_inbound = profile == Profile::Server;
         state.findings(|findings| findings.had_unsolicited_inbound = had_unsolicited_inbound);
@@ -143,8 +138,7 @@ impl Driver {
             profile,
             state,
             started: time::now(),
-            relays,
-            backoffs,
+            relays: HashMap::new(),
             serving,
             relaying: false,
             book,
@@ -175,7 +169,6 @@ impl Driver {
                 if let Some(relay) = self.relays.remove(listener_id) {
                     tracing::debug!(%relay, ?reason, "a reservation has ended");
                     swarm.behaviour_mut().streams.relays.remove(&relay);
-                    self.backoffs.insert(relay, time::now() + RELAY_BACKOFF);
                     self.state.findings(|findings| findings.relays.retain(|other| *other != relay));
                 }
             }
@@ -335,31 +328,34 @@ impl Driver {
         if self.is_reachable() && self.had_unsolicited_inbound {
             let mut reserved = Vec::new();
             self.state.findings(|findings| reserved.clone_from(&findings.relays));
-            // libp2p-relay 0.22 panics when a reservation is granted after its listener was removed.
+            // Only granted ones: libp2p-relay 0.22 would still send a request that it has queued.
             for (listener, _) in self.relays.iter().filter(|(_, relay)| reserved.contains(relay)) {
                 swarm.remove_listener(*listener);
             }
             return;
         }
-        self.backoffs.retain(|_, until| now < *until);
         for relay in self.state.speaking(relay::HOP_PROTOCOL_NAME.as_ref()) {
             if self.relays.len() >= MAX_RELAYS {
                 return;
             }
-            if self.backoffs.contains_key(&relay) || self.relays.values().any(|other| *other == relay) {
+            let Some(client) = swarm.behaviour().relay_client.as_ref() else { return };
+            if client.is_backed_off(&relay) || self.relays.values().any(|other| *other == relay) {
                 continue;
             }
             let direct = |address: &Multiaddr| address::is_public(address) && !address::is_relayed(address);
             let Some(address) = self.state.dialled(&relay).filter(direct) else { continue };
             let circuit = address.with(Protocol::P2p(relay)).with(Protocol::P2pCircuit);
-            match swarm.listen_on(circuit) {
+            let listening = swarm.listen_on(circuit);
+            let Some(client) = swarm.behaviour_mut().relay_client.as_mut() else { return };
+            match listening {
                 Ok(listener) => {
+                    client.requested(listener, relay);
                     swarm.behaviour_mut().streams.relays.insert(relay);
                     self.relays.insert(listener, relay);
                 }
                 Err(error) => {
                     tracing::debug!(%relay, %error, "the relay cannot be used");
-                    self.backoffs.insert(relay, now + RELAY_BACKOFF);
+                    client.back_off(relay);
                 }
             }
         }

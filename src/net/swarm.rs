@@ -18,7 +18,7 @@ use super::{
     identify, mdns, observed,
     options::{Connectivity, NetOptions, Profile},
     peers::AddressBook,
-    pings, streams, transport,
+    pings, relay_client, streams, transport,
     tunnels::Tunnels,
 };
 use crate::base::{PeerId, Tasks};
@@ -50,7 +50,7 @@ pub(super) struct Behaviour {
     pub(super) autonat_client: Toggle<autonat_client::Behaviour>,
     pub(super) autonat_server: Toggle<autonat::v2::server::Behaviour>,
     pub(super) upnp: Toggle<upnp::tokio::Behaviour>,
-    pub(super) relay_client: Toggle<relay::client::Behaviour>,
+    pub(super) relay_client: Toggle<relay_client::Behaviour>,
     pub(super) relay_server: Toggle<relay::Behaviour>,
     pub(super) hole_punching: Toggle<dcutr::Behaviour>,
 }
@@ -97,7 +97,7 @@ pub(super) fn build(
         autonat_server: serves.then(autonat::v2::server::Behaviour::default).into(),
         // A server's ports need no router.
         upnp: (profile.is_public() && profile != Profile::Server).then(upnp::tokio::Behaviour::default).into(),
-        relay_client: relay_client.into(),
+        relay_client: relay_client.map(relay_client::Behaviour::new).into(),
         relay_server: serves.then(|| relay_server(local)).into(),
         hole_punching: profile.is_public().then(|| dcutr::Behaviour::new(local)).into(),
         streams,

@@ -2,6 +2,7 @@
 
 mod connectivity;
 mod proposals;
+mod relay_client;
 
 use std::{future::Future, sync::Arc, time::Duration};
 

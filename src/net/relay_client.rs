@@ -1,0 +1,124 @@
+//! The client of circuit relay v2: libp2p's, with this node's reservations and guards against relays that misbehave.
+
+use std::{
+    collections::{HashMap, HashSet},
+    task::{Context, Poll},
+    time::{Duration, Instant},
+};
+
+use libp2p::{
+    core::{
+        Endpoint,
+        transport::{ListenerId, PortUse},
+    },
+    relay::client,
+    swarm::{
+        ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent,
+        ToSwarm,
+    },
+};
+
+use crate::base::{Multiaddr, PeerId, time};
+
+/// How long a relay is not asked again after a reservation has ended. Longer than the minute that libp2p waits for a
+/// response, so that a late one arrives within it.
+const BACKOFF: Duration = Duration::from_secs(120);
+/// A reservation ends at more addresses than this. Each renewal may add some, and none expires before the end.
+const MAX_ADDRESSES: usize = 128;
+
+struct Reservation {
+    relay: PeerId,
+    addresses: HashSet<Multiaddr>,
+}
+
+pub(super) struct Behaviour {
+    inner: client::Behaviour,
+    /// Requested and granted reservations, by the listener of their circuits.
+    reservations: HashMap<ListenerId, Reservation>,
+    /// When a relay may be asked again.
+    backoffs: HashMap<PeerId, Instant>,
+    /// Listeners with too many addresses.
+    closing: Vec<ListenerId>,
+}
+
+impl Behaviour {
+    pub(super) fn new(inner: client::Behaviour) -> Self {
+        Behaviour { inner, reservations: HashMap::new(), backoffs: HashMap::new(), closing: Vec::new() }
+    }
+
+    /// Records that `listener` asks `relay` for a reservation.
+    pub(super) fn requested(&mut self, listener: ListenerId, relay: PeerId) {
+        self.reservations.insert(listener, Reservation { relay, addresses: HashSet::new() });
+    }
+
+    pub(super) fn back_off(&mut self, relay: PeerId) {
+        let now = time::now();
+        self.backoffs.retain(|_, until| now < *until);
+        self.backoffs.insert(relay, now + BACKOFF);
+    }
+
+    pub(super) fn is_backed_off(&self, relay: &PeerId) -> bool {
+        self.backoffs.get(relay).is_some_and(|until| time::now() < *until)
+    }
+}
+
+impl NetworkBehaviour for Behaviour {
+    type ConnectionHandler = THandler<client::Behaviour>;
+    type ToSwarm = client::Event;
+
+    fn handle_established_inbound_connection(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        local: &Multiaddr,
+        remote: &Multiaddr,
+    ) -> Result<THandler<Self>, ConnectionDenied> {
+        self.inner.handle_established_inbound_connection(id, peer, local, remote)
+    }
+
+    fn handle_established_outbound_connection(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        remote: &Multiaddr,
+        role: Endpoint,
+        port_use: PortUse,
+    ) -> Result<THandler<Self>, ConnectionDenied> {
+        self.inner.handle_established_outbound_connection(id, peer, remote, role, port_use)
+    }
+
+    fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
+        match event {
+            FromSwarm::NewListenAddr(new) => {
+                if let Some(Reservation { addresses, .. }) = self.reservations.get_mut(&new.listener_id)
+                    && addresses.insert(new.addr.clone())
+                    && addresses.len() == MAX_ADDRESSES + 1
+                {
+                    self.closing.push(new.listener_id);
+                }
+            }
+            FromSwarm::ListenerClosed(closed) => {
+                if let Some(ended) = self.reservations.remove(&closed.listener_id) {
+                    self.back_off(ended.relay);
+                }
+            }
+            _ => {}
+        }
+        self.inner.on_swarm_event(event);
+    }
+
+    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: THandlerOutEvent<Self>) {
+        // libp2p-relay 0.22 panics when a reservation is granted or renewed after its listener has closed. The handler's
+        // other events are only notices.
+        if !self.is_backed_off(&peer) {
+            self.inner.on_connection_handler_event(peer, id, event);
+        }
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<client::Event, THandlerInEvent<Self>>> {
+        match self.closing.pop() {
+            Some(id) => Poll::Ready(ToSwarm::RemoveListener { id }),
+            None => self.inner.poll(cx),
+        }
+    }
+}
