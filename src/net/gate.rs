@@ -7,11 +7,13 @@ use std::{
     collections::HashMap,
     io,
     net::IpAddr,
+    panic::AssertUnwindSafe,
     pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     task::{Context, Poll, ready},
 };
 
+use futures::FutureExt;
 use libp2p::{
     Transport,
     core::{
@@ -54,6 +56,14 @@ fn check(book: &AddressBook, address: &Multiaddr, purpose: Purpose) -> Result<()
         return Ok(());
     };
     Err(TransportError::Other(io::Error::new(io::ErrorKind::PermissionDenied, reason)))
+}
+
+/// Turns a panic into an error: the swarm would otherwise count the connection as pending for ever. libp2p-dns 0.45 panics
+/// over a response whose addresses are outside the answer section.
+async fn catch_panic<T>(pending: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let caught = AssertUnwindSafe(pending).catch_unwind().await;
+    let reason = "a response of the peer or the name server made libp2p panic; the daemon's standard error says where";
+    caught.unwrap_or_else(|_| Err(io::Error::other(reason)))
 }
 
 /// Refuses this node's own addresses, those that a filter or the profile excludes, and too many handshakes of one address.
@@ -120,7 +130,7 @@ impl Transport for Gate {
             opts.port_use = PortUse::New;
         }
         let dial = PURPOSE.sync_scope(purpose, || self.inner.dial(address, opts))?;
-        Ok(Box::pin(PURPOSE.scope(purpose, dial)))
+        Ok(Box::pin(PURPOSE.scope(purpose, catch_panic(dial))))
     }
 
     fn poll(
@@ -135,7 +145,7 @@ impl Transport for Gate {
                 return Poll::Ready(event.map_upgrade(|handshake| -> Self::ListenerUpgrade {
                     Box::pin(async move {
                         let _permit = permit;
-                        handshake.await
+                        catch_panic(handshake).await
                     })
                 }));
             }

@@ -1,5 +1,5 @@
 #!/bin/bash
-# DNS names in addresses, on a simulated public network with a name server of its own. Run as root; wants nftables and dnsmasq.
+# DNS names in addresses, on a simulated public network with a name server of its own. Run as root; wants nftables, dnsmasq and Python.
 . "$(dirname "$0")/internet.sh"
 . "$ROOT/tests/interop/peers.sh"
 HOST=/ip4/11.18.1.1
@@ -34,6 +34,10 @@ learns_name_server() { # FORMER CONTENT
   echo "$1" >"$SCRATCH/reader/resolv.conf" && restart && echo "nameserver 11.18.3.1" >"$SCRATCH/reader/resolv.conf" &&
     rpc reader swarm/connect "/dns4/host.example.org/tcp/4001$PEER" && connected
 }
+misplaced_answer() {
+  public odd 4 && spawn odd "python3 $ROOT/tests/rigs/odd_name_server.py" && within 10 grep started "$LOG" &&
+    echo "nameserver 11.18.4.1" >"$SCRATCH/reader/resolv.conf" && unreachable /dns4/host.example.org/tcp/4001 'name server'
+}
 bootstraps() { BOOTSTRAP=$1$PEER restart && within 30 connected; }
 check "dns over TCP" reaches /dns/host.example.org/tcp/4001
 check "dns4 over QUIC" reaches /dns4/host.example.org/udp/4001/quic-v1
@@ -47,4 +51,5 @@ check "a dnsaddr that leads to itself is an error" unreachable /dnsaddr/loop.exa
 check "address filters hold behind a dnsaddr" filtered /dnsaddr/all.example.org
 check "a name server that is configured after the start" learns_name_server ""
 check "a name server that replaces another" learns_name_server "nameserver 11.18.1.1"
+check "an address outside the answer section ends the dial" misplaced_answer
 verdict "DNS names"
