@@ -30,6 +30,7 @@ mod port_mapping;
 mod quic;
 mod reachability;
 mod relay_client;
+mod relay_server;
 mod rendezvous;
 mod resources;
 mod security;

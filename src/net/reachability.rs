@@ -111,8 +111,6 @@ pub(super) struct Driver {
     relays: HashMap<ListenerId, PeerId>,
     /// Whether this node answers requests of the public DHT: others must reach it. `None` when it never does.
     serving: Option<watch::Sender<bool>>,
-    /// Whether this node is a relay for others.
-    relaying: bool,
     book: Arc<AddressBook>,
     /// Addresses that the router has opened by PCP or NAT-PMP.
     opened: mpsc::Receiver<Multiaddr>,
@@ -140,7 +138,6 @@ impl Driver {
             started: time::now(),
             relays: HashMap::new(),
             serving,
-            relaying: false,
             book,
             opened,
             had_unsolicited_inbound,
@@ -291,16 +288,10 @@ impl Driver {
     }
 
     /// Passes on connections for others while this node is reachable. libp2p would do so by itself, also when it is
-    /// reached through a relay only; and it loses relayed connections when its status changes (libp2p-relay 0.22), so
-    /// that is done without any.
-    fn relay_for_others(&mut self, swarm: &mut NetSwarm) {
-        let reachable = self.is_reachable() && self.had_unsolicited_inbound;
-        if reachable != self.relaying
-            && !self.state.has_relayed_connections()
-            && let Some(server) = swarm.behaviour_mut().relay_server.as_mut()
-        {
-            server.set_status(Some(if reachable { relay::Status::Enable } else { relay::Status::Disable }));
-            self.relaying = reachable;
+    /// reached through a relay only.
+    fn relay_for_others(&self, swarm: &mut NetSwarm) {
+        if let Some(server) = swarm.behaviour_mut().relay_server.as_mut() {
+            server.set_enabled(self.is_reachable() && self.had_unsolicited_inbound);
         }
     }
 

@@ -18,10 +18,10 @@ use super::{
     identify, mdns, observed,
     options::{Connectivity, NetOptions, Profile},
     peers::AddressBook,
-    pings, relay_client, streams, transport,
+    pings, relay_client, relay_server, streams, transport,
     tunnels::Tunnels,
 };
-use crate::base::{PeerId, Tasks};
+use crate::base::Tasks;
 
 /// Topics one peer may subscribe to.
 const MAX_TOPICS: usize = 100;
@@ -51,7 +51,7 @@ pub(super) struct Behaviour {
     pub(super) autonat_server: Toggle<autonat::v2::server::Behaviour>,
     pub(super) upnp: Toggle<upnp::tokio::Behaviour>,
     pub(super) relay_client: Toggle<relay_client::Behaviour>,
-    pub(super) relay_server: Toggle<relay::Behaviour>,
+    pub(super) relay_server: Toggle<relay_server::Behaviour>,
     pub(super) hole_punching: Toggle<dcutr::Behaviour>,
 }
 
@@ -98,7 +98,8 @@ pub(super) fn build(
         // A server's ports need no router.
         upnp: (profile.is_public() && profile != Profile::Server).then(upnp::tokio::Behaviour::default).into(),
         relay_client: relay_client.map(relay_client::Behaviour::new).into(),
-        relay_server: serves.then(|| relay_server(local)).into(),
+        // With Kubo's limits. `reachability.rs` switches it on.
+        relay_server: serves.then(|| relay_server::Behaviour::new(local, relay::Config::default())).into(),
         hole_punching: profile.is_public().then(|| dcutr::Behaviour::new(local)).into(),
         streams,
     };
@@ -110,13 +111,6 @@ pub(super) fn build(
     .with_max_negotiating_inbound_streams(limits.inbound_streams_per_connection)
     .with_per_connection_event_buffer_size(64);
     Ok(Swarm::new(transport, BoxedHandlers(behaviour), local, config))
-}
-
-/// With Kubo's limits. `reachability.rs` switches it on.
-fn relay_server(local: PeerId) -> relay::Behaviour {
-    let mut server = relay::Behaviour::new(local, relay::Config::default());
-    server.set_status(Some(relay::Status::Disable));
-    server
 }
 
 fn gossipsub(options: &NetOptions, registry: &mut Registry) -> Result<Gossipsub, NetError> {

@@ -3,6 +3,7 @@
 mod connectivity;
 mod proposals;
 mod relay_client;
+mod relay_server;
 
 use std::{future::Future, sync::Arc, time::Duration};
 

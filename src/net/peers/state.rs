@@ -148,13 +148,6 @@ impl SwarmState {
             .any(|(other, address, direction)| *other == id && *direction == Direction::Outbound && public(address))
     }
 
-    /// Whether any connection runs through a relay.
-    pub(in super::super) fn has_relayed_connections(&self) -> bool {
-        let inner = self.inner();
-        let mut connections = inner.connected.values().flat_map(|connected| &connected.connections);
-        connections.any(|(_, address, _)| address::is_relayed(address) || address::ip(address).is_none())
-    }
-
     /// The remote address of the latest direct connection to the peer.
     pub(super) fn seen_at(&self, peer: &PeerId) -> Option<Multiaddr> {
         let inner = self.inner();

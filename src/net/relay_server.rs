@@ -1,0 +1,97 @@
+//! The server of circuit relay v2: libp2p's, with two corrections to its list of connections.
+//!
+//! libp2p-relay 0.22 forgets a connection whose reservation expires, and panics if a renewal is under way. It also lists
+//! relayed connections, whose tasks panic when it sends them its new status.
+
+use std::{
+    collections::VecDeque,
+    task::{Context, Poll, Waker},
+};
+
+use libp2p::{
+    core::{ConnectedPoint, Endpoint, transport::PortUse},
+    relay::{self, Event, Status},
+    swarm::{
+        ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent,
+        ToSwarm, behaviour::ConnectionEstablished,
+    },
+};
+
+use crate::base::{Multiaddr, PeerId};
+
+pub(super) struct Behaviour {
+    inner: relay::Behaviour,
+    /// Taken from `inner` after each event of a handler, to see an expiry before the next event.
+    actions: VecDeque<ToSwarm<Event, THandlerInEvent<Self>>>,
+}
+
+impl Behaviour {
+    /// A server that is switched off.
+    pub(super) fn new(local: PeerId, config: relay::Config) -> Self {
+        let mut server = Behaviour { inner: relay::Behaviour::new(local, config), actions: VecDeque::new() };
+        server.set_enabled(false);
+        server
+    }
+
+    pub(super) fn set_enabled(&mut self, enabled: bool) {
+        self.inner.set_status(Some(if enabled { Status::Enable } else { Status::Disable }));
+    }
+
+    /// Lists a connection again, without a reservation.
+    fn restore(&mut self, peer_id: PeerId, connection_id: ConnectionId) {
+        self.inner.on_swarm_event(FromSwarm::ConnectionEstablished(ConnectionEstablished {
+            peer_id,
+            connection_id,
+            // It reads only the ids.
+            endpoint: &ConnectedPoint::Listener { local_addr: Multiaddr::empty(), send_back_addr: Multiaddr::empty() },
+            failed_addresses: &[],
+            other_established: 0,
+        }));
+    }
+}
+
+impl NetworkBehaviour for Behaviour {
+    type ConnectionHandler = THandler<relay::Behaviour>;
+    type ToSwarm = Event;
+
+    fn handle_established_inbound_connection(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        local: &Multiaddr,
+        remote: &Multiaddr,
+    ) -> Result<THandler<Self>, ConnectionDenied> {
+        self.inner.handle_established_inbound_connection(id, peer, local, remote)
+    }
+
+    fn handle_established_outbound_connection(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        remote: &Multiaddr,
+        role: Endpoint,
+        port_use: PortUse,
+    ) -> Result<THandler<Self>, ConnectionDenied> {
+        self.inner.handle_established_outbound_connection(id, peer, remote, role, port_use)
+    }
+
+    fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
+        if !matches!(event, FromSwarm::ConnectionEstablished(new) if new.endpoint.is_relayed()) {
+            self.inner.on_swarm_event(event);
+        }
+    }
+
+    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: THandlerOutEvent<Self>) {
+        self.inner.on_connection_handler_event(peer, id, event);
+        while let Poll::Ready(action) = self.inner.poll(&mut Context::from_waker(Waker::noop())) {
+            if matches!(action, ToSwarm::GenerateEvent(Event::ReservationTimedOut { .. })) {
+                self.restore(peer, id);
+            }
+            self.actions.push_back(action);
+        }
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Event, THandlerInEvent<Self>>> {
+        self.actions.pop_front().map_or_else(|| self.inner.poll(cx), Poll::Ready)
+    }
+}
