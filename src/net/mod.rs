@@ -174,8 +174,9 @@ impl Net {
         let (kept, pending_writes, saved_peers) =
             load_records(local, limits.remote_records, records.clone(), origins).await?;
         let tunnels = Tunnels::default();
-        let swarm =
-            swarm::build(&options, &connectivity, book.clone(), tunnels.clone(), behaviour, &mut registry, tasks)?;
+        let gossip_filter = gossip::MessageFilter::new(limits.gossip_message_bytes);
+        let gossipsub = gossip::build(&options.keypair, gossip_filter.clone(), &mut registry)?;
+        let swarm = swarm::build(&options, &connectivity, book.clone(), tunnels.clone(), behaviour, gossipsub, tasks)?;
         // The public DHT beside that of the local network, unless the node has one of its own.
         let is_private = options.kad_protocol != LAN_DHT;
         let names = match profile {
@@ -210,7 +211,7 @@ impl Net {
             ),
             peers: peers::Driver::new(book, state, saved_peers, pending_writes.clone(), names[0].0.to_owned()),
             dht: dhts.clone(),
-            gossip: gossip::Driver::new(validations, dropped.clone(), limits.gossip_message_bytes),
+            gossip: gossip::Driver::new(validations, dropped.clone(), gossip_filter),
             connections: limits.connections,
             low_water: connectivity.low_water,
             idle_timeout: limits.idle_timeout,

@@ -1,20 +1,20 @@
 //! Builds the libp2p swarm: connection limits, and the protocols of its `NetworkBehaviour`.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use libp2p::{
     Swarm, allow_block_list, autonat, connection_limits,
     connection_limits::ConnectionLimits,
-    dcutr, gossipsub, relay, swarm,
+    dcutr, relay, swarm,
     swarm::{NetworkBehaviour, behaviour::toggle::Toggle},
     upnp,
 };
-use prometheus_client::registry::Registry;
 
 use super::{
     address, autonat_client,
     boxed::BoxedHandlers,
     error::NetError,
+    gossip::Gossipsub,
     identify, mdns, observed,
     options::{Connectivity, NetOptions, Profile},
     peers::AddressBook,
@@ -22,15 +22,6 @@ use super::{
     tunnels::Tunnels,
 };
 use crate::base::Tasks;
-
-/// Topics one peer may subscribe to.
-const MAX_TOPICS: usize = 100;
-
-/// Gossipsub with a limit on each peer's subscriptions.
-pub(super) type Gossipsub = gossipsub::Behaviour<
-    gossipsub::IdentityTransform,
-    gossipsub::MaxCountSubscriptionFilter<gossipsub::AllowAllSubscriptionFilter>,
->;
 
 /// The swarm of this node.
 pub(super) type NetSwarm = Swarm<BoxedHandlers<Behaviour>>;
@@ -55,10 +46,6 @@ pub(super) struct Behaviour {
     pub(super) hole_punching: Toggle<dcutr::Behaviour>,
 }
 
-fn setup(error: impl std::fmt::Display) -> NetError {
-    NetError::Setup { reason: error.to_string() }
-}
-
 /// Builds the swarm; connections run as tasks of `tasks`.
 pub(super) fn build(
     options: &NetOptions,
@@ -66,7 +53,7 @@ pub(super) fn build(
     book: Arc<AddressBook>,
     tunnels: Tunnels,
     streams: streams::Behaviour,
-    registry: &mut Registry,
+    gossip: Gossipsub,
     tasks: &Tasks,
 ) -> Result<NetSwarm, NetError> {
     let limits = &options.limits;
@@ -90,7 +77,7 @@ pub(super) fn build(
         limits: connection_limits::Behaviour::new(connection_limits),
         identify: identify::Behaviour::new(identify, profile),
         ping: pings::Behaviour::new(streams.protected.clone()),
-        gossip: gossipsub(options, registry)?,
+        gossip,
         mdns: mdns::Behaviour::new(local, !options.listen.iter().all(address::is_loopback)),
         observed: observed::Behaviour::default(),
         autonat_client: profile.is_public().then(autonat_client::Behaviour::default).into(),
@@ -111,31 +98,4 @@ pub(super) fn build(
     .with_max_negotiating_inbound_streams(limits.inbound_streams_per_connection)
     .with_per_connection_event_buffer_size(64);
     Ok(Swarm::new(transport, BoxedHandlers(behaviour), local, config))
-}
-
-fn gossipsub(options: &NetOptions, registry: &mut Registry) -> Result<Gossipsub, NetError> {
-    let config = gossipsub::ConfigBuilder::default()
-        .validation_mode(gossipsub::ValidationMode::Strict)
-        .validate_messages()
-        .max_transmit_size(options.limits.gossip_message_bytes + 4096)
-        .mesh_outbound_min(1)
-        .mesh_n_low(3)
-        .mesh_n(5)
-        .mesh_n_high(8)
-        .flood_publish(true)
-        // With the default of 10 s a peer that reconnects would stay out of the mesh for that long.
-        .unsubscribe_backoff(Duration::from_secs(2))
-        .connection_handler_queue_len(1024)
-        .build()
-        .map_err(setup)?;
-    let filter = gossipsub::MaxCountSubscriptionFilter {
-        filter: gossipsub::AllowAllSubscriptionFilter {},
-        max_subscribed_topics: MAX_TOPICS,
-        max_subscriptions_per_request: MAX_TOPICS,
-    };
-    let signed = gossipsub::MessageAuthenticity::Signed(options.keypair.clone());
-    let gossip = Gossipsub::new_with_subscription_filter(signed, config, filter).map_err(setup)?;
-    let registry = registry.sub_registry_with_prefix("gossipsub");
-    // Peers have no scores here, and OpenMetrics forbids the default's negative buckets beside a sum.
-    Ok(gossip.with_metrics(registry, gossipsub::MetricsConfig { score_buckets: vec![0.0], ..Default::default() }))
 }

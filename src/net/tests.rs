@@ -1,6 +1,7 @@
 //! Integration tests of the network, with several nodes on loopback.
 
 mod connectivity;
+mod gossip_limits;
 mod proposals;
 mod relay_client;
 mod relay_server;

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     super::{error::NetError, swarm::NetSwarm},
     Incoming,
+    behaviour::{Gossipsub, MessageFilter, expire_requests},
 };
 use crate::base::{Multiaddr, PeerId};
 
@@ -63,12 +64,16 @@ pub(in super::super) struct Driver {
     topics: HashMap<TopicHash, (String, mpsc::Sender<Incoming>)>,
     validations: mpsc::Sender<ValidationResult>,
     dropped: Counter,
-    limit: usize,
+    filter: MessageFilter,
 }
 
 impl Driver {
-    pub(in super::super) fn new(validations: mpsc::Sender<ValidationResult>, dropped: Counter, limit: usize) -> Self {
-        Driver { topics: HashMap::new(), validations, dropped, limit }
+    pub(in super::super) fn new(
+        validations: mpsc::Sender<ValidationResult>,
+        dropped: Counter,
+        filter: MessageFilter,
+    ) -> Self {
+        Driver { topics: HashMap::new(), validations, dropped, filter }
     }
 
     /// Executes a command of the handle.
@@ -83,7 +88,9 @@ impl Driver {
                 let done = match gossip.publish(IdentTopic::new(&topic), data) {
                     Ok(_) | Err(PublishError::Duplicate) => Ok(()),
                     Err(PublishError::NoPeersSubscribedToTopic) => Err(NetError::NoPeers { what: topic }),
-                    Err(PublishError::MessageTooLarge) => Err(NetError::TooLarge { bytes, limit: self.limit }),
+                    Err(PublishError::MessageTooLarge) => {
+                        Err(NetError::TooLarge { bytes, limit: self.filter.max_bytes })
+                    }
                     Err(PublishError::AllQueuesFull(_)) => Err(NetError::Busy { what: "gossip" }),
                     Err(error) => Err(NetError::Setup { reason: error.to_string() }),
                 };
@@ -99,7 +106,7 @@ impl Driver {
 
     fn subscribe(
         &mut self,
-        gossip: &mut super::super::swarm::Gossipsub,
+        gossip: &mut Gossipsub,
         topic: String,
         queue: mpsc::Sender<Incoming>,
     ) -> Result<(), NetError> {
@@ -108,6 +115,8 @@ impl Driver {
             return Err(NetError::Subscribed { topic });
         }
         gossip.subscribe(&name).map_err(|error| NetError::Setup { reason: error.to_string() })?;
+        expire_requests(gossip);
+        self.filter.topics().insert(name.hash());
         self.topics.insert(name.hash(), (topic, queue));
         Ok(())
     }
@@ -115,9 +124,10 @@ impl Driver {
     /// Unsubscribes from topics whose receiver was dropped.
     pub(in super::super) fn cleanup(&mut self, swarm: &mut NetSwarm) {
         let gossip = &mut swarm.behaviour_mut().gossip;
-        self.topics.retain(|_, (topic, queue)| {
+        self.topics.retain(|hash, (topic, queue)| {
             let keep = !queue.is_closed();
             if !keep {
+                self.filter.topics().remove(hash);
                 gossip.unsubscribe(&IdentTopic::new(topic.as_str()));
             }
             keep

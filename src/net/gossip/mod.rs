@@ -1,7 +1,8 @@
 //! Publish and subscribe on gossipsub: signed messages, forwarded only after validation, with bounded queues.
 //!
-//! `driver.rs` runs in the swarm task; this file has the handle.
+//! `behaviour.rs` configures libp2p's gossipsub, and `driver.rs` runs it in the swarm task; this file has the handle.
 
+mod behaviour;
 mod driver;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use libp2p::gossipsub::MessageAcceptance;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{mpsc, oneshot};
 
+pub(super) use self::behaviour::{Gossipsub, MessageFilter, build};
 use self::driver::PendingValidation;
 pub(super) use self::driver::{Command, Driver, ValidationResult};
 use super::{error::NetError, service};
@@ -35,7 +37,7 @@ impl Incoming {
         self.validation.report(MessageAcceptance::Accept);
     }
 
-    /// Forged or malformed: not forwarded, and counted against the forwarding peer.
+    /// Forged or malformed: not forwarded, and counted in the metrics.
     pub fn reject(mut self) {
         self.validation.report(MessageAcceptance::Reject);
     }

@@ -1,0 +1,119 @@
+//! libp2p's gossipsub, configured: the mesh, and the limits on frames, announcements, subscriptions and cached messages.
+
+use std::{
+    collections::HashSet,
+    io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use libp2p::gossipsub::{
+    Behaviour, CallbackSubscriptionFilter, ConfigBuilder, DataTransform, IdentityTransform, MaxCountSubscriptionFilter,
+    Message, MessageAuthenticity, MetricsConfig, PeerScoreParams, PeerScoreThresholds, RawMessage, TopicHash,
+    ValidationMode,
+};
+use prometheus_client::registry::Registry;
+
+use crate::{base::Keypair, net::NetError};
+
+/// Topics one peer may subscribe to, and the bytes of a name.
+const MAX_TOPICS: usize = 100;
+const MAX_TOPIC_BYTES: usize = 16 << 10;
+/// A frame's bytes beside its payload: 4 KiB for topic and signature, and 8 KiB of the next frame, which libp2p reads ahead
+/// and counts too.
+const FRAME_OVERHEAD: usize = 12 << 10;
+/// Message ids in one IHAVE or IWANT. By default libp2p closes a stream with more than 16 KiB of them, and ends gossip on a
+/// connection after a few such streams.
+const MAX_IDS: usize = 200;
+
+type TopicFilter = CallbackSubscriptionFilter<fn(&TopicHash) -> bool>;
+pub(in crate::net) type Gossipsub = Behaviour<MessageFilter, MaxCountSubscriptionFilter<TopicFilter>>;
+
+/// Drops oversized messages and those of other topics. libp2p would cache them for five seconds, however many arrive.
+/// Clones share the topics.
+#[derive(Clone)]
+pub(in crate::net) struct MessageFilter {
+    topics: Arc<Mutex<HashSet<TopicHash>>>,
+    pub(super) max_bytes: usize,
+}
+
+impl MessageFilter {
+    pub(in crate::net) fn new(max_bytes: usize) -> Self {
+        MessageFilter { topics: Arc::default(), max_bytes }
+    }
+
+    /// The topics that pass.
+    pub(super) fn topics(&self) -> MutexGuard<'_, HashSet<TopicHash>> {
+        self.topics.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl DataTransform for MessageFilter {
+    fn inbound_transform(&self, message: RawMessage) -> io::Result<Message> {
+        if message.data.len() > self.max_bytes || !self.topics().contains(&message.topic) {
+            return Err(io::Error::other("it is too large, or this node is not subscribed to its topic"));
+        }
+        IdentityTransform.inbound_transform(message)
+    }
+
+    fn outbound_transform(&self, _: &TopicHash, data: Vec<u8>) -> io::Result<Vec<u8>> {
+        Ok(data)
+    }
+}
+
+fn setup(error: impl ToString) -> NetError {
+    NetError::Setup { reason: error.to_string() }
+}
+
+pub(in crate::net) fn build(
+    keypair: &Keypair,
+    messages: MessageFilter,
+    registry: &mut Registry,
+) -> Result<Gossipsub, NetError> {
+    let frame_bytes = messages.max_bytes + FRAME_OVERHEAD;
+    let config = ConfigBuilder::default()
+        .validation_mode(ValidationMode::Strict)
+        .validate_messages()
+        .max_transmit_size(frame_bytes)
+        .max_control_message_size(frame_bytes)
+        .max_control_messages_sent(MAX_IDS)
+        .mesh_outbound_min(1)
+        .mesh_n_low(3)
+        .mesh_n(5)
+        .mesh_n_high(8)
+        .flood_publish(true)
+        // With the default of 10 s a peer that reconnects would stay out of the mesh for that long.
+        .unsubscribe_backoff(Duration::from_secs(2))
+        .connection_handler_queue_len(1024)
+        .build()
+        .map_err(setup)?;
+    let filter: TopicFilter = CallbackSubscriptionFilter(|topic| topic.as_str().len() <= MAX_TOPIC_BYTES);
+    let topics = MaxCountSubscriptionFilter {
+        filter,
+        max_subscribed_topics: MAX_TOPICS,
+        max_subscriptions_per_request: MAX_TOPICS,
+    };
+    let signed = MessageAuthenticity::Signed(keypair.clone());
+    let gossip =
+        Gossipsub::new_with_subscription_filter_and_transform(signed, config, topics, messages).map_err(setup)?;
+    let metrics = MetricsConfig {
+        // Every score is zero, and OpenMetrics forbids the default's negative buckets beside a sum.
+        score_buckets: vec![0.0],
+        ..Default::default()
+    };
+    Ok(gossip.with_metrics(registry.sub_registry_with_prefix("gossipsub"), metrics))
+}
+
+/// Makes unanswered IWANTs expire. Without peer scores libp2p remembers them for ever, and never asks again; so scores are
+/// switched on, with no weights. That costs time for every peer in every heartbeat, which a node without topics saves.
+pub(super) fn expire_requests(gossip: &mut Gossipsub) {
+    let params = PeerScoreParams {
+        ip_colocation_factor_weight: 0.0,
+        behaviour_penalty_weight: 0.0,
+        slow_peer_weight: 0.0,
+        retain_score: Duration::ZERO,
+        ..Default::default()
+    };
+    // It fails when they are on already.
+    let _ = gossip.with_peer_score(params, PeerScoreThresholds::default());
+}
