@@ -2,6 +2,7 @@
 //! only a peer on loopback learns the loopback ones.
 
 use std::{
+    cmp::Reverse,
     collections::{HashMap, HashSet},
     task::{Context, Poll, ready},
 };
@@ -17,6 +18,9 @@ use libp2p::{
 
 use super::{address, options::Profile};
 use crate::base::{Multiaddr, PeerId};
+
+/// The bytes of all addresses in a message. libp2p reads none above 4 KiB, and the key and the protocols need the rest.
+const ADDRESS_BYTES: usize = 2_048;
 
 type HandlerEvent = THandlerInEvent<identify::Behaviour>;
 
@@ -63,9 +67,17 @@ impl Behaviour {
         Behaviour { inner: identify::Behaviour::new(config), profile, listening, external, connections }
     }
 
+    /// As many addresses as fit: confirmed ones first, then direct ones by their reach, then relayed ones.
     fn advertised(&self, peer: Distance) -> HashSet<Multiaddr> {
-        let all = self.external.iter().chain(self.listening.iter());
-        all.filter(|address| Distance::of_own(address) >= peer).cloned().collect()
+        let mut listening: Vec<_> = self.listening.iter().collect();
+        listening.sort_by_cached_key(|own| (address::is_relayed(own), Reverse(Distance::of_own(own)), own.len(), *own));
+        let all = self.external.iter().chain(listening).filter(|address| Distance::of_own(address) >= peer);
+        let fitting = all.scan(ADDRESS_BYTES, |free, address| {
+            // With the tag and the length of its field.
+            *free = free.checked_sub(address.len() + 3)?;
+            Some(address.clone())
+        });
+        fitting.collect()
     }
 
     fn restrict(&self, mut handler: THandler<Self>, remote: &Multiaddr) -> THandler<Self> {

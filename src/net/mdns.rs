@@ -9,6 +9,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+use if_watch::tokio::IfWatcher;
 use libp2p::{
     core::{
         Endpoint,
@@ -39,6 +40,9 @@ const RETAKE: u64 = 120;
 const MAX_HELD: usize = 4096;
 /// How long mDNS pauses after more addresses than that, in seconds.
 const PAUSE: u64 = 600;
+/// IPv4 addresses of this machine above which mDNS ends. libp2p has a socket for each, and each reads every response to
+/// every query of the others: the work grows with the cube, and 250 keep the runtime's threads from all else.
+const MAX_OWN: usize = 64;
 
 /// A change of the address book by mDNS.
 #[derive(Debug)]
@@ -149,8 +153,8 @@ pub(super) struct Behaviour {
     local: PeerId,
     /// Whether this node has addresses for others.
     reachable: bool,
-    /// libp2p's behaviour; `None` while mDNS is off or pauses.
-    inner: Option<mdns::tokio::Behaviour>,
+    /// libp2p's behaviour and this machine's addresses; `None` while mDNS is off or pauses.
+    inner: Option<(mdns::tokio::Behaviour, IfWatcher)>,
     listening: ListenAddresses,
     /// The addresses that libp2p's behaviour holds: it reports each address once.
     announced: HashSet<(PeerId, Multiaddr)>,
@@ -195,13 +199,14 @@ impl Behaviour {
     }
 
     fn start(&mut self) {
-        match mdns::tokio::Behaviour::new(mdns::Config::default(), self.local) {
-            Ok(mut inner) => {
+        let inner = mdns::tokio::Behaviour::new(mdns::Config::default(), self.local);
+        match inner.and_then(|inner| Ok((inner, IfWatcher::new()?))) {
+            Ok((mut inner, own)) => {
                 for addr in self.listening.iter() {
                     let listener_id = ListenerId::next();
                     inner.on_swarm_event(FromSwarm::NewListenAddr(NewListenAddr { listener_id, addr }));
                 }
-                self.inner = Some(inner);
+                self.inner = Some((inner, own));
             }
             Err(error) => tracing::warn!(%error, "mDNS is off: the network interfaces cannot be watched"),
         }
@@ -209,7 +214,7 @@ impl Behaviour {
 
     /// Drops libp2p's behaviour. Its tasks end only when another peer answers, so their addresses are removed first.
     fn stop(&mut self) {
-        let Some(mut inner) = self.inner.take() else { return };
+        let Some((mut inner, _)) = self.inner.take() else { return };
         for addr in self.listening.iter() {
             let listener_id = ListenerId::next();
             inner.on_swarm_event(FromSwarm::ExpiredListenAddr(ExpiredListenAddr { listener_id, addr }));
@@ -294,7 +299,7 @@ impl NetworkBehaviour for Behaviour {
             }
             _ => {}
         }
-        if let Some(inner) = &mut self.inner {
+        if let Some((inner, _)) = &mut self.inner {
             inner.on_swarm_event(event);
         }
     }
@@ -311,7 +316,21 @@ impl NetworkBehaviour for Behaviour {
             if let Some((peer, addrs)) = self.candidates.next_dial() {
                 return Poll::Ready(ToSwarm::Dial { opts: DialOpts::peer_id(peer).addresses(addrs).build() });
             }
-            let Some(inner) = &mut self.inner else { return Poll::Pending };
+            let Some((inner, own)) = &mut self.inner else { return Poll::Pending };
+            // Counted first: libp2p opens its sockets when it is polled, and they outlive it.
+            while let Poll::Ready(Ok(_)) = own.poll_if_event(cx) {}
+            match own.iter().filter(|network| network.addr().is_ipv4()).count() {
+                0 => return Poll::Pending,
+                1..=MAX_OWN => {}
+                count => {
+                    tracing::warn!(
+                        "mDNS is off: this machine has {count} IPv4 addresses, and the limit is {MAX_OWN}; name peers by \
+                         'ipfs-kit bootstrap add' or --join"
+                    );
+                    self.stop();
+                    return Poll::Pending;
+                }
+            }
             let event = ready!(inner.poll(cx));
             if inner.discovered_nodes().len() > MAX_HELD {
                 self.pause();

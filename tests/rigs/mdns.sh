@@ -28,6 +28,11 @@ join() { # without an address, by the token alone
   on first "ipfs-kit cluster init" >/dev/null && token=$(on first "ipfs-kit cluster token create --role worker") &&
     start second "ipfs-kit daemon --token $token" && on second "ipfs-kit cluster status --format json" | jq -e '.me.role == "worker"'
 }
+identified() { on second "ipfs-kit peers --format json" | jq -e '.peers[0].agent_version'; }
+many_addresses() { # as a node of Kubernetes has
+  seq -f 'addr replace 10.96.0.%g/32 dev kit-first' 250 | ip -n "$NET-first" -batch - && start first "env $1 ipfs-kit daemon" &&
+    start second "ipfs-kit daemon" && wait_for 100 identified && ! listens first
+}
 
 check "a daemon starts with discovery.mdns=false" start first "env IPFS_KIT_DISCOVERY_MDNS=false ipfs-kit daemon"
 check "another starts without any configuration" start second "ipfs-kit daemon"
@@ -38,4 +43,6 @@ check "the other starts a moment later" start second "ipfs-kit daemon"
 check "they meet within five seconds" meet
 check "a file of the first is read on the second" fetch
 check "the second joins the cluster of the first by a token alone" join
+check "a machine with 250 addresses is identified" many_addresses IPFS_KIT_DISCOVERY_MDNS=false
+check "it leaves mDNS off" many_addresses IPFS_KIT_DISCOVERY_MDNS=true
 verdict "mdns"
