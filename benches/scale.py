@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Measures a large cluster state on this machine: the repair after a lost worker, a million pins, a full queue, a long job.
+"""Measures a large cluster on this machine: a repair, a million pins, a full queue, a long job, a busy topic.
 
-    scale.py repair|pins|queue|job [COUNT]     IPFS_KIT_BIN names the binary (target/release/ipfs-kit)
+    scale.py repair|pins|queue|job|pubsub [COUNT]     IPFS_KIT_BIN names the binary (target/release/ipfs-kit)
 """
 
 import concurrent.futures
@@ -117,8 +117,25 @@ def long_job(master, join, count=30_000):
     print(f"| a job of {count} tasks with results, s; the master's CPU, s | {time.monotonic() - began:.1f}; {cpu(master):.1f} |")
 
 
+def pubsub(master, join, clients=4):
+    """Submissions over pubsub for three minutes, among more members than a mesh holds."""
+    leechers = [join(role) for role in ["worker"] * 9 + ["leecher"] * 2][-2:]
+
+    def submit(client):
+        connection, accepted, end = leechers[client % 2].connection(), 0, time.monotonic() + 60
+        while time.monotonic() < end:
+            post(connection, "/api/v1/tasks", {"kind": "noop"})
+            accepted += 1
+        return accepted
+
+    with concurrent.futures.ThreadPoolExecutor(clients) as pool:
+        for minute in 1, 2, 3:
+            rate = sum(pool.map(submit, range(clients))) / 60
+            print(f"| minute {minute}: tasks a second; a leecher's anonymous memory, MiB | {rate:.0f}; {memory(leechers[0]) >> 20} |")
+
+
 def main():
-    measure = {"repair": repair, "pins": many_pins, "queue": queue, "job": long_job}[sys.argv[1]]
+    measure = {"repair": repair, "pins": many_pins, "queue": queue, "job": long_job, "pubsub": pubsub}[sys.argv[1]]
     with tempfile.TemporaryDirectory() as scratch, contextlib.ExitStack() as running:
 
         def start(*args):
