@@ -1,8 +1,8 @@
-//! The settings of the network that [`Config`] has no fields for.
+//! Reads the network's options from the settings.
 
 use std::{fs::File, io::Read};
 
-use super::{Config, ConfigError, Settings, address, keys, value::Value};
+use super::{Config, ConfigError, Settings, address, value::Value};
 use crate::net::{Connectivity, RateLimits, WebSocketCertificate};
 
 /// The most bytes read of a certificate's or a key's file.
@@ -16,37 +16,36 @@ fn read_pem(path: &str) -> Result<Vec<u8>, String> {
 
 impl Settings {
     /// How the node finds peers and is reached by them.
-    pub fn connectivity(&self, config: &Config) -> Result<Connectivity, ConfigError> {
-        let value = |name| keys::find(name).map_or(Value::Unset, |key| self.value(key, config));
+    pub fn connectivity(&self, _config: &Config) -> Result<Connectivity, ConfigError> {
         let mut connectivity = Connectivity::default();
-        if let Value::Text(profile) = value("network.profile") {
+        if let Value::Text(profile) = self.get("network.profile") {
             connectivity.profile = profile.parse().map_err(|reason| ConfigError::Setting { reason })?;
         }
-        if let Value::List(peers) = value("discovery.peering") {
+        if let Value::List(peers) = self.get("discovery.peering") {
             connectivity.peering = peers.iter().map(|text| address::peer(text)).collect::<Result<_, _>>()?;
         }
-        if let Value::Text(name) = value("discovery.rendezvous") {
+        if let Value::Text(name) = self.get("discovery.rendezvous") {
             connectivity.rendezvous = Some(name);
         }
-        if let Value::List(filters) = value("network.filters") {
+        if let Value::List(filters) = self.get("network.filters") {
             let filters = filters.iter().map(|text| text.parse().map_err(|reason| ConfigError::Setting { reason }));
             connectivity.filters = filters.collect::<Result<_, _>>()?;
         }
-        if let Value::Text(what) = value("network.provide") {
+        if let Value::Text(what) = self.get("network.provide") {
             connectivity.provide_all = Some(what == "all");
         }
-        if let Value::Text(chain) = value("swarm.certificate") {
-            let key = if let Value::Text(key) = value("swarm.certificate_key") { key } else { chain.clone() };
+        if let Value::Text(chain) = self.get("swarm.certificate") {
+            let key = if let Value::Text(key) = self.get("swarm.certificate_key") { key } else { chain.clone() };
             let certificate =
                 read_pem(&chain).and_then(|chain| WebSocketCertificate::from_pem(&chain, &read_pem(&key)?));
             let unusable = |reason| ConfigError::Setting { reason: format!("swarm.certificate: {reason}") };
             connectivity.certificate = Some(certificate.map_err(unusable)?);
         }
         let count =
-            |name| value(name).number().and_then(|number| u32::try_from(number).ok()).filter(|count| *count > 0);
+            |name| self.get(name).number().and_then(|number| u32::try_from(number).ok()).filter(|count| *count > 0);
         connectivity.connections_per_address = count("swarm.connections_per_address");
         connectivity.low_water = count("swarm.low_water");
-        let rate = |name| match value(name) {
+        let rate = |name| match self.get(name) {
             Value::Bytes(bytes) => bytes,
             _ => 0,
         };

@@ -106,7 +106,7 @@ fn trusted(file: &std::fs::File) -> bool {
     file.metadata().is_ok_and(|facts| facts.uid() == me || facts.uid() == 0)
 }
 
-/// Settings from a file, the environment and flags, before they are applied to a [`Config`].
+/// The values of all settings, each with its origin. A [`Config`] is a view of those that it has fields for.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     /// The file that was read.
@@ -243,20 +243,24 @@ impl Settings {
         unknown.chain(self.without_effect.iter().map(|known| format!("note: {known}"))).collect()
     }
 
-    /// The value of a setting. Programs of 0.1.0 build a [`Config`] by naming all its fields, so it has none for later
-    /// settings, which are read here.
-    pub fn value(&self, key: &Key, config: &Config) -> Value {
-        match self.chosen.iter().find(|(index, ..)| KEYS[*index].name == key.name) {
-            Some((_, value, _)) if keys::OUTSIDE_CONFIG.contains(&key.name) => value.clone(),
-            _ => key.value(config),
+    /// The value of the setting `name`, which is in [`KEYS`]: the one that was given, or its default.
+    pub(crate) fn get(&self, name: &str) -> Value {
+        let wanted = keys::position(name).expect("the code reads only settings of the table");
+        match self.chosen.iter().find(|(index, ..)| *index == wanted) {
+            Some((_, value, _)) => value.clone(),
+            None => KEYS[wanted].value(&Config::new("")),
         }
     }
 
+    /// The value of a setting, with the changes that were made to `config` after [`Settings::config`].
+    pub fn value(&self, key: &Key, config: &Config) -> Value {
+        if key.is_in_config() { key.value(config) } else { self.get(key.name) }
+    }
+
     /// The name of the space in which records about CIDs are shared, if any, and the authors whose records are taken.
-    pub fn metadata_space(&self, config: &Config) -> Option<(String, BTreeSet<PeerId>)> {
-        let value = |name| keys::find(name).map_or(Value::Unset, |key| self.value(key, config));
-        let Value::Text(name) = value("metadata.space") else { return None };
-        let authors = match value("metadata.authors") {
+    pub fn metadata_space(&self, _config: &Config) -> Option<(String, BTreeSet<PeerId>)> {
+        let Value::Text(name) = self.get("metadata.space") else { return None };
+        let authors = match self.get("metadata.authors") {
             Value::List(authors) => authors.iter().filter_map(|text| text.parse().ok()).collect(),
             _ => BTreeSet::new(),
         };

@@ -24,24 +24,23 @@ pub struct TaskPrograms {
 
 impl Settings {
     /// The programs that run tasks, by kind, and their limits.
-    pub fn task_programs(&self, config: &Config) -> Result<TaskPrograms, ConfigError> {
-        let value = |name| keys::find(name).map_or(Value::Unset, |key| self.value(key, config));
-        let size = |name| match value(name) {
+    pub fn task_programs(&self, _config: &Config) -> Result<TaskPrograms, ConfigError> {
+        let size = |name| match self.get(name) {
             Value::Bytes(n) | Value::Number(n) => n,
             _ => u64::MAX,
         };
-        let commands = match value("tasks.handlers") {
+        let commands = match self.get("tasks.handlers") {
             Value::List(texts) => texts.iter().map(|text| keys::handler(text)).collect::<Result<_, _>>(),
             _ => Ok(Vec::new()),
         };
         let reason = |reason| ConfigError::Setting { reason: format!("tasks.handlers {reason}") };
         Ok(TaskPrograms {
             commands: commands.map_err(reason)?,
-            labels: match value("tasks.labels") {
+            labels: match self.get("tasks.labels") {
                 Value::List(labels) => labels.iter().filter_map(|label| label.parse().ok()).collect(),
                 _ => Vec::new(),
             },
-            time: match value("tasks.time_limit") {
+            time: match self.get("tasks.time_limit") {
                 Value::Time(limit) => limit,
                 _ => Duration::MAX,
             },

@@ -53,7 +53,7 @@ impl Value {
 }
 
 /// `Shape::read` returns only matching types, so users do not see this message.
-const WRONG_KIND: &str = "is of the wrong kind";
+pub(super) const WRONG_KIND: &str = "is of the wrong kind";
 
 pub(super) fn number(value: &Value) -> Result<u64, String> {
     match value {
@@ -134,6 +134,16 @@ pub enum Shape {
 }
 
 impl Shape {
+    pub(super) fn has_type_of(&self, value: &Value) -> bool {
+        match self {
+            Shape::Number(..) | Shape::Bytes(..) => number(value).is_ok(),
+            Shape::Time { .. } => span(value).is_ok(),
+            Shape::Flag => flag(value).is_ok(),
+            Shape::Choice(_) | Shape::Text(_) => text(value).is_ok(),
+            Shape::List(_) => list(value).is_ok(),
+        }
+    }
+
     /// Describes the allowed values.
     pub fn allowed(&self) -> String {
         match self {

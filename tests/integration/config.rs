@@ -25,11 +25,15 @@ fn table() -> String {
 
 #[test]
 fn the_configuration_page_matches_the_code() {
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/configuration.md")).unwrap();
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/configuration.md");
+    let page = fs::read_to_string(&path).unwrap();
     let (_, rest) =
         page.split_once("<!-- settings: checked by tests/integration/config.rs -->\n\n").expect("the first marker");
     let (written, _) = rest.split_once("\n<!-- end of settings -->").expect("the second marker");
-    assert_eq!(written, table(), "docs/configuration.md is not what the code has; this is:\n\n{}", table());
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        return fs::write(path, page.replace(written, &table())).unwrap();
+    }
+    assert!(written == table(), "the page is outdated; run this test with UPDATE_DOCS=1");
 }
 
 #[test]

@@ -18,19 +18,14 @@ fn every_default_is_allowed_and_round_trips() {
 }
 
 #[test]
-fn every_setting_changes_only_its_own_value() {
-    for key in KEYS {
+fn every_setting_changes_only_its_own_field() {
+    for key in KEYS.iter().filter(|key| key.is_in_config()) {
         let text = match key.shape {
             Shape::Number(min, max) => if max == 1 { 1 } else { (min * 2).max(4) }.to_string(),
             Shape::Bytes(..) => "8MiB".into(),
             Shape::Time { .. } => "7s".into(),
             Shape::Flag => "true".into(),
             Shape::Choice(words) => (*words.last().unwrap()).to_owned(),
-            Shape::List(_) if key.name == "network.filters" => "/ip4/10.0.0.0/ipcidr/8".into(),
-            Shape::List(_) if key.name == "tasks.handlers" => "thumbnail=/bin/thumb --size 9".into(),
-            Shape::List(_) if key.name == "tasks.labels" => "gpu, gpus=2".into(),
-            Shape::List(_) if key.name == "metadata.authors" => crate::base::PeerId::random().to_string(),
-            Shape::List(_) if key.name == "discovery.peering" => format!("/p2p/{}", crate::base::PeerId::random()),
             Shape::List(_) => "/ip4/10.0.0.1/tcp/1".into(),
             Shape::Text(_) => match key.name {
                 "api.address" => "127.0.0.1:1".into(),
@@ -43,9 +38,7 @@ fn every_setting_changes_only_its_own_value() {
         let mut config = Config::new("/repo");
         let others: Vec<String> = KEYS.iter().map(|key| key.shown(&config)).collect();
         key.set(&mut config, &value).unwrap_or_else(|e| panic!("{} {e}", key.name));
-        if !OUTSIDE_CONFIG.contains(&key.name) {
-            assert_eq!(key.value(&config), value, "{}", key.name);
-        }
+        assert_eq!(key.value(&config), value, "{}", key.name);
         for (other, before) in KEYS.iter().zip(others) {
             let group = key.name.starts_with("import.") && other.name.starts_with("import.");
             if other.name != key.name && !group {
@@ -53,6 +46,32 @@ fn every_setting_changes_only_its_own_value() {
             }
         }
     }
+}
+
+#[test]
+fn settings_with_and_without_a_field_are_read_alike() {
+    let peer = crate::base::PeerId::random();
+    let given = [
+        ("swarm.connections", "7".to_owned()),
+        ("network.filters", "/ip4/10.0.0.0/ipcidr/8".to_owned()),
+        ("tasks.handlers", "thumbnail=/bin/thumb --size 9".to_owned()),
+        ("tasks.labels", "gpus=2".to_owned()),
+        ("metadata.authors", peer.to_string()),
+        ("discovery.peering", format!("/p2p/{peer}")),
+    ];
+    for (name, text) in given {
+        let settings = crate::config::Settings::read("f.yaml".as_ref(), &format!("{name}: {text}")).unwrap();
+        for key in KEYS {
+            let expected = if key.name == name { text.clone() } else { key.value(&Config::new("/repo")).to_string() };
+            assert_eq!(settings.get(key.name).to_string(), expected, "{} after {name}", key.name);
+        }
+    }
+}
+
+#[test]
+fn no_two_settings_share_a_name_or_variable() {
+    let words: std::collections::HashSet<_> = KEYS.iter().flat_map(|key| [key.name, key.variable]).collect();
+    assert_eq!(words.len(), 2 * KEYS.len());
 }
 
 #[test]

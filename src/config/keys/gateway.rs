@@ -1,0 +1,5 @@
+//! Sans-IO: the settings of the gateway.
+
+use super::Key;
+
+pub(super) const KEYS: &[Key] = &[];

@@ -1,0 +1,127 @@
+//! Sans-IO: the settings of the networks that a node takes part in.
+
+use super::{HOUR_MS, Key};
+use crate::{
+    config::{
+        address,
+        value::{Shape, Value, list, optional, small, span, text, unusable},
+    },
+    net::{AddressFilter, Profile},
+};
+
+pub(super) const KEYS: &[Key] = &[
+    Key::new(
+        "network.profile",
+        "IPFS_KIT_NETWORK_PROFILE",
+        Shape::Choice(Profile::NAMES),
+        "how far the node reaches: the local network, the public IPFS network, or that with less of it",
+    )
+    .default(|| Value::Text("local".into())),
+    Key::new(
+        "network.provide",
+        "IPFS_KIT_NETWORK_PROVIDE",
+        Shape::Choice(&["roots", "all"]),
+        "what is announced in the DHT: what was added or pinned, or every block of the repo too",
+    )
+    .unset("all with the profiles public and server, else roots"),
+    Key::new(
+        "network.filters",
+        "IPFS_KIT_NETWORK_FILTERS",
+        Shape::List("IP ranges such as /ip4/10.0.0.0/ipcidr/8"),
+        "neither dial nor accept peers at these addresses",
+    )
+    .unset("none")
+    .check(|value| list(value)?.iter().try_for_each(|text| text.parse::<AddressFilter>().map(drop))),
+    rate(
+        "network.upload",
+        "IPFS_KIT_NETWORK_UPLOAD",
+        "most bytes of content a second sent to all peers; 0 is no limit",
+    ),
+    rate(
+        "network.download",
+        "IPFS_KIT_NETWORK_DOWNLOAD",
+        "most bytes of content a second received from all peers; 0 is no limit",
+    ),
+    rate("network.peer_upload", "IPFS_KIT_NETWORK_PEER_UPLOAD", "as network.upload, for each peer"),
+    rate("network.peer_download", "IPFS_KIT_NETWORK_PEER_DOWNLOAD", "as network.download, for each peer"),
+    Key::new(
+        "discovery.peering",
+        "IPFS_KIT_DISCOVERY_PEERING",
+        Shape::List("multiaddresses that end in /p2p/PEER"),
+        "peers to stay connected to; the node's own entry is skipped",
+    )
+    .unset("none")
+    .check(|value| list(value)?.iter().try_for_each(|text| address::with_peer(text).map(drop).map_err(unusable))),
+    Key::new(
+        "discovery.rendezvous",
+        "IPFS_KIT_DISCOVERY_RENDEZVOUS",
+        Shape::Text("a name"),
+        "connect to the nodes that have the same name here, wherever they are; they find each other by the DHT",
+    )
+    .unset("none"),
+    Key::new(
+        "discovery.mdns",
+        "IPFS_KIT_DISCOVERY_MDNS",
+        Shape::Flag,
+        "whether nodes of one network find each other by mDNS; never when the swarm listens on loopback only",
+    )
+    .default(|| Value::Flag(true)),
+    Key::new(
+        "dht.namespace",
+        "IPFS_KIT_DHT_NAMESPACE",
+        Shape::Text("1 to 64 letters, digits, '-', '_' or '.'"),
+        "use a DHT of this name, apart from all others",
+    )
+    .unset("the local network's DHT")
+    .in_config(
+        |config, value| {
+            config.dht_namespace = Some(text(value)?.to_owned());
+            config.kad_protocol().map(|_| ()).map_err(unusable)
+        },
+        |config| optional(config.dht_namespace.as_ref()),
+    ),
+    Key::new(
+        "dht.records",
+        "IPFS_KIT_DHT_RECORDS",
+        Shape::Number(1_000, 10_000_000),
+        "most provider records kept for others",
+    )
+    .in_config(
+        |config, value| {
+            config.limits.remote_records = small(value)?;
+            Ok(())
+        },
+        |config| Value::Number(config.limits.remote_records as u64),
+    ),
+    Key::new(
+        "timeouts.api",
+        "IPFS_KIT_TIMEOUT",
+        Shape::Time { min_ms: 1, max_ms: 24 * HOUR_MS, zero: true },
+        "how long a command, or a request without a timeout of its own, waits for a response or its next part",
+    )
+    .in_config(
+        |config, value| {
+            config.timeout = Some(span(value)?).filter(|limit| !limit.is_zero());
+            Ok(())
+        },
+        |config| Value::Time(config.timeout.unwrap_or_default()),
+    ),
+    Key::new(
+        "timeouts.peer_connect",
+        "IPFS_KIT_TIMEOUTS_PEER_CONNECT",
+        Shape::Time { min_ms: 100, max_ms: HOUR_MS, zero: false },
+        "how long connecting to a peer may take",
+    )
+    .in_config(
+        |config, value| {
+            config.limits.dial_timeout = span(value)?;
+            Ok(())
+        },
+        |config| Value::Time(config.limits.dial_timeout),
+    ),
+];
+
+/// A rate limit in bytes a second.
+const fn rate(name: &'static str, variable: &'static str, about: &'static str) -> Key {
+    Key::new(name, variable, Shape::Bytes(0, 1 << 40), about).default(|| Value::Bytes(0))
+}

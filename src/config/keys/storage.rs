@@ -1,0 +1,113 @@
+//! Sans-IO: the settings of the repo and its caches.
+
+use super::{HOUR_MS, Key, SECOND_MS};
+use crate::config::value::{Shape, Value, flag, number, small, span};
+
+pub(super) const KEYS: &[Key] = &[
+    Key::new(
+        "storage.segment_size",
+        "IPFS_KIT_STORAGE_SEGMENT_SIZE",
+        Shape::Bytes(4 << 20, 1 << 30),
+        "size at which a new block segment file is started",
+    )
+    .in_config(
+        |config, value| {
+            config.store.segment_bytes = small(value)?;
+            Ok(())
+        },
+        |config| Value::Bytes(config.store.segment_bytes.into()),
+    ),
+    Key::new(
+        "storage.max",
+        "IPFS_KIT_STORAGE_MAX",
+        Shape::Bytes(1 << 20, 1 << 50),
+        "limit for the disk space of blocks; further blocks are refused",
+    )
+    .unset("10 GB, a worker's 100 GB, a master's 500 GB; at most 80 % of the available disk space")
+    .in_config(
+        |config, value| {
+            config.storage.max = Some(number(value)?);
+            Ok(())
+        },
+        |config| config.storage.max.map_or(Value::Unset, Value::Bytes),
+    ),
+    Key::new(
+        "storage.gc",
+        "IPFS_KIT_STORAGE_GC",
+        Shape::Flag,
+        "whether the daemon collects garbage by itself, as daemon --enable-gc",
+    )
+    .in_config(
+        |config, value| {
+            config.storage.collect = flag(value)?;
+            Ok(())
+        },
+        |config| Value::Flag(config.storage.collect),
+    ),
+    Key::new(
+        "storage.gc_watermark",
+        "IPFS_KIT_STORAGE_GC_WATERMARK",
+        Shape::Number(10, 100),
+        "garbage is collected once blocks take this percentage of storage.max",
+    )
+    .in_config(
+        |config, value| {
+            config.storage.watermark_percent = small(value)?;
+            Ok(())
+        },
+        |config| Value::Number(config.storage.watermark_percent.into()),
+    ),
+    Key::new(
+        "storage.gc_interval",
+        "IPFS_KIT_STORAGE_GC_INTERVAL",
+        Shape::Time { min_ms: SECOND_MS, max_ms: 30 * 24 * HOUR_MS, zero: true },
+        "how often that is checked, besides whenever blocks are added past it",
+    )
+    .in_config(
+        |config, value| {
+            config.storage.interval = Some(span(value)?).filter(|span| !span.is_zero());
+            Ok(())
+        },
+        |config| Value::Time(config.storage.interval.unwrap_or_default()),
+    ),
+    Key::new(
+        "cache.memory_size",
+        "IPFS_KIT_CACHE_MEMORY_SIZE",
+        Shape::Bytes(0, 64 << 30),
+        "memory for small blocks that were read lately; 0 is none",
+    )
+    .unset("16 MiB, a leecher's 8 MiB, a worker's 32 MiB, a master's 64 MiB")
+    .in_config(
+        |config, value| {
+            config.store.block_cache_bytes = Some(number(value)?);
+            Ok(())
+        },
+        |config| config.store.block_cache_bytes.map_or(Value::Unset, Value::Bytes),
+    ),
+    Key::new(
+        "cache.state_size",
+        "IPFS_KIT_CACHE_STATE_SIZE",
+        Shape::Bytes(1 << 20, 64 << 30),
+        "memory for reading pins and the cluster's state, each; a master's changes take up to 32 MiB more",
+    )
+    .in_config(
+        |config, value| {
+            config.store.kv_cache_bytes = small(value)?;
+            Ok(())
+        },
+        |config| Value::Bytes(config.store.kv_cache_bytes as u64),
+    ),
+    Key::new(
+        "cache.peers_size",
+        "IPFS_KIT_CACHE_PEERS_SIZE",
+        Shape::Bytes(1 << 20, 64 << 30),
+        "memory for addresses, reputation and DHT records",
+    )
+    .in_config(
+        |config, value| {
+            config.store.soft_cache_bytes = number(value)?;
+            Ok(())
+        },
+        |config| Value::Bytes(config.store.soft_cache_bytes),
+    ),
+];

@@ -1,0 +1,83 @@
+//! Sans-IO: the settings of running tasks.
+
+use std::time::Duration;
+
+use super::Key;
+use crate::{
+    cluster::model::needs::Feature,
+    config::value::{Shape, Value, list, small, unusable},
+};
+
+pub(super) const KEYS: &[Key] = &[
+    Key::new("tasks.parallel", "IPFS_KIT_WORKERS", Shape::Number(1, 1_024), "most tasks this node runs at once")
+        .unset("as many as the machine has cores")
+        .in_config(
+            |config, value| {
+                config.parallel_tasks = Some(small(value)?);
+                Ok(())
+            },
+            |config| config.parallel_tasks.map_or(Value::Unset, |n| Value::Number(n.into())),
+        ),
+    Key::new(
+        "tasks.handlers",
+        "IPFS_KIT_TASKS_HANDLERS",
+        Shape::List("KIND=PROGRAM ARGUMENT…"),
+        "programs that run tasks of further kinds",
+    )
+    .unset("none")
+    .check(|value| list(value)?.iter().try_for_each(|text| handler(text).map(drop))),
+    Key::new(
+        "tasks.labels",
+        "IPFS_KIT_TASKS_LABELS",
+        Shape::List("words such as gpu, or gpus=2"),
+        "what this machine has, for tasks that need it; its cores and memory are known",
+    )
+    .unset("none")
+    .check(|value| list(value)?.iter().try_for_each(|text| text.parse::<Feature>().map(drop)).map_err(unusable)),
+    Key::new(
+        "tasks.time_limit",
+        "IPFS_KIT_TASKS_TIME_LIMIT",
+        Shape::Time { min_ms: 1_000, max_ms: 86_400_000, zero: false },
+        "how long such a program may run",
+    )
+    .default(|| Value::Time(Duration::from_secs(3600))),
+    Key::new(
+        "tasks.memory",
+        "IPFS_KIT_TASKS_MEMORY",
+        Shape::Bytes(1 << 20, 1 << 44),
+        "most memory of such a program with all processes it starts",
+    )
+    .default(|| Value::Bytes(1 << 30)),
+    Key::new(
+        "tasks.processes",
+        "IPFS_KIT_TASKS_PROCESSES",
+        Shape::Number(1, 100_000),
+        "most processes of such a program",
+    )
+    .default(|| Value::Number(256)),
+    Key::new(
+        "tasks.disk",
+        "IPFS_KIT_TASKS_DISK",
+        Shape::Bytes(1 << 20, 1 << 50),
+        "most disk space of the files that such a program writes",
+    )
+    .default(|| Value::Bytes(4 << 30)),
+];
+
+/// Parses an entry of `tasks.handlers` into the kind and the command with its arguments.
+pub(in crate::config) fn handler(text: &str) -> Result<(String, Vec<String>), String> {
+    let (kind, command) = text.split_once('=').ok_or_else(|| format!("has '{text}'; write KIND=PROGRAM ARGUMENT…"))?;
+    let command: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
+    let named = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.');
+    if !(1..=64).contains(&kind.len()) || !kind.bytes().all(named) {
+        return Err(format!("has the kind '{kind}'; use 1 to 64 lower-case letters, digits, '-', '_' or '.'"));
+    }
+    if command.is_empty() {
+        return Err(format!("names no program for the kind '{kind}'"));
+    }
+    // It would be searched in the folder of the attempt.
+    if command[0].contains('/') && !command[0].starts_with('/') {
+        return Err(format!("has the program '{}'; give its absolute path, or a name in PATH", command[0]));
+    }
+    Ok((kind.to_owned(), command))
+}
