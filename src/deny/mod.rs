@@ -1,0 +1,149 @@
+//! Deny lists in the compact format of IPIP-383: content that the node neither fetches nor serves.
+//!
+//! Invariants: a check never waits for the disk; the last matching rule of the last list decides; a list that becomes
+//! unreadable keeps its rules. Start reading at [`DenyList`], then [`rules`].
+
+mod files;
+mod header;
+mod list;
+mod rules;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    path::PathBuf,
+    sync::{
+        Arc, PoisonError, RwLock, RwLockReadGuard,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use crate::base::{Cid, HasKind, Kind, PeerId, Tasks, spawn_blocking};
+use rules::{Action, Query};
+
+pub(crate) use files::ListFile;
+#[cfg(any(fuzzing, test))]
+pub(crate) use list::fuzz;
+
+/// How often the folders are checked for changes.
+const RELOAD_EVERY: Duration = Duration::from_secs(1);
+
+/// What a path begins with.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Root<'a> {
+    Cid(&'a Cid),
+    Key(&'a PeerId),
+    Domain(&'a str),
+}
+
+/// A rule matches. The message is shown to anyone, so it names no file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this content is blocked and cannot be provided: it is on a deny list of this node")]
+pub(crate) struct Denied {
+    status: u16,
+}
+
+impl Denied {
+    /// The HTTP status: 410, or the rule's hint `gateway_status`.
+    pub(crate) fn status(&self) -> u16 {
+        self.status
+    }
+}
+
+impl HasKind for Denied {
+    fn kind(&self) -> Kind {
+        Kind::Denied
+    }
+}
+
+/// A list or a folder of lists cannot be read.
+#[derive(Debug)]
+pub(crate) struct Unreadable {
+    pub file: PathBuf,
+    pub reason: String,
+}
+
+/// All deny lists of a node. Cheap to clone; the default denies nothing.
+#[derive(Clone, Default)]
+pub(crate) struct DenyList(Arc<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    folders: Vec<PathBuf>,
+    has_rules: AtomicBool,
+    files: RwLock<Vec<ListFile>>,
+}
+
+impl DenyList {
+    /// Reads the `*.deny` files of `folders`, which need not exist, and follows their changes until `tasks` stop.
+    pub(crate) async fn watch(folders: Vec<PathBuf>, tasks: &Tasks) -> Result<DenyList, Unreadable> {
+        let lists = DenyList(Arc::new(Inner { folders, ..Inner::default() }));
+        lists.reload().await;
+        if let Some((reason, file)) = lists.files().into_iter().find_map(|file| Some((file.error?, file.path))) {
+            return Err(Unreadable { file, reason });
+        }
+        let watched = lists.clone();
+        tasks.spawn("deny lists", async move {
+            loop {
+                tokio::time::sleep(RELOAD_EVERY).await;
+                watched.reload().await;
+            }
+        });
+        Ok(lists)
+    }
+
+    /// Reads the files that have changed.
+    pub(crate) async fn reload(&self) {
+        let (inner, known) = (self.0.clone(), self.files());
+        let reloading = spawn_blocking(move || {
+            let files = files::scan(&inner.folders, &known);
+            let has_rules = files.iter().any(|file| file.rules() > 0);
+            *inner.files.write().unwrap_or_else(PoisonError::into_inner) = files;
+            inner.has_rules.store(has_rules, Ordering::Release);
+        });
+        // It fails only while the runtime ends.
+        let _ = reloading.await;
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Vec<ListFile>> {
+        self.0.files.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The lists, in the order in which they override each other.
+    pub(crate) fn files(&self) -> Vec<ListFile> {
+        self.read().clone()
+    }
+
+    /// Whether there is no rule.
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.0.has_rules.load(Ordering::Acquire)
+    }
+
+    /// Checks a single block.
+    pub(crate) fn check_block(&self, cid: &Cid) -> Result<(), Denied> {
+        self.check(Root::Cid(cid), &[])
+    }
+
+    /// Checks a path before it is resolved. Without a rule for the path itself, that of its root applies.
+    pub(crate) fn check(&self, root: Root<'_>, segments: &[String]) -> Result<(), Denied> {
+        if self.is_empty() || matches!(root, Root::Cid(cid) if rules::is_exempt(cid)) {
+            return Ok(());
+        }
+        let path = rules::clean_path(segments.iter().flat_map(|segment| segment.split('/')));
+        let of_root = || if path.is_empty() { None } else { self.action(root, "") };
+        match self.action(root, &path).or_else(of_root) {
+            Some(Action::Deny { status }) => Err(Denied { status }),
+            Some(Action::Allow) | None => Ok(()),
+        }
+    }
+
+    fn action(&self, root: Root<'_>, path: &str) -> Option<Action> {
+        let query = Query::new(root, path);
+        self.read().iter().rev().find_map(|file| {
+            let rule = file.list.rules.last_match(&query)?;
+            tracing::debug!(file = %file.path.display(), line = rule.line, ?root, path, "a deny list's rule matches");
+            Some(rule.action)
+        })
+    }
+}
