@@ -14,6 +14,7 @@ pub mod cluster;
 pub mod config;
 pub mod content;
 pub mod dag;
+mod deny;
 pub mod exchange;
 pub mod http;
 pub mod metadata;
@@ -21,6 +22,7 @@ pub mod net;
 pub mod node;
 pub mod routing;
 pub mod store;
+mod web;
 pub mod work;
 
 pub use base::{Cid, Role};
@@ -48,6 +50,7 @@ pub mod fuzz {
         ("dag_cbor", dag::fuzz::dag_cbor),
         ("dag_json", dag::fuzz::dag_json),
         ("dag_pb", dag::fuzz::dag_pb),
+        ("deny_list", crate::deny::fuzz),
         ("dht", net::fuzz_dht),
         ("export", http::model::moving::fuzz),
         ("file", dag::fuzz::file),

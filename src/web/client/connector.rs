@@ -1,0 +1,112 @@
+//! Opens the client's connections: DNS, the address filter, TCP or a Unix socket, then TLS.
+
+use std::{
+    future::ready,
+    io,
+    net::{IpAddr, SocketAddr, ToSocketAddrs},
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+use hyper::Uri;
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
+use hyper_util::{
+    client::legacy::connect::{Connected, Connection, HttpConnector},
+    rt::TokioIo,
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::UnixStream,
+    sync::Semaphore,
+};
+use tower::{BoxError, Service, ServiceExt, service_fn, util::BoxCloneSyncService};
+
+use super::{ClientOptions, trust};
+use crate::{base::spawn_blocking, web::WebError};
+
+/// Lookups at a time. Each blocks a thread until the name server answers, also after its request has timed out.
+const MAX_LOOKUPS: usize = 16;
+
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+impl Connection for Box<dyn Stream> {
+    fn connected(&self) -> Connected {
+        Connected::new()
+    }
+}
+
+type Plain = TokioIo<Box<dyn Stream>>;
+
+#[derive(Clone)]
+pub(super) struct Connector {
+    https: HttpsConnector<BoxCloneSyncService<Uri, Plain, BoxError>>,
+    timeout: Duration,
+}
+
+impl Connector {
+    pub(super) fn new(options: ClientOptions) -> Result<Connector, WebError> {
+        let (tls, timeout) = (trust::config(options.ca_file.as_deref())?, options.connect_timeout);
+        let dialer = Arc::new(Dialer { options, lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)) });
+        let plain = BoxCloneSyncService::new(service_fn(move |uri| dialer.clone().dial(uri)));
+        let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_all_versions();
+        Ok(Connector { https: https.wrap_connector(plain), timeout })
+    }
+}
+
+impl Service<Uri> for Connector {
+    type Response = MaybeHttpsStream<Plain>;
+    type Error = BoxError;
+    type Future = BoxFuture<'static, Result<Self::Response, BoxError>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        self.https.poll_ready(cx)
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let connecting = tokio::time::timeout(self.timeout, self.https.call(uri));
+        Box::pin(async move { connecting.await.map_err(|_| io::Error::other("it does not answer"))? })
+    }
+}
+
+struct Dialer {
+    options: ClientOptions,
+    lookups: Arc<Semaphore>,
+}
+
+impl Dialer {
+    async fn dial(self: Arc<Self>, uri: Uri) -> Result<Plain, BoxError> {
+        if let Some(path) = &self.options.unix_socket {
+            return Ok(TokioIo::new(Box::new(UnixStream::connect(path).await?)));
+        }
+        let mut addresses = self.resolve(uri.host().unwrap_or_default()).await?;
+        if let Some(allows) = &self.options.filter {
+            addresses.retain(|address| allows(address.ip().to_canonical()));
+            if addresses.is_empty() {
+                return Err("the address filter refuses it".into());
+            }
+        }
+        // It gets the checked addresses and looks up none: a second answer of the name server could differ.
+        let checked = service_fn(move |_| ready(io::Result::Ok(addresses.clone().into_iter())));
+        let mut tcp = HttpConnector::new_with_resolver(checked);
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        Ok(TokioIo::new(Box::new(tcp.oneshot(uri).await?.into_inner())))
+    }
+
+    /// The addresses of a host, with port 0.
+    async fn resolve(&self, host: &str) -> io::Result<Vec<SocketAddr>> {
+        if let Ok(ip) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
+            return Ok(vec![(ip, 0).into()]);
+        }
+        let (host, permit) = (host.to_owned(), self.lookups.clone().acquire_owned().await);
+        let lookup = spawn_blocking(move || {
+            let _permit = permit;
+            (host, 0).to_socket_addrs().map(Vec::from_iter)
+        });
+        lookup.await?
+    }
+}

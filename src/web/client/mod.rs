@@ -1,0 +1,75 @@
+//! A pooled client for HTTP/1 and HTTP/2, with or without TLS. It follows no redirect and uses no proxy.
+
+mod connector;
+mod trust;
+
+use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+
+use hyper::header::{HeaderValue, USER_AGENT};
+use hyper_util::{
+    client::legacy,
+    rt::{TokioExecutor, TokioTimer},
+};
+
+use super::{Body, Request, Response, WebError, error::root_cause};
+use connector::Connector;
+
+/// Idle connections kept for each host.
+const MAX_IDLE: usize = 32;
+/// An HTTP/2 connection that is silent for this long is pinged, or else later requests would wait on a dead one.
+const PING_INTERVAL: Duration = Duration::from_secs(20);
+
+/// Whether a connection to an address is allowed.
+pub(crate) type IpFilter = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
+
+/// Settings of a [`Client`].
+#[derive(Clone)]
+pub(crate) struct ClientOptions {
+    /// Certificates to trust beside the system's: authorities, or a server's self-signed one.
+    pub ca_file: Option<PathBuf>,
+    /// Applied to literal addresses, and to those of a name after DNS.
+    pub filter: Option<IpFilter>,
+    /// Connects to this socket, whatever host a request names.
+    pub unix_socket: Option<PathBuf>,
+    /// Time limit for DNS, TCP and TLS together.
+    pub connect_timeout: Duration,
+}
+
+impl Default for ClientOptions {
+    fn default() -> Self {
+        ClientOptions { ca_file: None, filter: None, unix_socket: None, connect_timeout: Duration::from_secs(5) }
+    }
+}
+
+/// An HTTP client. Clones share its connections.
+#[derive(Clone)]
+pub(crate) struct Client(Arc<legacy::Client<Connector, Body>>);
+
+impl Client {
+    /// Reads the CA file, if there is one. The system's roots are read for the first TLS connection.
+    pub(crate) fn new(options: ClientOptions) -> Result<Client, WebError> {
+        let client = legacy::Client::builder(TokioExecutor::new())
+            .timer(TokioTimer::new())
+            .pool_timer(TokioTimer::new())
+            .pool_max_idle_per_host(MAX_IDLE)
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .build(Connector::new(options)?);
+        Ok(Client(Arc::new(client)))
+    }
+
+    /// Sends a request with an absolute URI. Only connecting has a time limit.
+    pub(crate) async fn send(&self, mut request: Request) -> Result<Response, WebError> {
+        const AGENT: &str = concat!("ipfs-kit/", env!("CARGO_PKG_VERSION"));
+        request.headers_mut().entry(USER_AGENT).or_insert(HeaderValue::from_static(AGENT));
+        let uri = request.uri().clone();
+        match self.0.request(request).await {
+            Ok(response) => Ok(response.map(Body::new)),
+            Err(error) if error.is_connect() => {
+                let host = uri.host().unwrap_or_default();
+                let address = uri.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
+                Err(WebError::Unreachable { address, reason: root_cause(&error) })
+            }
+            Err(error) => Err(WebError::Broken { reason: root_cause(&error) }),
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! HTTP transport without routes: the server loop of the API and the gateway, and the one HTTP(S) client.
+//!
+//! Invariants: a client that makes the server wait cannot lock others out, and no connection is opened to an address
+//! that the client's filter refuses. Start reading at [`Server`] or [`Client`].
+
+mod client;
+mod error;
+mod pem;
+mod server;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
+
+pub(crate) use axum::{body::Body, extract::Request, response::Response};
+pub(crate) use client::{Client, ClientOptions, IpFilter};
+pub(crate) use error::WebError;
+pub(crate) use server::{Acceptor, Connection, Handler, Listener, Remote, Server, ServerOptions, Tls, handler};
+
+/// rustls is built with two providers, so each configuration names one.
+fn crypto() -> Arc<CryptoProvider> {
+    Arc::new(aws_lc_rs::default_provider())
+}

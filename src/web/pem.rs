@@ -1,0 +1,37 @@
+//! Reads certificates and private keys from PEM files.
+
+use std::{fs::File, io::Read, path::Path};
+
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+
+use super::WebError;
+
+/// A bundle of all public roots has 220 KiB.
+const MAX_FILE_BYTES: u64 = 4 << 20;
+
+fn read(path: &Path) -> Result<Vec<u8>, WebError> {
+    let mut text = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut text))
+        .map_err(|error| WebError::file(path, error))?;
+    if text.len() as u64 > MAX_FILE_BYTES {
+        return Err(WebError::file(path, "it has over 4 MiB"));
+    }
+    Ok(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text).to_vec())
+}
+
+/// The certificates of a file, at least one.
+pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, WebError> {
+    match CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>() {
+        Ok(found) if found.is_empty() => Err(WebError::file(path, "it has no certificate in PEM format")),
+        Ok(found) => Ok(found),
+        Err(_) => Err(WebError::file(path, "a PEM section in it is damaged or cut off")),
+    }
+}
+
+/// The first private key of a file.
+pub(super) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, WebError> {
+    // The parser's errors quote the file.
+    PrivateKeyDer::from_pem_slice(&read(path)?)
+        .map_err(|_| WebError::file(path, "it has no unencrypted private key in PEM format"))
+}

@@ -1,0 +1,102 @@
+//! Bodies that report when they wait for the client. The socket does not show that under HTTP/2's flow control.
+
+use std::{
+    pin::Pin,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use hyper::{
+    Version,
+    body::{Body as HttpBody, Frame, Incoming, SizeHint},
+    header::CONTENT_LENGTH,
+};
+
+use super::activity::{Activity, InFlight, Stall};
+use crate::web::{Body, Response};
+
+/// A request's body. It waits for the client while it has no frame.
+pub(super) struct Received {
+    body: Incoming,
+    activity: Arc<Activity>,
+    stall: Option<Stall>,
+}
+
+impl Received {
+    pub(super) fn wrap(body: Incoming, activity: &Arc<Activity>) -> Body {
+        if body.is_end_stream() {
+            return Body::empty();
+        }
+        Body::new(Received { body, activity: activity.clone(), stall: None })
+    }
+}
+
+impl HttpBody for Received {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        let frame = Pin::new(&mut self.body).poll_frame(cx);
+        if frame.is_ready() {
+            self.stall = None;
+        } else if self.stall.is_none() {
+            self.stall = Some(Stall::begin(&self.activity));
+        }
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// A response's body. It waits for the client from each frame until it is asked for the next.
+pub(super) struct Sent {
+    body: Body,
+    stall: Option<Stall>,
+    request: InFlight,
+    /// An HTTP/1.0 stream ends with the connection, so only a reset tells the client that it is incomplete.
+    ends_by_close: bool,
+}
+
+impl Sent {
+    pub(super) fn wrap(response: Response, version: Version, request: InFlight) -> Response<Sent> {
+        let ends_by_close = version <= Version::HTTP_10
+            && response.body().size_hint().exact().is_none()
+            && !response.headers().contains_key(CONTENT_LENGTH);
+        response.map(|body| Sent { body, stall: Some(Stall::begin(&request.0)), request, ends_by_close })
+    }
+}
+
+impl HttpBody for Sent {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        self.stall = None;
+        let frame = Pin::new(&mut self.body).poll_frame(cx);
+        self.stall = frame.is_ready().then(|| Stall::begin(&self.request.0));
+        if self.ends_by_close {
+            let whole = match &frame {
+                Poll::Ready(None) => true,
+                Poll::Ready(Some(Ok(frame))) => frame.is_data() && self.body.is_end_stream(),
+                _ => false,
+            };
+            self.request.0.reset_on_close.store(!whole, Relaxed);
+        }
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

@@ -1,0 +1,171 @@
+//! The task of one connection: handshake, requests, timeouts and the graceful end.
+
+use std::{
+    convert::Infallible,
+    future::ready,
+    pin::pin,
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use futures::FutureExt;
+use hyper::{
+    Method, StatusCode, Version,
+    body::Incoming,
+    header::{CONNECTION, HOST, HeaderValue},
+    service::service_fn,
+    upgrade::OnUpgrade,
+};
+use hyper_util::rt::TokioIo;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::sleep,
+};
+use tokio_util::sync::CancellationToken;
+use tower::BoxError;
+
+use super::{
+    Connection, Handler, Protocol,
+    activity::{Activity, InFlight, Phase},
+    bodies::{Received, Sent},
+    socket::{Socket, Stream},
+    table::Slot,
+};
+use crate::{
+    base::{Tasks, time},
+    web::{Request, Response},
+};
+
+/// How long a draining connection stays open for a request that may be on its way.
+const LAST_REQUEST: Duration = Duration::from_millis(250);
+
+/// Boxed, so that hyper is compiled once and plain connections do not have the size of TLS's state.
+trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+
+struct Served {
+    protocol: Arc<Protocol>,
+    handler: Handler,
+    activity: Arc<Activity>,
+    /// Responses ask the client to close the connection.
+    draining: CancellationToken,
+    /// No further request is read.
+    closing: CancellationToken,
+    tunnel: Mutex<Option<OnUpgrade>>,
+}
+
+pub(super) fn spawn(stream: Stream, slot: Slot, protocol: Arc<Protocol>, handler: Handler, tasks: &Tasks) {
+    let activity = slot.activity.clone();
+    let counted = activity.acceptor.0.connections.token();
+    // Children, because polling a token locks it.
+    let (draining, group) = (activity.acceptor.0.drain.child_token(), tasks.child());
+    let closing = CancellationToken::new();
+    let served = Arc::new(Served { protocol, handler, activity, draining, closing, tunnel: Mutex::default() });
+    tasks.spawn_graceful("connection", async move {
+        let remote = served.activity.remote;
+        tokio::select! {
+            biased;
+            () = served.activity.cut.cancelled() => {}
+            phase = served.timed_out() => tracing::debug!(?remote, ?phase, "a connection timed out"),
+            () = served.stopped(&group) => {}
+            ended = served.run(Socket::new(stream, slot)) => match ended {
+                // The socket is closed by now, unless a handler has it.
+                Ok(()) => served.activity.upgraded.store(true, Relaxed),
+                Err(error) => tracing::debug!(?remote, %error, "a connection failed"),
+            },
+        }
+        drop(counted);
+    });
+}
+
+impl Served {
+    async fn run(self: &Arc<Self>, socket: Socket) -> Result<(), BoxError> {
+        let options = &self.protocol.options;
+        let io: Box<dyn Io> = match &options.tls {
+            Some(tls) => Box::new(Box::pin(tls.0.accept(socket)).await?),
+            None => Box::new(socket),
+        };
+        self.serve(io, options.tunnels).await?;
+        let tunnel = self.tunnel.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(tunnel) = tunnel {
+            let io = Box::new(TokioIo::new(tunnel.await?));
+            self.serve(io, false).await?;
+        }
+        Ok(())
+    }
+
+    async fn serve(self: &Arc<Self>, io: Box<dyn Io>, tunnels: bool) -> Result<(), BoxError> {
+        let served = self.clone();
+        let service = service_fn(move |request| served.clone().respond(request, tunnels));
+        let mut http = pin!(self.protocol.http.serve_connection_with_upgrades(TokioIo::new(io), service));
+        tokio::select! {
+            biased;
+            ended = &mut http => return ended,
+            () = self.closing.cancelled() => http.as_mut().graceful_shutdown(),
+        }
+        http.await
+    }
+
+    fn respond(
+        self: Arc<Self>,
+        mut request: Request<Incoming>,
+        tunnels: bool,
+    ) -> impl Future<Output = Result<Response<Sent>, Infallible>> {
+        let (in_flight, version) = (InFlight::new(&self.activity), request.version());
+        let is_http2 = version == Version::HTTP_2;
+        if is_http2 && let Some(Ok(host)) = request.uri().authority().map(|host| host.as_str().parse()) {
+            request.headers_mut().insert(HOST, host);
+        }
+        let response = if tunnels && !is_http2 && request.method() == Method::CONNECT {
+            *self.tunnel.lock().unwrap_or_else(PoisonError::into_inner) = Some(hyper::upgrade::on(request));
+            ready(Response::default()).boxed()
+        } else {
+            let connection = Connection { remote: self.activity.remote, tls: self.protocol.options.tls.is_some() };
+            (self.handler)(request.map(|body| Received::wrap(body, &self.activity)), connection)
+        };
+        response.map(move |mut response| {
+            if !is_http2 && self.draining.is_cancelled() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok(Sent::wrap(response, version, in_flight))
+        })
+    }
+
+    /// Resolves when the client has made the server wait for too long.
+    async fn timed_out(&self) -> Phase {
+        let options = &self.protocol.options;
+        let stall_timeout = options.stall_timeout.unwrap_or(Duration::MAX);
+        loop {
+            let (phase, waited) = self.activity.phase(time::now());
+            let is_kept_alive = phase == Phase::Idle && !self.closing.is_cancelled();
+            let limit = match phase {
+                Phase::New => options.header_timeout,
+                Phase::Idle if is_kept_alive => options.idle_timeout,
+                Phase::Idle | Phase::Stalled => stall_timeout,
+                Phase::Working => Duration::MAX,
+            };
+            if waited < limit {
+                // No phase that begins meanwhile times out earlier.
+                sleep((limit - waited).min(stall_timeout).min(options.idle_timeout)).await;
+            } else if is_kept_alive {
+                // Gracefully: HTTP/2 may still hold the end of a response.
+                self.activity.progress();
+                self.closing.cancel();
+            } else {
+                return phase;
+            }
+        }
+    }
+
+    /// Begins to close when the acceptor is drained or `tasks` are stopped; resolves after the grace of the latter.
+    async fn stopped(&self, tasks: &Tasks) {
+        tokio::select! {
+            () = self.draining.cancelled().then(|()| sleep(LAST_REQUEST)) => {}
+            () = tasks.stopped() => {}
+        }
+        self.closing.cancel();
+        tasks.stopped().await;
+        sleep(self.protocol.options.grace).await;
+    }
+}

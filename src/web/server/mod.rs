@@ -1,0 +1,203 @@
+//! Accepts connections and serves HTTP/1 and HTTP/2 on them.
+//!
+//! [`activity`] tracks which side each connection waits for. Timeouts ([`connection`]) and the choice of connections to
+//! close at the limit ([`table`]) both follow from that.
+
+mod activity;
+mod bodies;
+mod connection;
+mod socket;
+mod table;
+mod tls;
+
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+use hyper_util::{rt::TokioExecutor, server::conn::auto};
+use rustix::{
+    io::Errno,
+    process::{Resource, getrlimit},
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::{Request, Response};
+use crate::base::Tasks;
+use table::Table;
+
+pub(crate) use socket::Listener;
+pub(crate) use tls::Tls;
+
+/// Concurrent requests on one HTTP/2 connection.
+const MAX_STREAMS: u32 = 128;
+/// The pause after `accept` has failed for lack of a resource.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Limits of a [`Server`].
+#[derive(Clone, Debug)]
+pub(crate) struct ServerOptions {
+    pub tls: Option<Tls>,
+    /// Open connections; lowered to two thirds of the limit of open files.
+    pub max_connections: usize,
+    /// For the TLS handshake and the head of the first request together.
+    pub header_timeout: Duration,
+    /// From the end of a response to the end of the next request's head.
+    pub idle_timeout: Duration,
+    /// How long a client may neither read a response nor send a body.
+    pub stall_timeout: Option<Duration>,
+    /// The most that is buffered in each direction, and so the limit of a request's head. At least 8 KiB.
+    pub buffer_bytes: usize,
+    /// How long requests may run on after the tasks were stopped.
+    pub grace: Duration,
+    /// Whether `CONNECT` opens a tunnel. It leads to this server, whatever host it names.
+    pub tunnels: bool,
+}
+
+impl Default for ServerOptions {
+    fn default() -> Self {
+        ServerOptions {
+            tls: None,
+            max_connections: 16_384,
+            header_timeout: Duration::from_secs(10),
+            idle_timeout: Duration::from_secs(120),
+            stall_timeout: Some(Duration::from_secs(60)),
+            buffer_bytes: 64 * 1024,
+            grace: Duration::from_millis(300),
+            tunnels: false,
+        }
+    }
+}
+
+/// The other end of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Remote {
+    Tcp(SocketAddr),
+    Unix { uid: Option<u32> },
+}
+
+/// The connection that a request came on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Connection {
+    pub remote: Remote,
+    pub tls: bool,
+}
+
+/// Answers requests. Those of HTTP/2 have their authority in the `Host` header too.
+pub(crate) type Handler = Arc<dyn Fn(Request, Connection) -> BoxFuture<'static, Response> + Send + Sync>;
+
+/// Makes a [`Handler`] of a function.
+pub(crate) fn handler<F>(respond: impl Fn(Request, Connection) -> F + Send + Sync + 'static) -> Handler
+where
+    F: Future<Output = Response> + Send + 'static,
+{
+    Arc::new(move |request, connection| Box::pin(respond(request, connection)))
+}
+
+/// Counts and drains the connections of an accept loop. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Acceptor(Arc<Accepted>);
+
+#[derive(Debug, Default)]
+struct Accepted {
+    connections: TaskTracker,
+    in_flight: AtomicUsize,
+    requests: AtomicU64,
+    drain: CancellationToken,
+    cut: CancellationToken,
+}
+
+impl Acceptor {
+    /// Open connections, without those that were upgraded to another protocol.
+    pub(crate) fn connections(&self) -> usize {
+        self.0.connections.len()
+    }
+
+    /// Requests whose response has not ended.
+    pub(crate) fn in_flight(&self) -> usize {
+        self.0.in_flight.load(Relaxed)
+    }
+
+    /// Requests so far.
+    pub(crate) fn requests(&self) -> u64 {
+        self.0.requests.load(Relaxed)
+    }
+
+    /// Stops accepting for good and lets requests finish; false if connections had to be cut after `limit`.
+    pub(crate) async fn drain(&self, limit: Duration) -> bool {
+        self.0.drain.cancel();
+        self.0.connections.close();
+        let finished = tokio::time::timeout(limit, self.0.connections.wait()).await.is_ok();
+        if !finished {
+            self.0.cut.cancel();
+        }
+        finished
+    }
+}
+
+/// A listener with its limits. Clones share both; the listener closes with the last one.
+#[derive(Clone)]
+pub(crate) struct Server {
+    listener: Arc<Listener>,
+    table: Arc<Table>,
+    protocol: Arc<Protocol>,
+}
+
+struct Protocol {
+    options: ServerOptions,
+    http: auto::Builder<TokioExecutor>,
+}
+
+impl Server {
+    pub(crate) fn new(listener: impl Into<Listener>, options: ServerOptions) -> Server {
+        let listener = listener.into();
+        listener.raise_backlog();
+        let mut http = auto::Builder::new(TokioExecutor::new());
+        http.http1().max_buf_size(options.buffer_bytes).header_read_timeout(None);
+        http.http2()
+            .max_concurrent_streams(MAX_STREAMS)
+            .max_send_buf_size(options.buffer_bytes)
+            .max_header_list_size(options.buffer_bytes as u32);
+        let descriptors = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |limit| limit as usize / 3 * 2);
+        let table = Arc::new(Table::new(options.max_connections.min(descriptors)));
+        Server { listener: Arc::new(listener), table, protocol: Arc::new(Protocol { options, http }) }
+    }
+
+    /// Serves with one acceptor until `tasks` are stopped.
+    pub(crate) fn spawn(self, handler: Handler, tasks: &Tasks) {
+        let group = tasks.clone();
+        tasks.spawn("accept", async move { self.accept(handler, &Acceptor::default(), &group).await });
+    }
+
+    /// Accepts until `acceptor` is drained or `tasks` are stopped. Each connection is one of `tasks`.
+    pub(crate) async fn accept(&self, handler: Handler, acceptor: &Acceptor, tasks: &Tasks) {
+        loop {
+            let accepted = tokio::select! {
+                biased;
+                () = tasks.stopped() => return,
+                () = acceptor.0.drain.cancelled() => return,
+                accepted = self.listener.accept() => accepted,
+            };
+            match accepted {
+                Ok((stream, remote)) => match self.table.admit(remote, acceptor) {
+                    Some(slot) => connection::spawn(stream, slot, self.protocol.clone(), handler.clone(), tasks),
+                    None => tracing::debug!(?remote, "refused a connection: all others are busy"),
+                },
+                Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+                Err(error) => {
+                    tracing::debug!(%error, "cannot accept a connection");
+                    if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)) {
+                        self.table.shed();
+                    }
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! TCP and Unix listeners, and their sockets, which report blocked writes.
+
+use std::{
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::atomic::Ordering::Relaxed,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use socket2::SockRef;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::{TcpListener, TcpStream, UnixListener, UnixStream},
+};
+use tokio_util::either::Either;
+
+use super::{Remote, table::Slot};
+
+/// Connections that wait to be accepted. A client beyond them loses a second, and the default is 128.
+const BACKLOG: i32 = 4_096;
+/// Shorter writes are no progress: HTTP/2 answers the pings of a client that reads no response.
+const PROGRESS_BYTES: usize = 512;
+
+pub(super) type Stream = Either<TcpStream, UnixStream>;
+
+/// A bound socket.
+#[derive(Debug)]
+pub(crate) enum Listener {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+impl From<TcpListener> for Listener {
+    fn from(listener: TcpListener) -> Self {
+        Listener::Tcp(listener)
+    }
+}
+
+impl From<UnixListener> for Listener {
+    fn from(listener: UnixListener) -> Self {
+        Listener::Unix(listener)
+    }
+}
+
+impl Listener {
+    pub(super) fn raise_backlog(&self) {
+        if let Listener::Tcp(listener) = self
+            && let Err(error) = SockRef::from(listener).listen(BACKLOG)
+        {
+            tracing::debug!(%error, "the listener keeps its default backlog");
+        }
+    }
+
+    pub(super) async fn accept(&self) -> io::Result<(Stream, Remote)> {
+        match self {
+            Listener::Tcp(listener) => {
+                let (stream, address) = listener.accept().await?;
+                // Nagle's algorithm would delay the end of a response by a delayed ACK, 40 ms.
+                let _ = stream.set_nodelay(true);
+                Ok((Either::Left(stream), Remote::Tcp(address)))
+            }
+            Listener::Unix(listener) => {
+                let (stream, _) = listener.accept().await?;
+                let uid = stream.peer_cred().ok().map(|peer| peer.uid());
+                Ok((Either::Right(stream), Remote::Unix { uid }))
+            }
+        }
+    }
+}
+
+/// An accepted socket. It holds the slot, so that it also counts after an upgrade.
+pub(super) struct Socket {
+    stream: Stream,
+    slot: Slot,
+    resets: bool,
+}
+
+impl Socket {
+    pub(super) fn new(stream: Stream, slot: Slot) -> Socket {
+        Socket { stream, slot, resets: false }
+    }
+
+    /// Called before each write, so that the kernel also resets the connection when this process is killed.
+    fn apply_reset(&mut self) {
+        let wanted = self.slot.activity.reset_on_close.load(Relaxed);
+        if std::mem::replace(&mut self.resets, wanted) != wanted
+            && let Either::Left(stream) = &self.stream
+        {
+            let _ = SockRef::from(stream).set_linger(wanted.then_some(Duration::ZERO));
+        }
+    }
+
+    fn report(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        self.slot.activity.write_blocked.store(written.is_pending(), Relaxed);
+        if let Poll::Ready(Ok(PROGRESS_BYTES..)) = written {
+            self.slot.activity.progress();
+        }
+        written
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        // After a plain close the kernel would keep megabytes for a client that does not read.
+        let activity = &self.slot.activity;
+        activity.reset_on_close.fetch_or(activity.write_blocked.load(Relaxed), Relaxed);
+        self.apply_reset();
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.apply_reset();
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.report(written)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.apply_reset();
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
+        self.report(written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.apply_reset();
+        if self.resets {
+            return Poll::Ready(Ok(()));
+        }
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

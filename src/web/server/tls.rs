@@ -1,0 +1,95 @@
+//! The server's certificate, read again when its files change.
+
+use std::{
+    fmt,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use tokio_rustls::{
+    TlsAcceptor,
+    rustls::{
+        Error, ServerConfig,
+        server::{ClientHello, ResolvesServerCert},
+        sign::CertifiedKey,
+    },
+};
+
+use crate::web::{WebError, crypto, pem};
+
+/// TLS for a listener, with HTTP/2 and HTTP/1.1.
+#[derive(Clone)]
+pub(crate) struct Tls(pub(super) TlsAcceptor);
+
+impl Tls {
+    /// Reads a certificate chain and its key from PEM files. Each handshake uses the last usable pair in them.
+    pub(crate) fn load(certificate: &Path, key: &Path) -> Result<Tls, WebError> {
+        let files = Files { certificate: certificate.to_owned(), key: key.to_owned() };
+        let current = Mutex::new((files.version(), files.read()?));
+        let mut config = ServerConfig::builder_with_provider(crypto())
+            .with_safe_default_protocol_versions()
+            .expect("the provider supports the default versions")
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(Reloading { files, current }));
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        Ok(Tls(Arc::new(config).into()))
+    }
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Tls")
+    }
+}
+
+/// Inode, size and time of the last change of both files.
+type Version = [Option<(u64, u64, i64, i64)>; 2];
+
+#[derive(Debug)]
+struct Files {
+    certificate: PathBuf,
+    key: PathBuf,
+}
+
+impl Files {
+    fn version(&self) -> Version {
+        [&self.certificate, &self.key]
+            .map(|path| path.metadata().ok().map(|file| (file.ino(), file.size(), file.ctime(), file.ctime_nsec())))
+    }
+
+    fn read(&self) -> Result<Arc<CertifiedKey>, WebError> {
+        let (chain, key) = (pem::certificates(&self.certificate)?, pem::private_key(&self.key)?);
+        CertifiedKey::from_der(chain, key, &crypto()).map(Arc::new).map_err(|error| match error {
+            Error::InconsistentKeys(_) => {
+                WebError::file(&self.key, format!("it is not the key of {}", self.certificate.display()))
+            }
+            Error::InvalidCertificate(error) => WebError::file(&self.certificate, error),
+            error => WebError::file(&self.key, error),
+        })
+    }
+}
+
+#[derive(Debug)]
+struct Reloading {
+    files: Files,
+    current: Mutex<(Version, Arc<CertifiedKey>)>,
+}
+
+impl ResolvesServerCert for Reloading {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let (known, pair) = &mut *current;
+        let version = self.files.version();
+        if std::mem::replace(known, version) != version {
+            match self.files.read() {
+                Ok(renewed) => {
+                    tracing::info!(file = %self.files.certificate.display(), "loaded the changed certificate");
+                    *pair = renewed;
+                }
+                Err(error) => tracing::warn!(%error, "the previous certificate stays in use"),
+            }
+        }
+        Some(pair.clone())
+    }
+}
