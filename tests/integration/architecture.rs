@@ -103,7 +103,7 @@ fn large_dependencies_are_imported_by_one_module() {
     assert!(limited.len() >= 5, "the table of dependencies in docs/architecture.md lost rows");
     for file in sources() {
         for dependency in &limited {
-            if file.path.starts_with(&dependency.only_in) {
+            if dependency.only_in.split(", ").any(|folder| file.path.starts_with(folder.trim_matches('`'))) {
                 continue;
             }
             for (number, line) in file.code.lines().enumerate() {

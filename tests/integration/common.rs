@@ -51,6 +51,8 @@ pub struct Start<'a> {
     pub program: &'a str,
     /// Arguments of the shell's `ulimit`; empty = the limits of the tests.
     pub ulimit: &'a str,
+    /// Environment variables.
+    pub env: Vec<(&'a str, &'a str)>,
 }
 
 /// A running daemon; killed when dropped.
@@ -89,7 +91,7 @@ impl Daemon {
         if let Some((address, token, role)) = start.join {
             command.args(["--join", address, "--token", token, "--role", role]);
         }
-        command.args(&start.extra).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.args(&start.extra).envs(start.env.iter().copied()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the binary starts");
         let (said, log) = mpsc::channel();
         let stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));

@@ -1,5 +1,5 @@
-//! Keeps what release 0.1.0 accepted and printed: its commands and flags, routes and their parameters, JSON keys and settings, as
-//! `fixtures/released/7db4378-interface.json` lists them, tried on today's program. That file never changes.
+//! Keeps what the releases accepted and printed: commands and flags, routes and their parameters, JSON keys and settings,
+//! tried on today's program. `fixtures/released/COMMIT-interface.json` lists what a release added, and never changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,16 @@ struct Released {
 }
 
 fn released() -> Released {
-    serde_json::from_str(include_str!("../fixtures/released/7db4378-interface.json")).unwrap()
+    let read = |text| serde_json::from_str::<Released>(text).unwrap();
+    let mut all = read(include_str!("../fixtures/released/7db4378-interface.json"));
+    let added = read(include_str!("../fixtures/released/da14d0b-interface.json"));
+    for (lists, added) in
+        [(&mut all.commands, added.commands), (&mut all.routes, added.routes), (&mut all.json, added.json)]
+    {
+        added.into_iter().for_each(|(name, items)| lists.entry(name).or_default().extend(items));
+    }
+    all.settings.extend(added.settings);
+    all
 }
 
 /// What is wrong with a command line, which is read up to `--help` and does nothing.
@@ -43,7 +52,7 @@ fn refused(command: &str, words: &[String]) -> Option<String> {
 }
 
 #[test]
-#[ignore = "slow; .ci/run daemons runs it"]
+#[ignore = "slow; .ci/run api runs it"]
 fn commands_take_the_flags_they_took() {
     let released = released();
     assert!(refused("cat", &["--recursive".into()]).is_some(), "an unknown flag is noticed");

@@ -1,8 +1,8 @@
 //! Compatibility tests: repos of released builds open completely, and their masters work together with current ones.
 //!
-//! `tests/fixtures/released/7db4378.tar.xz` has the repos of a peer, three masters and a worker, written by the first
-//! release; `7db4378.json` has the output of that release for them. Masters of both builds in one cluster need the
-//! old binary, which `tests/rigs/released.sh` builds.
+//! `tests/fixtures/released/COMMIT.tar.xz` has the repos of a peer, three masters and a worker, written by that
+//! release; `COMMIT.json` has its output for them. Masters of two builds in one cluster need the old binary, which
+//! `tests/rigs/released.sh` builds.
 
 use std::{
     cell::RefCell,
@@ -20,6 +20,8 @@ use ipfs_kit::{
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+const RELEASES: [&str; 2] = ["7db4378", "da14d0b"];
+
 /// The ports in the members' stored addresses.
 const PORTS: [(&str, u16); 4] = [("m1", 24101), ("m2", 24102), ("m3", 24103), ("w1", 24104)];
 
@@ -28,16 +30,16 @@ fn fixture(name: &str) -> PathBuf {
 }
 
 /// Unpacks directories of the archive; `None` without `xz`.
-fn unpacked(folders: &[&str]) -> Option<(tempfile::TempDir, Value)> {
+fn unpacked(release: &str, folders: &[&str]) -> Option<(tempfile::TempDir, Value)> {
     if !Command::new("xz").arg("--version").output().is_ok_and(|out| out.status.success()) {
         loudly("LOUD  what released builds stored was NOT opened: there is no xz to unpack it with");
         return None;
     }
     let dir = tempfile::tempdir().unwrap();
-    let archive = fixture("7db4378.tar.xz");
+    let archive = fixture(&format!("{release}.tar.xz"));
     let status = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(dir.path()).args(folders).status().unwrap();
     assert!(status.success());
-    let expected = std::fs::read(fixture("7db4378.json")).unwrap();
+    let expected = std::fs::read(fixture(&format!("{release}.json"))).unwrap();
     Some((dir, serde_json::from_slice(&expected).unwrap()))
 }
 
@@ -52,7 +54,11 @@ fn run(repo: &Path, args: &[&str]) -> Vec<u8> {
 
 #[test]
 fn a_released_peer_repo_opens_completely() {
-    let Some((dir, expected)) = unpacked(&["peer"]) else { return };
+    RELEASES.into_iter().for_each(open_peer);
+}
+
+fn open_peer(release: &str) {
+    let Some((dir, expected)) = unpacked(release, &["peer"]) else { return };
     let (repo, expected) = (dir.path().join("peer"), &expected["peer"]);
     let json = |args: &[&str]| -> Value {
         serde_json::from_slice(&run(&repo, &[args, &["--format", "json"]].concat())).unwrap()
@@ -118,15 +124,32 @@ fn state_of(repo: &Path) -> (u32, [u8; 32]) {
     found
 }
 
+/// The variable that sets a daemon's clock back to a minute after `repo` was written. Later its certificate has
+/// expired and its tasks are pruned.
+fn clock_of(repo: &Path) -> (&'static str, String) {
+    let age = repo.metadata().unwrap().modified().unwrap().elapsed().unwrap_or_default();
+    let (library, back) = (repo.with_extension("so"), format!("-DBACK_SECONDS={}", age.as_secs().saturating_sub(60)));
+    let built =
+        Command::new("cc").args(["-shared", "-fPIC", &back, "-o"]).arg(&library).arg(fixture("clock.c")).status();
+    assert!(built.unwrap().success());
+    ("LD_PRELOAD", library.display().to_string())
+}
+
 #[test]
 fn released_cluster_repos_open_completely() {
-    let Some((dir, expected)) = unpacked(&["m1", "m2", "m3", "w1"]) else { return };
-    let expected = &expected["cluster"];
+    RELEASES.into_iter().for_each(open_cluster);
+}
+
+fn open_cluster(release: &str) {
+    let Some((dir, expected)) = unpacked(release, &["m1", "m2", "m3", "w1"]) else { return };
+    let (expected, answers) = (&expected["cluster"], &expected["answers"]);
+    let (variable, clock) = clock_of(&dir.path().join("m1"));
     let daemons = PORTS.map(|(name, port)| {
         // Another checkout may run this test at the same time.
         eventually("the port is free", || TcpListener::bind(("127.0.0.1", port)).ok());
         let swarm = format!("/ip4/127.0.0.1/tcp/{port}");
-        Daemon::start(&dir.path().join(name), &Start { namespace: "released", swarm: &swarm, ..Start::default() })
+        let env = vec![(variable, clock.as_str())];
+        Daemon::start(&dir.path().join(name), &Start { namespace: "released", swarm: &swarm, env, ..Start::default() })
     });
     let [first, .., worker] = &daemons;
     let members = &expected["status"]["members"];
@@ -146,6 +169,12 @@ fn released_cluster_repos_open_completely() {
     work_in_one_request(worker);
     // All masters run the current build.
     worker.status_when("the feature level rises", raised);
+    // Each key is a member's name and a command.
+    for (asked, expected) in answers.as_object().into_iter().flatten() {
+        let words: Vec<&str> = asked.split(' ').collect();
+        let answer = daemons[PORTS.iter().position(|(name, _)| *name == words[0]).unwrap()].json(&words[1..]);
+        assert!(says(&answer, expected), "{asked}: {answer} is not {expected}");
+    }
     for daemon in daemons {
         daemon.stop();
     }
@@ -241,13 +270,16 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
         }
         [&masters[1].2, &new_worker].into_iter().for_each(work_in_one_request);
     }
-    assert_eq!(masters[1].2.json(&["cluster", "status"])["feature_level"], 0);
+    // The first release has level 0, and does not say so.
+    let old_level = masters[0].2.json(&["cluster", "status"])["feature_level"].as_u64().unwrap_or(0);
+    assert!(old_level < FEATURE_LEVEL.into());
+    assert_eq!(masters[1].2.json(&["cluster", "status"])["feature_level"], old_level);
     // Masters of both builds store an identical state.
     for (.., daemon) in &mut masters {
         stop(daemon);
     }
     let states: Vec<_> = masters.iter().map(|(name, ..)| state_of(&mixed.dir.path().join(name))).collect();
-    assert_eq!(states[0].0, 0);
+    assert_eq!(u64::from(states[0].0), old_level);
     assert!(states.windows(2).all(|two| two[0] == two[1]), "{states:?}");
     // A rolling upgrade; the feature level rises after the last master.
     for (name, old, daemon) in &mut masters {
@@ -276,7 +308,7 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
 }
 
 #[test]
-fn a_cluster_of_two_builds_names_the_master_that_is_too_old_for_a_command() {
+fn a_cluster_with_the_first_release_names_the_master_that_is_too_old_for_a_command() {
     let Some(mixed) = Mixed::new() else { return };
     let master = mixed.start("master", true, None);
     master.json(&["cluster", "init"]);
@@ -297,7 +329,7 @@ fn a_cluster_of_two_builds_names_the_master_that_is_too_old_for_a_command() {
 }
 
 #[test]
-fn a_cluster_of_two_builds_keeps_no_copies_on_old_workers() {
+fn a_cluster_with_the_first_release_keeps_no_copies_on_old_workers() {
     let Some(mixed) = Mixed::new() else { return };
     let master = mixed.start("master", false, None);
     master.json(&["cluster", "init"]);
