@@ -1,5 +1,5 @@
 // Command pubsub submits a task to an ipfs-kit cluster over gossipsub, checks the masters' signed receipts and prints the
-// result. It uses libp2p and nothing of ipfs-kit: proto/task.cddl and docs/pubsub.md are all it follows.
+// result. It uses libp2p and nothing of ipfs-kit: proto/task.cddl and docs/guides/tasks-over-pubsub.md are all it follows.
 //
 //	go run . -member MULTIADDR -token ipk1_… -kind word-count -input CID [-param KEY=VALUE]…
 package main

@@ -13,10 +13,13 @@ pub(crate) fn published(name: &str) -> Option<PathBuf> {
     }
     assert!(
         named.is_none(),
-        "IPFS_KIT_VECTORS: there is no folder {}; docs/testing.md says how to make it",
+        "IPFS_KIT_VECTORS: there is no folder {}; docs/internals/testing.md says how to make it",
         dir.display()
     );
-    loudly(&format!("SKIPPED: no published vectors at {}; docs/testing.md says how to get them", dir.display()));
+    loudly(&format!(
+        "SKIPPED: no published vectors at {}; docs/internals/testing.md says how to get them",
+        dir.display()
+    ));
     None
 }
 

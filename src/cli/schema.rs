@@ -1,4 +1,4 @@
-//! The JSON keys of a command's output type, as its `--help` and `docs/json.md` list them. The test below writes that page.
+//! The JSON keys of a command's output type, as its `--help` and `docs/reference/json.md` list them. The test below writes that page.
 
 use std::{cell::Cell, fmt::Write};
 
@@ -84,14 +84,14 @@ fn flatten(object: &Value, path: &str, keys: &mut Vec<Key>) {
     }
 }
 
-/// The types of a value, in the words of `docs/json.md`.
+/// The types of a value, in the words of `docs/reference/json.md`.
 fn types(schema: &Value) -> String {
     let word = |kind: &Value| match kind.as_str() {
         Some("string") => "text",
         Some("integer" | "number") => "number",
         Some("boolean") => "boolean",
         Some("null") => "null",
-        other => panic!("docs/json.md has no word for a value of type {other:?}"),
+        other => panic!("docs/reference/json.md has no word for a value of type {other:?}"),
     };
     match &schema["type"] {
         Value::Null => "any".into(),
@@ -151,7 +151,7 @@ mod tests {
         }
         let tables: String = tables.iter().map(|(names, table)| format!("\n## {names}\n\n{table}")).collect();
         let made = format!("{tables}\n## Commands without JSON\n\n{}\n", without.join(", "));
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/json.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/json.md");
         let page = fs::read_to_string(&path).unwrap();
         let (head, now) = page.split_once(MARK).expect("the mark is on the page");
         if std::env::var_os("UPDATE_DOCS").is_some() {
@@ -159,7 +159,7 @@ mod tests {
         }
         assert!(
             now == made,
-            "docs/json.md differs from the output types: run UPDATE_DOCS=1 cargo test --lib json_page"
+            "docs/reference/json.md differs from the output types: run UPDATE_DOCS=1 cargo test --lib json_page"
         );
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A [`Config`] holds parsed values only: paths, socket addresses, multiaddresses. [`address`] and [`duration`] parse
 //! text, [`repo`] finds the repo folder, and [`settings`] reads files and the environment by the table in [`keys`],
-//! which `docs/configuration.md` repeats.
+//! which `docs/reference/configuration.md` repeats.
 
 pub mod address;
 mod cluster_keys;

@@ -2,7 +2,7 @@
 //!
 //! [`Repo`] is the folder that holds everything; one process opens it at a time. [`Blocks`] stores blocks in
 //! append-only segment files, [`Kv`] is the interface of the key-value engines (redb for durable state, sled for data
-//! that can be relearnt), [`Pins`] are the garbage-collection roots, and [`Wal`] is the Raft log. `docs/storage.md`
+//! that can be relearnt), [`Pins`] are the garbage-collection roots, and [`Wal`] is the Raft log. `docs/internals/storage.md`
 //! says what is durable when.
 
 pub mod blocks;

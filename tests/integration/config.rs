@@ -12,7 +12,7 @@ use crate::common::{Daemon, Start, binary};
 use ipfs_kit::{Config, config::keys::KEYS};
 use serde_json::Value;
 
-/// The table of `docs/configuration.md`, generated from the code.
+/// The table of `docs/reference/configuration.md`, generated from the code.
 fn table() -> String {
     let mut out = "| setting | default | allowed | variable | what it does |\n|---|---|---|---|---|\n".to_owned();
     let default = Config::new("/repo");
@@ -25,7 +25,7 @@ fn table() -> String {
 
 #[test]
 fn the_configuration_page_matches_the_code() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/configuration.md");
     let page = fs::read_to_string(&path).unwrap();
     let (_, rest) =
         page.split_once("<!-- settings: checked by tests/integration/config.rs -->\n\n").expect("the first marker");
@@ -38,7 +38,8 @@ fn the_configuration_page_matches_the_code() {
 
 #[test]
 fn the_example_on_the_configuration_page_is_valid() {
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/configuration.md")).unwrap();
+    let page =
+        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/configuration.md")).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let mut seen = 0;
     for (kind, name) in [("```yaml\n", "f.yaml"), ("```json\n", "f.json")] {

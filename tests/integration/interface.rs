@@ -125,7 +125,7 @@ fn routes_answer_and_read_the_parameters_they_read() {
 /// The page is compared with what commands print by `tests/integration/json.rs`.
 #[test]
 fn json_keys_and_their_types_are_what_they_were() {
-    let page = include_str!("../../docs/json.md");
+    let page = include_str!("../../docs/reference/json.md");
     let types = |text: &str| text.replace(" or ", ", ").split(", ").map(str::to_owned).collect::<BTreeSet<_>>();
     let mut failed = Vec::new();
     for (command, keys) in &released().json {
@@ -149,7 +149,7 @@ fn json_keys_and_their_types_are_what_they_were() {
             }
         }
     }
-    assert!(failed.is_empty(), "docs/json.md: {}", failed.join("\n"));
+    assert!(failed.is_empty(), "docs/reference/json.md: {}", failed.join("\n"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Keeps `docs/json.md` true: every command is run with `--format json`, and what it prints is compared with its table.
+//! Keeps `docs/reference/json.md` true: every command is run with `--format json`, and what it prints is compared with its table.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +19,7 @@ const TYPES: [&str; 6] = ["text", "number", "boolean", "null", "any", "object"];
 
 /// The page: its tables by command, and the commands that print no JSON.
 fn page() -> (BTreeMap<String, Keys>, BTreeSet<String>) {
-    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/json.md")).unwrap();
+    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/json.md")).unwrap();
     let quoted = |line: &str| line.split('`').skip(1).step_by(2).map(str::to_owned).collect::<Vec<_>>();
     let (text, bytes) = text.split_once("## Commands without JSON").expect("the section is there");
     let mut tables = BTreeMap::new();
@@ -91,14 +91,14 @@ impl Printed {
         assert_eq!(text.lines().count(), 1, "'{command}' prints one object: {text}{why}");
         let value: Value = serde_json::from_str(&text).unwrap_or_else(|e| panic!("'{command}': {e}: {text}"));
         assert!(value.is_object(), "'{command}': {value}");
-        let table = self.tables.get(command).unwrap_or_else(|| panic!("'{command}' is not on docs/json.md"));
+        let table = self.tables.get(command).unwrap_or_else(|| panic!("'{command}' is not on docs/reference/json.md"));
         let mut found = Keys::new();
         flatten(&value, "", table, &mut found);
         for (key, types) in &found {
             let documented = table.get(key);
             assert!(
                 documented.is_some_and(|documented| types.is_subset(documented)),
-                "docs/json.md says of '{command}' that {key} is {documented:?}; printed was {types:?}: {value}"
+                "docs/reference/json.md says of '{command}' that {key} is {documented:?}; printed was {types:?}: {value}"
             );
         }
         let seen = self.seen.entry(command.to_owned()).or_default();
@@ -164,9 +164,9 @@ fn every_command_is_on_the_page_and_the_page_names_no_others() {
     all.insert("pin".into());
     let named: BTreeSet<String> = tables.keys().chain(&bytes).cloned().collect();
     let missing: Vec<_> = all.difference(&named).collect();
-    assert!(missing.is_empty(), "docs/json.md does not say what these print: {missing:?}");
+    assert!(missing.is_empty(), "docs/reference/json.md does not say what these print: {missing:?}");
     let strange: Vec<_> = named.difference(&all).collect();
-    assert!(strange.is_empty(), "docs/json.md names commands there are none of: {strange:?}");
+    assert!(strange.is_empty(), "docs/reference/json.md names commands there are none of: {strange:?}");
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn what_commands_print_is_what_the_page_says() {
     members(&mut printed);
     demo(&mut printed, &at);
     let missing = printed.missing();
-    assert!(missing.is_empty(), "docs/json.md says what no command printed: {missing:#?}");
+    assert!(missing.is_empty(), "docs/reference/json.md says what no command printed: {missing:#?}");
 }
 
 /// A repo with garbage, and one with damage.

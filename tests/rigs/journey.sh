@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs docs/tutorial.md line by line between two network namespaces. Run as root.
+# Runs docs/guides/tutorial.md line by line between two network namespaces. Run as root.
 # Lines are `first$ COMMAND` or `second$ COMMAND`; `# prints NAME` saves NAME from the line's output for later lines. A
 # `ipfs-kit daemon` runs until the same machine starts its next daemon or the script ends.
 . "$(dirname "$0")/machines.sh"
@@ -34,8 +34,8 @@ while IFS= read -r line; do
     fi ;;
   esac
   [ "$FAILED" = 0 ] || break
-done < <(sed -n '/<!-- journey:/,/<!-- end of journey/p' "$ROOT/docs/tutorial.md" | grep -E '^(first|second)\$ ')
-[ "$STEP" -ge 15 ] || [ "$FAILED" != 0 ] || { echo "FAIL  only $STEP lines were found in docs/tutorial.md"; FAILED=1; }
+done < <(sed -n '/<!-- journey:/,/<!-- end of journey/p' "$ROOT/docs/guides/tutorial.md" | grep -E '^(first|second)\$ ')
+[ "$STEP" -ge 15 ] || [ "$FAILED" != 0 ] || { echo "FAIL  only $STEP lines were found in docs/guides/tutorial.md"; FAILED=1; }
 
 same_docs() { diff -r "$SCRATCH/first/docs" "$SCRATCH/second/docs-of-first"; }
 counts() { # the result equals wc over the input's files
