@@ -3,7 +3,7 @@
 //!
 //! Used by the `files` commands and `add --to-files`. Invariants: a change stores and syncs new blocks, then updates
 //! the root in one durable transaction, so that a crash leaves the tree before or after the change; changes are
-//! serialised; reads never wait and see a consistent tree. Start with [`Mfs`].
+//! serialised, and none waits for the network while others wait for it; reads never wait and see a consistent tree. Start with [`Mfs`].
 
 mod block_buffer;
 mod dag_modifier;
@@ -36,12 +36,14 @@ use super::{Content, ContentError, block_source::empty_dir};
 use crate::{
     base::{Cid, Tasks},
     dag::ImportParams,
-    store::blocks::AddGuard,
+    store::blocks::{AddGuard, RemovalGeneration},
 };
 use working_tree::WorkingTree;
 
 /// Maximum unflushed changes, as Kubo's default.
 pub const MAX_UNFLUSHED: u32 = 256;
+/// How often a change fetches blocks, and finds that other changes have made it need further ones.
+const MAX_REHEARSALS: usize = 16;
 /// Number of cached directory sizes, which save a measurement at every removal.
 const MEASURED: NonZeroUsize = NonZeroUsize::new(1024).expect("it is not zero");
 
@@ -89,14 +91,15 @@ pub struct Mfs {
     content: Content,
 }
 
-/// A change that holds the lock for changes.
+/// A change that is not committed yet.
 struct Transaction {
     tree: WorkingTree,
     roots: Roots,
     flush: bool,
     /// Whether it only removes entries, which has to work on a full disk too.
     removes: bool,
-    lock: OwnedMutexGuard<()>,
+    /// `None` in a rehearsal, which only fetches blocks.
+    lock: Option<OwnedMutexGuard<()>>,
     /// Protects new blocks from garbage collection until the root is updated.
     adding: AddGuard,
 }
@@ -134,14 +137,56 @@ impl Mfs {
         Ok(WorkingTree::new(self.content.source(root), ImportParams::default(), root))
     }
 
-    /// Waits for the lock and begins a change.
+    /// Commits the change that `edit` makes. If it needs a block that is not stored, it is rehearsed without the lock, which
+    /// fetches its blocks, and begins again.
+    async fn change<T, F>(&self, flush: bool, edit: impl Fn(Transaction) -> F) -> Result<T, ContentError>
+    where
+        F: Future<Output = Result<(Transaction, T), ContentError>>,
+    {
+        self.change_linking(None, flush, edit).await
+    }
+
+    /// As [`Mfs::change`], which links to content that was found in this generation and may be garbage until then.
+    async fn change_linking<T, F>(
+        &self,
+        linked: Option<(Cid, RemovalGeneration)>,
+        flush: bool,
+        edit: impl Fn(Transaction) -> F,
+    ) -> Result<T, ContentError>
+    where
+        F: Future<Output = Result<(Transaction, T), ContentError>>,
+    {
+        // Its guard protects the fetched blocks from garbage collection.
+        let mut _rehearsal = None;
+        for _ in 0..MAX_REHEARSALS {
+            let sweep_guard = match linked {
+                Some((cid, generation)) => Some(self.content.block_sweeps(&cid, generation).await?),
+                None => None,
+            };
+            match edit(self.begin(flush).await?).await {
+                Ok((tx, output)) => return self.commit(tx).await.map(|_| output),
+                Err(ContentError::NotFoundOffline { .. }) => drop(sweep_guard),
+                Err(error) => return Err(error),
+            }
+            _rehearsal = Some(edit(self.transaction(flush, None)?).await?);
+        }
+        Err(MfsError::Changed { path: "a directory of the path".into() }.into())
+    }
+
+    /// Waits for the lock and begins a change, which reads stored blocks only.
     async fn begin(&self, flush: bool) -> Result<Transaction, ContentError> {
         let lock = self.state().change_lock.clone().lock_owned().await;
+        self.transaction(flush, Some(lock))
+    }
+
+    fn transaction(&self, flush: bool, lock: Option<OwnedMutexGuard<()>>) -> Result<Transaction, ContentError> {
         let roots = self.roots()?;
         if !flush && roots.unflushed >= MAX_UNFLUSHED {
             return Err(MfsError::Unflushed { limit: MAX_UNFLUSHED }.into());
         }
-        let mut tree = self.view()?;
+        let source = self.content.source(roots.current);
+        let source = if lock.is_some() { source.offline() } else { source };
+        let mut tree = WorkingTree::new(source, ImportParams::default(), roots.current);
         let measured = self.state().measured.lock().unwrap_or_else(PoisonError::into_inner);
         tree.measured.extend(measured.iter().map(|(cid, bytes)| (*cid, *bytes)));
         drop(measured);
@@ -210,9 +255,6 @@ impl Mfs {
 
     /// Makes all changes durable; returns the CID at the path.
     pub async fn flush(&self, path: &FilesPath) -> Result<Cid, ContentError> {
-        let tx = self.begin(true).await?;
-        let at = tx.tree.at(path.names()).await?;
-        self.commit(tx).await?;
-        Ok(at)
+        self.change(true, |tx| async move { tx.tree.at(path.names()).await.map(|at| (tx, at)) }).await
     }
 }

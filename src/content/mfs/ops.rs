@@ -1,5 +1,7 @@
 //! Atomic changes of the files tree: mkdir, cp, mv, rm, chcid, touch, chmod and chroot.
 
+use std::sync::OnceLock;
+
 use super::{
     Mfs, MfsError, Transaction,
     node::{FsNode, with_permissions},
@@ -70,25 +72,26 @@ pub(super) fn content_path(text: &str) -> Option<DagPath> {
 impl Mfs {
     /// Creates a directory.
     pub async fn mkdir(&self, path: &FilesPath, options: &DirOptions, flush: bool) -> Result<(), ContentError> {
-        let mut tx = self.begin(flush).await?;
-        if path.is_root() {
-            if options.parents {
-                return Ok(());
+        self.change(flush, |mut tx| async move {
+            if path.is_root() {
+                if options.parents {
+                    return Ok((tx, ()));
+                }
+                return Err(MfsError::Exists { path: "/".into(), force: false }.into());
             }
-            return Err(MfsError::Exists { path: "/".into(), force: false }.into());
-        }
-        if options.parents {
-            tx.make_dirs(path.parent(), options.style).await?;
-        } else {
-            tx.tree.parent_dir(path).await?;
-        }
-        match tx.tree.lookup(path.names()).await? {
-            Some(cid) if options.parents && tx.tree.node(&cid).await?.is_dir() => {}
-            Some(_) => return Err(MfsError::Exists { path: path.to_string(), force: false }.into()),
-            None => tx.make_dir(path.names(), options.style, options.attributes).await?,
-        }
-        self.commit(tx).await?;
-        Ok(())
+            if options.parents {
+                tx.make_dirs(path.parent(), options.style).await?;
+            } else {
+                tx.tree.parent_dir(path).await?;
+            }
+            match tx.tree.lookup(path.names()).await? {
+                Some(cid) if options.parents && tx.tree.node(&cid).await?.is_dir() => {}
+                Some(_) => return Err(MfsError::Exists { path: path.to_string(), force: false }.into()),
+                None => tx.make_dir(path.names(), options.style, options.attributes).await?,
+            }
+            Ok((tx, ()))
+        })
+        .await
     }
 
     /// Copies content (`/ipfs/…`) or a node of the tree to `to`. Only the root block is fetched, the rest when it is
@@ -102,20 +105,20 @@ impl Mfs {
             }
             None => (FilesPath::parse(from)?.name().map(str::to_owned), None),
         };
-        let mut _sweep_guard = None;
         if let Some(cid) = &cid {
             // Fetched before this change takes the lock.
             FsNode::decode(cid, &self.content.block_get(cid).await?)?;
-            _sweep_guard = Some(self.content.block_sweeps(cid, generation).await?);
         }
-        let mut tx = self.begin(flush).await?;
-        let cid = match cid {
-            Some(cid) => cid,
-            None => tx.tree.at(FilesPath::parse(from)?.names()).await?,
-        };
-        tx.put_new(to, name.as_deref(), cid, options).await?;
-        self.commit(tx).await?;
-        Ok(())
+        let name = name.as_deref();
+        self.change_linking(cid.map(|cid| (cid, generation)), flush, |mut tx| async move {
+            let cid = match cid {
+                Some(cid) => cid,
+                None => tx.tree.at(FilesPath::parse(from)?.names()).await?,
+            };
+            tx.put_new(to, name, cid, options).await?;
+            Ok((tx, ()))
+        })
+        .await
     }
 
     /// Moves a file or directory. An existing directory receives it under its own name; an existing file is replaced.
@@ -131,57 +134,68 @@ impl Mfs {
         parents: Option<NodeStyle>,
         flush: bool,
     ) -> Result<(), ContentError> {
-        let mut tx = self.begin(flush).await?;
-        let Some(name) = from.name() else {
-            return Err(MfsError::Root { what: "moving", hint: "" }.into());
-        };
-        let mut target = if to.names_directory() { to.join(name) } else { to.clone() };
-        match parents {
-            Some(style) => tx.make_dirs(target.parent(), style).await?,
-            None => drop(tx.tree.parent_dir(&target).await?),
-        }
-        let cid = tx.tree.at(from.names()).await?;
-        if target == *from {
-            return Ok(());
-        }
-        if let Some(there) = tx.tree.lookup(target.names()).await?
-            && tx.tree.node(&there).await?.is_dir()
-        {
-            target = target.join(name);
+        self.change(flush, |mut tx| async move {
+            let Some(name) = from.name() else {
+                return Err(MfsError::Root { what: "moving", hint: "" }.into());
+            };
+            let mut target = if to.names_directory() { to.join(name) } else { to.clone() };
+            match parents {
+                Some(style) => tx.make_dirs(target.parent(), style).await?,
+                None => drop(tx.tree.parent_dir(&target).await?),
+            }
+            let cid = tx.tree.at(from.names()).await?;
             if target == *from {
-                return Ok(());
+                return Ok((tx, ()));
             }
-            if tx.tree.lookup(target.names()).await?.is_some() {
-                return Err(MfsError::Exists { path: target.to_string(), force: false }.into());
+            if let Some(there) = tx.tree.lookup(target.names()).await?
+                && tx.tree.node(&there).await?.is_dir()
+            {
+                target = target.join(name);
+                if target == *from {
+                    return Ok((tx, ()));
+                }
+                if tx.tree.lookup(target.names()).await?.is_some() {
+                    return Err(MfsError::Exists { path: target.to_string(), force: false }.into());
+                }
             }
-        }
-        if target.names().starts_with(from.names()) {
-            return Err(MfsError::IntoItself { path: from.to_string() }.into());
-        }
-        tx.tree.put(target.names(), cid).await?;
-        tx.tree.remove(from.names()).await?;
-        self.commit(tx).await?;
-        Ok(())
+            if target.names().starts_with(from.names()) {
+                return Err(MfsError::IntoItself { path: from.to_string() }.into());
+            }
+            tx.tree.put(target.names(), cid).await?;
+            tx.tree.remove(from.names()).await?;
+            Ok((tx, ()))
+        })
+        .await
     }
 
     /// Removes the nodes at these paths in one change; returns an error message for each that cannot be removed.
     /// `force` ignores missing paths and removes directories recursively.
     pub async fn rm(&self, paths: &[String], recursive: bool, force: bool) -> Result<Vec<String>, ContentError> {
-        let mut tx = self.begin(true).await?;
-        let mut failures = Vec::new();
-        for text in paths {
-            let removed = match FilesPath::parse(text) {
-                Ok(path) => tx.remove(&path, recursive, force).await,
-                Err(error) => Err(error.into()),
-            };
-            if let Err(error) = removed {
-                failures.push(format!("{text}: {error}"));
+        // A path that has failed in a rehearsal is not waited for again.
+        let rehearsed = &vec![OnceLock::<String>::new(); paths.len()];
+        self.change(true, |mut tx| async move {
+            let mut failures = Vec::new();
+            for (text, failed) in paths.iter().zip(rehearsed) {
+                if let Some(failure) = failed.get() {
+                    failures.push(failure.clone());
+                    continue;
+                }
+                let removed = match FilesPath::parse(text) {
+                    Ok(path) => tx.remove(&path, recursive, force).await,
+                    Err(error) => Err(error.into()),
+                };
+                match removed {
+                    Ok(()) => {}
+                    Err(error) if tx.lock.is_none() => drop(failed.set(format!("{text}: {error}"))),
+                    Err(error @ ContentError::NotFoundOffline { .. }) => return Err(error),
+                    Err(error) => failures.push(format!("{text}: {error}")),
+                }
+                tx.tree.tidy();
             }
-            tx.tree.tidy();
-        }
-        tx.removes = true;
-        self.commit(tx).await?;
-        Ok(failures)
+            tx.removes = true;
+            Ok((tx, failures))
+        })
+        .await
     }
 
     /// Rewrites a directory's node with another CID version or hash function; its entries keep theirs.
@@ -190,15 +204,16 @@ impl Mfs {
             let hint = "; choose a directory below it";
             return Err(MfsError::Root { what: "changing the CID of", hint }.into());
         }
-        let mut tx = self.begin(flush).await?;
-        let cid = tx.tree.dir(path.names()).await?;
-        if let Some(style) = style {
-            let mut node = tx.tree.node(&cid).await?;
-            node.params = style.params()?;
-            tx.replace(path.names(), &node).await?;
-        }
-        self.commit(tx).await?;
-        Ok(())
+        self.change(flush, |mut tx| async move {
+            let cid = tx.tree.dir(path.names()).await?;
+            if let Some(style) = style {
+                let mut node = tx.tree.node(&cid).await?;
+                node.params = style.params()?;
+                tx.replace(path.names(), &node).await?;
+            }
+            Ok((tx, ()))
+        })
+        .await
     }
 
     /// Sets the permission bits of a file or directory; 0 removes the mode.
@@ -218,15 +233,16 @@ impl Mfs {
         &self,
         path: &FilesPath,
         flush: bool,
-        change: impl FnOnce(Attributes) -> Attributes,
+        change: impl Fn(Attributes) -> Attributes + Copy,
     ) -> Result<(), ContentError> {
-        let mut tx = self.begin(flush).await?;
-        let cid = tx.tree.at(path.names()).await?;
-        let node = tx.tree.node(&cid).await?;
-        let attributes = change(node.attributes());
-        tx.replace(path.names(), &node.with_attributes(attributes)).await?;
-        self.commit(tx).await?;
-        Ok(())
+        self.change(flush, |mut tx| async move {
+            let cid = tx.tree.at(path.names()).await?;
+            let node = tx.tree.node(&cid).await?;
+            let attributes = change(node.attributes());
+            tx.replace(path.names(), &node.with_attributes(attributes)).await?;
+            Ok((tx, ()))
+        })
+        .await
     }
 
     /// Replaces the root of the tree and returns the old one. Blocks that only the old root reaches become garbage.

@@ -91,19 +91,20 @@ impl Mfs {
         batch.put(file).await?;
         batch.flush().await?;
 
-        let mut tx = self.begin(flush).await?;
-        if options.parents {
-            tx.make_dirs(path.parent(), options.style).await?;
-        }
-        tx.tree.parent_dir(path).await?;
-        if tx.tree.lookup(path.names()).await? != before {
-            return Err(MfsError::Changed { path: path.to_string() }.into());
-        }
-        if before != Some(cid) {
-            tx.tree.put(path.names(), cid).await?;
-        }
-        self.commit(tx).await?;
-        Ok(())
+        self.change(flush, |mut tx| async move {
+            if options.parents {
+                tx.make_dirs(path.parent(), options.style).await?;
+            }
+            tx.tree.parent_dir(path).await?;
+            if tx.tree.lookup(path.names()).await? != before {
+                return Err(MfsError::Changed { path: path.to_string() }.into());
+            }
+            if before != Some(cid) {
+                tx.tree.put(path.names(), cid).await?;
+            }
+            Ok((tx, ()))
+        })
+        .await
     }
 
     /// The CID of an existing file; an error when the path cannot be written.
