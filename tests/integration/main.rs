@@ -32,6 +32,7 @@ mod repo;
 mod rolling;
 mod rpc;
 mod several;
+mod stalls;
 mod steering;
 mod swarm;
 mod syncs;

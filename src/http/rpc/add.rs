@@ -1,8 +1,15 @@
 //! `add`: imports a multipart form of files, directories and symlinks, and streams progress events.
 
+mod backlog;
+
 use std::future::ready;
 
-use axum::{body::Body, extract::State, response::Response};
+use axum::{
+    body::Body,
+    extract::State,
+    http::{HeaderMap, Version},
+    response::Response,
+};
 use futures::{StreamExt, stream};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -22,6 +29,7 @@ use crate::{
     http::{HttpError, model::AddEvent, params::Params, reply},
     node::Node,
 };
+use backlog::Backlog;
 
 /// The queue of events to the client.
 const EVENT_QUEUE: usize = 64;
@@ -31,7 +39,13 @@ const DEFAULT_INLINE_BYTES: usize = 32;
 const MAX_TARGET_BYTES: usize = 4096;
 
 /// Adds the files of the form.
-pub async fn add(State(node): State<Node>, params: Params, form: Form) -> Result<Response<Body>, HttpError> {
+pub async fn add(
+    State(node): State<Node>,
+    params: Params,
+    version: Version,
+    headers: HeaderMap,
+    form: Form,
+) -> Result<Response<Body>, HttpError> {
     let content = content(&node, &params)?;
     let (sender, events) = mpsc::channel(EVENT_QUEUE);
     let (ending, end) = oneshot::channel();
@@ -47,9 +61,6 @@ pub async fn add(State(node): State<Node>, params: Params, form: Form) -> Result
         (false, true) => AddEventFilter::All,
         (false, false) => AddEventFilter::Added,
     };
-    node.tasks().spawn("add", async move {
-        let _ = ending.send(run(content, options, form, to_files).await);
-    });
     let lines = ReceiverStream::new(events).filter_map(move |event| {
         let line = match event {
             Event::Progress { path, bytes } if progress => {
@@ -60,12 +71,27 @@ pub async fn add(State(node): State<Node>, params: Params, form: Form) -> Result
         };
         ready(line.map(Ok))
     });
+    let (client, pieces) = mpsc::channel(1);
+    let (mut backlog, early) =
+        (Backlog::new(node.repo().clone(), client), backlog::may_respond_early(version, &headers));
+    let lines = reply::json_lines(lines).boxed();
+    let adding = async move {
+        let (added, kept) = tokio::join!(run(content, options, form, to_files), backlog.fill(lines, early));
+        kept?;
+        // While nothing is sent, a failure can still be the response's status.
+        if early || added.is_ok() {
+            backlog.drain().await?;
+        }
+        added
+    };
+    node.tasks().spawn("add", async move { drop(ending.send(adding.await)) });
     // The outcome follows the last event. A dropped sender means that the daemon has aborted the import.
     let ended = stream::once(end).filter_map(|ended| {
         let outcome = ended.unwrap_or_else(|_| Err(HttpError::stopping()));
         ready(outcome.err().map(Err))
     });
-    reply::lines(params.trailers, lines.chain(ended)).await
+    reply::stream(reply::StreamType::Lines, params.trailers, ReceiverStream::new(pieces).map(Ok).chain(ended).boxed())
+        .await
 }
 
 fn line(added: Added, wrapped: bool, text: CidText) -> AddEvent {
