@@ -10,7 +10,7 @@ use std::{
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::sync::oneshot;
 
-use crate::base::{Multiaddr, NodeId, PeerId, backoff::Backoff, random, time};
+use crate::base::{NodeId, PeerId, backoff::Backoff, random, time};
 
 use super::{
     ctx::Ctx,
@@ -151,26 +151,6 @@ pub async fn refresh(ctx: Arc<Ctx>) {
             }
         }
     }
-}
-
-/// Learns the masters from the member at one of these addresses.
-pub async fn meet(ctx: &Ctx, addrs: Vec<Multiaddr>) -> Result<(), ClusterError> {
-    let mut failure = ClusterError::JoinFailed { reason: "no address is given".into() };
-    for addr in addrs.into_iter().filter(|_| ctx.master.is_none()) {
-        let met = async {
-            let peer = ctx.net.peers().connect(addr).await?;
-            ctx.call(peer, hello(ctx), HEARTBEAT_LIMIT).await
-        };
-        match met.await {
-            Ok(RpcResponse::Hello { masters, .. } | RpcResponse::Elsewhere { masters, .. }) => {
-                ctx.update_masters(masters);
-                return Ok(());
-            }
-            Ok(_) => {}
-            Err(error) => failure = error,
-        }
-    }
-    if ctx.master.is_some() { Ok(()) } else { Err(failure) }
 }
 
 /// Greets the known masters until one accepts it. A refusal may end the membership, see [`Ctx::note_removal`].

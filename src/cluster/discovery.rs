@@ -13,7 +13,7 @@ use crate::{
     net::{Net, PeerEvent, rendezvous_key},
 };
 
-use super::{connections, ctx::Ctx, model::ClusterId};
+use super::{ctx::Ctx, meeting, model::ClusterId};
 
 /// How long a member must not have reached a master before it looks for others.
 const ALONE: Duration = Duration::from_secs(30);
@@ -59,7 +59,7 @@ pub async fn look(ctx: Arc<Ctx>) {
         }
         let found = find(&ctx.net, &ctx.cluster, SEARCH).await;
         if !found.is_empty()
-            && let Err(error) = connections::meet(&ctx, found).await
+            && let Err(error) = meeting::meet(&ctx, found).await
         {
             tracing::debug!(%error, "the masters that were found do not answer");
         }

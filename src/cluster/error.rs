@@ -164,6 +164,12 @@ pub enum ClusterError {
     /// The cluster part of the node is stopping.
     #[error("the node is stopping")]
     Stopped,
+    /// The node's membership has ended against its will, or has yet to begin.
+    #[error("this node is not in a cluster: {why}")]
+    Absent {
+        /// The reason and its remedy.
+        why: String,
+    },
 }
 
 impl From<NetError> for ClusterError {
@@ -181,6 +187,7 @@ impl HasKind for ClusterError {
     fn kind(&self) -> Kind {
         match self {
             ClusterError::NotMember
+            | ClusterError::Absent { .. }
             | ClusterError::NeedsMaster { .. }
             | ClusterError::Level { .. }
             | ClusterError::Outdated { .. } => Kind::Invalid,

@@ -32,6 +32,7 @@ mod leader;
 mod leechers;
 mod log_value;
 mod manage;
+mod meeting;
 mod member_file;
 mod metrics;
 pub mod model;
@@ -44,6 +45,7 @@ mod recovery;
 mod relay;
 pub mod replication;
 mod resources;
+mod roll_call;
 pub mod rpc;
 mod rpc_pipeline;
 mod rpc_server;
@@ -96,6 +98,8 @@ struct Inner {
     /// Held while founding or joining, and after a removal, so that only one membership begins.
     beginning: Arc<tokio::sync::Mutex<()>>,
     ctx: Mutex<Option<Arc<Ctx>>>,
+    /// Why a node that belongs to a cluster has no membership now.
+    absence: Mutex<Option<String>>,
     role: watch::Sender<Option<Role>>,
     published: Mutex<Published>,
 }
@@ -143,6 +147,7 @@ impl Cluster {
                 parts,
                 beginning: Arc::default(),
                 ctx: Mutex::default(),
+                absence: Mutex::default(),
                 role: watch::Sender::new(None),
                 published: Mutex::default(),
             }),
@@ -153,7 +158,10 @@ impl Cluster {
                 Ok(()) if file.next.as_ref().is_some_and(|next| next.removed) => cluster.resume_switch(file),
                 Ok(()) => drop(cluster.begin(file).await?),
                 // The members would refuse it; without this membership it can join again.
-                Err(error) => tracing::warn!(%error, "this node is no longer a member of its cluster"),
+                Err(error) => {
+                    tracing::warn!(%error, "this node is no longer a member of its cluster");
+                    cluster.explain_absence(format!("{error}; {HOW_TO_REJOIN}"));
+                }
             }
         }
         Ok(cluster)
@@ -176,6 +184,7 @@ impl Cluster {
             }
         });
         *self.inner.ctx.lock().unwrap_or_else(PoisonError::into_inner) = Some(ctx.clone());
+        *ctx::lock(&self.inner.absence) = None;
         self.inner.role.send_replace(Some(ctx.role));
         Ok(ctx)
     }
@@ -213,6 +222,7 @@ impl Cluster {
             }
             // A join has to wait until the files are deleted.
             let _guard = self.inner.beginning.lock().await;
+            self.explain_absence(format!("it was removed; {HOW_TO_REJOIN}"));
             self.end(&ctx).await;
             tracing::warn!(
                 cluster = %ctx.cluster,
@@ -258,7 +268,18 @@ impl Cluster {
 
     fn ctx(&self) -> Result<Arc<Ctx>, ClusterError> {
         let ctx = self.inner.ctx.lock().unwrap_or_else(PoisonError::into_inner);
-        ctx.clone().ok_or(ClusterError::NotMember)
+        let absence = || ctx::lock(&self.inner.absence).clone();
+        ctx.clone().ok_or_else(|| absence().map_or(ClusterError::NotMember, |why| ClusterError::Absent { why }))
+    }
+
+    /// Fails without a membership.
+    pub(crate) fn check_member(&self) -> Result<(), ClusterError> {
+        self.ctx().map(drop)
+    }
+
+    /// Until the next membership begins, errors give this reason instead of the advice to found a cluster.
+    pub(crate) fn explain_absence(&self, why: String) {
+        *ctx::lock(&self.inner.absence) = Some(why);
     }
 
     fn check_not_member(&self) -> Result<(), ClusterError> {
@@ -555,6 +576,7 @@ impl Cluster {
     }
 }
 
+const HOW_TO_REJOIN: &str = "run `ipfs-kit cluster token create` on a master, and here `daemon --join ADDR --token T`";
 /// The time limit of a search for masters by a joining node.
 const SEARCH_LIMIT: Duration = Duration::from_secs(3);
 /// The minimum time from a task's submission to its deadline.

@@ -17,6 +17,7 @@ use crate::{
 use super::{
     Cluster, ClusterError, ClusterId, connections,
     error::storage,
+    meeting,
     member_file::{self, MemberFile},
     model::{ClusterKey, MasterInfo, MemberInfo, Subject},
     raft::{self, NewEpoch, Timing},
@@ -167,7 +168,7 @@ impl Cluster {
     /// The last error when no address leads to a member of this cluster.
     pub async fn meet(&self, addrs: Vec<Multiaddr>) -> Result<(), ClusterError> {
         let ctx = self.ctx()?;
-        connections::meet(&ctx, addrs).await
+        meeting::meet(&ctx, addrs).await
     }
 
     /// Asks the masters whether this node was removed, and if so waits for its membership to end.

@@ -19,7 +19,7 @@ use super::{
     model::{Certificate, MasterInfo, MemberInfo, MemberState, Subject, cert::CERTIFICATE_MS, token::TokenProof},
     peer_limits::{PeerLimits, Permit},
     plan::health::MemberHealth,
-    replication,
+    replication, roll_call,
     rpc::{
         Admission, Call, CallWithLevel, JoinRequest, MAX_ADDRS, MAX_CALL_BYTES, PROTOCOL, PROTOCOL_1_1, RpcRequest,
         RpcResponse, StatusResponse, unexpected,
@@ -303,7 +303,7 @@ async fn answer_other(
             replication::server::note_forwarded(side, from.peer, &requests);
             propose(ctx, side, requests).await
         }
-        RpcRequest::Status => status(ctx, side).await,
+        RpcRequest::Status => roll_call::checked(ctx, status_limit(ctx), status(ctx, side)).await,
         RpcRequest::Level => Ok(RpcResponse::Level(side.raft.state().level().map_err(storage)?)),
         // The calling master takes this one for the leader: redirect it instead of calling a third master.
         RpcRequest::Task(_) | RpcRequest::Waits(_)

@@ -304,9 +304,6 @@ fn a_member_joins_with_the_address_and_token_in_its_settings() {
     fs::remove_file(repo.join("token")).unwrap();
     let worker = Daemon::start(&repo, &start);
     assert_eq!((&worker.peer, cache(&worker)), (&peer, 32 << 20));
-    // A new node needs the token.
-    let said = Daemon::try_start(&sandbox.folder.path().join("other"), &start).err().expect("there is no token");
-    assert!(said.contains("cluster.token_file"), "{said}");
 }
 
 #[test]

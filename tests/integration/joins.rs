@@ -1,8 +1,8 @@
 //! Tests of joining a cluster: all address forms, and unresponsive members.
 
-use std::{net::TcpListener, path::Path, sync::Arc, time::Duration};
+use std::{fs, net::TcpListener, path::Path, sync::Arc, time::Duration};
 
-use crate::common::{Daemon, Start, timed};
+use crate::common::{Cluster, Daemon, Start, binary, eventually, timed, with_role};
 use ipfs_kit::{
     base::{Keypair, Tasks},
     cluster::rpc,
@@ -52,7 +52,7 @@ fn a_join_to_unresponsive_members_times_out() {
     let first = founder(folder.path(), "mute");
     let worker = token(&first, "worker");
     let join = |name: &str, addresses: &[String]| {
-        let more = addresses[1..].iter().flat_map(|address| ["--join", address]).collect();
+        let more = addresses[1..].iter().flat_map(|address| ["--join", address]).chain(["--timeout", "1s"]).collect();
         let join = Some((addresses[0].as_str(), worker.as_str(), "worker"));
         let start = Start { join, namespace: "mute", extra: more, ..Start::default() };
         timed(|| Daemon::try_start(&folder.path().join(name), &start))
@@ -123,4 +123,101 @@ fn a_worker_with_a_new_key_is_no_member_and_joins_again() {
     std::fs::copy(new.join("identity.key"), repo.join("identity.key")).unwrap();
     let worker = Daemon::start(&repo, &start);
     assert!(master.json(&["cluster", "status"])["members"].to_string().contains(&worker.peer));
+}
+
+/// Writes the settings of the repo `name`, with a log file beside them; returns their path and a reader of the log.
+fn logged_settings(folder: &Path, name: &str, settings: &str) -> (String, impl Fn() -> String + use<>) {
+    let [file, log] = ["yaml", "log"].map(|ending| folder.join(name).with_extension(ending));
+    fs::write(&file, format!("logging: {{file: {log:?}}}\n{settings}")).unwrap();
+    (file.to_str().unwrap().to_owned(), move || fs::read_to_string(&log).unwrap_or_default())
+}
+
+#[test]
+fn a_joiner_waits_for_its_token_file_and_its_master() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(folder.path(), "late");
+    let (swarm, token, token_file) = (master.swarm[0].clone(), token(&master, "worker"), folder.path().join("token"));
+    let (master, repo) = (master.stop(), folder.path().join("worker"));
+    let settings = format!("cluster: {{join: [{swarm}], token_file: {token_file:?}}}");
+    let (settings, log) = logged_settings(folder.path(), "worker", &settings);
+    let start = |extra| Daemon::try_start(&repo, &Start { extra, ..Start::default() });
+
+    let by_flag = start(vec!["--join", &swarm, "--token", &token, "--timeout", "1s"]).err().unwrap();
+    assert!(by_flag.contains("trying again") && by_flag.contains("gave up after 1s"), "{by_flag}");
+    std::thread::scope(|scope| {
+        let joining = scope.spawn(|| start(vec!["--config", &settings, "--timeout", "1ms"]));
+        eventually("its API says what it waits for", || {
+            let out = binary().arg("--repo").arg(&repo).args(["cluster", "status"]).output().unwrap();
+            String::from_utf8_lossy(&out.stderr).contains("cluster.token_file").then_some(())
+        });
+        fs::write(&token_file, &token).unwrap();
+        eventually("its log names the master", || log().contains(&format!("cannot join: {swarm}")).then_some(()));
+        let master = Daemon::start(&master, &Start { swarm: &swarm, ..Start::default() });
+        let worker = joining.join().unwrap().unwrap();
+        assert_eq!(worker.json(&["cluster", "status"])["leader"], master.peer.as_str());
+
+        master.ok(&["cluster", "token", "revoke", &token]);
+        let start = Start { extra: vec!["--config", &settings], ..Start::default() };
+        let refused = Daemon::try_start(&folder.path().join("refused"), &start).err().unwrap();
+        assert!(refused.contains("revoked"), "{refused}");
+    });
+}
+
+#[test]
+fn a_running_member_finds_a_restored_master_at_its_join_address() {
+    let folder = tempfile::tempdir().unwrap();
+    let lost = founder(folder.path(), "restored");
+    let (swarm, token) = (lost.swarm[0].clone(), token(&lost, "worker"));
+    let start = Start { join: Some((&swarm, &token, "worker")), namespace: "restored", ..Start::default() };
+    let worker = Daemon::start(&folder.path().join("worker"), &start);
+    let [backup, repo] = ["backup", "new"].map(|name| folder.path().join(name));
+    lost.ok(&["cluster", "backup", backup.to_str().unwrap()]);
+    lost.kill();
+    let restored = binary().arg("--repo").arg(&repo).args(["cluster", "restore"]).arg(&backup).output().unwrap();
+    assert!(restored.status.success(), "{restored:?}");
+    let master = Daemon::start(&repo, &Start { swarm: &swarm, namespace: "restored", ..Start::default() });
+    worker.status_when("the worker follows the new master", |status| status["leader"] == master.peer.as_str());
+}
+
+#[test]
+fn a_master_without_a_majority_lists_only_those_as_alive_that_it_reaches() {
+    let mut cluster = Cluster::start(3, 1);
+    let leader = cluster.masters[0].status_when("a leader", |status| status["leader"].is_string())["leader"].clone();
+    cluster.masters.sort_by_key(|master| leader != master.peer.as_str());
+    // A machine that is gone closes no connection.
+    cluster.masters[1].signal(Signal::STOP);
+    cluster.masters.remove(0).kill();
+    let survivor = &cluster.masters[1];
+    for asked in [survivor, &cluster.workers[0]] {
+        let status = asked.status_when("no leader", |status| status["leader"].is_null());
+        for master in with_role(&status, "master") {
+            assert_eq!(master["state"] == "alive", master["peer"] == survivor.peer.as_str(), "{status}");
+        }
+    }
+    survivor.status_when("the worker is reached", |status| with_role(status, "worker")[0]["state"] == "alive");
+}
+
+#[test]
+fn cloned_members_do_not_flood_the_logs() {
+    let folder = tempfile::tempdir().unwrap();
+    let start = |name: &str, join: Option<(&str, &str, &str)>| {
+        let (settings, log) = logged_settings(folder.path(), name, "");
+        let start = Start { join, namespace: "clones", extra: vec!["--config", &settings], ..Start::default() };
+        (Daemon::start(&folder.path().join(name), &start), log)
+    };
+    let (master, log) = start("master", None);
+    master.ok(&["cluster", "init"]);
+    let (address, token) = (master.address(), token(&master, "worker"));
+    let repo = start("worker", Some((address.as_str(), token.as_str(), "worker"))).0.stop();
+    let copied = std::process::Command::new("cp").arg("-a").args([repo, folder.path().join("clone")]).status();
+    assert!(copied.unwrap().success());
+    let clones = [start("worker", None), start("clone", None)];
+    // It takes more than ten sessions.
+    eventually("the alert", || {
+        master.json(&["cluster", "alerts"]).to_string().contains("member-duplicated").then_some(())
+    });
+    eventually("a clone says why", || clones[1].1().contains("a copy of this repo").then_some(()));
+    for log in [log(), clones[0].1(), clones[1].1()] {
+        assert!(log.lines().filter(|line| line.contains("session")).count() < 10, "{log}");
+    }
 }

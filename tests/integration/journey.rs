@@ -251,7 +251,8 @@ fn a_failed_join_reports_the_reason() {
     let worker = token("worker", "1h");
     let address = first.address();
     let refused = |name: &str, address: &str, token: &str, role: &str| {
-        let start = Start { join: Some((address, token, role)), namespace: "refusals", ..Start::default() };
+        let extra = vec!["--timeout", "1s"];
+        let start = Start { join: Some((address, token, role)), namespace: "refusals", extra, ..Start::default() };
         let (refused, took) = timed(|| Daemon::try_start(&folder.path().join(name), &start).err());
         let text = refused.expect("the join must be refused");
         assert!(took < Duration::from_secs(10), "{name}: after {took:?}: {text}");

@@ -37,6 +37,11 @@ impl Takeovers {
         }
     }
 
+    /// Whether there are more than a restart explains. The alert then stands for their lines in the log.
+    pub fn are_repeated(self) -> bool {
+        self.count > 1
+    }
+
     fn recent(self, now_ms: u64) -> Option<u32> {
         (now_ms.saturating_sub(self.opened_ms) < TAKEOVER_MS).then_some(self.count)
     }

@@ -433,13 +433,15 @@ impl Leader {
 
     fn open_session(&mut self, new: NewSession) {
         let NewSession { id, node, peer, role, kinds, capacity, running, down } = new;
-        tracing::info!(%node, %peer, %role, capacity, "a member opened a session");
         self.prefetch.forget(node);
         if !self.stopped.remove(&node) {
             self.leases.expire_lost(node, &running);
         }
         self.kinds.insert(node, kinds.clone());
         let takeovers = Takeovers::after(self.sessions.get(&node).map(|old| old.takeovers), boot_ms());
+        if !takeovers.are_repeated() {
+            tracing::info!(%node, %peer, %role, capacity, "a member opened a session");
+        }
         self.sessions
             .insert(node, MemberSession { id, peer, role, kinds, capacity, down, unconfirmed: None, takeovers });
         self.heard(node);

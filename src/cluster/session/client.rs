@@ -46,6 +46,35 @@ const STORAGE_RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: Dura
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 /// How long a node that stops lets its attempts end. Tasks assigned to it meanwhile wait as long.
 const STOP_GRACE: Duration = Duration::from_millis(100);
+/// So many sessions in a row, each opened so soon after the last, mean that another process takes them over.
+const MAX_SHORT_SESSIONS: u32 = 5;
+const SHORT_SESSION_MS: u64 = 3_000;
+
+/// Counts sessions that follow each other closely, to log and repeat them less.
+#[derive(Default)]
+struct Churn {
+    sessions: u32,
+    opened_ms: u64,
+}
+
+impl Churn {
+    fn opened(&mut self, master: PeerId) {
+        self.sessions = self.recent().saturating_add(1);
+        self.opened_ms = boot_ms();
+        match self.sessions {
+            ..MAX_SHORT_SESSIONS => tracing::info!(%master, "session with the leader"),
+            MAX_SHORT_SESSIONS => tracing::warn!(
+                "sessions with the leader keep ending at once, as when another daemon runs on a copy of this repo; see \
+                 'ipfs-kit cluster alerts'"
+            ),
+            _ => tracing::debug!(%master, "session with the leader"),
+        }
+    }
+
+    fn recent(&self) -> u32 {
+        if boot_ms().saturating_sub(self.opened_ms) < SHORT_SESSION_MS { self.sessions } else { 0 }
+    }
+}
 
 /// Keeps a session with the leader until the node stops: on workers, and on masters, which run tasks if no worker can.
 pub async fn run(ctx: Arc<Ctx>) {
@@ -93,6 +122,7 @@ async fn keep_session(ctx: &Arc<Ctx>, runner: &mut Runner, ends: &mut mpsc::Rece
     // The masters whose last session had no acknowledgement, the latest last. A deposed leader that is cut off from the
     // majority still opens sessions, and followers on its side still name it.
     let mut silent = Vec::new();
+    let mut churn = Churn::default();
     while !ctx.stopping.is_cancelled() {
         if runner.disk_hangs() {
             ctx.stopping.run_until_cancelled(pause(runner, ends, CHECK)).await;
@@ -101,7 +131,7 @@ async fn keep_session(ctx: &Arc<Ctx>, runner: &mut Runner, ends: &mut mpsc::Rece
         let (mut progress, mut refused, mut tried) = (false, false, silent.clone());
         for peer in leaders(ctx, hint.take(), &silent) {
             tried.push(peer);
-            match attempt(ctx, peer, &mut elections, runner, ends).await {
+            match attempt(ctx, peer, &mut elections, &mut churn, runner, ends).await {
                 Ok(SessionEnd::Lost | SessionEnd::Silent) if ctx.stopping.is_cancelled() => return,
                 Ok(SessionEnd::Redirect(leader)) => {
                     tracing::trace!(%peer, ?leader, "redirected");
@@ -126,7 +156,7 @@ async fn keep_session(ctx: &Arc<Ctx>, runner: &mut Runner, ends: &mut mpsc::Rece
                 }
             }
         }
-        failures = if progress { 0 } else { failures + 1 };
+        failures = if progress { churn.recent().saturating_sub(MAX_SHORT_SESSIONS) } else { failures + 1 };
         let wait = if refused { REFUSED_PAUSE } else { RETRY.wait(failures.max(1), random::fraction()) };
         ctx.stopping.run_until_cancelled(pause(runner, ends, wait)).await;
     }
@@ -250,6 +280,7 @@ async fn attempt(
     ctx: &Arc<Ctx>,
     peer: PeerId,
     elections: &mut Elections,
+    churn: &mut Churn,
     runner: &mut Runner,
     ends: &mut mpsc::Receiver<PendingOutcome>,
 ) -> Result<SessionEnd, ClusterError> {
@@ -284,7 +315,7 @@ async fn attempt(
         group.spawn("session reader", read(reader, downs_in));
         group.spawn("session writer", write(writer, ups));
     }
-    tracing::info!(master = %peer, "session with the leader");
+    churn.opened(peer);
     ctx.set_leader(Some(peer));
     let end = serve(ctx, &kinds, elections.successor(peer), runner, ends, (up, downs), &group).await;
     group.stop();
@@ -411,14 +442,14 @@ mod tests {
         ctx.net.peers().add_address(former.peer, former.net.peers().listen_addrs());
         let outbox = Outbox::open(ctx.repo.state().clone()).unwrap();
         let (mut runner, mut ends) = Runner::new(ctx.data.clone(), outbox, ctx.tasks.clone(), ctx.metrics.clone());
-        let mut elections = ctx.elections();
+        let (mut elections, mut churn) = (ctx.elections(), Churn::default());
         let electing = async {
             let unanswered = sessions.recv().await;
             ctx.note_election(leader.peer, leader.peer);
             unanswered
         };
         let (end, _unanswered) =
-            tokio::join!(attempt(&ctx, former.peer, &mut elections, &mut runner, &mut ends), electing);
+            tokio::join!(attempt(&ctx, former.peer, &mut elections, &mut churn, &mut runner, &mut ends), electing);
         assert!(matches!(end, Ok(SessionEnd::Lost)), "{:?}", end.err());
         drop((runner, leader, ctx, former));
         for node in [silent, leecher, master] {

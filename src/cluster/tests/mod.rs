@@ -485,6 +485,8 @@ async fn a_member_with_an_expired_certificate_can_join_again() {
 
     let worker = Node::start_in(dir).await;
     assert!(worker.cluster.membership().is_none());
+    let advice = worker.cluster.status().await.unwrap_err().to_string();
+    assert!(advice.contains("expired") && advice.contains("--join") && !advice.contains("cluster init"), "{advice}");
     let token = master.cluster.token_create(Role::Worker, TIMEOUT).await.unwrap();
     worker.cluster.join(master.addrs(), &token, Role::Worker).await.unwrap();
     assert_eq!(worker.cluster.membership().unwrap().cluster, cluster);

@@ -288,3 +288,26 @@ async fn a_master_whose_services_have_begun_to_start_is_a_member_even_if_the_cal
     poll("it is a member", async || node.cluster.membership()).await;
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_without_a_certificate_does_not_become_a_members_master() {
+    let (master, other) = (Node::start().await, Node::start().await);
+    master.cluster.init().await.unwrap();
+    let worker = Node::joined(&master, Role::Worker).await;
+    let mut calls = other.net.streams().accept(&[rpc::PROTOCOL], Class::Control, 4);
+    let masters = vec![model::MasterInfo { peer: other.net.local_peer(), addrs: other.addrs() }];
+    other.tasks.spawn("names itself", async move {
+        while let Some(mut call) = calls.recv().await {
+            let _: Option<rpc::Call> = frame::read(&mut call.stream, rpc::MAX_CALL_BYTES).await.unwrap();
+            let response = rpc::RpcResponse::Elsewhere { leader: None, masters: masters.clone() };
+            frame::write(&mut call.stream, &response).await.unwrap();
+            futures::AsyncWriteExt::close(&mut call.stream).await.unwrap();
+        }
+    });
+    let error = worker.cluster.meet(other.addrs()).await.unwrap_err();
+    assert!(matches!(error, ClusterError::Protocol { .. }), "{error}");
+    assert_eq!(worker.cluster.ctx().unwrap().masters()[0].peer, master.net.local_peer());
+    for node in [worker, other, master] {
+        node.stop().await;
+    }
+}

@@ -173,8 +173,9 @@ impl Node {
     }
 
     async fn run_stages(&self, job: &Job, progress: &watch::Sender<JobProgress>) -> Result<JobOutput, JobError> {
-        if self.online()?.cluster.membership().is_none() && job.parallel != Some(0) {
-            return Err(ClusterError::NotMember.into());
+        let cluster = &self.online()?.cluster;
+        if job.parallel != Some(0) {
+            cluster.check_member()?;
         }
         if let (Some(0), Some(runner)) = (job.parallel, &self.inner.runner) {
             let unknown = std::iter::once(&job.kind).chain(&job.then).find_map(|kind| runner.check_kind(kind).err());

@@ -1,0 +1,35 @@
+//! What the daemon prints when it is ready.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::{base::Multiaddr, cli::output::Context, node::Node};
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ReadyOutput {
+    /// true: the object is printed once, when the daemon is ready
+    ready: bool,
+    /// Peer ID of the node
+    id: String,
+    /// Multiaddress on which the swarm listens
+    swarm: Vec<String>,
+    /// Multiaddress on which the API listens
+    api: String,
+}
+
+impl ReadyOutput {
+    fn text(&self) -> String {
+        let swarm: String = self.swarm.iter().map(|address| format!("Swarm listening on {address}\n")).collect();
+        format!("{swarm}API server listening on {}\nDaemon is ready", self.api)
+    }
+}
+
+pub(super) fn print(node: &Node, api: &Multiaddr, context: &Context) {
+    let swarm = node.swarm_addresses().iter().map(ToString::to_string).collect();
+    let output = ReadyOutput { ready: true, id: node.peer_id().to_string(), swarm, api: api.to_string() };
+    if let Err(failure) = context.show(&output, || output.text()) {
+        // The daemon serves even when standard output is closed.
+        let why = failure.text().unwrap_or("the pipe is closed");
+        tracing::warn!(why, "standard output could not be written");
+    }
+}
