@@ -182,7 +182,7 @@ async fn resolve_steps(source: &BlockSource, path: &DagPath) -> Result<Resolved,
                 cid = entry_or_link(source, &cid, name).await?.ok_or_else(|| no_entry(&cid, name))?;
                 left = &left[1..];
             }
-            Codec::Raw | Codec::Other(_) => return Err(no_entry(&cid, name).into()),
+            codec if codec == Codec::Raw || !codec::names::is_known(codec) => return Err(no_entry(&cid, name).into()),
             codec => {
                 let value = codec::decode(codec, &source.get(&cid).await?)?;
                 let (mut at, mut steps) = (&value, left);

@@ -15,7 +15,7 @@ pub enum DagError {
         reason: String,
     },
     /// The codec is not supported.
-    #[error("codec 0x{code:x}{} is not read or written here; use dag-cbor, dag-json, dag-pb, cbor, json or raw", name.map_or(String::new(), |name| format!(" ({name})")))]
+    #[error("codec 0x{code:x}{} is not read or written here; use dag-cbor, dag-json, dag-jose, dag-pb, cbor, json or raw", name.map_or(String::new(), |name| format!(" ({name})")))]
     UnknownCodec {
         /// Its multicodec number.
         code: u64,

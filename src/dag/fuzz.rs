@@ -182,6 +182,13 @@ pub fn file(data: &[u8]) {
     assert_eq!(out, file.get((from as usize).min(end)..end).unwrap_or_default());
 }
 
+/// A JWS or JWE that is read can be written again, and keeps its link.
+pub fn dag_jose(data: &[u8]) {
+    let Ok(value) = codec::decode(codec::DAG_JOSE, data) else { return };
+    let block = codec::encode(codec::DAG_JOSE, &value).expect("what was read can be written");
+    assert_eq!(codec::jose::links(&block), codec::jose::links(data));
+}
+
 /// Values survive a round trip in their only canonical form, and one through the other codecs.
 fn value(codec: Codec, data: &[u8]) {
     let Ok(value) = codec::decode(codec, data) else { return };

@@ -1,10 +1,11 @@
-//! Sans-IO: the IPLD data model and its codecs: DAG-PB, DAG-CBOR, DAG-JSON, CBOR, JSON and raw.
+//! Sans-IO: the IPLD data model and its codecs: DAG-PB, DAG-CBOR, DAG-JSON, DAG-JOSE, CBOR, JSON and raw.
 //!
 //! Encoding is canonical: the same bytes as Kubo's, so that CIDs agree. Decoding is strict: one value without trailing
 //! bytes or repeated keys, at most [`MAX_DEPTH`] levels and [`MAX_INPUT_BYTES`]. No input causes a panic or takes more
 //! than about fifty times its size in memory.
 
 mod cbor;
+pub(super) mod jose;
 mod json;
 pub mod names;
 mod pbnode;
@@ -15,6 +16,9 @@ pub(super) use cbor::put_head;
 
 use super::DagError;
 use crate::base::{Cid, Codec};
+
+/// DAG-JOSE. Programs match it as this value, so it has no variant of its own.
+pub(crate) const DAG_JOSE: Codec = Codec::Other(0x85);
 
 /// Deepest nesting of lists and maps, as in Kubo.
 pub const MAX_DEPTH: usize = 1024;
@@ -90,6 +94,7 @@ pub fn encode(codec: Codec, value: &Ipld) -> Result<Vec<u8>, DagError> {
         Codec::Cbor => cbor::encode(value, cbor::Flavour::Plain),
         Codec::DagJson => json::encode(value, json::Flavour::Dag),
         Codec::Json => json::encode(value, json::Flavour::Plain),
+        DAG_JOSE => jose::encode(value),
         Codec::Other(code) => Err(unknown(code)),
     }
 }
@@ -107,6 +112,7 @@ pub fn decode(codec: Codec, bytes: &[u8]) -> Result<Ipld, DagError> {
         Codec::Cbor => cbor::decode(bytes, cbor::Flavour::Plain),
         Codec::DagJson => json::decode(bytes, json::Flavour::Dag),
         Codec::Json => json::decode(bytes, json::Flavour::Plain),
+        DAG_JOSE => jose::decode(bytes),
         Codec::Other(code) => Err(unknown(code)),
     }
 }

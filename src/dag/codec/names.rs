@@ -92,7 +92,7 @@ fn number(text: &str) -> Option<u64> {
 
 /// Whether the codec is supported.
 pub fn is_known(codec: Codec) -> bool {
-    !matches!(codec, Codec::Other(_))
+    codec == super::DAG_JOSE || !matches!(codec, Codec::Other(_))
 }
 
 /// A hash function's name.
