@@ -18,6 +18,7 @@ mod deny;
 pub mod exchange;
 pub mod http;
 pub mod metadata;
+mod names;
 pub mod net;
 pub mod node;
 pub mod routing;
@@ -48,6 +49,7 @@ pub mod fuzz {
         ("cid", dag::fuzz::cid),
         ("cluster", cluster::fuzz::messages),
         ("dag_cbor", dag::fuzz::dag_cbor),
+        ("dag_jose", dag::fuzz::dag_jose),
         ("dag_json", dag::fuzz::dag_json),
         ("dag_pb", dag::fuzz::dag_pb),
         ("deny_list", crate::deny::fuzz),
@@ -60,6 +62,7 @@ pub mod fuzz {
         ("json", dag::fuzz::json),
         ("metadata", metadata::fuzz),
         ("moving", content::repo_transfer::fuzz::moving),
+        ("names", crate::names::fuzz::parsers),
         ("net", net::fuzz::decoders),
         ("path", dag::fuzz::path),
         ("rows", rows),

@@ -13,6 +13,7 @@ pub mod frame;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
 pub mod ids;
+pub(crate) mod ipns;
 pub mod pace;
 pub mod random;
 pub mod role;

@@ -14,8 +14,8 @@ use super::{
     several::BigBlocks,
 };
 use crate::{
-    dag::DagPath,
     http::{client::BlockOptions, model::BlockReply},
+    names::ContentPath,
 };
 
 /// Reads, stores and removes single blocks.
@@ -173,7 +173,7 @@ async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
 }
 
 async fn remove(args: RmArgs, context: &Context) -> Result<(), Failure> {
-    args.paths.iter().try_for_each(|path| DagPath::parse(path).map(|_| ()))?;
+    args.paths.iter().try_for_each(|path| ContentPath::parse(path).map(|_| ()))?;
     let node = reach::node(context, Need::Repo).await?;
     let answers = node.client().block_rm(&args.paths, args.force).await?;
     node.close().await;

@@ -21,6 +21,7 @@ use crate::{
         client::{ImportOptions, PutOptions},
         model::dag::{DagStatReply, ImportEvent, ImportRoot, ImportStats, StatSummary},
     },
+    names::ContentPath,
 };
 
 /// Reads, stores and measures DAGs; exports and imports them as archives.
@@ -257,6 +258,7 @@ async fn resolve(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
     // Without --cid-base, in the multibase of the argument.
     let cid = match &context.common.cid_base {
         Some(_) => context.cids(&[found.cid.cid])?.remove(0),
+        None if ContentPath::is_named(&path) => found.cid.cid.clone(),
         None => CidText::like(DagPath::root_text(&path)).of(&cid::parse(&found.cid.cid)?),
     };
     let output = ResolveOutput { cid, rest: found.rem_path };

@@ -23,11 +23,11 @@ use super::{
     several::{Errors, MAX_CONCURRENT, Parallel},
 };
 use crate::{
-    dag::DagPath,
     http::{
         Client,
         client::{Archive, ClientError},
     },
+    names::ContentPath,
 };
 
 /// Writes files and folders to disk, never outside the output path; fetches missing blocks.
@@ -158,8 +158,8 @@ fn items(args: &GetArgs) -> Result<Vec<Item>, Failure> {
     let mut outputs = HashSet::new();
     let mut items = Vec::new();
     for path in paths {
-        let parsed = DagPath::parse(&path)?;
-        let name = parsed.segments.last().map_or_else(|| DagPath::root_text(&path).to_owned(), String::clone);
+        ContentPath::parse(&path)?;
+        let name = ContentPath::file_name(&path);
         let out = match (folder, &args.output) {
             (Some(folder), _) => folder.join(name),
             (None, Some(out)) if is_archive && names_folder(out) => out.join(name),

@@ -4,7 +4,7 @@ use std::{ffi::OsString, path::Path};
 
 use clap::Args;
 
-use crate::dag::DagPath;
+use crate::names::ContentPath;
 
 /// Runs add, get or pin with comma-separated arguments: 'ipfs add A,B' is 'add A B'.
 #[derive(Args, Debug)]
@@ -51,7 +51,7 @@ pub fn split_commas(mut all: Vec<OsString>, rest: &[OsString]) -> Vec<OsString> 
 
 /// Splits an argument at its commas when every part is an existing file, or a content path.
 fn parts(text: &str, files: bool) -> Vec<OsString> {
-    let is = |part: &str| if files { Path::new(part).exists() } else { DagPath::parse(part).is_ok() };
+    let is = |part: &str| if files { Path::new(part).exists() } else { ContentPath::parse(part).is_ok() };
     let whole = files && is(text);
     match !whole && text.split(',').all(is) {
         true => text.split(',').map(OsString::from).collect(),

@@ -10,8 +10,8 @@ use super::{
     schema::json_help,
 };
 use crate::{
-    dag::DagPath,
     http::{client::PinQuery, model::PinLine},
+    names::ContentPath,
 };
 
 /// Lists pins.
@@ -80,7 +80,7 @@ pub async fn run(args: ListPinsArgs, context: &Context) -> Result<(), Failure> {
 }
 
 pub async fn list(args: LsArgs, context: &Context) -> Result<(), Failure> {
-    args.paths.iter().try_for_each(|path| DagPath::parse(path).map(drop))?;
+    args.paths.iter().try_for_each(|path| ContentPath::parse(path).map(drop))?;
     let node = reach::node(context, Need::Repo).await?;
     let kind = match args.which {
         PinFilter::Roots => "roots",

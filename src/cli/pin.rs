@@ -15,7 +15,7 @@ use super::{
     several::Parallel,
     unpin,
 };
-use crate::{dag::DagPath, http::model::PinVerifyLine};
+use crate::{http::model::PinVerifyLine, names::ContentPath};
 
 /// Adds, lists, updates and checks pins, whose content garbage collection keeps. 'pin CID' is 'pin add CID'.
 #[derive(Args, Debug)]
@@ -225,7 +225,7 @@ pub fn paths_or_stdin(mut paths: Vec<String>) -> Result<Vec<String>, Failure> {
     if paths.is_empty() {
         return Err(Failure::new("name at least one CID, or send CIDs on standard input, one a line"));
     }
-    paths.iter().try_for_each(|path| DagPath::parse(path).map(drop))?;
+    paths.iter().try_for_each(|path| ContentPath::parse(path).map(drop))?;
     Ok(paths)
 }
 
@@ -239,8 +239,8 @@ pub fn path_or_stdin(path: Option<String>) -> Result<String, Failure> {
 }
 
 async fn update(from: &str, to: &str, unpin: bool, context: &Context) -> Result<(), Failure> {
-    DagPath::parse(from)?;
-    DagPath::parse(to)?;
+    ContentPath::parse(from)?;
+    ContentPath::parse(to)?;
     let node = reach::node(context, Need::Repo).await?;
     // The reply arrives only when everything is fetched.
     let client = node.client().clone().with_timeout(context.timeout_or(None));
@@ -252,7 +252,7 @@ async fn update(from: &str, to: &str, unpin: bool, context: &Context) -> Result<
 }
 
 async fn verify(paths: &[String], context: &Context) -> Result<(), Failure> {
-    paths.iter().try_for_each(|path| DagPath::parse(path).map(drop))?;
+    paths.iter().try_for_each(|path| ContentPath::parse(path).map(drop))?;
     let node = reach::node(context, Need::Repo).await?;
     // Complete pins have no lines.
     let client = node.client().clone();

@@ -19,7 +19,7 @@ use crate::http::{Client, client::ClientError};
   ipfs-kit resolve CID/photos/a.jpg
   ipfs-kit resolve --cid-base base36 /ipfs/CID/photos"))]
 pub struct ResolveArgs {
-    /// A CID, or a path below one [default: the line of standard input]
+    /// A CID or /ipns/NAME, or a path below one [default: the line of standard input]
     #[arg(value_name = "CID[/PATH]")]
     pub path: Option<String>,
     /// Accepted without effect: paths are always resolved to their end

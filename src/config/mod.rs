@@ -13,6 +13,7 @@ pub mod error;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
 pub mod keys;
+mod names;
 mod origin;
 pub mod repo;
 pub mod settings;

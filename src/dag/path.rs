@@ -23,20 +23,27 @@ impl DagPath {
     /// Parses a path. Repeated and trailing slashes are ignored; "." and ".." are errors, because implementations
     /// resolve them differently.
     pub fn parse(text: &str) -> Result<Self, DagError> {
-        let bad = |reason: String| DagError::BadPath { path: text.chars().take(80).collect(), reason };
+        if text.starts_with("/ipns/") || text.starts_with("ipns:") {
+            return Err(bad_path(text, "it begins with a name; 'ipfs-kit resolve' gives its CID".into()));
+        }
+        let (first, segments) = Self::split(text, Self::bare(text))?;
+        let root = cid::parse(first).map_err(|e| match e {
+            crate::base::CidError::Malformed { reason, .. } => {
+                bad_path(text, format!("'{first}' is not a CID ({reason})"))
+            }
+            other => DagError::Cid(other),
+        })?;
+        Ok(DagPath { root, segments })
+    }
+
+    /// Splits `bare`, which is `text` without its prefix, into the root and the names below it.
+    pub(crate) fn split<'a>(text: &str, bare: &'a str) -> Result<(&'a str, Vec<String>), DagError> {
+        let bad = |reason: String| bad_path(text, reason);
         if text.len() > MAX_PATH_BYTES {
             return Err(bad(format!("it is longer than {MAX_PATH_BYTES} bytes")));
         }
-        let bare = Self::bare(text);
-        if bare.starts_with("/ipns/") {
-            return Err(bad("names under /ipns are not supported yet".into()));
-        }
         let mut parts = bare.split('/').filter(|part| !part.is_empty());
         let first = parts.next().ok_or_else(|| bad("it is empty".into()))?;
-        let root = cid::parse(first).map_err(|e| match e {
-            crate::base::CidError::Malformed { reason, .. } => bad(format!("'{first}' is not a CID ({reason})")),
-            other => DagError::Cid(other),
-        })?;
         let segments: Vec<String> = parts.map(str::to_owned).collect();
         if segments.len() > MAX_SEGMENTS {
             return Err(bad(format!("it has more than {MAX_SEGMENTS} names")));
@@ -44,10 +51,10 @@ impl DagPath {
         if segments.iter().any(|s| s == "." || s == ".." || s.contains('\0')) {
             return Err(bad("'.', '..' and NUL are not names".into()));
         }
-        Ok(DagPath { root, segments })
+        Ok((first, segments))
     }
 
-    fn bare(text: &str) -> &str {
+    pub(crate) fn bare(text: &str) -> &str {
         let known = ["ipfs://", "ipfs:", "/ipfs/"].iter().find_map(|prefix| text.strip_prefix(prefix));
         known.unwrap_or(text)
     }
@@ -56,6 +63,10 @@ impl DagPath {
     pub fn root_text(text: &str) -> &str {
         Self::bare(text).split('/').find(|part| !part.is_empty()).unwrap_or_default()
     }
+}
+
+fn bad_path(text: &str, reason: String) -> DagError {
+    DagError::BadPath { path: text.chars().take(80).collect(), reason }
 }
 
 impl From<Cid> for DagPath {

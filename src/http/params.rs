@@ -7,12 +7,15 @@ use axum::{
     extract::{FromRequestParts, Query},
     http::{Version, request::Parts},
 };
+use futures::FutureExt;
 
 use super::{HttpError, reply};
 use crate::{
     base::{Cid, cid},
     config::duration,
     dag::{DagPath, cids::CidText},
+    names::{ContentPath, Names},
+    node::Node,
 };
 
 /// Kubo's short names of options, which also work over HTTP. A command that uses a letter for another option reads it
@@ -24,14 +27,18 @@ const SHORT: &[(&str, &str)] = &[
     ("compression-level", "l"),
     ("edges", "e"),
     ("empty-dirs", "E"),
+    ("key", "k"),
     ("length", "l"),
+    ("lifetime", "t"),
     ("name", "n"),
+    ("nocache", "n"),
     ("numeric", "n"),
     ("offset", "o"),
     ("only-hash", "n"),
     ("progress", "p"),
     ("quiet", "q"),
     ("recursive", "r"),
+    ("signature", "s"),
     ("stream", "s"),
     ("supported", "s"),
     ("trickle", "t"),
@@ -85,6 +92,23 @@ impl Params {
     /// The first `arg` as a content path.
     pub fn path(&self) -> Result<DagPath, HttpError> {
         Ok(DagPath::parse(self.arg("ipfs-path")?)?)
+    }
+
+    /// The node's names, which with `offline` ask no peer.
+    pub(crate) fn names(&self, node: &Node) -> Result<Names, HttpError> {
+        Ok(if self.flag("offline")?.unwrap_or(false) { node.names().local() } else { node.names().clone() })
+    }
+
+    /// Replaces the arguments that are paths below a name by paths below its CID.
+    pub(crate) async fn resolved(mut self, node: &Node) -> Result<Params, HttpError> {
+        for at in 0..self.pairs.len() {
+            let (name, value) = &self.pairs[at];
+            if name == "arg" && ContentPath::is_named(value) {
+                let path = self.names(node)?.resolve_path(value).boxed().await?;
+                self.pairs[at].1 = path.to_string();
+            }
+        }
+        Ok(self)
     }
 
     /// The first `arg` as a CID.

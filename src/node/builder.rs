@@ -16,6 +16,7 @@ use crate::{
     content::Content,
     exchange::Exchange,
     metadata::Metadata,
+    names::{NameOptions, Names},
     net::{Connectivity, Net, NetError, NetOptions, Profile, has_ipv6},
     routing::Routing,
     store::{Repo, StoreError},
@@ -39,6 +40,7 @@ pub struct NodeBuilder {
     mdns: bool,
     connectivity: Connectivity,
     handlers: Registry,
+    names: NameOptions,
     labels: Vec<Feature>,
     space: Option<MetadataSpace>,
     own_settings: Option<BTreeSet<&'static str>>,
@@ -96,6 +98,12 @@ impl NodeBuilder {
     /// Runs tasks of this kind by `handler`, when the node is a member of a cluster that runs tasks.
     pub fn task_handler(mut self, kind: impl Into<String>, handler: impl TaskHandler) -> Self {
         self.handlers.register(kind, handler);
+        self
+    }
+
+    /// Sets how names are resolved.
+    pub(crate) fn names(mut self, options: NameOptions) -> Self {
+        self.names = options;
         self
     }
 
@@ -173,11 +181,13 @@ impl NodeBuilder {
             (content, Some(online), notices, Some(runner))
         };
         let join = config.join.clone().filter(|_| !self.offline && !self.join_later);
+        let names = Names::start(&repo, online.as_ref().map(|online| &online.net), self.names, &tasks);
         let inner = Inner {
             config,
             repo,
             content,
             metadata,
+            names,
             tasks,
             online,
             notices,

@@ -32,6 +32,7 @@ use crate::{
     content::Content,
     exchange::Exchange,
     metadata::Metadata,
+    names::Names,
     net::{Connectivity, Net},
     routing::Routing,
     store::Repo,
@@ -56,6 +57,7 @@ struct Inner {
     repo: Repo,
     content: Content,
     metadata: Metadata,
+    names: Names,
     tasks: Tasks,
     online: Option<Online>,
     notices: Vec<String>,
@@ -103,6 +105,11 @@ impl Node {
     /// The metadata records of this node and other members.
     pub fn metadata(&self) -> &Metadata {
         &self.inner.metadata
+    }
+
+    /// IPNS names with their keys, and DNSLink.
+    pub(crate) fn names(&self) -> &Names {
+        &self.inner.names
     }
 
     /// The peer id.

@@ -9,7 +9,7 @@ use data_encoding::BASE32_NOPAD;
 
 use super::{
     StoreError,
-    files::{make_dir, read_small, write_atomic},
+    files::{make_dir, read_small, sync_dir, write_atomic},
 };
 use crate::base::Keypair;
 
@@ -20,7 +20,7 @@ pub const OWN_KEY: &str = "self";
 /// File name extension of keys.
 const ENDING: &str = ".key";
 
-/// A folder of named keys. It needs no lock: files are written atomically and never replaced.
+/// A folder of named keys. Reading needs no lock: every change of a file is atomic.
 #[derive(Clone, Debug)]
 pub struct Keys {
     dir: PathBuf,
@@ -93,6 +93,17 @@ impl Keys {
         }
         make_dir(&self.dir).and_then(|()| write_atomic(&path, encoded)).map_err(StoreError::io("writing a key"))?;
         Ok(true)
+    }
+
+    /// Renames a key, and replaces one that has the new name; durable on return.
+    pub(crate) fn rename(&self, from: &str, to: &str) -> Result<(), StoreError> {
+        let renamed = fs::rename(self.path(from)?, self.path(to)?);
+        renamed.and_then(|()| sync_dir(&self.dir)).map_err(StoreError::io("renaming a key"))
+    }
+
+    /// Removes a key; durable on return.
+    pub(crate) fn remove(&self, name: &str) -> Result<(), StoreError> {
+        fs::remove_file(self.path(name)?).and_then(|()| sync_dir(&self.dir)).map_err(StoreError::io("removing a key"))
     }
 
     fn path(&self, name: &str) -> Result<PathBuf, StoreError> {

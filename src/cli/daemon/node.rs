@@ -28,6 +28,7 @@ pub(super) async fn start(args: &DaemonArgs, config: Config, context: &Context) 
         .config(config)
         .connectivity(connectivity)
         .mdns(mdns)
+        .names(context.settings()?.names()?)
         .join_later()
         .cluster_settings(own)
         .task_labels(programs.labels);

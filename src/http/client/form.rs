@@ -31,6 +31,17 @@ enum ReadError {
 }
 
 impl Client {
+    /// As [`Client::call_kubo`], for a route that takes a file (`-` = standard input).
+    pub(crate) async fn call_kubo_with_file(
+        &self,
+        path: &'static str,
+        query: &[(&'static str, &str)],
+        file: &Path,
+    ) -> Result<Reply, ClientError> {
+        let request = query.iter().fold(ApiRequest::post(path), |request, (name, value)| request.with(name, value));
+        self.send_files(request, &[file.to_owned()], |_| ()).await
+    }
+
     /// Sends files (`-` = standard input) with a request and waits for the start of the response. Calls `progress` with
     /// the bytes read so far. The time limit applies to each pause without progress.
     pub(super) async fn send_files(

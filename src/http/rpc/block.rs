@@ -22,6 +22,7 @@ use crate::{
 
 /// Returns the bytes of a block.
 pub async fn get(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+    let params = params.resolved(&node).await?;
     let content = content(&node, &params)?;
     let cid = content.resolve_path(&params.path()?).await?.cid;
     reply::stream(StreamType::Block, params.trailers, reply::once(content.block_get(&cid).await?)).await
@@ -29,6 +30,7 @@ pub async fn get(State(node): State<Node>, Args(params): Args) -> Result<Respons
 
 /// Returns the size of a block.
 pub async fn stat(State(node): State<Node>, Args(params): Args) -> Result<Json<BlockReply>, HttpError> {
+    let params = params.resolved(&node).await?;
     let text = params.cid_text()?;
     let content = content(&node, &params)?;
     let cid = content.resolve_path(&params.path()?).await?.cid;
@@ -60,6 +62,7 @@ pub async fn put(State(node): State<Node>, params: Params, mut form: Form) -> Re
 
 /// Removes blocks that are not pinned; one JSON line for each.
 pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+    let params = params.resolved(&node).await?;
     let text = params.cid_text()?;
     let (force, quiet) = (params.flag("force")?.unwrap_or(false), params.flag("quiet")?.unwrap_or(false));
     let content = content(&node, &params)?;

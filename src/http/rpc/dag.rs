@@ -50,6 +50,7 @@ pub fn routes() -> Router<Node> {
 
 /// Streams a DAG as a CARv1.
 async fn export(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+    let params = params.resolved(&node).await?;
     let partial = params.flag("local-only")?.unwrap_or(false);
     if partial && params.flag("offline")? == Some(false) {
         return Err(HttpError::invalid("local-only means offline and conflicts with offline=false; leave one out"));
@@ -131,13 +132,14 @@ fn codec(name: Option<&str>, default: &str) -> Result<Codec, HttpError> {
     let name = name.filter(|t| !t.is_empty()).unwrap_or(default);
     let found = names::codec_named(name).filter(|codec| names::is_known(*codec));
     found.ok_or_else(|| {
-        let known = "use dag-cbor, dag-json, dag-pb, cbor, json or raw";
+        let known = "use dag-cbor, dag-json, dag-jose, dag-pb, cbor, json or raw";
         HttpError::invalid(format!("codec '{name}' is not read or written here; {known}"))
     })
 }
 
 /// Returns the IPLD value at a path.
 async fn get(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+    let params = params.resolved(&node).await?;
     let output = codec(params.text("output-codec"), "dag-json")?;
     let value = content(&node, &params)?.dag_get(&params.path()?, output).await?;
     reply::stream(reply::StreamType::Bytes, params.trailers, reply::once(value.into())).await
@@ -145,6 +147,7 @@ async fn get(State(node): State<Node>, Args(params): Args) -> Result<Response<Bo
 
 /// Resolves a path to its last block and the remaining path.
 async fn resolve(State(node): State<Node>, Args(params): Args) -> Result<Json<ResolveReply>, HttpError> {
+    let params = params.resolved(&node).await?;
     let found = content(&node, &params)?.resolve_path(&params.path()?).await?;
     let rem_path = found.rest.iter().map(|segment| format!("/{segment}")).collect();
     Ok(Json(ResolveReply { cid: CidLink { cid: found.cid.to_string() }, rem_path }))
@@ -152,6 +155,7 @@ async fn resolve(State(node): State<Node>, Args(params): Args) -> Result<Json<Re
 
 /// Streams the sizes of DAGs: running totals, then the final ones.
 async fn stat(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+    let params = params.resolved(&node).await?;
     let content = content(&node, &params)?;
     let text = params.cid_text()?;
     let progress = params.flag("progress")?.unwrap_or(true);

@@ -27,6 +27,7 @@ use crate::{
         reply::{self, StreamType},
         route::post,
     },
+    names::ContentPath,
     node::Node,
 };
 
@@ -68,6 +69,14 @@ fn arg<'a>(params: &'a Params, at: usize, what: &str) -> Result<&'a str, HttpErr
 
 fn path(params: &Params, at: usize, what: &str) -> Result<FilesPath, HttpError> {
     Ok(FilesPath::parse(arg(params, at, what)?).map_err(ContentError::from)?)
+}
+
+/// The `/ipfs/` path of a source below a name. What the tree has in a folder `/ipns` takes precedence.
+async fn resolve_name(node: &Node, params: &Params, source: &str) -> Result<Option<String>, HttpError> {
+    let in_tree = !ContentPath::is_named(source)
+        || source.starts_with('/')
+            && (ContentPath::parse(source).is_err() || files(node, params)?.stat(source, false).await.is_ok());
+    Ok(if in_tree { None } else { Some(params.names(node)?.resolve_path(source).await?.to_string()) })
 }
 
 /// Source and destination. js-ipfs took several sources; here the second would be mistaken for the destination.
@@ -146,7 +155,9 @@ async fn stat(State(node): State<Node>, params: Params) -> Result<Json<StatReply
         let why = "invalid parameters: format was set by multiple options; give one of --hash, --size and --format";
         return Err(HttpError::usage(why));
     }
-    let stat = files(&node, &params)?.stat(arg(&params, 0, "path")?, local).await?;
+    let path = arg(&params, 0, "path")?;
+    let resolved = resolve_name(&node, &params, path).await?;
+    let stat = files(&node, &params)?.stat(resolved.as_deref().unwrap_or(path), local).await?;
     Ok(Json(stat_reply(stat, text)))
 }
 
@@ -252,7 +263,12 @@ async fn cp(State(node): State<Node>, params: Params) -> EmptyReply {
         force: flag(&params, &["force"], false)?,
         style: style(&params)?.unwrap_or_default(),
     };
-    let (from, to) = source_and_dest(&params)?;
+    let (from, mut to) = source_and_dest(&params)?;
+    let (resolved, dest) = (resolve_name(&node, &params, from).await?, arg(&params, 1, "dest")?);
+    if resolved.is_some() && dest.ends_with('/') {
+        to = FilesPath::parse(&format!("{dest}{}", ContentPath::file_name(from))).map_err(ContentError::from)?;
+    }
+    let from = resolved.as_deref().unwrap_or(from);
     Ok(files(&node, &params)?.cp(from, &to, &options, flushed(&params)?).await?)
 }
 

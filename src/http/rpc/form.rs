@@ -95,6 +95,11 @@ impl Form {
         let field = poll_fn(|cx| gate.poll_read(cx, &mut read)).await?;
         Ok(field.map(|field| Part { field, gate: gate.clone() }))
     }
+
+    /// The bytes of the next part, the required argument `what`.
+    pub async fn file(&mut self, what: &str) -> Result<Bytes, HttpError> {
+        self.next_part().await?.ok_or_else(|| missing(what))?.bytes().await
+    }
 }
 
 impl<S: Send + Sync> FromRequest<S> for Form {

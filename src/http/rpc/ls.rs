@@ -29,7 +29,7 @@ pub async fn ls(State(node): State<Node>, Args(params): Args) -> Result<Response
     params.arg("ipfs-path")?;
     let mut paths = Vec::new();
     for arg in params.args() {
-        paths.push((arg.to_owned(), DagPath::parse(arg)?));
+        paths.push((arg.to_owned(), params.names(&node)?.resolve_path(arg).await?));
     }
     if params.flag("stream")?.unwrap_or(false) {
         let lines = stream::iter(paths).flat_map(move |(hash, path)| {

@@ -55,6 +55,7 @@ fn name(params: &Params) -> Result<Option<String>, HttpError> {
 
 /// Adds pins concurrently and fetches missing blocks; when one pin fails, the others stay.
 pub async fn add(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+    let params = params.resolved(&node).await?;
     let content = content(&node, &params)?;
     let kind = if params.flag("recursive")?.unwrap_or(true) { PinKind::Recursive } else { PinKind::Direct };
     let (name, with_progress) = (name(&params)?, params.flag("progress")?.unwrap_or(false));
@@ -109,6 +110,7 @@ fn progress_events(
 
 /// Removes pins: all of them, or none when one does not exist.
 pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Json<PinsReply>, HttpError> {
+    let params = params.resolved(&node).await?;
     let content = content(&node, &params)?.offline();
     let kind = if params.flag("recursive")?.unwrap_or(true) { None } else { Some(PinKind::Direct) };
     let text = params.cid_text()?;
@@ -119,6 +121,7 @@ pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Json
 
 /// Moves a recursive pin to another root.
 pub async fn update(State(node): State<Node>, params: Params) -> Result<Json<PinsReply>, HttpError> {
+    let params = params.resolved(&node).await?;
     let content = content(&node, &params)?;
     let text = params.cid_text()?;
     let mut args = params.args();
@@ -135,6 +138,7 @@ pub async fn update(State(node): State<Node>, params: Params) -> Result<Json<Pin
 /// Checks that the DAGs of all recursive pins, or of the given paths, are complete. Lists incomplete ones, and with
 /// `verbose` complete ones too.
 pub async fn verify(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+    let params = params.resolved(&node).await?;
     let content = content(&node, &params)?;
     let (verbose, quiet) = (params.flag("verbose")?.unwrap_or(false), params.flag("quiet")?.unwrap_or(false));
     if verbose && quiet {
@@ -170,6 +174,7 @@ fn filter(params: &Params) -> Result<PinFilter, HttpError> {
 
 /// Lists pins; with `arg`, only those of the given paths.
 pub async fn list(State(node): State<Node>, Args(params): Args) -> Result<Response, HttpError> {
+    let params = params.resolved(&node).await?;
     let content = content(&node, &params)?.offline();
     let (filter, wanted) = (filter(&params)?, name(&params)?);
     let names = params.flag("names")?.unwrap_or(false) || wanted.is_some();

@@ -15,6 +15,7 @@ use crate::{
         HttpError, gzip,
         reply::{self, StreamType},
     },
+    names::ContentPath,
     node::Node,
 };
 
@@ -22,6 +23,7 @@ const LENGTH: HeaderName = HeaderName::from_static("x-content-length");
 
 /// Streams the concatenated bytes of files; `offset` and `length` apply to the whole.
 pub async fn cat(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+    let params = params.resolved(&node).await?;
     let content = content(&node, &params)?;
     let number = |name: &str| match params.number::<i64>(name)? {
         Some(negative) if negative < 0 => Err(HttpError::invalid(format!("cannot specify negative {name}"))),
@@ -67,14 +69,18 @@ pub async fn get(State(node): State<Node>, Args(params): Args) -> Result<Respons
             Some(level.ok_or_else(|| HttpError::invalid("compression level must be between 1 and 9"))?)
         }
     };
-    let path = params.path()?;
+    let typed = params.arg("ipfs-path")?;
+    let path = params.names(&node)?.resolve_path(typed).await?;
     if let (Some(level), false) = (level, archive) {
         let file = content.open(path).await?;
         let bytes = file.range(0..file.size()).map_err(HttpError::from);
         return packed(params.trailers, Some(level), file.size(), bytes).await;
     }
     let root = content.resolve(&path).await?;
-    let name = path.segments.last().cloned().unwrap_or_else(|| root.to_string());
+    let name = match ContentPath::is_named(typed) {
+        true => ContentPath::file_name(typed).to_owned(),
+        false => path.segments.last().cloned().unwrap_or_else(|| root.to_string()),
+    };
     let found = content.stat_node(&root, false).await?;
     let size = if found.kind == EntryKind::Directory { found.cumulative_size } else { found.size };
     let stamps = match params.flag("recorded")?.unwrap_or(false) {

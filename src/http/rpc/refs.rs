@@ -15,6 +15,7 @@ use crate::{
         reply,
         route::post,
     },
+    names::ContentPath,
     node::Node,
 };
 
@@ -24,6 +25,7 @@ pub fn routes() -> Router<Node> {
 }
 
 async fn refs(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
+    let params = params.resolved(&node).await?;
     let content = content(&node, &params)?;
     let text = params.cid_text()?;
     let mut format = params.text("format").filter(|t| !t.is_empty()).unwrap_or("<dst>").to_owned();
@@ -73,11 +75,15 @@ pub async fn local(State(node): State<Node>, params: Params) -> Result<Response<
 
 async fn resolve(State(node): State<Node>, Args(params): Args) -> Result<Json<PathReply>, HttpError> {
     let name = params.arg("name")?;
-    let path = DagPath::parse(name)?;
+    let names = params.names(&node)?;
+    if ContentPath::is_named(name) && params.flag("recursive")? == Some(false) {
+        return Ok(Json(PathReply { path: names.step(ContentPath::parse(name)?).await?.0.to_string() }));
+    }
+    let path = names.resolve_path(name).await?;
     let found = content(&node, &params)?.resolve_path(&path).await?;
     // The default is the multibase of the request.
     let text = match params.text("cid-base").unwrap_or_default() {
-        "" => CidText::like(DagPath::root_text(name)),
+        "" if !ContentPath::is_named(name) => CidText::like(DagPath::root_text(name)),
         _ => params.cid_text()?,
     };
     let rest: String = found.rest.iter().map(|segment| format!("/{segment}")).collect();

@@ -5,7 +5,7 @@ use data_encoding::BASE64;
 use futures::{StreamExt, stream};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::form::{self, Args, Form};
+use super::form::{Args, Form};
 use crate::{
     base::{Kind, cid},
     content::RefsOptions,
@@ -105,8 +105,15 @@ pub async fn get(State(node): State<Node>, Args(params): Args) -> Result<Respons
 pub async fn put(State(node): State<Node>, params: Params, mut form: Form) -> Result<Response<Body>, HttpError> {
     let text = params.arg("key")?;
     let key = value_key(text)?;
-    let part = form.next_part().await?.ok_or_else(|| form::missing("value-file"))?;
-    node.online()?.net.dht().put_value(&key, part.bytes().await?.to_vec()).await?;
+    let value = form.file("value-file").await?;
+    match text.strip_prefix("/ipns/").and_then(cids::peer_named) {
+        Some(name) if params.flag("allow-offline")?.unwrap_or(false) => {
+            params.names(&node)?.keep(name, &value).await?;
+        }
+        _ => {
+            node.online()?.net.dht().put_value(&key, value.to_vec()).await?;
+        }
+    }
     let id = text.rsplit('/').next().unwrap_or_default().to_owned();
     one(&params, RoutingEvent { id, kind: VALUE, ..nothing() }).await
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 
 use super::{
+    Dht,
     kademlia::{Kademlia, Remote},
     values::{Version, validate},
     wire::{self, MessageType, Record},
@@ -14,6 +15,13 @@ use crate::base::{PeerId, time};
 
 /// Concurrent `PUT_VALUE` requests.
 const MAX_SERVERS: usize = 10;
+
+impl Dht {
+    /// The value that this node itself holds for a key. It was valid when it came, and is not checked again.
+    pub(crate) fn held_value(&self, key: &[u8]) -> Option<Bytes> {
+        self.dhts.first()?.records.values().peek(key)
+    }
+}
 
 impl<R: Remote> Kademlia<R> {
     /// The newest value of a key, and how many servers have answered. Close servers with an older one, or none, get it.

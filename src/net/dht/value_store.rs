@@ -91,6 +91,11 @@ impl ValueStore {
         validate(key, &stored.value, now_ms).is_ok().then(|| stored.value.clone())
     }
 
+    /// The value of a key, even if it has expired.
+    pub(super) fn peek(&self, key: &[u8]) -> Option<Bytes> {
+        self.records.get(key).map(|stored| stored.value.clone())
+    }
+
     /// Removes expired records.
     pub(super) fn sweep(&mut self, now_ms: u64) {
         let expired = |(key, stored): (&Vec<u8>, &Stored)| (stored.expires_ms <= now_ms).then(|| key.clone());

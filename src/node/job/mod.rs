@@ -22,6 +22,7 @@ use crate::{
     cluster::ClusterError,
     content::{ContentError, EntryKind},
     dag::{DagPath, read::DirEntry},
+    names::ContentPath,
     store::PinKind,
 };
 
@@ -220,8 +221,12 @@ impl Node {
         Ok(JobOutput { cid: over.to_string(), ..output })
     }
 
-    async fn resolve_text(&self, path: &str) -> Result<Cid, ContentError> {
-        self.content().resolve(&DagPath::parse(path)?).await
+    async fn resolve_text(&self, path: &str) -> Result<Cid, JobError> {
+        let path = match ContentPath::is_named(path) {
+            true => self.names().resolve_path(path).await.map_err(|error| JobError::Invalid(error.to_string()))?,
+            false => DagPath::parse(path).map_err(ContentError::from)?,
+        };
+        Ok(self.content().resolve(&path).await?)
     }
 
     /// A directory's entry for `cid`, and whether that is a directory itself.

@@ -1,0 +1,71 @@
+//! The results of recent lookups. Concurrent callers share one lookup.
+
+use std::{num::NonZeroUsize, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use lru::LruCache;
+use tokio::sync::OnceCell;
+
+use super::{
+    ContentPath, Name, NameError, Record,
+    routers::{Reach, newest},
+};
+use crate::base::PeerId;
+
+const MAX_NAMES: NonZeroUsize = NonZeroUsize::new(1024).expect("it is not zero");
+
+/// What a name stands for.
+#[derive(Clone)]
+pub(super) enum Target {
+    Record(Arc<Record>),
+    Link(ContentPath),
+}
+
+/// The result of one lookup.
+#[derive(Clone)]
+pub(super) struct Entry {
+    pub target: Result<Target, NameError>,
+    /// The end of its use, as time since boot.
+    pub until: Duration,
+    /// The record that this node held as a DHT server then. When the publisher replaces it, the entry is outdated.
+    pub held: Option<Bytes>,
+}
+
+/// Empty while the lookup runs.
+pub(super) type Slot = Arc<OnceCell<Entry>>;
+
+pub(super) struct Cache {
+    slots: LruCache<(Name, Reach), Slot>,
+    /// Outlasts the TTL, so that a server with an old record cannot turn a name back.
+    newest: LruCache<PeerId, Record>,
+}
+
+impl Cache {
+    pub fn new() -> Self {
+        Cache { slots: LruCache::sparse(MAX_NAMES), newest: LruCache::sparse(MAX_NAMES) }
+    }
+
+    /// The slot of a name; a new one unless its lookup runs or its entry is still good.
+    pub fn slot(&mut self, name: &Name, reach: Reach, held: &Option<Bytes>, now: Duration) -> Slot {
+        let slot = self.slots.get_or_insert_mut((name.clone(), reach), Slot::default);
+        if slot.get().is_some_and(|entry| entry.until <= now || entry.held != *held) {
+            *slot = Slot::default();
+        }
+        slot.clone()
+    }
+
+    /// Drops the entries of a name; a lookup that is running serves only its present callers.
+    pub fn forget(&mut self, name: &Name) {
+        for reach in [Reach::Local, Reach::Dht, Reach::All] {
+            self.slots.pop(&(name.clone(), reach));
+        }
+    }
+
+    /// Notes a verified record; returns the newest of the name that has not expired.
+    pub fn newest(&mut self, name: PeerId, record: Option<Record>, now_ms: u64) -> Option<Record> {
+        let valid = |record: Option<Record>| record.filter(|record| !record.remaining(now_ms).is_zero());
+        let best = newest([self.newest.pop(&name), record].map(valid))?;
+        self.newest.put(name, best.clone());
+        Some(best)
+    }
+}

@@ -1,0 +1,73 @@
+//! DNSLink: the path in the TXT record `dnslink=PATH` of `_dnslink.DOMAIN`.
+
+use std::{net::SocketAddr, time::Duration};
+
+use hickory_resolver::{
+    TokioResolver,
+    config::{NameServerConfig, ResolverConfig},
+    net::NetError,
+    proto::rr::RData,
+};
+use tokio::sync::Semaphore;
+
+use super::{ContentPath, Name, NameError};
+use crate::base::Kind;
+
+/// Concurrent lookups; each has its own sockets.
+const MAX_LOOKUPS: usize = 64;
+const LOOKUP_LIMIT: Duration = Duration::from_secs(10);
+
+pub(super) struct Dns {
+    servers: Vec<SocketAddr>,
+    permits: Semaphore,
+}
+
+impl Dns {
+    pub fn new(servers: Vec<SocketAddr>) -> Self {
+        Dns { servers, permits: Semaphore::new(MAX_LOOKUPS) }
+    }
+
+    /// The path of a domain, and its TTL.
+    pub async fn link(&self, domain: &Name) -> Result<(ContentPath, Duration), NameError> {
+        let failed = |kind, what: &str| NameError::unresolved(domain, kind, format!("_dnslink.{domain} {what}"));
+        let lookup = async {
+            let _permit = self.permits.acquire().await;
+            // The last dot keeps the system's search domains out.
+            self.resolver()?.txt_lookup(format!("_dnslink.{domain}.").as_str()).await
+        };
+        let answers = match tokio::time::timeout(LOOKUP_LIMIT, lookup).await {
+            Ok(Ok(lookup)) => lookup.answers().to_vec(),
+            Ok(Err(error)) if error.is_no_records_found() => Vec::new(),
+            Ok(Err(error)) => return Err(failed(Kind::Offline, &format!("cannot be looked up in DNS: {error}"))),
+            Err(_) => return Err(failed(Kind::Timeout, "got no answer from DNS; see the setting names.dns_servers")),
+        };
+        let texts = answers.iter().filter_map(|record| match &record.data {
+            // A record of more than 255 bytes comes in parts.
+            RData::TXT(text) => Some(text.txt_data.concat()),
+            _ => None,
+        });
+        let path = choose(texts).ok_or_else(|| failed(Kind::NotFound, "has no valid TXT record dnslink=/ipfs/CID"))?;
+        let ttl = answers.iter().map(|record| record.ttl).min().unwrap_or(0);
+        Ok((path, Duration::from_secs(ttl.into())))
+    }
+
+    /// A new resolver each time follows changes of the system's settings, and has no cache besides ours.
+    fn resolver(&self) -> Result<TokioResolver, NetError> {
+        if self.servers.is_empty() {
+            return TokioResolver::builder_tokio()?.build();
+        }
+        let server = |address: &SocketAddr| {
+            let mut server = NameServerConfig::udp_and_tcp(address.ip());
+            server.connections.iter_mut().for_each(|connection| connection.port = address.port());
+            server
+        };
+        let config = ResolverConfig::from_name_servers(self.servers.iter().map(server).collect());
+        TokioResolver::builder_with_config(config, Default::default()).build()
+    }
+}
+
+/// The link among TXT records. Of several, the first in sorted order counts: DNS servers shuffle them.
+pub(super) fn choose(texts: impl Iterator<Item = Vec<u8>>) -> Option<ContentPath> {
+    let link = |text: Vec<u8>| ContentPath::parse(str::from_utf8(&text).ok()?.strip_prefix("dnslink=")?.trim()).ok();
+    texts.filter_map(link).min_by_key(ToString::to_string)
+}

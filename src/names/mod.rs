@@ -1,0 +1,145 @@
+//! Names whose content can change: IPNS, its keys, and DNSLink.
+//!
+//! The HTTP API and the gateway resolve names here, so `content` sees only CIDs. Invariants: every record from outside
+//! is verified; a record is durable before it leaves the node; the sequence number of a name never goes back; no result
+//! is used past its TTL or its expiry. Start with `resolve.rs` and `publish.rs`; `service.rs` republishes, and
+//! `base::ipns` has the format of records.
+
+mod cache;
+mod dnslink;
+mod error;
+#[cfg(any(fuzzing, test))]
+pub mod fuzz;
+mod key_format;
+mod keys;
+mod options;
+mod path;
+mod publish;
+mod resolve;
+mod routers;
+mod service;
+mod table;
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+pub use error::NameError;
+pub use key_format::to_pem;
+pub use keys::{KeyInfo, Keyring, export_key};
+pub use options::{NameOptions, PublishOptions};
+pub use path::{ContentPath, Name, Root};
+pub use publish::Published;
+pub use resolve::Resolved;
+pub use routers::{Copies, RecordRouter};
+
+use self::{
+    cache::Cache,
+    dnslink::Dns,
+    routers::{Reach, Routers},
+    service::Schedule,
+    table::Table,
+};
+pub use crate::base::ipns::{MAX_RECORD_BYTES, Record};
+use crate::{
+    base::{Tasks, spawn_blocking},
+    net::{Dht, Net},
+    store::{Keys, Repo},
+};
+
+/// The names and keys of a node. Cheap to clone.
+#[derive(Clone)]
+pub struct Names {
+    inner: Arc<Inner>,
+    reach: Reach,
+    fresh: bool,
+}
+
+struct Inner {
+    keys: Mutex<Keyring>,
+    table: Table,
+    schedule: Schedule,
+    cache: Mutex<Cache>,
+    fixed: HashMap<Name, ContentPath>,
+    dns: Dns,
+    dht: Option<Dht>,
+    delegated: Mutex<Vec<Arc<dyn RecordRouter>>>,
+    /// Stays locked while a blocking call uses its files.
+    _repo: Repo,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Names {
+    /// With a network, it republishes the repo's records until `tasks` stop.
+    pub fn start(repo: &Repo, net: Option<&Net>, options: NameOptions, tasks: &Tasks) -> Names {
+        let inner = Inner {
+            keys: Mutex::new(Keyring { own: repo.keypair().clone(), store: Keys::of(repo.dir()) }),
+            table: Table::new(repo.state().clone()),
+            schedule: Schedule::default(),
+            cache: Mutex::new(Cache::new()),
+            fixed: options.fixed,
+            dns: Dns::new(options.dns_servers),
+            dht: net.map(|net| net.dht().separate()),
+            delegated: Mutex::default(),
+            _repo: repo.clone(),
+        };
+        let names = Names { inner: Arc::new(inner), reach: Reach::All, fresh: false };
+        if let Some(net) = net {
+            tasks.spawn("republishing names", service::run(names.clone(), net.peers().subscribe()));
+        }
+        names
+    }
+
+    /// Uses a router beside the DHT, if the node has a network.
+    pub fn add_router(&self, router: Arc<dyn RecordRouter>) {
+        lock(&self.inner.delegated).push(router);
+    }
+
+    /// A handle that asks neither the DHT nor routers. It still asks DNS.
+    pub fn local(&self) -> Names {
+        Names { reach: Reach::Local, ..self.clone() }
+    }
+
+    /// A handle for serving as a router: two nodes that delegate to each other must not pass a request back and forth.
+    pub fn without_routers(&self) -> Names {
+        Names { reach: self.reach.min(Reach::Dht), ..self.clone() }
+    }
+
+    /// A handle that looks every name up anew, and waits for all answers.
+    pub fn fresh(&self) -> Names {
+        Names { fresh: true, ..self.clone() }
+    }
+
+    /// Runs `work` with the keys, alone and on a thread that may block.
+    pub async fn keys<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Keyring) -> Result<T, NameError> + Send + 'static,
+    ) -> Result<T, NameError> {
+        self.blocking(|inner| work(&mut lock(&inner.keys))).await
+    }
+
+    fn routers(&self) -> Option<Routers> {
+        let delegated = match self.reach {
+            Reach::Local => return None,
+            Reach::Dht => Vec::new(),
+            Reach::All => lock(&self.inner.delegated).clone(),
+        };
+        Some(Routers { dht: self.inner.dht.clone()?, delegated })
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Inner) -> Result<T, NameError> + Send + 'static,
+    ) -> Result<T, NameError> {
+        let inner = self.inner.clone();
+        match spawn_blocking(move || work(&inner)).await {
+            Ok(result) => result,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => Err(NameError::Stopped),
+        }
+    }
+}

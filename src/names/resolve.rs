@@ -1,0 +1,152 @@
+//! Follows names to content.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{FutureExt, future::BoxFuture};
+
+use super::{
+    ContentPath, Name, NameError, Names, Record, Root,
+    cache::{Entry, Target},
+    lock,
+    routers::{Found, GRACE, ROUTING_LIMIT, Routers, dht_key, newest},
+};
+use crate::{
+    base::{Kind, PeerId, time},
+    dag::DagPath,
+};
+
+/// The longest chain of names.
+const MAX_DEPTH: usize = 32;
+/// The longest use of a result, whatever its TTL.
+const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
+/// How long a domain is known to have no DNSLink: the gateway asks for the host of every request.
+const DNS_FAILURE_TTL: Duration = Duration::from_secs(10);
+
+/// Where a name leads.
+#[derive(Debug, Clone)]
+pub struct Resolved {
+    pub path: DagPath,
+    /// The shortest remaining TTL of the chain; fixed names have none.
+    pub ttl: Option<Duration>,
+    /// The names of the chain, in order.
+    pub via: Vec<Name>,
+}
+
+impl Names {
+    /// Follows a name, and the names that it points to, to content.
+    pub async fn resolve(&self, name: &Name) -> Result<Resolved, NameError> {
+        self.follow(ContentPath { root: Root::Name(name.clone()), segments: Vec::new() }).await
+    }
+
+    /// Reads a path in any spelling, and resolves its name if it has one.
+    pub async fn resolve_path(&self, text: &str) -> Result<DagPath, NameError> {
+        Ok(self.follow(ContentPath::parse(text)?).await?.path)
+    }
+
+    /// As [`Names::resolve`], for a path.
+    pub async fn follow(&self, mut path: ContentPath) -> Result<Resolved, NameError> {
+        let (mut ttl, mut via) = (None, Vec::new());
+        loop {
+            let name = match &path.root {
+                Root::Cid(root) => {
+                    return Ok(Resolved { path: DagPath { root: *root, segments: path.segments }, ttl, via });
+                }
+                Root::Name(name) => name.clone(),
+            };
+            if via.len() == MAX_DEPTH || via.contains(&name) {
+                let reason = format!("recursion limit exceeded: its names form a circle, or are over {MAX_DEPTH}");
+                return Err(NameError::unresolved(&via[0], Kind::Invalid, reason));
+            }
+            via.push(name);
+            let (next, remaining) = self.step(path).await?;
+            (path, ttl) = (next, ttl.into_iter().chain(remaining).min());
+        }
+    }
+
+    /// Replaces the name of a path by what it stands for, which may be another name; also returns the remaining TTL.
+    pub async fn step(&self, path: ContentPath) -> Result<(ContentPath, Option<Duration>), NameError> {
+        let Root::Name(name) = &path.root else { return Ok((path, None)) };
+        let (mut next, ttl) = match self.inner.fixed.get(name) {
+            Some(fixed) => (fixed.clone(), None),
+            None => {
+                let Entry { target, until, .. } = self.entry(name).await;
+                let no_path = || NameError::unresolved(name, Kind::Corrupt, "the value of its record is no path");
+                let next = match target? {
+                    Target::Link(path) => path,
+                    Target::Record(record) => ContentPath::of_record(&record).ok_or_else(no_path)?,
+                };
+                (next, Some(until.saturating_sub(time::since_boot())))
+            }
+        };
+        next.segments.extend(path.segments);
+        Ok((next, ttl))
+    }
+
+    /// The newest valid record of a name.
+    pub async fn get(&self, name: PeerId) -> Result<Record, NameError> {
+        match self.entry(&Name::Key(name)).await.target? {
+            Target::Record(record) => Ok(Record::clone(&record)),
+            Target::Link(_) => unreachable!("only domains have links"),
+        }
+    }
+
+    async fn entry(&self, name: &Name) -> Entry {
+        if self.fresh {
+            lock(&self.inner.cache).forget(name);
+        }
+        let held = if let Name::Key(id) = name { self.held(*id) } else { None };
+        let slot = lock(&self.inner.cache).slot(name, self.reach, &held, time::since_boot());
+        slot.get_or_init(|| self.look_up(name, held)).await.clone()
+    }
+
+    /// Boxed: the future is large, and most callers find their name in the cache.
+    fn look_up<'a>(&'a self, name: &'a Name, held: Option<Bytes>) -> BoxFuture<'a, Entry> {
+        async move {
+            let (target, ttl) = match name {
+                Name::Domain(_) => match self.inner.dns.link(name).await {
+                    Ok((path, ttl)) => (Ok(Target::Link(path)), ttl),
+                    Err(error) => (Err(error), DNS_FAILURE_TTL),
+                },
+                Name::Key(id) => match self.find_record(*id).await {
+                    Ok(record) => {
+                        let ttl = record.ttl().min(record.remaining(time::unix_ms()));
+                        (Ok(Target::Record(Arc::new(record))), ttl)
+                    }
+                    Err(error) => (Err(error), Duration::ZERO),
+                },
+            };
+            Entry { target, until: time::since_boot() + ttl.min(MAX_TTL), held }
+        }
+        .boxed()
+    }
+
+    async fn find_record(&self, name: PeerId) -> Result<Record, NameError> {
+        let row = self.inner.table.get(name)?;
+        let published_here = row.is_some_and(|row| row.renewal.is_some() && !row.has_expired(time::unix_ms()));
+        let found = match self.routers() {
+            Some(routers) if self.fresh => routers.get(name, ROUTING_LIMIT, ROUTING_LIMIT).await,
+            Some(routers) => routers.get(name, if published_here { GRACE } else { ROUTING_LIMIT }, GRACE).await,
+            None => Found::default(),
+        };
+        self.newest_known(name, found.newest)?.ok_or_else(|| {
+            let searched =
+                self.routers().as_ref().map_or("on this node, and the network was not asked", Routers::searched);
+            let (kind, when) = if found.timed_out { (Kind::Timeout, " in time") } else { (Kind::NotFound, "") };
+            NameError::unresolved(&Name::Key(name), kind, format!("no valid record was found{when} {searched}"))
+        })
+    }
+
+    /// The newest valid record among `found`, which is verified, and those on this node.
+    pub(super) fn newest_known(&self, name: PeerId, found: Option<Record>) -> Result<Option<Record>, NameError> {
+        let now_ms = time::unix_ms();
+        let kept = self.inner.table.get(name)?.filter(|row| !row.has_expired(now_ms)).map(|row| row.record);
+        let held = self.held(name).and_then(|bytes| Record::verified(&name, &bytes, now_ms).ok());
+        Ok(lock(&self.inner.cache).newest(name, newest([found, held, kept]), now_ms))
+    }
+
+    /// The record that this node holds as a DHT server; it may have expired.
+    fn held(&self, name: PeerId) -> Option<Bytes> {
+        self.inner.dht.as_ref()?.held_value(&dht_key(name))
+    }
+}

@@ -1,0 +1,113 @@
+//! Gets records from the DHT and the delegated routers, and puts them there.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, join_all},
+    stream::FuturesUnordered,
+};
+use tokio::time::{timeout, timeout_at};
+
+use super::Record;
+use crate::{
+    base::{PeerId, time},
+    net::Dht,
+};
+
+/// The time limit of a lookup, and of storing a record.
+pub(super) const ROUTING_LIMIT: Duration = Duration::from_secs(30);
+/// How long a lookup that has a record waits for a newer one.
+pub(super) const GRACE: Duration = Duration::from_secs(2);
+
+/// A place for IPNS records beside the DHT.
+pub trait RecordRouter: Send + Sync {
+    /// The records that it has for a name, unverified.
+    fn get(&self, name: PeerId) -> BoxFuture<'_, Vec<Bytes>>;
+    /// Stores a record; returns how many servers have taken it.
+    fn put(&self, name: PeerId, record: Bytes) -> BoxFuture<'_, usize>;
+}
+
+/// How many others have taken a record.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Copies {
+    pub dht_servers: usize,
+    pub routers: usize,
+}
+
+/// The result of a lookup.
+#[derive(Default)]
+pub(super) struct Found {
+    pub newest: Option<Record>,
+    pub timed_out: bool,
+}
+
+/// Whom a handle asks for records and gives them to.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Reach {
+    Local,
+    Dht,
+    All,
+}
+
+pub(super) struct Routers {
+    pub dht: Dht,
+    pub delegated: Vec<Arc<dyn RecordRouter>>,
+}
+
+pub(super) fn dht_key(name: PeerId) -> Vec<u8> {
+    [b"/ipns/", &name.to_bytes()[..]].concat()
+}
+
+/// The newest of some records of one name.
+pub(super) fn newest(records: impl IntoIterator<Item = Option<Record>>) -> Option<Record> {
+    records.into_iter().flatten().max_by_key(Record::version)
+}
+
+impl Routers {
+    /// Asks all at once, for at most `limit`, and for at most `grace` after the first valid record.
+    pub async fn get(&self, name: PeerId, limit: Duration, grace: Duration) -> Found {
+        let key = dht_key(name);
+        let mut pending = FuturesUnordered::new();
+        for router in &self.delegated {
+            pending.push(router.get(name));
+        }
+        // Alone, the DHT would end the wait for the routers with this node's own copy.
+        if !self.dht.is_alone() {
+            pending.push(async { self.dht.get_value(&key).await.into_iter().map(Bytes::from).collect() }.boxed());
+        }
+        let (mut deadline, mut best) = (time::timer_now() + limit, None);
+        while let Ok(Some(answers)) = timeout_at(deadline, pending.next()).await {
+            for bytes in answers {
+                best = newest([best, Record::verified(&name, &bytes, time::unix_ms()).ok()]);
+            }
+            if best.is_some() {
+                deadline = deadline.min(time::timer_now() + grace);
+            }
+        }
+        Found { newest: best, timed_out: !pending.is_empty() }
+    }
+
+    /// Gives a record to all at once.
+    pub async fn put(&self, name: PeerId, record: &Record) -> Copies {
+        let key = dht_key(name);
+        let mut puts = Vec::new();
+        for router in &self.delegated {
+            puts.push(timeout(ROUTING_LIMIT, router.put(name, record.bytes().clone())));
+        }
+        let dht = timeout(ROUTING_LIMIT, self.dht.put_value(&key, record.bytes().to_vec()));
+        let (dht, routers) = tokio::join!(dht, join_all(puts));
+        Copies { dht_servers: dht.ok().and_then(Result::ok).unwrap_or(0), routers: routers.into_iter().flatten().sum() }
+    }
+
+    /// Says where a lookup has searched.
+    pub fn searched(&self) -> &'static str {
+        match (self.dht.is_alone(), self.delegated.is_empty()) {
+            (true, true) => "on this node, which knows no DHT server",
+            (true, false) => "at the delegated routers, and no DHT server is known",
+            (false, true) => "in the DHT",
+            (false, false) => "in the DHT or at the delegated routers",
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Republishes records: servers drop them or leave, and a record must be signed again before it expires.
+
+use std::{collections::HashMap, sync::Mutex, time::Duration};
+
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::sync::{Notify, broadcast};
+
+use super::{Copies, Inner, Name, NameError, Names, Record, lock, publish::expiry, table::Row};
+use crate::{
+    base::{PeerId, ipns::Draft, time},
+    net::PeerEvent,
+};
+
+/// The intervals double from the first to the longest: a node that has just started knows few servers.
+const FIRST_INTERVAL: Duration = Duration::from_secs(60);
+const LONGEST_INTERVAL: Duration = Duration::from_secs(4 * 3600);
+/// The wait after a new peer appears, in which it enters the routing table and others join it.
+const SETTLE: Duration = Duration::from_secs(1);
+const CONCURRENT_NAMES: usize = 8;
+
+struct Turn {
+    /// As time since boot.
+    due: Duration,
+    interval: Duration,
+    longest: Duration,
+    /// Whether another DHT server has taken the record.
+    in_dht: bool,
+}
+
+/// When each name is republished next.
+#[derive(Default)]
+pub(super) struct Schedule {
+    turns: Mutex<HashMap<PeerId, Turn>>,
+    changed: Notify,
+}
+
+/// A third of the lifetime: a record outlasts one failed attempt.
+fn longest_interval(row: &Row) -> Duration {
+    row.renewal.as_ref().map_or(LONGEST_INTERVAL, |renewal| (renewal.lifetime / 3).min(LONGEST_INTERVAL))
+}
+
+impl Turn {
+    fn first(row: &Row) -> Self {
+        let longest = longest_interval(row);
+        let interval = FIRST_INTERVAL.min(longest);
+        Turn { due: time::since_boot() + interval, interval, longest, in_dht: false }
+    }
+}
+
+impl Schedule {
+    pub fn len(&self) -> usize {
+        lock(&self.turns).len()
+    }
+
+    /// Schedules a new record.
+    pub fn restart(&self, name: PeerId, row: &Row) {
+        lock(&self.turns).insert(name, Turn::first(row));
+        self.changed.notify_one();
+    }
+
+    pub fn note_copies(&self, name: PeerId, copies: Copies) {
+        lock(&self.turns).entry(name).and_modify(|turn| turn.in_dht = copies.dht_servers > 0);
+    }
+
+    /// Brings forward the names that have found no server yet.
+    fn peer_appeared(&self) {
+        let soon = time::since_boot() + SETTLE;
+        for turn in lock(&self.turns).values_mut().filter(|turn| !turn.in_dht) {
+            (turn.due, turn.interval) = (turn.due.min(soon), turn.interval.min(FIRST_INTERVAL));
+        }
+    }
+
+    /// Waits until a name that is not `running` is due, and schedules its next turn.
+    async fn next_due(&self, running: &[PeerId]) -> PeerId {
+        loop {
+            let now = time::since_boot();
+            let wait = {
+                let mut turns = lock(&self.turns);
+                match turns.iter_mut().filter(|(name, _)| !running.contains(name)).min_by_key(|(_, turn)| turn.due) {
+                    Some((name, turn)) if turn.due <= now => {
+                        turn.interval = (2 * turn.interval).min(turn.longest);
+                        turn.due = now + turn.interval;
+                        return *name;
+                    }
+                    // Timers stand still while the machine is suspended.
+                    Some((_, turn)) => (turn.due - now).min(FIRST_INTERVAL),
+                    None => LONGEST_INTERVAL,
+                }
+            };
+            let _ = tokio::time::timeout(wait, self.changed.notified()).await;
+        }
+    }
+}
+
+/// Runs until the network stops.
+pub(super) async fn run(names: Names, mut peers: broadcast::Receiver<PeerEvent>) {
+    if let Err(error) = names.blocking(schedule_stored).await {
+        tracing::error!(%error, "the stored names cannot be read, and are not republished");
+    }
+    let (schedule, mut running, mut pending) = (&names.inner.schedule, Vec::new(), FuturesUnordered::new());
+    loop {
+        tokio::select! {
+            name = schedule.next_due(&running), if running.len() < CONCURRENT_NAMES => {
+                running.push(name);
+                let names = &names;
+                pending.push(async move { (name, republish(names, name).await) });
+            }
+            Some((name, result)) = pending.next() => {
+                running.retain(|other| *other != name);
+                if let Err(error) = result {
+                    tracing::warn!(name = %Name::Key(name), %error, "a name was not republished");
+                }
+            }
+            event = peers.recv() => match event {
+                Ok(PeerEvent::Identified(_)) | Err(broadcast::error::RecvError::Lagged(_)) => schedule.peer_appeared(),
+                Ok(_) => {}
+                Err(broadcast::error::RecvError::Closed) => return,
+            },
+        }
+    }
+}
+
+fn schedule_stored(inner: &Inner) -> Result<(), NameError> {
+    for name in inner.table.names()? {
+        if let Some(row) = inner.table.get(name)? {
+            lock(&inner.schedule.turns).entry(name).or_insert(Turn { due: Duration::ZERO, ..Turn::first(&row) });
+        }
+    }
+    Ok(())
+}
+
+async fn republish(names: &Names, name: PeerId) -> Result<(), NameError> {
+    let current = names.current(name).await?;
+    let renewed = names.blocking(move |inner| inner.table.update(name, |row| renew(inner, name, row, current)));
+    if let Some(record) = renewed.await? {
+        names.inner.schedule.note_copies(name, names.spread(name, &record).await);
+    }
+    Ok(())
+}
+
+/// Adopts `current` if it is newer, and extends the record's validity if its key is here. The sequence number stays, so
+/// a node that has missed an update never overrides it. Returns the record unless it has expired.
+fn renew(
+    inner: &Inner,
+    name: PeerId,
+    stored: &mut Option<Row>,
+    current: Option<Record>,
+) -> Result<Option<Record>, NameError> {
+    let now_ms = time::unix_ms();
+    if let Some(row) = stored {
+        if let Some(newer) = current.filter(|current| current.version() > row.record.version()) {
+            row.record = newer;
+            lock(&inner.cache).forget(&Name::Key(name));
+        }
+        let old = &row.record;
+        if let Some(renewal) = &row.renewal
+            && old.remaining(now_ms) + longest_interval(row) / 2 < renewal.lifetime
+            && let Some((_, key)) = lock(&inner.keys).with_id(name, &renewal.key)?
+        {
+            let expires = expiry(now_ms, renewal.lifetime);
+            let draft =
+                Draft { value: old.value(), sequence: old.sequence(), expires, ttl: old.ttl(), v1: old.has_v1() };
+            row.record = Record::sign(&key, draft)?;
+        }
+        if !row.has_expired(now_ms) {
+            return Ok(Some(row.record.clone()));
+        }
+    }
+    // The row of a removed key stays for its sequence number: the key may be imported again.
+    stored.take_if(|row| row.renewal.is_none());
+    lock(&inner.schedule.turns).remove(&name);
+    Ok(None)
+}
