@@ -18,6 +18,7 @@ use crate::base::{Cid, Multiaddr, Role, Tasks, random};
 
 mod alert_events;
 mod calls;
+pub(crate) mod changes;
 mod clock;
 mod connections;
 mod ctx;
