@@ -104,8 +104,12 @@ pub async fn divide(node: &Node, over: Cid, job: &Job) -> Result<Vec<Chunk>, Job
     }
     unique(LIST)?;
     let bytes = node.content().cat_all(over, MAX_LIST_BYTES).await?;
-    let text = str::from_utf8(&bytes).map_err(|_| invalid("is neither a folder nor a text in UTF-8"))?;
-    let lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim().is_empty());
+    // A byte order mark may announce UTF-16, which PowerShell and Excel write.
+    let (text, _, malformed) = encoding_rs::UTF_8.decode(&bytes);
+    if malformed || text.contains('\0') {
+        return Err(invalid("is neither a folder nor a text in UTF-8"));
+    }
+    let lines = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty());
     let lines: Vec<String> = lines.take(MAX_LINES + 1).map(str::to_owned).collect();
     if lines.len() > MAX_LINES {
         return Err(invalid(&format!("has more than {MAX_LINES} lines; split the list")));
