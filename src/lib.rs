@@ -65,6 +65,7 @@ pub mod fuzz {
         ("names", crate::names::fuzz::parsers),
         ("net", net::fuzz::decoders),
         ("path", dag::fuzz::path),
+        ("records", metadata::files::fuzz),
         ("rows", rows),
         ("rules", content::fuzz::rules),
         ("segment", store::blocks::fuzz::segment),

@@ -34,10 +34,6 @@ mod list_pins;
 mod ls;
 mod members;
 mod meta;
-mod meta_dates;
-#[cfg(feature = "parquet")]
-mod meta_parquet;
-mod meta_table;
 mod open_files;
 mod output;
 mod part_file;

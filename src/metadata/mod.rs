@@ -2,6 +2,7 @@
 //!
 //! [`record`] has the records, [`store`] keeps them with their [`index`], [`query`] is the query language, and [`sync`] exchanges
 //! records with other members: new ones by gossip, and what gossip lost by set reconciliation with one of them at a time ([`replica`]), for which [`sketch`] finds few differences at once.
+//! `files` reads and writes the tables and JSON of other tools.
 //! Invariants: the newest record of an author about a CID replaces older ones, on every node alike; nothing is stored without a
 //! valid signature by an author that the space allows. Start with [`Metadata`].
 
@@ -9,8 +10,11 @@ mod error;
 mod fair_queue;
 #[cfg(test)]
 mod fault_tests;
+pub(crate) mod files;
+mod hints;
 mod index;
 pub mod media_type;
+mod names;
 pub mod query;
 pub mod record;
 mod replica;
@@ -172,6 +176,11 @@ impl Metadata {
     /// Errors of the disk.
     pub async fn find(&self, query: Query) -> Result<Found, MetadataError> {
         self.with(move |store| store.find(&query)).await
+    }
+
+    /// Likely reasons why no record matches a query, a sentence each.
+    pub(crate) async fn hints(&self, query: Query) -> Result<Vec<String>, MetadataError> {
+        self.with(move |store| hints::for_empty_result(store, &query.condition)).await
     }
 
     /// The records after `after`, in the order in which they were stored, and what to ask for next unless these are the last.

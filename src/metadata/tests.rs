@@ -130,7 +130,7 @@ async fn every_index_finds_what_a_look_at_all_records_finds() {
     let mut indexes = std::collections::BTreeSet::new();
     let fields = ["name", "title", "tag", "type", "p", "text", "description"];
     let texts = fields.iter().flat_map(|field| {
-        let values = words.iter().copied().chain(["text/1", "text/*", "r*", "z*"]);
+        let values = words.iter().copied().chain(["text/1", "text/*", "r*", "z*", "*rt", "r*o*t"]);
         values.flat_map(move |value| ["=", "~"].map(|sign| format!("{field}{sign}\"{value}\"")))
     });
     let numbers = ["size<7", "size<=7", "size>7", "size>=7", "size=7", "size!=7", "time>1h", "time<1h", "time<=0s"];

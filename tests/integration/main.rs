@@ -36,3 +36,4 @@ mod stalls;
 mod steering;
 mod swarm;
 mod syncs;
+mod user_files;

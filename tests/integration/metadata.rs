@@ -58,17 +58,16 @@ fn cid(text: &str) -> String {
 }
 
 #[test]
-fn an_import_keeps_the_last_line_about_a_cid_and_an_export_is_content() {
+fn an_import_keeps_the_last_value_about_a_cid_and_an_export_is_content() {
     let (folder, start) = (tempfile::tempdir().unwrap(), Start { namespace: "import", ..Start::default() });
     let (node, file) = (Daemon::start(&folder.path().join("repo"), &start), folder.path().join("records.jsonl"));
     let path = file.to_str().unwrap();
-    // Six requests, of which the last is the shortest.
     let line = |n: usize| {
         let (cid, description) = (cid(&(n % 20).to_string()), "x".repeat(10_000));
         format!("{}\n", serde_json::json!({"cid": cid, "size": n, "description": description, "locations": ["shelf"]}))
     };
     fs::write(&file, (0..97).map(line).collect::<String>()).unwrap();
-    assert_eq!(node.json(&["meta", "import", path])["imported"], 97);
+    assert_eq!(node.json(&["meta", "import", path])["imported"], 20);
     assert_eq!(node.json(&["meta", "query", "size>=77"])["records"].as_array().unwrap().len(), 20);
     assert_eq!(node.ok(&["meta", "locations", &cid("1")]), b"shelf (record)\n");
 
@@ -78,7 +77,7 @@ fn an_import_keeps_the_last_line_about_a_cid_and_an_export_is_content() {
     assert_eq!(node.json(&["meta", "import", path])["imported"], 20);
 
     fs::write(&file, line(0) + &"x".repeat(200_000)).unwrap();
-    assert!(node.fails(&["meta", "import", path]).contains("line 2: it has 128 KiB"));
+    assert!(node.fails(&["meta", "import", path]).contains("line 2: a record begins with '{'"));
 }
 
 #[test]
@@ -251,4 +250,15 @@ fn more_records_are_removed_than_fit_into_one_request() {
     node.ok(&["meta", "import", file.to_str().unwrap()]);
     node.ok(&["meta", "rm"].into_iter().chain(cids.iter().map(String::as_str)).collect::<Vec<_>>());
     assert_eq!(node.json(&["meta", "stats"])["records"], 0);
+}
+
+#[test]
+fn a_sync_fails_if_there_are_other_members_and_none_is_reached() {
+    let (_folder, founder) = alone("only-member");
+    founder.ok(&["cluster", "init"]);
+    eventually("a sync of the only member", || founder.run(&["meta", "sync"]).status.success().then_some(()));
+
+    let mut cluster = crate::common::Cluster::start(1, 0);
+    cluster.masters.remove(0).kill();
+    assert!(cluster.leecher.fails(&["meta", "sync"]).contains("no other member was reached"));
 }

@@ -89,6 +89,9 @@ pub struct MetaFound {
     pub index: String,
     /// How many records were compared with the query
     pub compared: u64,
+    /// If no record matches: what may be wrong with the query
+    #[serde(default)]
+    pub hints: Vec<String>,
 }
 
 /// How many records a node has.
@@ -159,9 +162,15 @@ impl From<Entry> for MetaRecord {
 
 impl MetaRecord {
     fn by(author: String, Entry { cid, stamp, record, .. }: Entry) -> Self {
-        let Record { name, title, description, creator, media_type, size, tags, derived_from, locations, properties } =
-            record.unwrap_or_default();
         let time = i64::try_from(stamp.ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+        let time = time.map(|time| time.to_string());
+        MetaRecord { author: Some(author), time, ..MetaRecord::of(cid, record.unwrap_or_default()) }
+    }
+
+    /// A record that is not stored yet.
+    pub(crate) fn of(cid: Cid, record: Record) -> Self {
+        let Record { name, title, description, creator, media_type, size, tags, derived_from, locations, properties } =
+            record;
         MetaRecord {
             cid: cid.to_string(),
             name,
@@ -174,18 +183,12 @@ impl MetaRecord {
             derived_from: derived_from.iter().map(Cid::to_string).collect(),
             locations,
             properties,
-            author: Some(author),
-            time: time.map(|time| time.to_string()),
+            author: None,
+            time: None,
         }
     }
 
-    /// Checks the record as the node would.
-    pub(crate) fn check(&self) -> Result<(), String> {
-        let (_, record) = self.clone().read().map_err(|error| error.to_string())?;
-        record.check().map_err(|error| error.to_string())
-    }
-
-    fn read(self) -> Result<(Cid, Record), HttpError> {
+    pub(crate) fn read(self) -> Result<(Cid, Record), HttpError> {
         let MetaRecord { name, title, description, creator, media_type, size, tags, locations, properties, .. } = self;
         let derived_from = self.derived_from.iter().map(|text| cid::parse(text)).collect::<Result<_, _>>()?;
         let record =
@@ -281,8 +284,9 @@ pub async fn query(State(node): State<Node>, params: Params) -> Reply<MetaFound>
         })?;
     }
     query.limit = params.number("limit")?.unwrap_or(query.limit);
-    let found = node.metadata().find(query).await?;
-    Ok(axum::Json(MetaFound { records: all(found.entries), index: found.index, compared: found.compared }))
+    let found = node.metadata().find(query.clone()).await?;
+    let hints = if found.entries.is_empty() { node.metadata().hints(query).await? } else { Vec::new() };
+    Ok(axum::Json(MetaFound { records: all(found.entries), index: found.index, compared: found.compared, hints }))
 }
 
 /// A page of all records.
@@ -303,6 +307,11 @@ pub async fn stats(State(node): State<Node>) -> Reply<MetaStats> {
 /// Compares the records with other members now.
 pub async fn sync(State(node): State<Node>) -> Reply<MetaSynced> {
     let (members, new) = node.metadata().sync().await?;
+    if members == 0 && !node.online()?.cluster.is_only_member() {
+        let why =
+            "no other member was reached, so no records were compared; 'ipfs-kit swarm peers' shows the connections";
+        return Err(HttpError::new(Kind::Offline, why));
+    }
     Ok(axum::Json(MetaSynced { members, new }))
 }
 

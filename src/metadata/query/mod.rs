@@ -49,7 +49,7 @@ pub enum Field {
 /// How a condition compares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operator {
-    /// Equal, without regard to case; a `*` at the end stands for any rest.
+    /// Equal, without regard to case; a `*` stands for any text.
     Equal,
     /// Has all of these words; a `*` at the end stands for the rest of the last.
     Words,
@@ -140,7 +140,7 @@ pub fn words(text: &str) -> impl Iterator<Item = String> {
 }
 
 /// The values of the properties whose name is `name` in lower case.
-fn properties<'r>(record: &'r Record, name: &str) -> impl Iterator<Item = &'r Property> {
+pub(super) fn properties<'r>(record: &'r Record, name: &str) -> impl Iterator<Item = &'r Property> {
     record.properties.iter().filter(move |(found, _)| found.to_lowercase() == name).map(|(_, value)| value)
 }
 
@@ -228,11 +228,14 @@ impl Condition {
 }
 
 /// The day with which a text begins, written as 2026-12-31.
-fn day(text: &str) -> Option<jiff::civil::Date> {
+pub(super) fn day(text: &str) -> Option<jiff::civil::Date> {
     text.get(..10)?.parse().ok()
 }
 
-/// Whether a text is the pattern, or begins with what is before its `*`.
-fn fits(text: &str, pattern: &str) -> bool {
-    pattern.strip_suffix('*').map_or(text == pattern, |start| text.starts_with(start))
+/// Whether a text is the pattern, in which each `*` stands for any text.
+pub(super) fn fits(text: &str, pattern: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let (Some(first), Some(last)) = (parts.next(), parts.next_back()) else { return text == pattern };
+    let middle = text.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    middle.and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1))).is_some()
 }

@@ -31,7 +31,7 @@ impl Number {
         (value.abs() < i64::MAX as f64).then_some(Number { floor, fraction })
     }
 
-    pub(super) fn of(property: &Property) -> Option<Number> {
+    pub(in crate::metadata) fn of(property: &Property) -> Option<Number> {
         match property {
             Property::Number(number) => Some((*number).into()),
             Property::Text(text) => Number::parse(text, 1),

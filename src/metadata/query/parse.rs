@@ -1,19 +1,27 @@
 //! Sans-IO: reads a condition.
 //!
 //! `or` binds weakest, then `and`, which may be left out, then `not`. A comparison is `FIELD OPERATOR VALUE` without spaces; a
-//! value alone is searched in all texts. Names and values with spaces, parentheses or operators need double quotes.
+//! value alone is searched in all texts. Names and values with spaces, parentheses or operators need quotes. A whole query
+//! may also be a list of filters as pyarrow and `ipfs_kit_py` take them: `[("size", "<", 10)]`.
 
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 
 use super::{Condition, Field, MetadataError, Number, Operator, as_v1, words};
-use crate::base::cid;
+use crate::{
+    base::{PeerId, cid},
+    metadata::names::{PROPERTY, Part},
+};
 
 /// The longest query, in bytes.
 const MAX_BYTES: usize = 4096;
 /// Deepest nesting of parentheses and `not`.
 const MAX_DEPTH: usize = 32;
 
-const OPERATORS: [(&str, Option<Operator>); 7] = [
+const OPERATORS: [(&str, Option<Operator>); 11] = [
+    ("===", Some(Operator::Equal)),
+    ("==", Some(Operator::Equal)),
+    ("!==", None),
+    ("<>", None),
     ("!=", None),
     ("<=", Some(Operator::LessOrEqual)),
     (">=", Some(Operator::GreaterOrEqual)),
@@ -36,6 +44,9 @@ pub fn condition(text: &str, now_ms: u64) -> Result<Condition, MetadataError> {
     if text.len() > MAX_BYTES {
         return Err(parser.wrong(format!("it has {} bytes, at most {MAX_BYTES} are allowed", text.len())));
     }
+    if parser.rest().strip_prefix('[').is_some_and(|list| list.trim_start().starts_with(['(', '['])) {
+        return parser.filters();
+    }
     let condition = parser.any()?;
     match parser.rest().is_empty() {
         true => Ok(condition),
@@ -57,7 +68,7 @@ impl<'a> Parser<'a> {
     /// Takes a word that stands alone.
     fn take(&mut self, word: &str) -> bool {
         let Some((start, after)) = self.rest().split_at_checked(word.len()) else { return false };
-        let alone = word == "(" || word == ")" || after.is_empty() || after.starts_with(ends);
+        let alone = !word.starts_with(char::is_alphabetic) || after.is_empty() || after.starts_with(ends);
         let found = alone && start.eq_ignore_ascii_case(word);
         if found {
             self.at += word.len();
@@ -122,52 +133,92 @@ impl<'a> Parser<'a> {
         self.compare()
     }
 
+    /// Reads `[(name, operator, value), …]`, all of which must hold.
+    fn filters(&mut self) -> Result<Condition, MetadataError> {
+        const FORM: &str = r#"a list of filters is written as [("type", "==", "text/plain"), ("size", "<", 1000)]"#;
+        let mut all = Vec::new();
+        self.take("[");
+        while self.take("(") || self.take("[") {
+            let (name, sign) = (self.item()?, self.item()?);
+            let (_, operator) = OPERATORS.iter().find(|(known, _)| *known == sign).ok_or_else(|| self.wrong(FORM))?;
+            let value = self.item()?;
+            all.push(self.comparison(&name, *operator, &value)?);
+            if !self.take(")") && !self.take("]") {
+                return Err(self.wrong(FORM));
+            }
+            self.take(",");
+        }
+        if self.take("]") && self.rest().is_empty() { Ok(Condition::All(all)) } else { Err(self.wrong(FORM)) }
+    }
+
+    fn item(&mut self) -> Result<String, MetadataError> {
+        self.rest();
+        let item = self.value(|c| ends(c) || c == ',' || c == ']')?;
+        self.take(",");
+        Ok(item)
+    }
+
     fn compare(&mut self) -> Result<Condition, MetadataError> {
         let rest = self.rest();
-        let end = match rest.strip_prefix('"') {
-            Some(quoted) => quoted.find('"').map(|at| at + 2),
-            None => rest.find(|c: char| !c.is_alphanumeric() && !"_-.".contains(c)),
-        };
-        let (name, after) = rest.split_at(end.unwrap_or(rest.len()));
+        let (name, after) = quoted(rest).unwrap_or_else(|| {
+            let bare = rest.strip_prefix(PROPERTY).unwrap_or(rest);
+            let after = bare.trim_start_matches(|c: char| c.is_alphanumeric() || "_-.".contains(c));
+            rest.split_at(rest.len() - after.len())
+        });
         let Some((sign, operator)) = OPERATORS.iter().find(|(sign, _)| after.starts_with(sign)) else {
-            return self.words(Field::Text);
+            let text = self.value(ends)?;
+            return self.comparison("text", Some(Operator::Words), &text);
         };
         if name.is_empty() {
             return Err(self.wrong("write a comparison without spaces, as in size>10"));
         }
-        let field = match name.trim_matches('"').to_lowercase().as_str() {
-            "text" => Field::Text,
-            "cid" => Field::Cid,
-            "author" => Field::Author,
-            "name" => Field::Name,
-            "title" => Field::Title,
-            "description" => Field::Description,
-            "creator" => Field::Creator,
-            "type" => Field::Type,
-            "size" => Field::Size,
-            "tag" => Field::Tag,
-            "time" => Field::Time,
-            other => Field::Property(other.to_owned()),
-        };
-        self.at += name.len() + sign.len();
-        if *operator == Some(Operator::Words) {
-            return self.words(field);
-        }
+        self.at = self.text.len() - after.len() + sign.len();
         let start = self.at;
-        let text = match (&field, self.value()?) {
+        let value = self.value(ends)?;
+        // Errors point at the value.
+        let end = std::mem::replace(&mut self.at, start);
+        let condition = self.comparison(name, *operator, &value)?;
+        self.at = end;
+        Ok(condition)
+    }
+
+    /// Compares every field that `name` may mean. No operator stands for `!=`.
+    fn comparison(&self, name: &str, operator: Option<Operator>, value: &str) -> Result<Condition, MetadataError> {
+        let (mut any, mut error) = (Vec::new(), None);
+        for field in fields(&name.to_lowercase(), value) {
+            match self.of_field(field.clone(), operator.unwrap_or(Operator::Equal), value.into()) {
+                Ok(condition) => any.push(condition),
+                Err(why) => error = error.or(Some(why)),
+            }
+        }
+        let condition = match (any.len(), error) {
+            (0, Some(error)) => return Err(error),
+            (1, _) => any.remove(0),
+            _ => Condition::Any(any),
+        };
+        Ok(if operator.is_some() { condition } else { Condition::Not(Box::new(condition)) })
+    }
+
+    fn of_field(&self, field: Field, operator: Operator, text: String) -> Result<Condition, MetadataError> {
+        if operator == Operator::Words {
+            if words(&text).next().is_none() {
+                return Err(self.wrong(format!("'{text}' has no word to search for")));
+            }
+            return Ok(Condition::Compare { field, operator, text, number: None });
+        }
+        let text = match (&field, text) {
             (Field::Cid, text) => {
                 as_v1(&cid::parse(&text).map_err(|_| self.wrong(format!("'{text}' is no CID")))?).to_string()
             }
             (Field::Author, text) => text,
             (_, text) => text.to_lowercase(),
         };
-        let compares = operator.is_some_and(|operator| operator != Operator::Equal);
+        let compares = operator != Operator::Equal;
         // The version 1.10 is not 1.1.
         let is_spelling = !compares && matches!(field, Field::Property(_)) && text.contains('.');
         let number = self.number(&field, &text).filter(|_| !is_spelling);
         let is_day = matches!(field, Field::Property(_)) && text.len() == 10 && super::day(&text).is_some();
         if number.is_none() && !is_day && (compares || field == Field::Size || field == Field::Time) {
-            self.at = start;
             return Err(self.wrong(match field {
                 Field::Time => "a time is written as 2026-12-31, 2026-12-31T10:00:00Z or, back from now, as 12h or 7d",
                 Field::Property(_) => "a number is needed, such as 100 or 10MiB, or a day such as 2026-12-31",
@@ -175,35 +226,22 @@ impl<'a> Parser<'a> {
             }));
         }
         if field == Field::Time && !compares {
-            self.at = start;
             return Err(self.wrong("times are compared by <, <=, > and >="));
         }
-        let compare = |operator| Condition::Compare { field: field.clone(), operator, text: text.clone(), number };
-        Ok(operator.map_or_else(|| Condition::Not(Box::new(compare(Operator::Equal))), compare))
+        Ok(Condition::Compare { field, operator, text, number })
     }
 
-    fn words(&mut self, field: Field) -> Result<Condition, MetadataError> {
-        let text = self.value()?;
-        if words(&text).next().is_none() {
-            return Err(self.wrong(format!("'{text}' has no word to search for")));
-        }
-        Ok(Condition::Compare { field, operator: Operator::Words, text, number: None })
-    }
-
-    /// A value up to the next space or parenthesis, or in quotes.
-    fn value(&mut self) -> Result<String, MetadataError> {
+    /// A value in quotes, or up to the next character that `ends` it.
+    fn value(&mut self, ends: fn(char) -> bool) -> Result<String, MetadataError> {
         let rest = &self.text[self.at..];
-        let Some(quoted) = rest.strip_prefix('"') else {
-            let end = rest.find(ends).unwrap_or(rest.len());
-            if end == 0 {
-                return Err(self.wrong("a value is missing"));
-            }
-            self.at += end;
-            return Ok(rest[..end].to_owned());
+        let (value, after) = match (quoted(rest), rest.find(ends).unwrap_or(rest.len())) {
+            (Some(found), _) => found,
+            (None, 0) => return Err(self.wrong("a value is missing")),
+            (None, _) if rest.starts_with('"') => return Err(self.wrong("a closing '\"' is missing")),
+            (None, end) => rest.split_at(end),
         };
-        let end = quoted.find('"').ok_or_else(|| self.wrong("a closing '\"' is missing"))?;
-        self.at += end + 2;
-        Ok(quoted[..end].to_owned())
+        self.at = self.text.len() - after.len();
+        Ok(value.to_owned())
     }
 
     fn number(&self, field: &Field, text: &str) -> Option<Number> {
@@ -237,6 +275,41 @@ impl<'a> Parser<'a> {
         let ago = number.parse::<i64>().ok()?.checked_mul(seconds)?.checked_mul(1_000)?;
         i64::try_from(self.now_ms).ok()?.checked_sub(ago).map(Number::from)
     }
+}
+
+/// What is within the quotes that a text begins with, and what follows them.
+fn quoted(text: &str) -> Option<(&str, &str)> {
+    const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
+    QUOTES.into_iter().find_map(|(open, close)| {
+        let inner = text.strip_prefix(open)?;
+        let mut splits = inner.match_indices(close).map(|(at, mark)| (&inner[..at], &inner[at + mark.len()..]));
+        // Within a word it is an apostrophe.
+        splits.find(|(_, after)| open == '"' || !after.starts_with(char::is_alphanumeric))
+    })
+}
+
+/// The fields that a name in lower case may mean. Another tool's name for a field may be that of a property too.
+fn fields(name: &str, value: &str) -> Vec<Field> {
+    let property = Field::Property(name.strip_prefix(PROPERTY).unwrap_or(name).to_owned());
+    let field = match Part::named(name).or_else(|| Part::aliased(name)) {
+        _ if name == "text" => Field::Text,
+        // An import stores a person in one of the last two.
+        Some(Part::Author) if value.parse::<PeerId>().is_err() => return vec![Field::Author, Field::Creator, property],
+        Some(Part::Author) => Field::Author,
+        Some(Part::Cid) => Field::Cid,
+        Some(Part::Name) => Field::Name,
+        Some(Part::Title) => Field::Title,
+        Some(Part::Description) => Field::Description,
+        Some(Part::Creator) => Field::Creator,
+        Some(Part::Type) => Field::Type,
+        Some(Part::Size) => Field::Size,
+        Some(Part::Tags) => Field::Tag,
+        Some(Part::Time) => Field::Time,
+        Some(Part::DerivedFrom | Part::Locations) | None => return vec![property],
+    };
+    // A record has `tags`, and a condition is about one `tag`.
+    let is_alias = if field == Field::Tag { name == "tags" } else { Part::aliased(name).is_some() };
+    if is_alias { vec![field, property] } else { vec![field] }
 }
 
 fn ends(c: char) -> bool {

@@ -185,9 +185,9 @@ fn intersection(mut scans: Vec<Scan>) -> Option<Scan> {
     if scans.len() < 2 { scans.pop() } else { Some(Scan::Intersection(Box::new(scans.remove(0)), scans)) }
 }
 
-/// The term of a text, or with a `*` at its end those that begin with it.
+/// The term of a text, or those that begin with what is before its first `*`.
 fn pattern(kind: Kind, text: &str, about: String) -> Scan {
-    let start = text.strip_suffix('*');
+    let start = text.split_once('*').map(|(start, _)| start);
     let mut term = text_term(kind, start.unwrap_or(text));
     if start.is_some() {
         term.pop();
@@ -203,7 +203,11 @@ fn compare(field: &Field, operator: Operator, text: &str, number: Option<Number>
     };
     Some(match (field, operator) {
         (Field::Cid, Operator::Equal) => exact(hash_term(Kind::Cid, cid_hash(&text.parse().ok()?)), "cid"),
-        (Field::Author, Operator::Equal) => exact(author_term(&text.parse().ok()?), "author"),
+        (Field::Author, Operator::Equal) => match text.parse() {
+            Ok(author) => exact(author_term(&author), "author"),
+            // No record has this term.
+            Err(_) => exact(hash_term(Kind::Author, [0; 8]), "author"),
+        },
         (Field::Name, Operator::Equal) => pattern(Kind::Name, text, format!("name {text}")),
         (Field::Tag, Operator::Equal) => pattern(Kind::Tag, text, format!("tag {text}")),
         (Field::Type, Operator::Equal) => pattern(Kind::Type, text, format!("type {text}")),

@@ -10,14 +10,11 @@ use parquet::{
     schema::{parser::parse_message_type, types::Type},
 };
 
-use super::{
-    meta::pages,
-    meta_table,
-    output::{self, Failure},
-};
+use super::export::pages;
 use crate::{
+    cli::output::{self, Failure},
     http::{Client, model::MetaRecord},
-    metadata::Property,
+    metadata::{Property, files::column_name},
 };
 
 /// The columns before those of the properties, in the order of [`write_group`].
@@ -78,7 +75,7 @@ pub async fn export(client: &Client) -> Result<(), Failure> {
 fn begin(properties: &Properties) -> Result<SerializedFileWriter<Vec<u8>>, ParquetError> {
     let mut fields = parse_message_type(SCHEMA)?.get_fields().to_vec();
     for (name, physical) in properties {
-        let name = meta_table::column(name);
+        let name = column_name(name);
         let meaning = if *physical == Physical::BYTE_ARRAY { ConvertedType::UTF8 } else { ConvertedType::NONE };
         let field = Type::primitive_type_builder(&name, *physical).with_repetition(Repetition::OPTIONAL);
         fields.push(Arc::new(field.with_converted_type(meaning).build()?));

@@ -1,0 +1,87 @@
+//! `meta export`: writes all records to standard output.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+
+use crate::{
+    cli::output::{self, Failure},
+    http::{
+        Client,
+        model::{MetaPage, MetaRecord},
+    },
+    metadata::files::TableWriter,
+};
+
+#[derive(Args, Debug)]
+pub struct ExportArgs {
+    /// Write a table for spreadsheets, with a column for each property
+    #[arg(long)]
+    csv: bool,
+    /// Write a Parquet file with typed columns; needs a build with the feature 'parquet'
+    #[arg(long, conflicts_with = "csv")]
+    parquet: bool,
+}
+
+pub async fn run(args: ExportArgs, client: &Client) -> Result<(), Failure> {
+    match args {
+        #[cfg(feature = "parquet")]
+        ExportArgs { parquet: true, .. } => super::parquet_file::export(client).await,
+        #[cfg(not(feature = "parquet"))]
+        ExportArgs { parquet: true, .. } => Err(Failure::new(
+            "this build writes no Parquet; install with 'cargo install --features parquet', or use --csv",
+        )),
+        ExportArgs { csv: true, .. } => table(client).await,
+        ExportArgs { .. } => json_lines(client).await,
+    }
+}
+
+/// Calls `each` for every page of all records.
+pub async fn pages(
+    client: &Client,
+    mut each: impl FnMut(Vec<MetaRecord>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut after = None::<String>;
+    loop {
+        let query = after.iter().map(|after| ("after", after.as_str())).collect::<Vec<_>>();
+        let page: MetaPage = client.get_json("/api/v1/meta/all", &query).await?;
+        each(page.records)?;
+        match page.next {
+            Some(next) => after = Some(next),
+            None => return Ok(()),
+        }
+    }
+}
+
+async fn json_lines(client: &Client) -> Result<(), Failure> {
+    let lines = |records: Vec<MetaRecord>| {
+        let mut out = Vec::new();
+        for record in &records {
+            serde_json::to_writer(&mut out, record).expect("plain data becomes JSON");
+            out.push(b'\n');
+        }
+        output::write(&out)
+    };
+    pages(client, lines).await
+}
+
+async fn table(client: &Client) -> Result<(), Failure> {
+    let mut properties = BTreeSet::new();
+    let names = |records: Vec<MetaRecord>| {
+        properties.extend(records.into_iter().flat_map(|record| record.properties.into_keys()));
+        Ok(())
+    };
+    pages(client, names).await?;
+    let writer = TableWriter::new(properties);
+    output::write(&writer.header())?;
+    let lines = |records: Vec<MetaRecord>| {
+        let mut out = Vec::new();
+        for mut record in records {
+            let (author, time) = (record.author.take().unwrap_or_default(), record.time.take().unwrap_or_default());
+            let (cid, record) = record.read().map_err(|error| Failure::new(error.to_string()))?;
+            out.extend(writer.line(&cid, &record, &author, &time));
+        }
+        output::write(&out)
+    };
+    pages(client, lines).await
+}

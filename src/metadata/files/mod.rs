@@ -1,0 +1,210 @@
+//! Records in the files of other tools: tables and JSON, as spreadsheets, pandas and people write them.
+//!
+//! `table` and `json` turn a file into rows of named cells. A first pass over the rows finds out how each column spells
+//! its `dates` and `numbers` (`columns`); the second makes a record of each `row`. Invariants: no value is dropped or
+//! guessed without a note or an error, and an export is read back unchanged. Start with [`Import`].
+
+mod columns;
+mod dates;
+mod escape;
+mod json;
+mod json_objects;
+mod notes;
+mod numbers;
+mod row;
+mod table;
+mod table_writer;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, HashSet, btree_map},
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    io::{BufRead, Cursor, Read, Seek},
+};
+
+use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
+
+use self::{columns::Columns, notes::Notes, row::Row, table::Table};
+pub use self::{
+    row::{column_name, property},
+    table_writer::TableWriter,
+};
+use super::{Record, record::as_v1};
+use crate::base::Cid;
+
+/// The largest file that is read into memory, in bytes: a table, or JSON in UTF-16.
+const MAX_TEXT_BYTES: u64 = 1 << 30;
+
+/// How a file is read. `None` leaves a choice to its content.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    /// Whether it is a table, or JSON.
+    pub table: Option<bool>,
+    /// Whether `3/4/2026` is in March.
+    pub month_first: Option<bool>,
+    /// Whether `1,234` is less than two.
+    pub decimal_comma: Option<bool>,
+    /// The current year, which decides the century of a year with two digits.
+    pub year: i16,
+}
+
+/// A record, or what is wrong and in which line.
+pub type Parsed = Result<(Cid, Record), String>;
+type Rows<'a> = Box<dyn Iterator<Item = Result<Row, String>> + 'a>;
+
+/// The records of a file, one for each CID. An error is the last item.
+pub struct Import<'a> {
+    /// `None` after the last row, or a bad one.
+    rows: Option<Rows<'a>>,
+    columns: Columns,
+    /// Hashes of the CIDs with several rows. Only their records wait in `merged` for the end of the file.
+    repeated: HashSet<u64>,
+    merged: BTreeMap<Cid, (Cid, Record)>,
+    error: Option<String>,
+    notes: Notes,
+}
+
+impl<'a> Import<'a> {
+    /// Makes the first pass. A table with a bad row is refused here; JSON yields the records before the bad one.
+    pub fn open(mut input: impl BufRead + Seek + 'a, options: Options) -> Result<Self, String> {
+        let head = input.fill_buf().map_err(|error| error.to_string())?;
+        if [&b"PK\x03\x04"[..], b"\xd0\xcf\x11\xe0", b"PAR1\x15", b"\x1f\x8b"]
+            .iter()
+            .any(|magic| head.starts_with(magic))
+        {
+            return Err("it is a workbook, an archive or a Parquet file; save it as CSV or JSON".into());
+        }
+        let is_utf16 = Encoding::for_bom(head).is_some_and(|(encoding, _)| encoding != UTF_8);
+        let looks_like_table = || decoded(head).trim_start().starts_with(|c| c != '{' && c != '[');
+        match (options.table.unwrap_or_else(looks_like_table), is_utf16) {
+            (true, _) => Self::of_table(&Table::find(&read_text(input)?)?, options),
+            (false, true) => Self::of_json(Cursor::new(read_text(input)?), options),
+            (false, false) => Self::of_json(input, options),
+        }
+    }
+
+    fn of_json(mut input: impl BufRead + Seek + 'a, options: Options) -> Result<Self, String> {
+        let import = Self::survey(json::rows(&mut input), Columns::new(options, b','));
+        input.rewind().map_err(|error| error.to_string())?;
+        Ok(Import { rows: Some(json::rows(input)), ..import })
+    }
+
+    fn of_table(table: &Table, options: Options) -> Result<Self, String> {
+        let mut import = Self::survey(table.rows(), Columns::new(options, table.separator));
+        if let Some(line) = table.header_below_title {
+            import.notes.add("title", "", || format!("line {line} names the columns; the lines above it are skipped"));
+        }
+        import.rows = Some(table.rows());
+        import.try_for_each(|record| record.map(drop))?;
+        import.notes.close();
+        Ok(Import { rows: Some(table.rows()), ..import })
+    }
+
+    fn survey(rows: Rows<'_>, mut columns: Columns) -> Self {
+        let mut hashes = Vec::new();
+        for row in rows.map_while(Result::ok) {
+            columns.observe(&row);
+            hashes.extend(row.cid().ok().as_ref().map(hash));
+        }
+        hashes.sort_unstable();
+        let repeated = hashes.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]).collect();
+        Import { rows: None, columns, repeated, merged: BTreeMap::new(), error: None, notes: Notes::default() }
+    }
+
+    /// What was assumed, merged or skipped so far, a sentence each.
+    pub fn notes(&self) -> Vec<String> {
+        self.notes.sentences()
+    }
+
+    /// The record of a row, unless it waits for other rows about its CID.
+    fn read(&mut self, row: Row) -> Result<Option<(Cid, Record)>, String> {
+        let (cid, place) = (row.cid()?, row.place);
+        let record = row.into_record(&self.columns, &mut self.notes)?;
+        record.check().map_err(|error| error.to_string())?;
+        if !self.repeated.contains(&hash(&cid)) {
+            return Ok(Some((cid, record)));
+        }
+        match self.merged.entry(as_v1(&cid)) {
+            btree_map::Entry::Vacant(first) => drop(first.insert((cid, record))),
+            btree_map::Entry::Occupied(mut earlier) => {
+                let both = merge(earlier.get().1.clone(), record);
+                both.check().map_err(|error| format!("with the earlier rows about {cid}, {error}"))?;
+                earlier.get_mut().1 = both;
+                let note =
+                    || format!("{place} repeats {cid}; the rows are merged, and a later value replaces an earlier one");
+                self.notes.add("repeated", "", note);
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Iterator for Import<'_> {
+    type Item = Parsed;
+
+    fn next(&mut self) -> Option<Parsed> {
+        while let Some(row) = self.rows.as_mut().and_then(Iterator::next) {
+            let read = row.and_then(|row| {
+                let place = row.place;
+                self.read(row).map_err(|why| format!("{place}: {why}"))
+            });
+            match read {
+                Ok(Some(record)) => return Some(Ok(record)),
+                Ok(None) => {}
+                Err(why) => (self.rows, self.error) = (None, Some(why)),
+            }
+        }
+        self.rows = None;
+        self.merged.pop_first().map(|(_, record)| Ok(record)).or_else(|| self.error.take().map(Err))
+    }
+}
+
+fn hash(cid: &Cid) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(cid.hash().digest())
+}
+
+fn merge(mut earlier: Record, mut later: Record) -> Record {
+    later.derived_from.retain(|source| !earlier.derived_from.contains(source));
+    earlier.derived_from.extend(later.derived_from);
+    earlier.tags.extend(later.tags);
+    earlier.locations.extend(later.locations);
+    earlier.properties.extend(later.properties);
+    Record {
+        name: later.name.or(earlier.name),
+        title: later.title.or(earlier.title),
+        description: later.description.or(earlier.description),
+        creator: later.creator.or(earlier.creator),
+        media_type: later.media_type.or(earlier.media_type),
+        size: later.size.or(earlier.size),
+        ..earlier
+    }
+}
+
+fn read_text(input: impl Read) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    input.take(MAX_TEXT_BYTES + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    if bytes.len() as u64 > MAX_TEXT_BYTES {
+        return Err("it has more than 1 GiB; split it, or use JSON lines in UTF-8, which have no limit".into());
+    }
+    Ok(decoded(&bytes).into_owned())
+}
+
+/// The text of a file in UTF-8, in UTF-16 with a byte order mark, or else in Windows-1252.
+fn decoded(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
+    let (text, _, malformed) = UTF_8.decode(bytes);
+    if malformed { WINDOWS_1252.decode(bytes).0 } else { text }
+}
+
+/// Fuzz target: any file is read or refused, and the export of its records is read back unchanged.
+#[cfg(any(fuzzing, test))]
+pub(crate) fn fuzz(data: &[u8]) {
+    const AUTHOR: &str = "12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8";
+    let options = Options { year: 2026, ..Options::default() };
+    for (cid, record) in Import::open(Cursor::new(data), options).into_iter().flatten().flatten() {
+        let writer = TableWriter::new(record.properties.keys().cloned().collect());
+        let table = [writer.header(), writer.line(&cid, &record, AUTHOR, "2026-12-31T10:00:00Z")].concat();
+        let again: Vec<_> = Import::open(Cursor::new(table), options).expect("an export can be read").collect();
+        assert_eq!(again, [Ok((cid, record))]);
+    }
+}
