@@ -8,6 +8,7 @@ pub mod backoff;
 pub mod block;
 pub mod cbor;
 pub mod cid;
+mod compat;
 pub mod error;
 pub mod frame;
 #[cfg(any(fuzzing, test))]

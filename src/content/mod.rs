@@ -12,6 +12,7 @@ mod car;
 #[cfg(test)]
 mod car_tests;
 mod cid_set;
+mod compat;
 mod dag_walk;
 mod dagnode;
 mod directory;
@@ -203,24 +204,5 @@ impl Content {
     }
 }
 
-// Names of 0.1.0.
-#[doc(hidden)]
-pub use repo_transfer as moving;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `AddEventFilter`")]
-pub type News = AddEventFilter;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Repair`")]
-pub type Mend = Repair;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `VerifyEvent`")]
-pub type Verified = VerifyEvent;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `WalkEvent`")]
-pub type Found = WalkEvent;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `IgnoreRules`")]
-pub type Rules = IgnoreRules;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TarMetadata`")]
-pub type Stamps = TarMetadata;
+#[allow(deprecated)]
+pub use compat::{Found, Mend, News, Rules, Stamps, Verified, moving};

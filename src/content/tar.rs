@@ -449,10 +449,8 @@ fn decimal(field: &[u8]) -> Result<u64, ContentError> {
     text.and_then(|t| t.parse().ok()).ok_or_else(|| bad("a number is not one"))
 }
 
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TarMetadata`")]
-pub type Stamps = TarMetadata;
+#[allow(deprecated)]
+pub use super::compat::Stamps;
 
 #[cfg(test)]
 mod tests {

@@ -266,10 +266,8 @@ pub fn peer_named(text: &str) -> Option<crate::base::PeerId> {
     text.parse().ok().or_else(|| crate::base::PeerId::from_bytes(&key()?.hash().to_bytes()).ok())
 }
 
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CidParts`")]
-pub type Parts = CidParts;
+#[allow(deprecated)]
+pub use super::compat::Parts;
 
 #[cfg(test)]
 mod tests {

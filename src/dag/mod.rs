@@ -11,6 +11,7 @@ pub mod chunk;
 mod chunkers;
 pub mod cids;
 pub mod codec;
+mod compat;
 pub mod dir;
 pub mod edit;
 mod error;

@@ -345,10 +345,5 @@ fn file_node(cid: &Cid, bytes: &Bytes) -> Result<FileNode, DagError> {
     }
 }
 
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DirEntry`")]
-pub type Entry = DirEntry;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `UnixFsNode`")]
-pub type Node = UnixFsNode;
+#[allow(deprecated)]
+pub use super::compat::{Entry, Node};

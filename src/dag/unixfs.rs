@@ -218,10 +218,8 @@ fn mtime(bytes: &[u8]) -> Result<(i64, u32), DagError> {
     }
 }
 
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DataType`")]
-pub type Kind = DataType;
+#[allow(deprecated)]
+pub use super::compat::Kind;
 
 #[cfg(test)]
 mod tests {

@@ -6,6 +6,7 @@
 //! [`router`].
 
 pub mod client;
+mod compat;
 pub mod error;
 pub mod guard;
 mod gzip;

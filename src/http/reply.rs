@@ -160,27 +160,5 @@ pub fn once(bytes: Bytes) -> impl Stream<Item = Result<Bytes, HttpError>> + Send
     stream::iter([Ok::<_, Infallible>(bytes)]).map(|r| r.map_err(|never| match never {}))
 }
 
-// Names of 0.1.0.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `StreamType`")]
-pub type Content = StreamType;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `with_keep_alive`")]
-pub fn alive<S>(items: S) -> impl Stream<Item = Result<Bytes, HttpError>> + Send
-where
-    S: Stream<Item = Result<Bytes, HttpError>> + Send + Unpin + 'static,
-{
-    with_keep_alive(items)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `json_lines`")]
-pub fn packed<T, S>(items: S) -> impl Stream<Item = Result<Bytes, HttpError>> + Send
-where
-    T: Serialize + 'static,
-    S: Stream<Item = Result<T, HttpError>> + Send + 'static,
-{
-    json_lines(items)
-}
+#[allow(deprecated)]
+pub use super::compat::{Content, alive, packed};

@@ -7,6 +7,7 @@
 
 pub mod blocks;
 mod cache;
+mod compat;
 mod drop_behind;
 mod encoding;
 pub mod error;
@@ -37,10 +38,5 @@ pub use repo::{BLOCK_CACHE_BYTES, InitReport, Repo, StoreOptions};
 pub use verify::Fault;
 pub use wal::{AppendDone, Recovered, Wal};
 
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RemovalGeneration`")]
-pub type Moment = RemovalGeneration;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TemporaryPin`")]
-pub type UnderWay = TemporaryPin;
+#[allow(deprecated)]
+pub use compat::{Moment, UnderWay};

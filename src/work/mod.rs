@@ -5,6 +5,7 @@
 //! reported; a refused attempt loses only its own hold; memory does not grow with the input.
 
 mod builtin;
+mod compat;
 mod error;
 mod handler;
 mod process;
@@ -21,7 +22,5 @@ pub use process::{ProcessHandler, ProcessLimits, run_supervisor};
 pub use runner::TaskRunner;
 pub use word_count::{WordCount, WordCounter, WordCounts};
 
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TaskRunner`")]
-pub type Work = TaskRunner;
+#[allow(deprecated)]
+pub use compat::Work;

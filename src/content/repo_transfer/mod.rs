@@ -215,27 +215,5 @@ impl Content {
     }
 }
 
-// Names of 0.1.0.
-#[doc(hidden)]
-pub use ImportSource as Origin;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SourceBlock`")]
-pub type Got = SourceBlock;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `FilesImport`")]
-pub type TakeFiles = FilesImport;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Skipped`")]
-pub type LeftBehind = Skipped;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TransferError`")]
-pub type MoveError = TransferError;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ImportEvent`")]
-pub type MoveEvent = ImportEvent;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ImportProgress`")]
-pub type Moved = ImportProgress;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ImportCounters`")]
-pub type Counts = ImportCounters;
+#[allow(deprecated)]
+pub use super::compat::{Counts, Got, LeftBehind, MoveError, MoveEvent, Moved, Origin, TakeFiles};

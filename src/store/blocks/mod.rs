@@ -489,38 +489,5 @@ fn identity(cid: &Cid) -> Option<&[u8]> {
     (cid.hash().code() == 0).then(|| cid.hash().digest())
 }
 
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `AddGuard`")]
-pub type Adding = AddGuard;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Marker`")]
-pub type Keeper = Marker;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MarkStep`")]
-pub type Walked = MarkStep;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RemovalGeneration`")]
-pub type Moment = RemovalGeneration;
-
-impl Blocks {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `marker`")]
-    pub fn keeper(&self) -> Option<Marker> {
-        self.marker()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `removal_generation`")]
-    pub fn moment(&self) -> RemovalGeneration {
-        self.removal_generation()
-    }
-}
-
-impl Collection {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `marker`")]
-    pub fn keeper(&mut self) -> &mut Marker {
-        self.marker()
-    }
-}
+#[allow(deprecated)]
+pub use super::compat::{Adding, Keeper, Moment, Walked};

@@ -315,7 +315,5 @@ pub(crate) fn fuzz(row: &[u8]) {
     assert_eq!(pin(Cid::default(), &again).expect("what was written is read"), found);
 }
 
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TemporaryPin`")]
-pub type UnderWay = TemporaryPin;
+#[allow(deprecated)]
+pub use super::compat::UnderWay;
