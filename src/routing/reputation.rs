@@ -134,7 +134,9 @@ impl Score {
         if self.evidence < 0.5 {
             out.push("not observed lately".into());
         } else {
-            out.push(format!("{:.0} % of its answers are good", self.success * 100.0));
+            // Without the prior, which no user has observed.
+            let good = (self.success * (self.evidence + 2.0 * PRIOR) - PRIOR) / self.evidence;
+            out.push(format!("{:.0} % of its answers are good", good.abs() * 100.0));
         }
         if let (Some(first), Some(rate)) = (self.first_byte_ms, self.bytes_per_second) {
             out.push(format!("{first:.0} ms to the first byte, {:.1} MB/s", rate / 1e6));
@@ -582,5 +584,13 @@ mod tests {
         assert!(table.unban(&peer, T0));
         table.note(peer, Observation::Unasked { bytes: 1_000 }, T0, 0.0);
         assert!(!table.unban(&peer, T0), "one stray block has banned it again");
+    }
+
+    #[test]
+    fn a_peer_that_delivered_everything_has_only_good_answers() {
+        for (good, bad, percent) in [(2.0, 0.0, 100), (6.0, 2.0, 75), (0.0, 2.0, 0)] {
+            let reasons = Record { good, bad, ..Record::default() }.score(1000).reasons(1000);
+            assert_eq!(reasons, [format!("{percent} % of its answers are good")]);
+        }
     }
 }
