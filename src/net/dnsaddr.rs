@@ -23,7 +23,7 @@ use libp2p::{
     multiaddr::Protocol,
 };
 
-use super::transport::Connections;
+use super::{names::system_settings, transport::Connections};
 use crate::base::{Multiaddr, PeerId};
 
 /// The most DNS lookups for one address; records may name other records, also in a circle.
@@ -73,9 +73,10 @@ impl Dnsaddr {
 
 /// The addresses behind a name, at least one. What follows the name, usually a peer id, selects among the records.
 async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
-    let resolver = TokioResolver::builder_tokio()
-        .and_then(|builder| builder.build())
+    let (config, options) = system_settings()
         .map_err(|error| io::Error::other(format!("no name server is configured in /etc/resolv.conf: {error}")))?;
+    let builder = TokioResolver::builder_with_config(config, Default::default());
+    let resolver = builder.with_options(options).build().map_err(io::Error::other)?;
     let (mut waiting, mut found, mut lookups, mut failure) = (VecDeque::from([address]), Vec::new(), 0, None);
     while found.len() < MAX_ADDRESSES
         && let Some(address) = waiting.pop_front()

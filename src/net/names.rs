@@ -43,11 +43,19 @@ pub(super) fn named<O: 'static>(book: &Arc<AddressBook>, below: Boxed<O>) -> Box
     Names { resolving: resolving(&below, book), below, book: book.clone(), version }.boxed()
 }
 
+/// The system's settings, with EDNS. Without it an answer over 512 bytes is asked for again by TCP, where a silent name
+/// server takes the whole time of a dial.
+pub(super) fn system_settings() -> io::Result<(dns::ResolverConfig, dns::ResolverOpts)> {
+    let (config, mut options) = hickory_resolver::system_conf::read_system_conf().map_err(io::Error::other)?;
+    options.edns0 = true;
+    Ok((config, options))
+}
+
 /// Without a name server, names in /etc/hosts still resolve.
 fn resolving<O: 'static>(below: &Arc<Mutex<Boxed<O>>>, book: &Arc<AddressBook>) -> Boxed<O> {
     let below = || Resolved { inner: below.clone(), book: book.clone() }.boxed();
-    match dns::tokio::Transport::system(below()) {
-        Ok(transport) => transport.boxed(),
+    match system_settings() {
+        Ok((config, options)) => dns::tokio::Transport::custom(below(), config, options).boxed(),
         Err(error) => {
             tracing::warn!(%error, "no resolver is configured; only names in /etc/hosts are found");
             without_resolver(below())

@@ -19,6 +19,7 @@ record() { local name=$1 address; shift; for address; do echo "txt-record=_dnsad
   record quic "$HOST/udp/4001/quic-v1$PEER"
   record ws "/dns4/host.example.org/tcp/4002/ws$PEER"
   record firewalled "$HOST/tcp/9$PEER" "$HOST/tcp/4001$PEER" "/dns4/host.example.org/tcp/9$PEER"
+  record large "$HOST/tcp/"400{1,3,4,5,6,7}"$PEER"
   record loop "/dnsaddr/loop.example.org$PEER"
 } >"$SCRATCH/names/config"
 spawn names "dnsmasq --no-daemon --conf-file=config" && within 10 grep started "$LOG" || exit 1
@@ -38,6 +39,10 @@ misplaced_answer() {
   public odd 4 && spawn odd "python3 $ROOT/tests/rigs/odd_name_server.py" && within 10 grep started "$LOG" &&
     echo "nameserver 11.18.4.1" >"$SCRATCH/reader/resolv.conf" && unreachable /dns4/host.example.org/tcp/4001 'name server'
 }
+large_answer() {
+  on names nft -f - <<<'table ip closed { chain in { type filter hook input priority 0; tcp dport 53 drop; }; }' &&
+    reaches /dnsaddr/large.example.org
+}
 bootstraps() { BOOTSTRAP=$1$PEER restart && within 30 connected; }
 check "dns over TCP" reaches /dns/host.example.org/tcp/4001
 check "dns4 over QUIC" reaches /dns4/host.example.org/udp/4001/quic-v1
@@ -46,6 +51,7 @@ check "a bootstrap peer by dnsaddr" bootstraps /dnsaddr/all.example.org
 check "dnsaddr over QUIC" reaches /dnsaddr/quic.example.org
 check "dnsaddr over WebSocket" reaches /dnsaddr/ws.example.org
 check "dnsaddr with addresses that never answer" reaches /dnsaddr/firewalled.example.org
+check "dnsaddr with over 512 bytes, while DNS by TCP is silent" large_answer
 check "an unknown name is named in the error" unreachable /dnsaddr/none.example.org _dnsaddr.none.example.org
 check "a dnsaddr that leads to itself is an error" unreachable /dnsaddr/loop.example.org 'no address'
 check "address filters hold behind a dnsaddr" filtered /dnsaddr/all.example.org
