@@ -50,7 +50,7 @@ fi
 tries() {
   local round first second transport wanted
   case ${1:-} in
-  '') printf '%s\n' "relayed symmetric symmetric tcp" "direct port port "{tcp,quic} "direct cone symmetric tcp" "direct address symmetric quic" ;;
+  '') printf '%s\n' "relayed symmetric "{symmetric,port}" tcp" "direct port port "{tcp,quic} "direct cone symmetric tcp" "direct address symmetric quic" ;;
   all)
     for ((round = 0; round < ${2:-1}; round++)); do
       for first in cone address port symmetric; do
@@ -69,7 +69,8 @@ case ${1:-all} in all) ;; *) prepare "$1" ;; esac
 tries "$@" >"$SCRATCH/tries"
 run() { # NUMBER WANTED ARGUMENT…
   local log=$SCRATCH/$1.log wanted=$2 began=$SECONDS result=failed; shift 2
-  [ "$wanted" = direct ] || export PUNCH_SECONDS=0
+  # One pair waits, to show that a relayed connection outlasts failed hole punches and tests of AutoNAT.
+  [ "$wanted" = direct ] || [ "$*" = "symmetric port tcp" ] || export PUNCH_SECONDS=0
   "$RIG" "$@" >"$log" 2>&1 && result=$(tail -n 1 "$log")
   echo "$wanted $result" >>"$SCRATCH/results"
   if [ "$result" = "$wanted" ]; then printf 'ok    %-62s %6d s\n' "$*: $result" $((SECONDS - began))

@@ -24,13 +24,15 @@ pub(in crate::net) enum HandlerCommand<T> {
 pub(in crate::net) struct Handler<H> {
     inner: H,
     is_server: bool,
+    /// No test is requested through a relay: its dial data, up to 100 kB, would use up the bytes of the circuit.
+    is_relayed: bool,
     /// The next one is last.
     reports: Vec<ProtocolSupport>,
 }
 
 impl<H> Handler<H> {
-    pub(super) fn new(inner: H) -> Self {
-        Handler { inner, is_server: false, reports: Vec::new() }
+    pub(super) fn new(inner: H, is_relayed: bool) -> Self {
+        Handler { inner, is_server: false, is_relayed, reports: Vec::new() }
     }
 }
 
@@ -73,6 +75,7 @@ impl<H: ConnectionHandler> ConnectionHandler for Handler<H> {
     ) {
         if let ConnectionEvent::RemoteProtocolsChange(change) = &event {
             match change.clone() {
+                _ if self.is_relayed => return,
                 ProtocolsChange::Added(mut added) => self.is_server |= added.any(|name| *name == DIAL_REQUEST),
                 ProtocolsChange::Removed(mut removed) => self.is_server &= !removed.any(|name| *name == DIAL_REQUEST),
             }

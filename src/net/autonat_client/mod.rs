@@ -93,7 +93,8 @@ impl NetworkBehaviour for Behaviour {
         local: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.inner.handle_established_inbound_connection(id, peer, local, remote).map(Handler::new)
+        let inner = self.inner.handle_established_inbound_connection(id, peer, local, remote)?;
+        Ok(Handler::new(inner, address::is_relayed(local)))
     }
 
     fn handle_established_outbound_connection(
@@ -104,7 +105,8 @@ impl NetworkBehaviour for Behaviour {
         role: Endpoint,
         port_use: PortUse,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.inner.handle_established_outbound_connection(id, peer, remote, role, port_use).map(Handler::new)
+        let inner = self.inner.handle_established_outbound_connection(id, peer, remote, role, port_use)?;
+        Ok(Handler::new(inner, address::is_relayed(remote)))
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
