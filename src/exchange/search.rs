@@ -6,15 +6,20 @@ use std::{
 };
 
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use tokio::sync::Semaphore;
 
 use super::{client::SessionId, service::Inner};
 use crate::{
     base::{Cid, time},
+    net::{Net, NetError},
     routing::{Candidate, CandidateSource, Observation},
 };
 
-/// Concurrent dials of one provider search.
-const DIALS: usize = 8;
+/// Concurrent dials of one provider search: those younger than [`SLOW_DIAL`], and all. Departed providers take until the timeout.
+const DIALS: (usize, usize) = (8, 32);
+const SLOW_DIAL: Duration = Duration::from_secs(1);
+/// A search ends when it has dialled and reached so many providers.
+const ENOUGH: usize = 32;
 /// With more sessions than this, connected peers get a head start on a search.
 const MANY_SESSIONS: usize = 8;
 /// A head start lasts this long; and up to the second time while the first block waits behind others that do arrive.
@@ -40,15 +45,17 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
     } else {
         return inner.with_client(|client, now| client.search_done(session, now));
     };
+    let (slots, mut reached) = ((Semaphore::new(DIALS.0), Semaphore::new(DIALS.1)), 0);
+    // Routing bounds the candidates of a search.
     let mut dials = FuturesUnordered::new();
     let mut open = true;
     let mut look = tokio::time::interval(WANTED_EVERY);
-    while open || !dials.is_empty() {
+    while reached < ENOUGH && (open || !dials.is_empty()) {
         tokio::select! {
             _ = look.tick() => if !inner.is_waiting(session) {
                 return;
             },
-            candidate = candidates.recv(), if open && dials.len() < DIALS => match candidate {
+            candidate = candidates.recv(), if open => match candidate {
                 Some(candidate) => {
                     if !inner.take_candidate(session, &candidate) {
                         return;
@@ -60,16 +67,15 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
                     if inner.net.peers().is_connected(&candidate.peer) {
                         inner.with_client(|client, now| client.provider(session, candidate.peer, now));
                     } else {
-                        let peers = inner.net.peers().clone();
-                        dials.push(async move {
-                            (candidate.peer, peers.reach(candidate.peer, candidate.addrs).await)
-                        });
+                        let peer = candidate.peer;
+                        dials.push(connect(&inner.net, candidate, &slots).map(move |dialled| (peer, dialled)));
                     }
                 }
                 None => open = false,
             },
             Some((peer, dialled)) = dials.next(), if !dials.is_empty() => match dialled {
                 Ok(()) => {
+                    reached += 1;
                     // The connection's event may not have been processed yet.
                     inner.joined(peer);
                     inner.with_client(|client, now| client.provider(session, peer, now));
@@ -82,6 +88,21 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
         }
     }
     inner.with_client(|client, now| client.search_done(session, now));
+}
+
+/// Connects to a provider, also when it has left the addresses of its record. The semaphores are those of [`DIALS`].
+async fn connect(net: &Net, candidate: Candidate, (young, all): &(Semaphore, Semaphore)) -> Result<(), NetError> {
+    let Candidate { peer, addrs, source } = candidate;
+    let (slot, young) = (all.acquire().await, young.acquire().await);
+    let mut dial = Box::pin(net.peers().reach(peer, addrs.clone()));
+    let dial = async move {
+        let _slot = slot;
+        let early = tokio::time::timeout(SLOW_DIAL, &mut dial).await;
+        drop(young);
+        if let Ok(dialled) = early { dialled } else { dial.await }
+    };
+    let was_looked_up = addrs.is_empty() && matches!(source, CandidateSource::Dht { .. });
+    if was_looked_up { dial.await } else { Box::pin(net.dht().reach(peer, &addrs, dial)).await }
 }
 
 /// Waits while a peer that was asked may still deliver; returns whether the session wants blocks then. A lookup in the DHT

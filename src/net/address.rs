@@ -220,6 +220,16 @@ pub(super) fn is_tcp(address: &Multiaddr) -> bool {
     address.iter().any(|part| matches!(part, Protocol::Tcp(_)))
 }
 
+/// Whether the address uses WebSocket.
+pub(super) fn is_websocket(address: &Multiaddr) -> bool {
+    address.iter().any(|part| matches!(part, Protocol::Ws(_) | Protocol::Wss(_)))
+}
+
+/// Whether the address uses a transport that browsers have and this node lacks.
+pub(super) fn is_for_browsers(address: &Multiaddr) -> bool {
+    address.iter().any(|part| matches!(part, Protocol::WebTransport | Protocol::WebRTCDirect))
+}
+
 /// Whether the address uses QUIC.
 pub(super) fn is_quic(address: &Multiaddr) -> bool {
     address.iter().any(|part| matches!(part, Protocol::QuicV1))

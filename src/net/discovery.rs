@@ -87,25 +87,33 @@ impl Discovery {
     }
 
     async fn bootstrap(self) {
-        let mut tries = 0;
+        let (mut tries, mut has_warned) = (0, false);
         loop {
             let mut listed = self.bootstrap_peers();
-            if !listed.is_empty() && self.dht.routing_table_size() < ENOUGH_SERVERS {
+            if !listed.is_empty() && self.dht.primary_servers() < ENOUGH_SERVERS {
                 // Another selection at each try.
                 let start = random::u64() as usize % listed.len();
                 listed.rotate_left(start);
                 let peers = &self.peers;
                 let dialled = listed.into_iter().take(MAX_DIALS).map(|address| async move {
                     peers.dialer.book.trust_bootstrap(&address);
-                    if let Err(error) = peers.connect(address.clone()).await {
-                        tracing::debug!(%address, %error, "a bootstrap peer was not reached");
-                    }
+                    let error = peers.connect(address.clone()).await.err()?;
+                    tracing::debug!(%address, %error, "a bootstrap peer was not reached");
+                    Some(error)
                 });
-                join_all(dialled).await;
+                let errors: Option<Vec<_>> = join_all(dialled).await.into_iter().collect();
+                // All nodes of a group may have the same list.
+                let error = errors.into_iter().flatten().find(|error| !matches!(error, NetError::OwnAddress));
+                if let Some(error) = error.filter(|_| !has_warned && self.dht.primary_servers() == 0) {
+                    tracing::warn!(%error, "no bootstrap peer was reached; this node keeps trying");
+                    has_warned = true;
+                }
             }
-            tries = if self.dht.is_alone() { tries + 1 } else { 0 };
+            (tries, has_warned) = if self.dht.primary_servers() == 0 { (tries + 1, has_warned) } else { (0, false) };
             let wait = if tries == 0 { INTERVAL } else { RETRY.wait(tries, random::fraction()) };
-            let _ = tokio::time::timeout(wait, self.changed.notified()).await;
+            if tokio::time::timeout(wait, self.changed.notified()).await.is_ok() {
+                tries = 0;
+            }
         }
     }
 

@@ -82,6 +82,7 @@ pub use certificate::WebSocketCertificate;
 #[cfg(any(fuzzing, test))]
 pub(crate) use dht::fuzz::message as fuzz_dht;
 pub use dht::{Dht, DhtStore, MemoryDhtStore, ProviderRecord, StoreChange, StoreRecord};
+pub(crate) use dht::{SweepOrder, is_announced};
 pub use discovery::{Discovery, PUBLIC_BOOTSTRAP};
 pub use error::NetError;
 pub use filters::AddressFilter;
@@ -186,7 +187,7 @@ impl Net {
             Profile::Public | Profile::LowPower => vec![(PUBLIC_DHT, Scope::Public), (LAN_DHT, Scope::Local)],
         };
         let remote =
-            |(name, scope)| SwarmRemote::new(intern(name), scope, streams.clone(), book.clone(), state.clone());
+            |(name, scope)| SwarmRemote::new(intern(name), scope, streams.clone(), dialer.clone(), limits.connections);
         let dhts = Servers::new(local, names.iter().copied().map(remote).collect(), kept);
         dhts.restore(saved_peers.all().into_iter().map(|(peer, _)| peer));
 

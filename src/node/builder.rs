@@ -248,6 +248,10 @@ async fn assemble(
     let routing = Routing::start(net.clone(), repo.soft().clone(), tasks);
     let exchange = Exchange::start(net.clone(), routing.clone(), repo.blocks().clone(), tasks);
     let content = with_block_timeout(Content::new(repo.clone(), Some(exchange.clone()), Some(routing.clone())), config);
+    // A node starts on a full disk too.
+    if let Ok(dir) = repo.scratch() {
+        routing.set_scratch(dir);
+    }
     routing.set_roots(reprovide::pages(repo.clone()));
     if connectivity.provides_all() {
         routing.provide_blocks(repo.blocks().clone(), repo.soft().clone());

@@ -1,16 +1,20 @@
 //! Announces every stored block in the DHT, beside the roots that `service.rs` announces at once.
 //!
-//! Blocks are listed in the order in which they were stored, so one saved position serves as the queue of new blocks and
-//! resumes a round after a restart. They get no record in this node's memory.
+//! Blocks are listed in the order in which they were stored, so one saved position serves as the queue of new blocks. All
+//! blocks behind it form a sweep, which announces them in the order of the DHT. They get no record in this node's memory.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::provide::{MAX_QUEUED, REANNOUNCE};
+use super::{
+    announcements::{Announcements, Sweep, Waiting},
+    provide::{MAX_QUEUED, REANNOUNCE},
+};
 use crate::{
     base::{cbor, spawn_blocking, time},
+    net::Dht,
     store::{Batch, Blocks, Cursor, Durability, Kv},
 };
 
@@ -18,6 +22,8 @@ const TABLE: &str = "sweep";
 const KEY: &[u8] = b"blocks";
 /// The interval between looks for new blocks. Those of one interval share their lookups.
 const LOOK: Duration = Duration::from_secs(2);
+/// The pause before a sweep: an add names its roots after it has stored their blocks.
+const ROOTS_FIRST: Duration = Duration::from_secs(1);
 /// The pause after no server has stored any record.
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -27,75 +33,143 @@ struct Round {
     began_ms: u64,
     segment: u32,
     offset: u32,
+    /// The sweep in progress: the segment and offset of its end, and its next slice.
+    #[serde(default)]
+    sweep: Option<(u32, u32, u8)>,
 }
 
-/// Runs until the node stops. `announce` takes multihashes, and returns those that no server has stored;
+/// Announces multihashes, except those of recent roots. Returns those that no server has stored.
+pub(super) async fn publish(dht: Dht, shared: Arc<Announcements>, mut keys: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    if dht.is_alone() {
+        return keys;
+    }
+    keys.retain(|key| !shared.take_root(key));
+    let waiting = Waiting::new(&shared, keys.len());
+    let mut stored = dht.announce(&keys, &|stored| waiting.done(stored)).await.unwrap_or_default().into_iter();
+    keys.retain(|_| stored.next().is_none_or(|servers| servers == 0));
+    keys
+}
+
+struct Announcer<P> {
+    blocks: Blocks,
+    soft: Arc<dyn Kv>,
+    shared: Arc<Announcements>,
+    addresses: watch::Receiver<u64>,
+    publish: P,
+    round: Round,
+    /// Keys before the position that no server has stored.
+    left: Vec<Vec<u8>>,
+    waiting: Waiting,
+}
+
+/// Runs until the node stops. `publish` takes multihashes, and returns those that no server has stored;
 /// `addresses` changes with this node's addresses.
 pub(super) async fn announce<F: Future<Output = Vec<Vec<u8>>>>(
     blocks: Blocks,
     soft: Arc<dyn Kv>,
-    mut addresses: watch::Receiver<u64>,
-    announce: impl Fn(Vec<Vec<u8>>) -> F,
+    shared: Arc<Announcements>,
+    addresses: watch::Receiver<u64>,
+    publish: impl Fn(Vec<Vec<u8>>) -> F,
 ) {
+    shared.track_roots();
     let reading = soft.clone();
     let saved = spawn_blocking(move || cbor::from_slice::<Round>(&reading.get(TABLE, KEY).ok()??, 128).ok());
-    let mut round = saved.await.ok().flatten().unwrap_or_default();
-    // Whether the round has reached the last block. More may have been stored since.
-    let mut ended = false;
-    // Keys behind the position that no server has stored, because their batch was interrupted.
-    let mut left = Vec::new();
-    loop {
-        // Records name the addresses. Only a round that has ended is followed by another, so that each ends.
-        let moved = addresses.has_changed().unwrap_or_default();
-        if ended && (moved || time::unix_ms().abs_diff(round.began_ms) >= REANNOUNCE.as_millis() as u64) {
-            (round, ended) = (Round::default(), false);
-        }
-        let (from, end) = (Cursor { segment: round.segment, offset: round.offset }, blocks.end());
-        if from >= end {
-            tokio::time::sleep(LOOK).await;
-            ended = true;
-            if !left.is_empty() {
-                tokio::time::sleep(RETRY).await;
-                left = announce(left).await;
+    let (round, waiting) = (saved.await.ok().flatten().unwrap_or_default(), Waiting::new(&shared, 0));
+    Announcer { blocks, soft, shared, addresses, publish, round, left: Vec::new(), waiting }.run().await;
+}
+
+impl<F: Future<Output = Vec<Vec<u8>>>, P: Fn(Vec<Vec<u8>>) -> F> Announcer<P> {
+    fn position(&self) -> Cursor {
+        Cursor { segment: self.round.segment, offset: self.round.offset }
+    }
+
+    async fn run(mut self) {
+        // Whether the round has reached the last block. More may have been stored since.
+        let mut ended = false;
+        loop {
+            // Records name the addresses. Only a round that has ended is followed by another, so that each ends.
+            let moved = self.addresses.has_changed().unwrap_or_default();
+            if ended && (moved || time::unix_ms().abs_diff(self.round.began_ms) >= REANNOUNCE.as_millis() as u64) {
+                (self.round, ended) = (Round::default(), false);
             }
-            continue;
-        }
-        if round == Round::default() {
-            addresses.mark_unchanged();
-        }
-        let next = match blocks.list(Some(from), MAX_QUEUED).await {
-            Ok((cids, next)) => {
-                let keys: Vec<_> = cids.iter().map(|cid| cid.hash().to_bytes()).collect();
-                let keys = [keys, left.clone()].concat();
-                let (count, failed) = (keys.len(), if keys.is_empty() { keys } else { announce(keys).await });
-                (count == 0 || failed.len() < count).then(|| {
-                    left = failed.into_iter().take(MAX_QUEUED).collect();
-                    next.unwrap_or(end)
-                })
-            }
-            Err(error) => {
+            let end = self.blocks.end();
+            if self.position() >= end {
+                tokio::time::sleep(LOOK).await;
+                if !self.left.is_empty() {
+                    tokio::time::sleep(RETRY).await;
+                    self.send().await;
+                }
+            } else if let Err(error) = self.sweep(end).await {
                 tracing::warn!(%error, "the blocks to announce cannot be listed");
-                None
+                tokio::time::sleep(RETRY).await;
             }
-        };
-        let Some(Cursor { segment, offset }) = next else {
-            tokio::time::sleep(RETRY).await;
-            continue;
-        };
-        ended |= Cursor { segment, offset } >= end;
-        let began_ms = if round == Round::default() { time::unix_ms() } else { round.began_ms };
-        round = Round { began_ms, segment, offset };
-        let (soft, mut batch) = (soft.clone(), Batch::new());
-        batch.put(TABLE, KEY, cbor::to_vec(&round));
-        if let Ok(Err(error)) = spawn_blocking(move || soft.commit(batch, Durability::Lazy)).await {
-            tracing::debug!(%error, "the progress of announcing all blocks was not saved");
+            ended |= self.position() >= end;
         }
+    }
+
+    /// Announces the blocks from the position to `end`, or the rest of an interrupted sweep.
+    async fn sweep(&mut self, end: Cursor) -> io::Result<()> {
+        let resumed = self.round.sweep.map(|(segment, offset, slice)| (end.min(Cursor { segment, offset }), slice));
+        let (end, first_slice) = resumed.unwrap_or((end, 0));
+        let (mut sweep, mut listed) = (Sweep::new(&self.shared, first_slice), self.position());
+        while listed < end {
+            let (cids, next) = self.blocks.list(Some(listed), MAX_QUEUED).await.map_err(io::Error::other)?;
+            if !sweep.add(cids).await {
+                break;
+            }
+            // A page may have newer blocks too, of which a resumed sweep takes only some.
+            listed = next.map_or(end, |next| next.min(end));
+        }
+        tokio::time::sleep(ROOTS_FIRST).await;
+        loop {
+            let batch = sweep.next_batch().await?;
+            self.left.extend(batch.into_iter().map(|cid| cid.hash().to_bytes()));
+            while !self.send().await {
+                tokio::time::sleep(RETRY).await;
+            }
+            if self.round == Round::default() {
+                self.round.began_ms = time::unix_ms();
+            }
+            self.round.sweep = sweep.next_slice.map(|slice| (listed.segment, listed.offset, slice));
+            if self.round.sweep.is_none() {
+                break;
+            }
+            save(self.soft.clone(), self.round).await;
+        }
+        (self.round.segment, self.round.offset) = (listed.segment, listed.offset);
+        save(self.soft.clone(), self.round).await;
+        Ok(())
+    }
+
+    /// Publishes the keys that are left. False when all or too many have failed.
+    async fn send(&mut self) -> bool {
+        if self.round == Round::default() {
+            self.addresses.mark_unchanged();
+        }
+        let count = self.left.len();
+        if count > 0 {
+            self.waiting.set(0);
+            self.left = (self.publish)(std::mem::take(&mut self.left)).await;
+            self.waiting.set(self.left.len() as u64);
+        }
+        self.left.len() < count.clamp(1, MAX_QUEUED)
+    }
+}
+
+async fn save(soft: Arc<dyn Kv>, round: Round) {
+    let mut batch = Batch::new();
+    batch.put(TABLE, KEY, cbor::to_vec(&round));
+    if let Ok(Err(error)) = spawn_blocking(move || soft.commit(batch, Durability::Lazy)).await {
+        tracing::debug!(%error, "the progress of announcing all blocks was not saved");
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::{
+        collections::BTreeSet,
+        sync::atomic::{AtomicBool, Ordering},
+    };
 
     use tokio::sync::mpsc;
 
@@ -121,6 +195,7 @@ mod tests {
             let (tasks, sender, fails) = (Tasks::new(), sender.clone(), AtomicBool::new(fails_once));
             let publish = move |mut keys: Vec<Vec<u8>>| {
                 let (sender, fails) = (sender.clone(), fails.swap(false, Ordering::Relaxed));
+                keys.sort();
                 // The link is lost before the last key.
                 let failed = keys.split_off(keys.len() - usize::from(fails));
                 async move {
@@ -130,7 +205,10 @@ mod tests {
                     failed
                 }
             };
-            tasks.spawn("announce", announce(repo.blocks().clone(), repo.soft().clone(), moves.subscribe(), publish));
+            tasks.spawn(
+                "announce",
+                announce(repo.blocks().clone(), repo.soft().clone(), Arc::default(), moves.subscribe(), publish),
+            );
             tasks
         };
         let first = put(1).await;
@@ -143,12 +221,12 @@ mod tests {
 
         let (third, fourth) = (put(3).await, put(4).await);
         let tasks = start(true);
-        for key in [&third, &fourth] {
+        for key in BTreeSet::from([&third, &fourth]) {
             let keys = tokio::time::timeout(REANNOUNCE / 2, announced.recv()).await;
             assert_eq!(keys.unwrap().unwrap(), std::slice::from_ref(key));
         }
         moves.send_replace(1);
-        assert_eq!(announced.recv().await.unwrap(), [first, second, third, fourth]);
+        assert_eq!(announced.recv().await.unwrap(), Vec::from_iter(BTreeSet::from([first, second, third, fourth])));
         tasks.stop();
     }
 
@@ -166,7 +244,10 @@ mod tests {
                 Vec::new()
             }
         };
-        tasks.spawn("announce", announce(repo.blocks().clone(), repo.soft().clone(), moves.subscribe(), publish));
+        tasks.spawn(
+            "announce",
+            announce(repo.blocks().clone(), repo.soft().clone(), Arc::default(), moves.subscribe(), publish),
+        );
         // Each block is stored while the one before is announced.
         let (mut sizes, mut pending) = (Vec::new(), None);
         for number in 0..3 {
@@ -179,6 +260,40 @@ mod tests {
             pending = Some(done);
         }
         assert_eq!(sizes, [1, 1, 3]);
+        tasks.stop();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_sweep_goes_by_position_counts_as_queued_and_resumes_after_a_restart() {
+        const BLOCKS: usize = MAX_QUEUED + 2000;
+        let folder = tempfile::tempdir().unwrap();
+        let repo = Repo::open(folder.path(), StoreOptions::default()).unwrap();
+        let block = |n: usize| Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec()).unwrap();
+        repo.blocks()
+            .put((0..BLOCKS).map(|n| NewBlock { block: block(n), links: Vec::new() }).collect())
+            .await
+            .unwrap();
+        let (shared, (sender, mut announced)) = (Arc::new(Announcements::default()), mpsc::channel(1));
+        let publish = move |keys: Vec<Vec<u8>>| {
+            let (done, wait) = tokio::sync::oneshot::channel::<()>();
+            let slices: Vec<_> = keys.iter().map(|key| Hash::Sha2_256.digest(key).unwrap().digest()[0]).collect();
+            sender.try_send((slices, done)).unwrap();
+            futures::FutureExt::map(wait, |_| Vec::new())
+        };
+        let start = || {
+            let (tasks, blocks, soft) = (Tasks::new(), repo.blocks().clone(), repo.soft().clone());
+            tasks.spawn("announce", announce(blocks, soft, shared.clone(), watch::channel(0).1, publish.clone()));
+            tasks
+        };
+        let tasks = start();
+        let (first, done) = announced.recv().await.unwrap();
+        assert_eq!(shared.stat().queued as usize, BLOCKS - first.len());
+        drop(done);
+        let (second, _interrupted) = announced.recv().await.unwrap();
+        assert!(first.len() + second.len() == BLOCKS && first.iter().max() < second.iter().min());
+        tasks.shutdown(RETRY).await;
+        let tasks = start();
+        assert_eq!(announced.recv().await.unwrap().0, second);
         tasks.stop();
     }
 }

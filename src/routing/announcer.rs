@@ -1,30 +1,21 @@
 //! Announces roots in the DHT: new ones at once, and all of them in a sweep every twelve hours.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use futures::{
-    FutureExt, StreamExt,
-    future::{BoxFuture, OptionFuture},
-    stream::FuturesUnordered,
-};
-use serde::Serialize;
+use futures::{FutureExt, StreamExt, future::OptionFuture, stream::FuturesUnordered};
 use tokio::sync::{broadcast, mpsc, watch};
 
 use super::{
-    RootPages,
+    RootPages, all_roots,
+    announcements::{Announcements, Waiting},
     provide::{MAX_ACTIVE, MAX_QUEUED, ProvideQueue, REANNOUNCE},
 };
 use crate::{
     base::{Cid, random, time},
-    net::{Dht, NetError, PeerEvent},
-    store::{Batch, Durability, Kv},
+    net::{Dht, NetError, PeerEvent, is_announced},
+    store::Kv,
 };
 
-/// Roots per page of a reprovide.
-const ROOT_PAGE: usize = 256;
 /// While no peer is known, the peer list is checked this often, in case an event was missed.
 const LOOK: Duration = Duration::from_secs(10);
 /// Without new CIDs for this long, no add or pin is running.
@@ -39,61 +30,14 @@ const SETTLE: Duration = Duration::from_millis(300);
 /// New addresses of this node within this time cause one sweep.
 const MOVE_SETTLE: Duration = Duration::from_secs(1);
 
-/// Numbers of the announcements since the start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
-pub struct ProvideStat {
-    /// CIDs that wait for their announcement, or for another try.
-    pub queued: u64,
-    /// Announcements that DHT servers have stored.
-    pub announced: u64,
-    /// Announcements that none has stored.
-    pub failed: u64,
-    /// Whether all roots are being announced again.
-    pub sweeping: bool,
-    /// Roots announced in the current or last sweep.
-    pub swept: u64,
-    /// When the last sweep has ended, in milliseconds since 1970.
-    pub last_sweep_ms: Option<u64>,
-}
-
 /// Remembers how far a sweep has come, also after a restart.
 pub(super) struct Progress {
     pub(super) soft: Arc<dyn Kv>,
-    pub(super) stat: Arc<Mutex<ProvideStat>>,
+    pub(super) shared: Arc<Announcements>,
     /// Changes with this node's addresses.
     pub(super) addresses: watch::Receiver<u64>,
     /// The clock by which records expire.
     pub(super) clock: time::WallClock,
-}
-
-const SWEEP_TABLE: &str = "sweep";
-const SWEEP_KEY: &[u8] = b"after";
-
-impl Progress {
-    fn stat(&self, change: impl FnOnce(&mut ProvideStat)) {
-        change(&mut self.stat.lock().unwrap_or_else(PoisonError::into_inner));
-    }
-
-    /// The last root of a sweep that a restart has interrupted.
-    async fn load(&self) -> Option<Cid> {
-        let soft = self.soft.clone();
-        let row = crate::base::spawn_blocking(move || soft.get(SWEEP_TABLE, SWEEP_KEY)).await.ok()?.ok()??;
-        Cid::try_from(row).ok()
-    }
-
-    /// Saves the last root that was announced; `None` at the end of the sweep.
-    async fn save(&self, after: Option<Cid>) {
-        let mut batch = Batch::new();
-        match after {
-            Some(cid) => batch.put(SWEEP_TABLE, SWEEP_KEY, cid.to_bytes()),
-            None => batch.delete(SWEEP_TABLE, SWEEP_KEY),
-        }
-        let soft = self.soft.clone();
-        if let Ok(Err(error)) = crate::base::spawn_blocking(move || soft.commit(batch, Durability::Lazy)).await {
-            tracing::debug!(%error, "the progress of announcing all roots was not saved");
-        }
-    }
 }
 
 /// Publishes provider records: the DHT, or a mock.
@@ -104,8 +48,12 @@ pub(super) trait ProviderPublisher: Clone + Send + Sync + 'static {
     /// The size of the routing table.
     fn servers(&self) -> usize;
 
-    /// Publishes this node as provider of multihashes; returns how many peers stored each record.
-    fn publish(&self, keys: Vec<Vec<u8>>) -> impl Future<Output = Result<Vec<usize>, NetError>> + Send;
+    /// Publishes this node as provider of multihashes; returns how many peers stored each record. Tells `waiting` of each.
+    fn publish(
+        &self,
+        keys: Vec<Vec<u8>>,
+        waiting: Waiting,
+    ) -> impl Future<Output = Result<Vec<usize>, NetError>> + Send;
 }
 
 impl ProviderPublisher for Dht {
@@ -117,14 +65,20 @@ impl ProviderPublisher for Dht {
         self.routing_table_size()
     }
 
-    async fn publish(&self, keys: Vec<Vec<u8>>) -> Result<Vec<usize>, NetError> {
-        self.provide_all(&keys).await
+    async fn publish(&self, keys: Vec<Vec<u8>>, waiting: Waiting) -> Result<Vec<usize>, NetError> {
+        self.record_own(&keys);
+        self.announce(&keys, &|stored| waiting.done(stored)).await
     }
 }
 
 /// Publishes CIDs together; returns for each whether a peer stored its record.
-async fn publish(publisher: impl ProviderPublisher, cids: Vec<Cid>) -> Vec<(Cid, bool)> {
-    let stored = match publisher.publish(cids.iter().map(|cid| cid.hash().to_bytes()).collect()).await {
+pub(super) async fn publish(
+    publisher: impl ProviderPublisher,
+    cids: Vec<Cid>,
+    shared: Arc<Announcements>,
+) -> Vec<(Cid, bool)> {
+    let waiting = Waiting::new(&shared, cids.len());
+    let stored = match publisher.publish(cids.iter().map(|cid| cid.hash().to_bytes()).collect(), waiting).await {
         Ok(stored) => stored,
         Err(error) => {
             tracing::debug!(%error, "publishing provider records failed");
@@ -147,17 +101,6 @@ pub(super) async fn forward_in_bursts(mut from: mpsc::Receiver<Cid>, to: mpsc::S
     }
 }
 
-/// The announcement of all roots, in pages.
-#[derive(Default)]
-struct Sweep {
-    /// The last root that was read; `None` when no sweep is running.
-    after: Option<Option<Cid>>,
-    /// The next page, being read.
-    page: Option<BoxFuture<'static, Vec<Cid>>>,
-    /// Roots to announce together.
-    batch: Vec<Cid>,
-}
-
 /// Announces new CIDs, and all roots every [`REANNOUNCE`].
 pub(super) async fn announcer(
     publisher: impl ProviderPublisher,
@@ -169,9 +112,20 @@ pub(super) async fn announcer(
     let mut queue = ProvideQueue::new();
     let mut active = FuturesUnordered::new();
     let mut recent = FuturesUnordered::new();
-    let mut sweep = Sweep::default();
-    let mut announcing: Option<BoxFuture<'_, Vec<(Cid, bool)>>> = None;
-    let mut resume = progress.load().await;
+    let shared = progress.shared.clone();
+    // The CIDs in `active` count themselves.
+    let (waiting, mut in_active) = (Waiting::new(&shared, 0), 0);
+    // False when the queue is full.
+    let enqueue = |queue: &mut ProvideQueue, cid: Cid| {
+        !is_announced(&cid) || queue.push(cid).then(|| shared.add_root(&cid)).is_some()
+    };
+    let (report_failed, mut failed) = mpsc::channel(1);
+    let sweep_from = |slice, pages: Option<RootPages>| {
+        let (soft, failed) = (progress.soft.clone(), report_failed.clone());
+        Some(all_roots::sweep(publisher.clone(), pages?, slice, soft, shared.clone(), failed).boxed())
+    };
+    let mut sweep = None;
+    let mut resume = all_roots::load(progress.soft.clone()).await;
     // The first sweep begins when the list of roots is set.
     let clock = progress.clock.clone();
     let mut round = clock.sleep(REANNOUNCE).boxed();
@@ -183,14 +137,8 @@ pub(super) async fn announcer(
     // No new CID for `QUIET`.
     let mut quiet = false;
     loop {
-        if owed && sweep.after.is_none() && queue.len() < MAX_QUEUED / 2 {
-            (owed, sweep.after) = (false, Some(None));
-        }
-        if let Some(after) = sweep.after
-            && sweep.page.is_none()
-            && announcing.is_none()
-        {
-            sweep.page = Some(next_page(roots.borrow().clone(), after).boxed());
+        if owed && sweep.is_none() && queue.len() < MAX_QUEUED / 2 {
+            (owed, sweep) = (false, sweep_from(0, roots.borrow().clone()));
         }
         // Without DHT peers, failed announcements wait for a connection.
         let alone = publisher.is_alone();
@@ -202,54 +150,45 @@ pub(super) async fn announcer(
             && (alone || recent.len() < MAX_ACTIVE)
             && let Some(cids) = queue.pop_together(publisher.servers())
         {
-            active.push(publish(publisher.clone(), cids));
+            in_active += cids.len();
+            active.push(publish(publisher.clone(), cids, shared.clone()));
             recent.extend((!alone).then(|| tokio::time::sleep(PACE)));
         }
-        progress.stat(|stat| (stat.queued, stat.sweeping) = (queue.len() as u64, sweep.after.is_some()));
+        waiting.set(queue.len().saturating_sub(in_active) as u64);
+        shared.stat().sweeping = sweep.is_some();
         let due = queue.next_due().map(|at| at.saturating_duration_since(time::now()));
         let due = due.map(|due| if alone { due.max(LOOK) } else { due });
         tokio::select! {
             Some(results) = active.next(), if !active.is_empty() => {
-                progress.stat(|stat| stat.count(&results));
+                in_active -= results.len();
                 queue.done_together(results, time::now(), random::fraction());
             }
             Some(()) = recent.next(), if !recent.is_empty() => {}
             // Received at once, so that add and pin never wait for failing announcements; without DHT peers the CIDs
             // after the first are received in a batch.
             Some(cid) = intake.recv(), if quiet || !alone => {
-                owed |= !queue.push(cid);
+                owed |= !enqueue(&mut queue, cid);
                 // A burst stays together.
                 while !alone && let Ok(cid) = intake.try_recv() {
-                    owed |= !queue.push(cid);
+                    owed |= !enqueue(&mut queue, cid);
                 }
                 quiet = false;
             }
             () = tokio::time::sleep(QUIET), if !quiet => {
                 quiet = true;
                 while let Ok(cid) = intake.try_recv() {
-                    owed |= !queue.push(cid);
+                    owed |= !enqueue(&mut queue, cid);
                     quiet = false;
                 }
             }
-            Some(cids) = OptionFuture::from(sweep.page.as_mut()) => {
-                (sweep.page, sweep.after) = (None, cids.last().map(|last| Some(*last)));
-                sweep.batch.extend(cids);
-                // Together, so that neighbours in the DHT share their lookups.
-                if sweep.batch.len() >= MAX_QUEUED || sweep.after.is_none() {
-                    announcing = Some(publish(publisher.clone(), std::mem::take(&mut sweep.batch)).boxed());
+            Some(swept) = OptionFuture::from(sweep.as_mut()) => {
+                sweep = None;
+                if let Err(error) = swept {
+                    tracing::warn!(%error, "the roots to announce cannot be read");
                 }
             }
-            Some(results) = OptionFuture::from(announcing.as_mut()) => {
-                announcing = None;
-                progress.stat(|stat| {
-                    stat.count(&results);
-                    stat.swept += results.len() as u64;
-                    if sweep.after.is_none() {
-                        stat.last_sweep_ms = Some(time::unix_ms());
-                    }
-                });
-                progress.save(sweep.after.flatten()).await;
-                for (cid, _) in results.into_iter().filter(|(_, announced)| !announced) {
+            Some(cids) = failed.recv() => {
+                for cid in cids {
                     // The next sweep has those that do not fit into the queue.
                     queue.push_failed(cid, time::now(), random::fraction());
                 }
@@ -258,12 +197,10 @@ pub(super) async fn announcer(
                 if changed.is_err() {
                     return;
                 }
-                progress.stat(|stat| stat.swept = 0);
-                sweep = Sweep { after: Some(resume.take()), ..Sweep::default() };
+                sweep = sweep_from(resume.take().unwrap_or(0), roots.borrow().clone());
             }
             () = &mut round => {
                 round = clock.sleep(REANNOUNCE).boxed();
-                progress.stat(|stat| stat.swept = 0);
                 owed = true;
             }
             () = tokio::time::sleep(due.unwrap_or(REANNOUNCE)), if due.is_some() => {}
@@ -283,21 +220,6 @@ pub(super) async fn announcer(
     }
 }
 
-impl ProvideStat {
-    fn count(&mut self, results: &[(Cid, bool)]) {
-        let announced = results.iter().filter(|(_, announced)| *announced).count() as u64;
-        self.announced += announced;
-        self.failed += results.len() as u64 - announced;
-    }
-}
-
-async fn next_page(pages: Option<RootPages>, after: Option<Cid>) -> Vec<Cid> {
-    match pages {
-        Some(pages) => pages(after, ROOT_PAGE).await,
-        None => Vec::new(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::{
@@ -312,8 +234,8 @@ mod tests {
     };
 
     fn progress() -> Progress {
-        let (stat, clock) = Default::default();
-        Progress { soft: Arc::new(MemoryKv::new()), stat, addresses: watch::channel(0).1, clock }
+        let (shared, clock) = Default::default();
+        Progress { soft: Arc::new(MemoryKv::new()), shared, addresses: watch::channel(0).1, clock }
     }
 
     #[derive(Clone)]
@@ -331,7 +253,7 @@ mod tests {
             self.alone.load(Ordering::Relaxed)
         }
 
-        async fn publish(&self, keys: Vec<Vec<u8>>) -> Result<Vec<usize>, NetError> {
+        async fn publish(&self, keys: Vec<Vec<u8>>, _: Waiting) -> Result<Vec<usize>, NetError> {
             let stored = vec![1; keys.len()];
             for key in keys {
                 self.records.send(key).await.unwrap();
@@ -397,7 +319,7 @@ mod tests {
             false
         }
 
-        async fn publish(&self, keys: Vec<Vec<u8>>) -> Result<Vec<usize>, NetError> {
+        async fn publish(&self, keys: Vec<Vec<u8>>, _: Waiting) -> Result<Vec<usize>, NetError> {
             self.0.send(keys.len()).await.unwrap();
             Ok(vec![1; keys.len()])
         }
@@ -433,6 +355,8 @@ mod tests {
         let (announce, intake) = mpsc::channel(64);
         let (_events, events) = broadcast::channel(1);
         let (_roots, roots) = watch::channel(None);
+        // It gets no record.
+        announce.try_send(*Block::new(Codec::Raw, Hash::Identity, vec![1]).unwrap().cid()).unwrap();
         for n in 0..10 {
             announce.try_send(*Block::new(Codec::Raw, Hash::Sha2_256, vec![n]).unwrap().cid()).unwrap();
         }
@@ -454,7 +378,7 @@ mod tests {
             false
         }
 
-        async fn publish(&self, keys: Vec<Vec<u8>>) -> Result<Vec<usize>, NetError> {
+        async fn publish(&self, keys: Vec<Vec<u8>>, _: Waiting) -> Result<Vec<usize>, NetError> {
             tokio::time::sleep(Duration::from_secs(600)).await;
             let stored = vec![1; keys.len()];
             for key in keys {
@@ -495,9 +419,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_sweep_continues_after_a_restart() {
-        let all: Vec<Cid> = (0..9).map(|n| *Block::new(Codec::Raw, Hash::Sha2_256, vec![n]).unwrap().cid()).collect();
+        let mut all: Vec<Cid> =
+            (0..9).map(|n| *Block::new(Codec::Raw, Hash::Sha2_256, vec![n]).unwrap().cid()).collect();
         let (progress, listed) = (progress(), all.clone());
-        progress.save(Some(all[5])).await;
+        all_roots::save(progress.soft.clone(), Some(128)).await;
         let list: RootPages = Arc::new(move |after, _| {
             let start = listed.iter().position(|cid| Some(*cid) == after).map_or(0, |at| at + 1);
             std::future::ready(listed[start..].to_vec()).boxed()
@@ -509,8 +434,10 @@ mod tests {
         let tasks = Tasks::new();
         tasks.spawn("announce", announcer(SlowPublisher(records), events, intake, roots, progress));
         lists.send(Some(list)).unwrap();
+        let slice = |cid: &Cid| Hash::Sha2_256.digest(&cid.hash().to_bytes()).unwrap().digest()[0];
+        all.sort_by_key(slice);
         // The next sweep has all.
-        for cid in all[6..].iter().chain(&all) {
+        for cid in all.iter().filter(|cid| slice(cid) >= 128).chain(&all) {
             assert_eq!(published.recv().await.unwrap(), cid.hash().to_bytes());
         }
         tasks.stop();

@@ -5,6 +5,8 @@
 //! [`service`], then [`reputation`].
 
 mod all_blocks;
+mod all_roots;
+mod announcements;
 mod announcer;
 pub mod find;
 pub mod provide;

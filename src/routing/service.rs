@@ -8,9 +8,10 @@ use std::{
 use futures::{FutureExt, future::BoxFuture};
 use tokio::sync::{Semaphore, mpsc, watch};
 
-pub use super::announcer::ProvideStat;
+pub use super::announcements::ProvideStat;
 use super::{
     Observation, Score, all_blocks,
+    announcements::Announcements,
     announcer::{Progress, announcer, forward_in_bursts},
     find::{CandidateFilter, Hints},
     reputation_store::ReputationStore,
@@ -23,8 +24,8 @@ use crate::{
 
 /// Capacity of a search's result channel.
 const CANDIDATES: usize = 64;
-/// Most providers of the DHT in one search.
-const DHT_PROVIDERS: usize = 32;
+/// Most providers of the DHT in one search. Many have left; the caller ends the search when it has reached enough.
+const DHT_PROVIDERS: usize = 256;
 /// Most connected peers with earlier deliveries in one search.
 const CONNECTED: usize = 8;
 /// Most concurrent searches in the DHT.
@@ -77,7 +78,7 @@ struct Inner {
     announce: mpsc::Sender<Cid>,
     announce_later: mpsc::Sender<Cid>,
     roots: watch::Sender<Option<RootPages>>,
-    provide_stat: Arc<Mutex<ProvideStat>>,
+    announcements: Arc<Announcements>,
     tasks: Tasks,
 }
 
@@ -91,9 +92,9 @@ impl Routing {
         tasks.spawn("announce later", forward_in_bursts(later, announce.clone()));
         let (roots, roots_seen) = watch::channel(None);
         let events = net.peers().subscribe();
-        let provide_stat = Arc::new(Mutex::new(ProvideStat::default()));
+        let announcements = Arc::new(Announcements::default());
         let (addresses, clock) = (net.peers().address_changes(), Default::default());
-        let progress = Progress { soft, stat: provide_stat.clone(), addresses, clock };
+        let progress = Progress { soft, shared: announcements.clone(), addresses, clock };
         tasks.spawn("announce", announcer(net.dht().separate(), events, intake, roots_seen, progress));
         let inner = Inner {
             dht: net.dht().separate(),
@@ -104,7 +105,7 @@ impl Routing {
             announce,
             announce_later,
             roots,
-            provide_stat,
+            announcements,
             tasks: tasks.clone(),
         };
         let routing = Routing { inner: Arc::new(inner) };
@@ -235,7 +236,12 @@ impl Routing {
 
     /// Numbers of the announcements.
     pub fn provide_stat(&self) -> ProvideStat {
-        *self.inner.provide_stat.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.inner.announcements.stat()
+    }
+
+    /// Sets the directory for the temporary files of large sweeps, once.
+    pub(crate) fn set_scratch(&self, dir: std::path::PathBuf) {
+        self.inner.announcements.scratch.get_or_init(|| dir);
     }
 
     /// All peers with a record, best first.
@@ -269,19 +275,10 @@ impl Routing {
 
     /// Announces every block too: those stored, new ones, and all again every twelve hours.
     pub(crate) fn provide_blocks(&self, blocks: Blocks, soft: Arc<dyn Kv>) {
-        let (dht, stat) = (self.inner.net.dht().separate(), self.inner.provide_stat.clone());
-        let announce = move |keys: Vec<Vec<u8>>| {
-            let (dht, stat) = (dht.clone(), stat.clone());
-            async move {
-                let stored = dht.announce_all(&keys).await.unwrap_or_default();
-                let announced = stored.iter().filter(|servers| **servers > 0).count();
-                stat.lock().unwrap_or_else(PoisonError::into_inner).announced += announced as u64;
-                let mut stored = stored.into_iter();
-                keys.into_iter().filter(|_| stored.next().is_none_or(|servers| servers == 0)).collect()
-            }
-        };
-        let addresses = self.inner.net.peers().address_changes();
-        self.inner.tasks.spawn("announce blocks", all_blocks::announce(blocks, soft, addresses, announce));
+        let (dht, shared) = (self.inner.net.dht().separate(), self.inner.announcements.clone());
+        let publish = move |keys| all_blocks::publish(dht.clone(), shared.clone(), keys);
+        let (addresses, shared) = (self.inner.net.peers().address_changes(), self.inner.announcements.clone());
+        self.inner.tasks.spawn("announce blocks", all_blocks::announce(blocks, soft, shared, addresses, publish));
     }
 }
 

@@ -71,3 +71,68 @@ async fn the_dht_is_searched_when_the_hinted_peer_refuses_or_is_silent() {
         fetch_all(&node.exchange.session(want[0].cid()), &want).await;
     }
 }
+
+/// A node that no lookup meets.
+async fn dht_client() -> Node {
+    let (tasks, options) =
+        (Tasks::new(), NetOptions { kad_server: false, ..NetOptions::new(Keypair::generate_ed25519()) });
+    Node::on(Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks).await.unwrap(), tasks)
+}
+
+/// A peer in the list of a DHT message that has this tag.
+fn named(tag: u32, peer: PeerId, addrs: &[Multiaddr]) -> Vec<u8> {
+    let (mut encoded, mut field) = (Vec::new(), Vec::new());
+    prost::encoding::bytes::encode(1, &peer.to_bytes(), &mut encoded);
+    addrs.iter().for_each(|address| prost::encoding::bytes::encode(2, &address.to_vec(), &mut encoded));
+    prost::encoding::bytes::encode(tag, &encoded, &mut field);
+    field
+}
+
+/// Fetches a block by a DHT server that names departed providers, and then the holder. `FIND_NODE` has the holder's
+/// current address; its record has `recorded`, if given.
+async fn fetch_behind(departed: usize, their_addrs: &[Multiaddr], recorded: Option<&[Multiaddr]>) {
+    let (holder, server, node, want) = (dht_client().await, dht_client().await, dht_client().await, blocks(1, 100));
+    holder.hold(&want).await;
+    let (id, current) = (holder.net.local_peer(), holder.net.peers().listen_addrs());
+    let mut providers: Vec<_> = (0..departed).flat_map(|_| named(9, PeerId::random(), their_addrs)).collect();
+    providers.extend(named(9, id, recorded.unwrap_or(&current)));
+    let mut requests = server.net.streams().accept(&["/ipfs/lan/kad/1.0.0"], Class::Bulk, 64);
+    let answer = async |mut stream: crate::net::Stream| {
+        let mut request = vec![0; unsigned_varint::aio::read_usize(&mut stream).await.ok()?];
+        stream.read_exact(&mut request).await.ok()?;
+        let answer = if request.ends_with(&id.to_bytes()) { &named(8, id, &current) } else { &providers };
+        stream.write_all(unsigned_varint::encode::usize(answer.len(), &mut Default::default())).await.ok()?;
+        stream.write_all(answer).await.ok()?;
+        stream.close().await.ok()
+    };
+    meet(&node.net, &server.net).await;
+    let session = node.exchange.session(want[0].cid());
+    tokio::select! {
+        () = fetch_all(&session, &want) => {}
+        () = async { loop { answer(requests.recv().await.unwrap().stream).await; } } => {}
+    }
+}
+
+/// A port that refuses connections, or never answers once the socket listens.
+fn abandoned() -> (tokio::net::TcpSocket, [Multiaddr; 1]) {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = format!("/ip4/127.0.0.1/tcp/{}", socket.local_addr().unwrap().port());
+    (socket, [address.parse().unwrap()])
+}
+
+#[tokio::test]
+async fn a_provider_is_found_behind_departed_ones() {
+    let (_socket, stale) = abandoned();
+    fetch_behind(60, &[], None).await;
+    fetch_behind(60, &[], Some(&[])).await;
+    fetch_behind(60, &stale, None).await;
+}
+
+#[tokio::test]
+async fn a_provider_that_has_left_the_address_of_its_record_is_looked_up() {
+    let (socket, stale) = abandoned();
+    fetch_behind(0, &[], Some(&stale)).await;
+    let _silent = socket.listen(8).unwrap();
+    fetch_behind(0, &[], Some(&stale)).await;
+}

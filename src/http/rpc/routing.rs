@@ -72,8 +72,10 @@ pub async fn provide(State(node): State<Node>, Args(params): Args) -> Result<Res
         let options = RefsOptions { unique: true, max_depth: None, names: false };
         let mut below = node.content().offline().refs(cids.clone(), options).chunks(MAX_QUEUED);
         while let Some(found) = below.next().await {
-            let keys = found.into_iter().map(|found| found.map(|link| link.to.hash().to_bytes()));
-            online.net.dht().announce_all(&keys.collect::<Result<Vec<_>, _>>()?).await?;
+            let cids = found.into_iter().map(|found| found.map(|link| link.to)).collect::<Result<Vec<_>, _>>()?;
+            let keys = cids.into_iter().filter(crate::net::is_announced).map(|cid| cid.hash().to_bytes());
+            let keys: Vec<_> = keys.collect();
+            online.net.dht().announce(&keys, &|_| ()).await?;
         }
     }
     let stored =

@@ -1,9 +1,12 @@
 //! Searches for providers (`GET_PROVIDERS`) in all DHTs of the node, and looks up the addresses of those named without.
+//!
+//! Servers keep a record longer than its addresses, so most providers without addresses have left. They count towards the
+//! limit of a search only when a lookup finds them, or when there are no others.
 
 use std::{
-    collections::HashSet,
+    collections::{HashMap, HashSet},
     ops::ControlFlow,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -16,17 +19,19 @@ use super::{
     kademlia::{Kademlia, Remote},
     wire::{self, MessageType},
 };
-use crate::base::{Multiaddr, PeerId, time};
+use crate::base::{PeerId, random, time};
 
 /// The time limit of a search on the network.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Address lookups in one search, in total and concurrent.
-const MAX_PEER_LOOKUPS: usize = 16;
-const CONCURRENT_PEER_LOOKUPS: usize = 4;
+/// Address lookups of one search in one DHT, in total and concurrent.
+const MAX_PEER_LOOKUPS: usize = 256;
+const CONCURRENT_PEER_LOOKUPS: usize = 8;
 
 /// Reports the found providers, each once, up to the limit.
 struct FoundProviders {
     reported: Mutex<HashSet<PeerId>>,
+    /// Providers that were named without addresses, and by which server.
+    without_address: Mutex<HashMap<PeerId, PeerId>>,
     limit: usize,
     to: mpsc::Sender<ProviderRecord>,
     /// Notified when the limit is reached.
@@ -36,6 +41,10 @@ struct FoundProviders {
 impl FoundProviders {
     fn has(&self, peer: &PeerId) -> bool {
         self.reported.lock().unwrap_or_else(PoisonError::into_inner).contains(peer)
+    }
+
+    fn without_address(&self) -> MutexGuard<'_, HashMap<PeerId, PeerId>> {
+        self.without_address.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reports a provider unless it was reported before; breaks at the limit.
@@ -54,6 +63,14 @@ impl FoundProviders {
     }
 }
 
+/// Gives a record without addresses those that this node knows. False if its provider has to be looked up.
+fn complete<R: Remote>(dht: &Kademlia<R>, record: &mut ProviderRecord) -> bool {
+    if record.addrs.is_empty() {
+        record.addrs = dht.remote.addresses_of(&record.peer);
+    }
+    !record.addrs.is_empty() || record.peer == dht.local || dht.remote.is_connected(&record.peer)
+}
+
 /// Finds up to `limit` providers of `key`: first in this node's provider store, then, with one of `permits`, in the
 /// DHTs.
 pub(super) async fn providers<R: Remote>(
@@ -63,50 +80,63 @@ pub(super) async fn providers<R: Remote>(
     limit: usize,
     to: mpsc::Sender<ProviderRecord>,
 ) {
-    let found = &FoundProviders { reported: Mutex::default(), limit, to, enough: Notify::new() };
+    let (reported, without_address, enough) = Default::default();
+    let found = &FoundProviders { reported, without_address, limit, to, enough };
     let Some(first) = dhts.first() else { return };
-    let records = first.records.providers().of(key, time::unix_ms());
+    let (records, mut stored) = (first.records.providers().of(key, time::unix_ms()), Vec::new());
     for (peer, addrs) in records {
-        let addrs = if addrs.is_empty() { first.remote.addresses_of(&peer) } else { addrs };
-        if found.report(ProviderRecord { peer, addrs, from: first.local }).is_break() {
+        let mut record = ProviderRecord { peer, addrs, from: first.local };
+        if !complete(first, &mut record) {
+            stored.push(record);
+        } else if found.report(record).is_break() {
             return;
         }
     }
     let Ok(_permit) = permits.acquire().await else { return };
+    let searches = join_all(dhts.iter().map(|dht| search(dht, key, stored.clone(), found)));
     tokio::select! {
-        () = found.enough.notified() => {}
-        done = tokio::time::timeout(SEARCH_TIMEOUT, join_all(dhts.iter().map(|dht| search(dht, key, found)))) => {
+        () = found.enough.notified() => return,
+        done = tokio::time::timeout(SEARCH_TIMEOUT, searches) => {
             if done.is_err() {
                 tracing::debug!("a provider search timed out");
             }
         }
     }
+    // The caller may have another way to reach them.
+    for (peer, from) in found.without_address().drain() {
+        let _ = found.report(ProviderRecord { peer, addrs: Vec::new(), from });
+    }
 }
 
-async fn search<R: Remote>(dht: &Kademlia<R>, key: &[u8], found: &FoundProviders) {
-    let (unknown, to_look_up) = mpsc::channel(MAX_PEER_LOOKUPS);
-    let on_provider = move |peer: PeerId, addrs: Vec<Multiaddr>, from: PeerId| {
-        if found.has(&peer) || peer == dht.local {
+/// Searches one DHT. `stored` are this node's records without addresses.
+async fn search<R: Remote>(dht: &Kademlia<R>, key: &[u8], stored: Vec<ProviderRecord>, found: &FoundProviders) {
+    let ((unknown, to_look_up), mut queued) = (mpsc::channel(MAX_PEER_LOOKUPS), HashSet::new());
+    let mut on_provider = move |mut record: ProviderRecord| {
+        if found.has(&record.peer) || record.peer == dht.local {
             return ControlFlow::Continue(());
         }
-        let mut addrs = dht.remote.admitted(addrs);
-        dht.remote.learn(peer, addrs.clone());
-        if addrs.is_empty() {
-            addrs = dht.remote.addresses_of(&peer);
+        dht.remote.learn(record.peer, record.addrs.clone());
+        if complete(dht, &mut record) {
+            return found.report(record);
         }
-        if addrs.is_empty() && unknown.try_send((peer, from)).is_ok() {
-            return ControlFlow::Continue(());
+        if queued.len() < MAX_PEER_LOOKUPS && queued.insert(record.peer) {
+            found.without_address().insert(record.peer, record.from);
+            let _ = unknown.try_send(record);
         }
-        found.report(ProviderRecord { peer, addrs, from })
+        ControlFlow::Continue(())
     };
+    let _ = stored.into_iter().try_for_each(&mut on_provider);
     let lookup = async move {
-        // Moved in, so that the queue of address lookups closes with this search.
-        let on_provider = on_provider;
-        let on_answer = |from, answer: &wire::Message| {
-            wire::peers(&answer.provider_peers).try_for_each(|(peer, addrs)| on_provider(peer, addrs, from))
+        // It owns the queue of address lookups, which closes with this search.
+        let mut on_answer = move |from, answer: &wire::Message| {
+            let record = |(peer, addrs)| ProviderRecord { peer, addrs: dht.remote.admitted(addrs), from };
+            let mut records: Vec<_> = wire::peers(&answer.provider_peers).map(record).collect();
+            // Servers may answer in a fixed order; a repeated search then begins with other providers.
+            records.sort_by_cached_key(|record| (record.addrs.is_empty(), random::u64()));
+            records.into_iter().try_for_each(&mut on_provider)
         };
         let request = wire::request(MessageType::GetProviders, key);
-        let asked = dht.lookup(request.clone(), on_answer).await;
+        let asked = dht.lookup(request.clone(), &mut on_answer).await;
         let hubs = dht.remote.hubs().into_iter().filter(|hub| !asked.contains(hub));
         let answers = hubs.map(|hub| dht.exchange(hub, vec![request.clone()]).map(move |answer| (hub, answer)));
         let mut answers: FuturesUnordered<_> = answers.collect();
@@ -116,17 +146,15 @@ async fn search<R: Remote>(dht: &Kademlia<R>, key: &[u8], found: &FoundProviders
             }
         }
     };
-    let find_peer = ReceiverStream::new(to_look_up)
-        .map(|(peer, from)| async move {
-            let addrs = if found.has(&peer) { Vec::new() } else { dht.find_peer(peer).await.0 };
-            (peer, addrs, from)
-        })
-        .buffer_unordered(CONCURRENT_PEER_LOOKUPS)
-        .for_each(|(peer, addrs, from)| {
-            dht.remote.learn(peer, addrs.clone());
-            // Reported even without addresses: the caller may know some.
-            let _ = found.report(ProviderRecord { peer, addrs, from });
-            std::future::ready(())
-        });
-    futures::future::join(lookup, find_peer).await;
+    let look_up = |mut record: ProviderRecord| async move {
+        let _permit = dht.provider_lookups.acquire().await;
+        if !found.has(&record.peer) {
+            record.addrs = dht.find_peer(record.peer).await.0;
+            if complete(dht, &mut record) {
+                let _ = found.report(record);
+            }
+        }
+    };
+    let look_up = ReceiverStream::new(to_look_up).for_each_concurrent(CONCURRENT_PEER_LOOKUPS, look_up).boxed();
+    futures::future::join(lookup, look_up).await;
 }

@@ -1,6 +1,6 @@
 //! One Kademlia DHT (specs/kad-dht): its routing table, the answers to requests, and lookups.
 //!
-//! [`Remote`] is the network below it: raw streams in `remote.rs`, thousands of nodes in one process in `simulation.rs`.
+//! [`Remote`] is the network below it: raw streams in `remote.rs`, simulated ones in `tests/`.
 
 use std::{
     ops::ControlFlow,
@@ -8,14 +8,19 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use tokio::sync::Notify;
+use futures::{
+    FutureExt, StreamExt,
+    future::BoxFuture,
+    stream::{self, FuturesUnordered},
+};
+use tokio::sync::{Notify, Semaphore};
 
 use super::{
     super::{address, error::NetError},
     backoff::ServerBackoff,
     lookup::{Lookup, LookupStep, Params},
     position::{KadId, flipped, kad_id, key_near},
+    provide::ProvideLimits,
     provider_store::ProviderStore,
     table::{K, RoutingTable},
     value_store::ValueStore,
@@ -24,19 +29,30 @@ use super::{
 use crate::base::{Multiaddr, PeerId, random, time};
 
 /// A server that has not answered for so long does not hold up a lookup. Its answer still counts when it comes.
-const SLOW: Duration = Duration::from_millis(2500);
+pub(super) const SLOW: Duration = Duration::from_millis(2500);
 /// Buckets behind this one are not refreshed by themselves: finding a key for one takes 2^bits hashes, and the lookup of
 /// this node's own position covers them.
 pub(super) const MAX_BITS: usize = 15;
+/// Concurrent lookups of providers without addresses, for all searches.
+const MAX_PROVIDER_LOOKUPS: usize = 32;
+/// Concurrent requests to silent servers.
+const MAX_PINGS: usize = 16;
 
 /// The peers around a node, as far as one DHT is concerned with them.
 pub(super) trait Remote: Send + Sync + 'static {
     /// Sends messages to a peer on one stream; returns the answer to the last.
     fn exchange(&self, peer: PeerId, messages: Vec<Message>) -> BoxFuture<'_, Result<Message, NetError>>;
+    /// Dials addresses that another peer has named; true when the peer is connected.
+    fn connect(&self, peer: PeerId, addrs: Vec<Multiaddr>) -> BoxFuture<'_, bool>;
+    fn is_connected(&self, peer: &PeerId) -> bool;
     /// Takes addresses that another peer has named.
     fn learn(&self, peer: PeerId, addrs: Vec<Multiaddr>);
     /// The addresses of a peer that may be named in this DHT.
     fn addresses_of(&self, peer: &PeerId) -> Vec<Multiaddr>;
+    /// Further ones, with transports that browsers have and this node lacks.
+    fn browser_addresses_of(&self, _: &PeerId) -> Vec<Multiaddr> {
+        Vec::new()
+    }
     /// Those of this node.
     fn own_addresses(&self) -> Vec<Multiaddr>;
     /// Keeps the addresses that may be named in this DHT.
@@ -45,6 +61,10 @@ pub(super) trait Remote: Send + Sync + 'static {
     fn connected(&self) -> Vec<PeerId>;
     /// Those of them that are [hubs](crate::net::HUB).
     fn hubs(&self) -> Vec<PeerId>;
+    /// The connection limit of this node.
+    fn max_connections(&self) -> usize {
+        usize::MAX
+    }
 }
 
 /// The records that this node keeps, for all its DHTs.
@@ -90,13 +110,17 @@ pub(in super::super) struct Kademlia<R> {
     backoff: Mutex<ServerBackoff>,
     /// Notified when the table has a server after it had none.
     pub(super) joined: Notify,
+    pub(super) provide_limits: ProvideLimits,
+    pub(super) provider_lookups: Semaphore,
 }
 
 impl<R: Remote> Kademlia<R> {
     /// A DHT without servers; `diverse` limits how many of one IP network the routing table takes.
     pub(super) fn new(local: PeerId, remote: R, records: Arc<Records>, diverse: bool) -> Self {
         let table = Mutex::new(RoutingTable::new(&local, diverse));
-        Kademlia { local, remote, records, table, backoff: Mutex::default(), joined: Notify::new() }
+        let ((backoff, joined), provide_limits) = (Default::default(), ProvideLimits::new(remote.max_connections()));
+        let provider_lookups = Semaphore::new(MAX_PROVIDER_LOOKUPS);
+        Kademlia { local, remote, records, table, backoff, joined, provide_limits, provider_lookups }
     }
 
     pub(super) fn table(&self) -> MutexGuard<'_, RoutingTable> {
@@ -126,7 +150,7 @@ impl<R: Remote> Kademlia<R> {
         }
         let mut table = self.table();
         let first = table.is_empty();
-        if table.insert(peer, addrs.iter().find_map(address::ip), time::now()) && first {
+        if table.insert(peer, addrs.iter().find_map(address::ip), time::timer_now().into_std()) && first {
             self.joined.notify_one();
         }
     }
@@ -179,7 +203,7 @@ impl<R: Remote> Kademlia<R> {
     fn named(&self, peer: PeerId) -> Option<wire::Peer> {
         let own = peer == self.local;
         let addrs = if own { self.remote.own_addresses() } else { self.remote.addresses_of(&peer) };
-        let addrs = address::fitting(addrs);
+        let addrs = address::fitting(addrs.into_iter().chain(self.remote.browser_addresses_of(&peer)));
         (!addrs.is_empty()).then(|| wire::peer(peer, &addrs))
     }
 
@@ -204,14 +228,14 @@ impl<R: Remote> Kademlia<R> {
     /// Sends messages to a server, and records in the routing table whether it answers.
     pub(super) fn exchange(&self, peer: PeerId, messages: Vec<Message>) -> BoxFuture<'_, Result<Message, NetError>> {
         Box::pin(async move {
-            let puts = messages.iter().any(|message| message.record.is_some());
+            let puts = messages.iter().any(|message| message.record.is_some() || !message.provider_peers.is_empty());
             let done = self.remote.exchange(peer, messages).await;
             match &done {
                 Ok(_) => self.met(peer),
                 Err(NetError::Unsupported { .. }) => self.table().remove(&peer),
                 // This node's own state says nothing about the server.
                 Err(NetError::Stopped | NetError::Busy { .. } | NetError::Refused { .. }) => {}
-                // That is how a server refuses a value.
+                // That is how a server refuses a record.
                 Err(NetError::Closed { .. }) if puts => {}
                 // A reset stream costs no time, and the server may take the next.
                 Err(NetError::Closed { .. }) => self.table().failed(&peer),
@@ -236,8 +260,19 @@ impl<R: Remote> Kademlia<R> {
     pub(super) async fn lookup(
         &self,
         request: Message,
-        mut on_answer: impl FnMut(PeerId, &Message) -> ControlFlow<()> + Send,
+        on_answer: impl FnMut(PeerId, &Message) -> ControlFlow<()> + Send,
     ) -> Vec<PeerId> {
+        self.walk(request, None, on_answer).await.closest()
+    }
+
+    /// As [`Kademlia::lookup`]; returns all that it has found. It does not follow answers to the `wanted` peer, which the
+    /// caller dials.
+    pub(super) async fn walk(
+        &self,
+        request: Message,
+        wanted: Option<PeerId>,
+        mut on_answer: impl FnMut(PeerId, &Message) -> ControlFlow<()> + Send,
+    ) -> Lookup {
         let target = kad_id(&request.key);
         let seeds = self.table().closest(&target, K).into_iter().chain(self.remote.connected());
         let mut lookup = Lookup::new(target, self.local, seeds, Params::default());
@@ -253,15 +288,15 @@ impl<R: Remote> Kademlia<R> {
                     continue;
                 }
                 LookupStep::Wait => {}
-                LookupStep::Done => return lookup.closest(),
+                LookupStep::Done => return lookup,
             }
             match in_flight.next().await {
                 Some((peer, Reply::Done(Ok(answer)))) => {
                     let closer: Vec<_> = wire::peers(&answer.closer_peers).collect();
-                    lookup.answered(&peer, closer.iter().map(|(peer, _)| *peer));
+                    lookup.answered(&peer, closer.iter().map(|(peer, _)| *peer).filter(|peer| Some(*peer) != wanted));
                     closer.into_iter().for_each(|(peer, addrs)| self.remote.learn(peer, addrs));
                     if on_answer(peer, &answer).is_break() {
-                        return lookup.closest();
+                        return lookup;
                     }
                 }
                 Some((peer, Reply::Done(Err(error)))) => {
@@ -273,7 +308,7 @@ impl<R: Remote> Kademlia<R> {
                     lookup.failed(&peer);
                     in_flight.push(rest.map(move |done| (peer, Reply::Done(done))).boxed());
                 }
-                None => return lookup.closest(),
+                None => return lookup,
             }
         }
     }
@@ -283,26 +318,13 @@ impl<R: Remote> Kademlia<R> {
         self.lookup(wire::request(MessageType::FindNode, key), |_, _| ControlFlow::Continue(())).await
     }
 
-    /// Looks up the addresses of a peer. Returns them, and how many servers have answered.
-    pub(super) async fn find_peer(&self, peer: PeerId) -> (Vec<Multiaddr>, usize) {
-        let (mut addrs, mut answers) = (Vec::new(), 0);
-        let on_answer = |_, answer: &Message| {
-            answers += 1;
-            let named = wire::peers(&answer.closer_peers).find(|(who, addrs)| *who == peer && !addrs.is_empty());
-            match named {
-                Some((_, found)) => {
-                    addrs = found;
-                    ControlFlow::Break(())
-                }
-                None => ControlFlow::Continue(()),
-            }
-        };
-        self.lookup(wire::request(MessageType::FindNode, &peer.to_bytes()), on_answer).await;
-        (self.remote.admitted(addrs), answers)
-    }
-
-    /// Fills the routing table: looks up this node's own position, and a key in each bucket.
+    /// Renews the routing table: asks its silent servers, and looks up this node's own position and a key in each bucket.
     pub(super) async fn refresh(&self) {
+        let silent = self.table().silent(time::timer_now().into_std());
+        // The message `PING` is deprecated.
+        let request = wire::request(MessageType::FindNode, &self.local.to_bytes());
+        let ping = |server| self.exchange(server, vec![request.clone()]).map(drop);
+        stream::iter(silent).for_each_concurrent(MAX_PINGS, ping).boxed().await;
         self.closest(&self.local.to_bytes()).await;
         let (servers, depth) = {
             let table = self.table();

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    position::{KadId, distance, kad_id},
+    position::{KadId, common_bits, distance, kad_id},
     table::K,
 };
 use crate::base::PeerId;
@@ -125,10 +125,20 @@ impl Lookup {
         self.finish(peer, QueryState::Failed);
     }
 
-    /// The closest peers that have answered, closest first.
+    /// The peers that have answered, closest first.
+    pub(super) fn answered_peers(&self) -> impl Iterator<Item = PeerId> {
+        self.known.values().filter(|(_, state)| *state == QueryState::Answered).map(|(peer, _)| *peer)
+    }
+
+    /// The `k` closest of them.
     pub(super) fn closest(&self) -> Vec<PeerId> {
-        let answered = self.known.values().filter(|(_, state)| *state == QueryState::Answered);
-        answered.map(|(peer, _)| *peer).take(self.params.k).collect()
+        self.answered_peers().take(self.params.k).collect()
+    }
+
+    /// A finished lookup has met every server that shares this many bits with its target. Dead ones count: they take the
+    /// slots of an answer too.
+    pub(super) fn covered_bits(&self) -> usize {
+        self.known.keys().nth(self.params.k - 1).map_or(0, |distance| common_bits(distance, &[0; 32]) + 1)
     }
 }
 

@@ -1,12 +1,13 @@
 //! The Kademlia DHTs of a node: finding and announcing providers, finding peers, and value records.
 //!
 //! A node takes part in one DHT, or in the public one and that of the local network. `kademlia.rs` is one DHT, with
-//! `table.rs`, `lookup.rs`, `backoff.rs` and `position.rs` as its sans-IO parts, `provide.rs` for announcements,
-//! `values.rs` for value records and `refresh.rs` for upkeep; `remote.rs` and `server.rs` connect it to the streams of this
-//! node. `wire.rs` encodes messages, `find_providers.rs` searches all DHTs, `provider_store.rs` and `value_store.rs` keep
-//! the records of others, and this file has the handle.
+//! `table.rs`, `lookup.rs`, `backoff.rs` and `position.rs` as its sans-IO parts; `provide.rs`, `region.rs` and `sweep_order.rs`
+//! announce, `find_providers.rs`, `find_peer.rs` and `reach.rs` search, `values.rs` checks value records and `refresh.rs` does
+//! the upkeep. `remote.rs` and `server.rs` connect it to the streams of this node, `wire.rs` encodes messages,
+//! `provider_store.rs` and `value_store.rs` keep the records of others, and this file has the handle.
 
 mod backoff;
+mod find_peer;
 mod find_providers;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
@@ -16,9 +17,12 @@ mod lookup;
 mod position;
 mod provide;
 mod provider_store;
+mod reach;
 mod refresh;
+mod region;
 mod remote;
 mod server;
+mod sweep_order;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -35,18 +39,22 @@ use std::{
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::sync::{Semaphore, mpsc};
 
-use self::kademlia::Kademlia;
 pub(super) use self::{
     kademlia::Records,
     provider_store::{PendingWrites, ProviderStore},
     refresh::Servers,
     remote::SwarmRemote,
 };
+use self::{
+    kademlia::{Kademlia, Remote},
+    reach::MovedProviders,
+};
+pub(crate) use self::{provide::is_announced, sweep_order::SweepOrder};
 use super::{error::NetError, peers::Peers};
 use crate::base::{Multiaddr, PeerId, Tasks, time};
 
 /// The queue of found providers of one search.
-const FOUND_QUEUE: usize = 64;
+const FOUND_QUEUE: usize = 1024;
 /// Concurrent provider searches, and concurrent other lookups, of a handle and its clones.
 const MAX_SEARCHES: usize = 16;
 const MAX_OTHER_LOOKUPS: usize = 16;
@@ -115,11 +123,16 @@ impl DhtStore for MemoryDhtStore {
 struct LookupLimits {
     searches: Semaphore,
     other: Semaphore,
+    moved: MovedProviders,
 }
 
 impl LookupLimits {
     fn new() -> Arc<Self> {
-        Arc::new(LookupLimits { searches: Semaphore::new(MAX_SEARCHES), other: Semaphore::new(MAX_OTHER_LOOKUPS) })
+        Arc::new(LookupLimits {
+            searches: Semaphore::new(MAX_SEARCHES),
+            other: Semaphore::new(MAX_OTHER_LOOKUPS),
+            moved: MovedProviders::default(),
+        })
     }
 }
 
@@ -143,8 +156,8 @@ impl Dht {
     }
 
     /// Finds up to `limit` providers of `key` (a multihash's bytes). They arrive as they are found, each peer once,
-    /// first those in this node's own records. Providers without addresses are looked up. The channel closes with the
-    /// search, after a minute at the latest; dropping it cancels the search.
+    /// first those in this node's own records. Providers without addresses are looked up, and come last if that fails.
+    /// The channel closes with the search, after a minute at the latest; dropping it cancels the search.
     pub async fn find_providers(&self, key: &[u8], limit: usize) -> mpsc::Receiver<ProviderRecord> {
         let (found, receiver) = mpsc::channel(FOUND_QUEUE);
         let (limits, dhts, key) = (self.limits.clone(), self.dhts.clone(), key.to_vec());
@@ -159,7 +172,7 @@ impl Dht {
     }
 
     /// Announces this node as a provider of `key` (a multihash's bytes) to the closest DHT servers, and stores the
-    /// record here. Records expire after 48 hours, so call it again before.
+    /// record here. Records expire after 48 hours, so call it again before. Servers take no key over 80 bytes.
     ///
     /// # Errors
     /// [`NetError::NoPeers`] when no other node accepted the record; this node still returns it to others.
@@ -184,32 +197,42 @@ impl Dht {
     /// # Errors
     /// [`NetError::Stopped`].
     pub async fn provide_all(&self, keys: &[Vec<u8>]) -> Result<Vec<usize>, NetError> {
+        self.record_own(keys);
+        self.announce(keys, &|_| ()).await
+    }
+
+    /// Stores this node's own records of keys.
+    pub(crate) fn record_own(&self, keys: &[Vec<u8>]) {
         if let Some(first) = self.dhts.first() {
             let mut records = first.records.providers();
             let now = time::unix_ms();
             keys.iter().for_each(|key| records.add_own(key, now));
         }
-        self.announce_all(keys).await
     }
 
-    /// As [`Dht::provide_all`], without a record here, which would take memory.
-    pub(crate) async fn announce_all(&self, keys: &[Vec<u8>]) -> Result<Vec<usize>, NetError> {
+    /// As [`Dht::provide_all`], without a record here, which would take memory. Calls `on_done` as each key is done, with
+    /// whether a server has stored it.
+    pub(crate) async fn announce(
+        &self,
+        keys: &[Vec<u8>],
+        on_done: &(dyn Fn(bool) + Sync),
+    ) -> Result<Vec<usize>, NetError> {
         // Without any peer a lookup per key would be wasted time, as for many pins on an offline machine.
         if self.is_alone() {
+            keys.iter().for_each(|_| on_done(false));
             return Ok(vec![0; keys.len()]);
         }
         let _permit = self.limits.other.acquire().await.map_err(|_| NetError::Stopped)?;
-        let provide = |dht: &Arc<Kademlia<SwarmRemote>>| {
-            let dht = dht.clone();
-            async move {
-                match keys {
-                    [key] => vec![dht.provide(key).await],
-                    keys => dht.provide_all(keys).await,
-                }
+        let results = Mutex::new(vec![(self.dhts.len(), 0); keys.len()]);
+        let on_stored = |at: usize, servers: usize| {
+            let (pending_dhts, stored) = &mut results.lock().unwrap_or_else(PoisonError::into_inner)[at];
+            (*pending_dhts, *stored) = (*pending_dhts - 1, *stored + servers);
+            if *pending_dhts == 0 {
+                on_done(*stored > 0);
             }
         };
-        let all = join_all(self.dhts.iter().map(provide)).await;
-        Ok((0..keys.len()).map(|at| all.iter().map(|stored| stored[at]).sum()).collect())
+        join_all(self.dhts.iter().map(|dht| dht.provide(keys, &on_stored))).await;
+        Ok(results.into_inner().unwrap_or_else(PoisonError::into_inner).into_iter().map(|(_, stored)| stored).collect())
     }
 
     /// Removes this node's own record of `key`; those at other nodes expire.
@@ -229,35 +252,25 @@ impl Dht {
             return Ok(if known.is_empty() { self.peers.announce_addrs() } else { known });
         }
         let _permit = self.limits.other.acquire().await.map_err(|_| NetError::Stopped)?;
-        let mut searches: FuturesUnordered<_> = self.dhts.iter().map(|dht| dht.find_peer(peer)).collect();
-        let mut answers = 0;
-        while let Some((addrs, answered)) = searches.next().await {
-            if !addrs.is_empty() {
-                return Ok(addrs);
-            }
-            answers += answered;
-        }
-        match answers {
+        match self.look_up(peer).await {
+            (found, _) if !found.is_empty() => Ok(found),
             _ if !known.is_empty() => Ok(known),
-            0 => Err(NetError::NoPeers { what: "the DHT".into() }),
+            (_, 0) => Err(NetError::NoPeers { what: "the DHT".into() }),
             _ => Err(NetError::NotFound { what: format!("peer {peer}") }),
         }
     }
 
-    /// Connects to a peer at its known addresses, or else at those that the DHT has: it may have moved.
-    pub(crate) async fn connect(&self, peer: PeerId) -> Result<(), NetError> {
-        let tried = self.peers.addresses_of(&peer);
-        let error = match self.peers.connect_peer(peer, Vec::new()).await {
-            Err(error) if !matches!(error, NetError::OwnAddress | NetError::Refused { .. }) => error,
-            done => return done,
-        };
-        match self.find_peer(peer).await {
-            Ok(found) if self.peers.is_connected(&peer) || found.iter().any(|address| !tried.contains(address)) => {
-                self.peers.connect_peer(peer, found).await
-            }
-            Err(unknown) if tried.is_empty() => Err(unknown),
-            _ => Err(error),
+    /// Looks up a peer in all DHTs until it is connected. Returns its addresses, and how many servers have answered.
+    async fn look_up(&self, peer: PeerId) -> (Vec<Multiaddr>, usize) {
+        let mut searches: FuturesUnordered<_> = self.dhts.iter().map(|dht| dht.find_peer(peer)).collect();
+        let (mut found, mut answers) = (Vec::new(), 0);
+        while (found.is_empty() || !self.peers.is_connected(&peer))
+            && let Some((addrs, answered)) = searches.next().await
+        {
+            found.extend(addrs);
+            answers += answered;
         }
+        (found, answers)
     }
 
     /// The closest DHT servers of a key that answer, closest first, with their addresses.
@@ -319,8 +332,15 @@ impl Dht {
 
     /// Whether no DHT server is known.
     pub fn is_alone(&self) -> bool {
-        use kademlia::Remote;
         self.routing_table_size() == 0 && self.dhts.iter().all(|dht| dht.remote.connected().is_empty())
+    }
+
+    /// The number of known servers in the DHT that bootstrap peers lead to: the public one, where the node has two.
+    pub(super) fn primary_servers(&self) -> usize {
+        let Some(dht) = self.dhts.first() else { return 0 };
+        let in_table = dht.table().len();
+        // A neighbour may speak the protocol, and be no way into the public DHT.
+        if dht.remote.is_public() { in_table } else { in_table.max(dht.remote.connected().len().min(1)) }
     }
 
     /// The number of servers in the routing tables that answer.

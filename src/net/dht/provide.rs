@@ -1,32 +1,55 @@
-//! Announces this node as a provider. Many keys are announced region by region: the servers of a region are looked up
-//! once, and each gets the records of all its keys on one stream.
+//! Announces this node as a provider. Many keys are announced by regions, several at a time: the servers of a region are
+//! looked up once, and each gets the records of its keys on few streams.
 
-use std::collections::{BTreeMap, HashMap};
+use std::{
+    collections::HashMap,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, future::join_all, stream};
+use tokio::sync::Semaphore;
 
 use super::{
-    kademlia::{Kademlia, MAX_BITS, Remote},
-    position::{KadId, common_bits, distance, flipped, kad_id, key_near},
-    table::K,
+    kademlia::{Kademlia, Remote},
+    position::{KadId, common_bits, kad_id},
+    region::Region,
     wire::{self, MessageType},
 };
-use crate::base::{PeerId, random};
+use crate::base::{Cid, Hash, PeerId};
 
-/// Concurrent announcements to servers.
-const MAX_SERVERS: usize = 10;
+/// The longest key of a provider record (specs/kad-dht). Servers reset the stream over a longer one.
+const MAX_KEY_BYTES: usize = 80;
+/// Regions that are looked up at a time. Each leaves dials of dead servers pending, which the swarm limits.
+const MAX_REGIONS: usize = 8;
+/// A node with few connections looks up one region for each so many, so that none of a transfer is trimmed for it.
+const CONNECTIONS_PER_REGION: usize = 32;
+/// Concurrent streams with records for each of those regions, and for a single key.
+const STREAMS_PER_REGION: usize = 4;
+const STREAMS_OF_KEY: usize = 10;
 /// Records sent on one stream.
 const MAX_RECORDS: usize = 256;
-/// Lookups for one region. A few suffice; the limit is for servers that invent others.
-const MAX_LOOKUPS: usize = 32;
-/// The region of a lookup that has found few of many known servers: the link may have stalled, or the DHT has shrunk.
-const DOUBTFUL_BITS: usize = 4;
 
-/// Part of the key space with all its servers.
-pub(super) struct Region {
-    /// Leading bits that all its positions share.
-    pub(super) bits: usize,
-    servers: BTreeMap<KadId, PeerId>,
+/// The position of a key, and its index among the keys.
+type Placed = (KadId, usize);
+/// Takes the index of a key and how many servers have stored its record, once for each key.
+pub(super) type OnStored<'a> = &'a (dyn Fn(usize, usize) + Sync);
+
+/// Whether a CID gets provider records. An inline one holds its content, so no peer searches for it.
+pub(crate) fn is_announced(cid: &Cid) -> bool {
+    cid.hash().code() != Hash::Identity.code() && cid.hash().encoded_len() <= MAX_KEY_BYTES
+}
+
+/// The limits that all announcements by regions share.
+pub(super) struct ProvideLimits {
+    regions: Semaphore,
+    streams: Semaphore,
+}
+
+impl ProvideLimits {
+    pub(super) fn new(max_connections: usize) -> Self {
+        let regions = (max_connections / CONNECTIONS_PER_REGION).clamp(1, MAX_REGIONS);
+        ProvideLimits { regions: Semaphore::new(regions), streams: Semaphore::new(regions * STREAMS_PER_REGION) }
+    }
 }
 
 fn with_hubs(mut servers: Vec<PeerId>, hubs: &[PeerId]) -> Vec<PeerId> {
@@ -36,65 +59,94 @@ fn with_hubs(mut servers: Vec<PeerId>, hubs: &[PeerId]) -> Vec<PeerId> {
 }
 
 impl<R: Remote> Kademlia<R> {
-    /// Announces this node as a provider of a key. Returns how many servers have stored the record.
-    pub(super) async fn provide(&self, key: &[u8]) -> usize {
-        let servers = with_hubs(self.closest(key).await, &self.remote.hubs());
-        let announced = servers.into_iter().map(|server| self.announce(server, vec![key]));
-        stream::iter(announced).buffer_unordered(MAX_SERVERS).filter(|stored| std::future::ready(*stored)).count().await
-    }
-
-    /// As [`Kademlia::provide`] for many keys; the numbers have their order.
-    pub(super) async fn provide_all(&self, keys: &[Vec<u8>]) -> Vec<usize> {
-        let mut stored = vec![0; keys.len()];
-        let mut order: Vec<(KadId, usize)> = keys.iter().enumerate().map(|(at, key)| (kad_id(key), at)).collect();
-        order.sort_unstable();
-        let mut rest = &order[..];
-        while let Some((position, first)) = rest.first() {
-            let region = self.region(&keys[*first], position).await;
-            if region.servers.is_empty() {
-                break;
-            }
-            let inside = rest.partition_point(|(other, _)| common_bits(other, position) >= region.bits);
-            let (here, behind) = rest.split_at(inside);
-            for (at, servers) in self.announce_region(&region, here, keys).await {
-                stored[at] += servers;
-            }
-            rest = behind;
+    /// Announces this node as a provider of the keys.
+    pub(super) async fn provide(&self, keys: &[Vec<u8>], on_stored: OnStored<'_>) {
+        let mut order = Vec::with_capacity(keys.len());
+        for (at, key) in keys.iter().enumerate() {
+            if key.len() <= MAX_KEY_BYTES { order.push((kad_id(key), at)) } else { on_stored(at, 0) }
         }
-        stored
+        // Go's servers refuse a record without addresses. Hubs take it: they introduce the provider.
+        if self.remote.own_addresses().is_empty() {
+            return self.announce_region(None, &order, keys, on_stored).await;
+        }
+        if let [(_, at)] = order[..] {
+            // A single key does not wait behind a sweep.
+            let servers = with_hubs(self.closest(&keys[at]).await, &self.remote.hubs());
+            let sending = stream::iter(servers).map(|server| self.announce(server, vec![&keys[at][..]]));
+            let stored =
+                sending.buffer_unordered(STREAMS_OF_KEY).filter(|stored| std::future::ready(*stored)).count().boxed();
+            return on_stored(at, stored.await);
+        }
+        order.sort_unstable();
+        let (bits, cut_off) = (self.area_bits(), AtomicBool::new(false));
+        let areas: Vec<_> = order
+            .chunk_by(|a, b| common_bits(&a.0, &b.0) >= bits)
+            .map(|area| self.announce_area(area, keys, &cut_off, on_stored).boxed())
+            .collect();
+        stream::iter(areas).buffer_unordered(MAX_REGIONS).count().boxed().await;
     }
 
-    /// Sends the records of one region. Returns how many servers have stored each.
+    /// Announces neighbouring keys, region by region. `cut_off` is set when no server answers a lookup.
+    async fn announce_area(
+        &self,
+        mut rest: &[Placed],
+        keys: &[Vec<u8>],
+        cut_off: &AtomicBool,
+        on_stored: OnStored<'_>,
+    ) {
+        while let Some((position, first)) = rest.first()
+            && !cut_off.load(Ordering::Relaxed)
+        {
+            let permit = self.provide_limits.regions.acquire().await;
+            let mut region = self.region(&keys[*first]).await;
+            cut_off.fetch_or(region.servers.is_empty(), Ordering::Relaxed);
+            // A whole region takes about three lookups, so fewer keys get one each.
+            let is_dense = rest.get(2).is_some_and(|(third, _)| common_bits(third, position) + 1 >= region.bits);
+            let mut inside = 1;
+            if is_dense || region.bits == 0 {
+                self.widen(&mut region).await;
+                inside = rest.partition_point(|(other, _)| region.contains(other));
+            }
+            drop(permit);
+            self.announce_region(Some(&region), &rest[..inside], keys, on_stored).await;
+            rest = &rest[inside..];
+        }
+        rest.iter().for_each(|(_, at)| on_stored(*at, 0));
+    }
+
+    /// Sends records to the hubs, and to the servers of their region.
     async fn announce_region(
         &self,
-        region: &Region,
-        positions: &[(KadId, usize)],
+        region: Option<&Region>,
+        placed: &[Placed],
         keys: &[Vec<u8>],
-    ) -> HashMap<usize, usize> {
+        on_stored: OnStored<'_>,
+    ) {
         let mut by_server: HashMap<PeerId, Vec<usize>> = HashMap::new();
         let hubs = self.remote.hubs();
-        for (position, at) in positions {
-            let mut closest: Vec<_> =
-                region.servers.iter().map(|(server, peer)| (distance(position, server), *peer)).collect();
-            closest.sort_unstable_by_key(|(distance, _)| *distance);
-            for server in with_hubs(closest.into_iter().take(K).map(|(_, server)| server).collect(), &hubs) {
-                by_server.entry(server).or_default().push(*at);
+        for (index, (position, _)) in placed.iter().enumerate() {
+            for server in with_hubs(region.map(|region| region.closest(position)).unwrap_or_default(), &hubs) {
+                by_server.entry(server).or_default().push(index);
             }
+            tokio::task::coop::consume_budget().await;
         }
-        let batches = by_server.into_iter().flat_map(|(server, all)| {
-            let batches: Vec<_> = all.chunks(MAX_RECORDS).map(<[usize]>::to_vec).collect();
-            batches.into_iter().map(move |batch| (server, batch))
+        let sending = by_server.into_iter().map(|(server, mut indexes)| async move {
+            let mut sent = 0;
+            for batch in indexes.chunks(MAX_RECORDS) {
+                let _permit = self.provide_limits.streams.acquire().await;
+                let batch_keys = batch.iter().map(|index| &keys[placed[*index].1][..]).collect();
+                // Each further stream would wait for its timeout too.
+                if !self.announce(server, batch_keys).await {
+                    break;
+                }
+                sent += batch.len();
+            }
+            indexes.truncate(sent);
+            indexes
         });
-        let announced = batches.map(|(server, batch)| async move {
-            let stored = self.announce(server, batch.iter().map(|at| &keys[*at][..]).collect()).await;
-            if stored { batch } else { Vec::new() }
-        });
-        let mut stored = HashMap::new();
-        let mut announced = std::pin::pin!(stream::iter(announced).buffer_unordered(MAX_SERVERS));
-        while let Some(batch) = announced.next().await {
-            batch.into_iter().for_each(|at| *stored.entry(at).or_default() += 1);
-        }
-        stored
+        let mut stored = vec![0; placed.len()];
+        join_all(sending).await.into_iter().flatten().for_each(|index| stored[index] += 1);
+        placed.iter().zip(stored).for_each(|((_, at), servers)| on_stored(*at, servers));
     }
 
     /// Sends `ADD_PROVIDER` for keys to a server; true once it has processed them.
@@ -109,33 +161,5 @@ impl<R: Remote> Kademlia<R> {
         let last = wire::request(MessageType::FindNode, &self.local.to_bytes());
         let messages = keys.into_iter().map(record).chain([last]).collect();
         self.exchange(server, messages).await.is_ok()
-    }
-
-    /// The region around a key: at least [`K`] servers, unless the DHT has fewer, so that the closest servers of every
-    /// position in it are among them.
-    pub(super) async fn region(&self, key: &[u8], position: &KadId) -> Region {
-        let closest = self.closest(key).await;
-        let positions = |peers: Vec<PeerId>| peers.into_iter().map(|peer| (kad_id(&peer.to_bytes()), peer));
-        let mut servers: BTreeMap<_, _> = positions(closest).collect();
-        let bits = match servers.len() {
-            K.. => servers.keys().map(|server| common_bits(server, position)).min().unwrap_or(0),
-            _ if self.table().known() < K => return Region { bits: 0, servers },
-            _ => return Region { bits: DOUBTFUL_BITS, servers },
-        };
-        // Of the half with the key the lookup has found all servers, of the other half only the closest.
-        let mut halves = vec![(flipped(position, bits), bits + 1)];
-        for _ in 0..MAX_LOOKUPS {
-            let Some((prefix, shared)) = halves.pop() else { break };
-            if shared > MAX_BITS {
-                continue;
-            }
-            let found = self.closest(&key_near(&prefix, shared, random::bytes())).await;
-            let found: Vec<_> = positions(found).collect();
-            if found.len() >= K && found.iter().all(|(server, _)| common_bits(server, &prefix) >= shared) {
-                halves.extend([(prefix, shared + 1), (flipped(&prefix, shared), shared + 1)]);
-            }
-            servers.extend(found);
-        }
-        Region { bits, servers }
     }
 }

@@ -1,6 +1,6 @@
 //! The DHT's [`Remote`] on this node's connections.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, time::Duration};
 
 use futures::{AsyncWriteExt, future::BoxFuture};
 use tokio::sync::Semaphore;
@@ -10,7 +10,7 @@ use super::{
         HUB,
         address::{self, Scope},
         error::NetError,
-        peers::{AddressBook, AddressSource, SwarmState},
+        peers::{AddressSource, Dialer},
         streams::{Stream, Streams},
     },
     kademlia::Remote,
@@ -30,8 +30,8 @@ pub(in super::super) struct SwarmRemote {
     /// Which addresses this DHT may name.
     pub(in super::super) scope: Scope,
     pub(in super::super) streams: Streams,
-    pub(in super::super) book: Arc<AddressBook>,
-    pub(in super::super) state: Arc<SwarmState>,
+    dialer: Dialer,
+    max_connections: u32,
     /// Bounds the memory of answers being read.
     pub(in super::super) read_permits: Semaphore,
 }
@@ -64,16 +64,28 @@ impl Remote for SwarmRemote {
         })
     }
 
+    fn connect(&self, peer: PeerId, addrs: Vec<Multiaddr>) -> BoxFuture<'_, bool> {
+        Box::pin(async move { self.dialer.dial_named(peer, addrs).await.is_ok() })
+    }
+
+    fn is_connected(&self, peer: &PeerId) -> bool {
+        self.dialer.state.is_connected(peer)
+    }
+
     fn learn(&self, peer: PeerId, addrs: Vec<Multiaddr>) {
-        self.book.learn(peer, &self.admitted(addrs), AddressSource::ThirdParty);
+        self.dialer.book.learn(peer, &self.admitted(addrs), AddressSource::ThirdParty);
     }
 
     fn addresses_of(&self, peer: &PeerId) -> Vec<Multiaddr> {
-        if self.is_outside(peer) { Vec::new() } else { self.admitted(self.book.addresses_of(peer)) }
+        if self.is_outside(peer) { Vec::new() } else { self.admitted(self.dialer.book.addresses_of(peer)) }
+    }
+
+    fn browser_addresses_of(&self, peer: &PeerId) -> Vec<Multiaddr> {
+        if self.is_outside(peer) { Vec::new() } else { self.admitted(self.dialer.book.browser_addresses_of(peer)) }
     }
 
     fn own_addresses(&self) -> Vec<Multiaddr> {
-        self.admitted(self.state.announce_addrs())
+        self.admitted(self.dialer.state.announce_addrs())
     }
 
     fn admitted(&self, mut addrs: Vec<Multiaddr>) -> Vec<Multiaddr> {
@@ -82,15 +94,19 @@ impl Remote for SwarmRemote {
     }
 
     fn connected(&self) -> Vec<PeerId> {
-        let mut servers = self.state.speaking(self.protocol);
+        let mut servers = self.dialer.state.speaking(self.protocol);
         servers.retain(|server| !self.is_outside(server));
         servers
     }
 
     fn hubs(&self) -> Vec<PeerId> {
         let mut hubs = self.streams.tagged(HUB);
-        hubs.retain(|hub| self.state.speaks(hub, self.protocol));
+        hubs.retain(|hub| self.dialer.state.speaks(hub, self.protocol));
         hubs
+    }
+
+    fn max_connections(&self) -> usize {
+        self.max_connections as usize
     }
 }
 
@@ -104,16 +120,16 @@ impl SwarmRemote {
         protocol: &'static str,
         scope: Scope,
         streams: Streams,
-        book: Arc<AddressBook>,
-        state: Arc<SwarmState>,
+        dialer: Dialer,
+        max_connections: u32,
     ) -> Self {
-        SwarmRemote { protocol, scope, streams, book, state, read_permits: wire::read_permits() }
+        SwarmRemote { protocol, scope, streams, dialer, max_connections, read_permits: wire::read_permits() }
     }
 
     /// Whether this is the LAN DHT of a public node, and the peer is in the internet. Most peers there speak that protocol
     /// too, for their own networks; they must neither learn private addresses nor name any. A cluster's masters may.
     pub(super) fn is_outside(&self, peer: &PeerId) -> bool {
-        self.scope == Scope::Local && self.state.is_far(peer) && !self.streams.tagged(HUB).contains(peer)
+        self.scope == Scope::Local && self.dialer.state.is_far(peer) && !self.streams.tagged(HUB).contains(peer)
     }
 
     /// Whether an address of the peer may be named in this DHT: else the peer is no server for others.

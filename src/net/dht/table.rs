@@ -16,6 +16,8 @@ use crate::base::PeerId;
 pub(super) const K: usize = 20;
 /// A server that has not answered for so long is removed.
 const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
+/// A refresh asks a server that has not been heard for so long (specs/kad-dht).
+const MAX_SILENCE: Duration = Duration::from_secs(300);
 /// In the public DHT: servers of one IP network in a bucket, and in the table. One operator can then not fill it.
 const MAX_OF_NETWORK_IN_BUCKET: usize = 2;
 const MAX_OF_NETWORK: usize = 3;
@@ -139,6 +141,12 @@ impl RoutingTable {
         }
         known.sort_unstable_by_key(|(distance, _)| *distance);
         known.into_iter().map(|(_, peer)| peer).collect()
+    }
+
+    /// The servers that count as answering, but have not been heard lately.
+    pub(super) fn silent(&self, now: Instant) -> Vec<PeerId> {
+        let silent = self.entries().filter(|entry| entry.failures == 0 && now >= entry.answered + MAX_SILENCE);
+        silent.map(|entry| entry.peer).collect()
     }
 
     /// Whether no server answers.

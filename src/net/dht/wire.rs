@@ -6,12 +6,13 @@ use bytes::Bytes;
 use futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use prost::{
     Message as _,
-    encoding::{DecodeContext, WireType, decode_key, decode_varint, encode_key, encode_varint, skip_field},
+    encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field},
 };
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::sync::Semaphore;
 
 use super::super::address;
-use crate::base::{Multiaddr, PeerId};
+use crate::base::{Multiaddr, PeerId, random};
 
 #[allow(missing_docs, clippy::all, clippy::pedantic)]
 mod generated {
@@ -33,11 +34,12 @@ const PIECE_BYTES: usize = 64 * 1024;
 const MAX_PIECES: usize = 512;
 /// The most addresses read of one peer.
 const MAX_ADDRESSES: usize = 32;
-/// The most peers read of each list in a message.
+/// The most peers of each kind that are read of a message: closer ones, providers with addresses, and those without.
 const MAX_PEERS: usize = 64;
 /// The fields with peers, and the one with a peer's addresses, in `proto/kad.proto`.
-const PEERS: &[u32] = &[8, 9];
-const ADDRESSES: &[u32] = &[2];
+const CLOSER_PEERS: u32 = 8;
+const PROVIDERS: u32 = 9;
+const ADDRESSES: u32 = 2;
 
 /// The memory permits for large responses.
 pub(super) fn read_permits() -> Semaphore {
@@ -57,7 +59,7 @@ pub(super) fn peer(id: PeerId, addrs: &[Multiaddr]) -> Peer {
 
 /// The valid peers of a message; their addresses without `/p2p/…`.
 pub(super) fn peers(list: &[Peer]) -> impl Iterator<Item = (PeerId, Vec<Multiaddr>)> + '_ {
-    list.iter().take(MAX_PEERS).filter_map(|peer| {
+    list.iter().filter_map(|peer| {
         let id = PeerId::from_bytes(&peer.id).ok()?;
         let short = peer.addrs.iter().take(MAX_ADDRESSES).filter(|bytes| bytes.len() <= address::MAX_BYTES);
         let addrs = short.filter_map(|bytes| {
@@ -99,45 +101,83 @@ pub(super) async fn read<R: AsyncRead + Unpin>(
         bytes.resize(from + more, 0);
         io.read_exact(&mut bytes[from..]).await?;
     }
-    let each_peer = |peer: &[u8]| truncate_lists(peer, ADDRESSES, MAX_ADDRESSES, &|address| Ok(address.to_vec()));
-    Message::decode(truncate_lists(&bytes, PEERS, MAX_PEERS, &each_peer)?.as_slice()).map_err(invalid)
+    Message::decode(truncated(&bytes)?.as_slice()).map_err(invalid)
 }
 
 fn invalid(reason: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.to_string())
 }
 
-/// Copies an encoded message with at most `most` values in each of its `lists`, each mapped by `each`. Decoding
-/// millions of tiny values would use many times the memory of their bytes.
-fn truncate_lists(
-    message: &[u8],
-    lists: &[u32],
-    most: usize,
-    each: &dyn Fn(&[u8]) -> io::Result<Vec<u8>>,
-) -> io::Result<Vec<u8>> {
-    let (mut out, mut rest, mut seen) = (Vec::new(), message, vec![0; lists.len()]);
+/// Passes each field of an encoded message to `take`: the tag and value of a length-delimited one, and all its bytes.
+fn for_each_field<'a>(
+    mut rest: &'a [u8],
+    mut take: impl FnMut(Option<(u32, &'a [u8])>, &'a [u8]) -> io::Result<()>,
+) -> io::Result<()> {
     while !rest.is_empty() {
         let field = rest;
         let (tag, wire_type) = decode_key(&mut rest).map_err(invalid)?;
-        match lists.iter().position(|list| *list == tag) {
-            Some(list) if wire_type == WireType::LengthDelimited => {
-                let len = decode_varint(&mut rest).map_err(invalid)?;
-                let split = usize::try_from(len).ok().and_then(|len| rest.split_at_checked(len));
-                let (value, behind) = split.ok_or_else(|| invalid("a DHT message ends within a field"))?;
-                rest = behind;
-                seen[list] += 1;
-                if seen[list] <= most {
-                    let value = each(value)?;
-                    encode_key(tag, wire_type, &mut out);
-                    encode_varint(value.len() as u64, &mut out);
-                    out.extend(value);
-                }
-            }
-            _ => {
-                skip_field(wire_type, tag, &mut rest, DecodeContext::default()).map_err(invalid)?;
-                out.extend_from_slice(&field[..field.len() - rest.len()]);
-            }
+        let mut value = rest;
+        skip_field(wire_type, tag, &mut rest, DecodeContext::default()).map_err(invalid)?;
+        let is_delimited = wire_type == WireType::LengthDelimited && decode_varint(&mut value).is_ok();
+        take(is_delimited.then(|| (tag, &value[..value.len() - rest.len()])), &field[..field.len() - rest.len()])?;
+    }
+    Ok(())
+}
+
+/// Copies an encoded peer with at most [`MAX_ADDRESSES`]; also returns whether it has any.
+fn truncated_peer(peer: &[u8]) -> io::Result<(Vec<u8>, bool)> {
+    let (mut out, mut addresses) = (Vec::new(), 0);
+    for_each_field(peer, |value, field| {
+        let is_address = matches!(value, Some((ADDRESSES, _)));
+        addresses += usize::from(is_address);
+        if !is_address || addresses <= MAX_ADDRESSES {
+            out.extend_from_slice(field);
         }
+        Ok(())
+    })?;
+    Ok((out, addresses > 0))
+}
+
+/// A random sample of [`MAX_PEERS`] encoded providers. The first ones may be the same departed ones in every answer.
+#[derive(Default)]
+struct Sample {
+    kept: Vec<Vec<u8>>,
+    seen: usize,
+    rng: Option<StdRng>,
+}
+
+impl Sample {
+    fn offer(&mut self, peer: Vec<u8>) {
+        self.seen += 1;
+        if self.seen <= MAX_PEERS {
+            return self.kept.push(peer);
+        }
+        let rng = self.rng.get_or_insert_with(|| StdRng::from_seed(random::bytes()));
+        if let Some(slot) = self.kept.get_mut(rng.random_range(0..self.seen)) {
+            *slot = peer;
+        }
+    }
+}
+
+/// Copies an encoded message with a bounded number of peers. Decoding millions of tiny values would use many times the
+/// memory of their bytes.
+fn truncated(message: &[u8]) -> io::Result<Vec<u8>> {
+    let (mut out, mut closer) = (Vec::new(), Vec::new());
+    let (mut with_address, mut without) = (Sample::default(), Sample::default());
+    for_each_field(message, |value, field| {
+        match value {
+            Some((CLOSER_PEERS, peer)) if closer.len() < MAX_PEERS => closer.push(truncated_peer(peer)?.0),
+            Some((CLOSER_PEERS, _)) => {}
+            Some((PROVIDERS, peer)) => match truncated_peer(peer)? {
+                (peer, true) => with_address.offer(peer),
+                (peer, false) => without.offer(peer),
+            },
+            _ => out.extend_from_slice(field),
+        }
+        Ok(())
+    })?;
+    for (tag, peers) in [(CLOSER_PEERS, closer), (PROVIDERS, with_address.kept), (PROVIDERS, without.kept)] {
+        prost::encoding::bytes::encode_repeated(tag, &peers, &mut out);
     }
     Ok(out)
 }
@@ -176,7 +216,7 @@ mod tests {
         let memory = read_permits();
         let back = block_on(read(&mut &bytes[..], MAX_ANSWER_BYTES, &memory)).unwrap();
         assert_eq!((back.provider_peers.len(), back.provider_peers[0].addrs.len()), (MAX_PEERS, MAX_ADDRESSES));
-        assert_eq!(back.provider_peers[MAX_PEERS - 1].id, message.provider_peers[MAX_PEERS - 1].id);
+        assert!(back.provider_peers.iter().zip(&message.provider_peers).any(|(kept, first)| kept.id != first.id));
         assert_eq!(memory.available_permits(), MAX_PIECES);
         // Without free permits a small response is read, a large one waits.
         let held = memory.try_acquire_many(MAX_PIECES as u32).unwrap();
@@ -189,6 +229,6 @@ mod tests {
         let mut reading = std::pin::pin!(read(&mut large, MAX_ANSWER_BYTES, &memory));
         assert!(reading.as_mut().poll(&mut waiting).is_pending());
         drop(held);
-        assert_eq!(block_on(reading).unwrap(), back);
+        assert_eq!(block_on(reading).unwrap().provider_peers.len(), MAX_PEERS);
     }
 }

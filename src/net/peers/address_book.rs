@@ -17,6 +17,9 @@ use crate::base::{Multiaddr, PeerId};
 
 /// Consecutive failures after which an address is removed, unless the operator or the cluster gave it.
 const FORGET_AFTER: u32 = 3;
+/// Peers whose addresses for browsers are kept, and those addresses of one peer.
+const MAX_BROWSER_PEERS: NonZeroUsize = NonZeroUsize::new(2048).expect("it is not zero");
+const MAX_BROWSER_ADDRESSES: usize = 6;
 
 /// The source of an address, the least trusted first. An address keeps the best source it ever had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,6 +78,8 @@ struct Inner {
     /// The addresses that may be dialled in any profile.
     trusted: LruCache<Multiaddr, Trust>,
     own: Vec<Multiaddr>,
+    /// Addresses that this node cannot dial, but names in the DHT.
+    for_browsers: LruCache<PeerId, Vec<Multiaddr>>,
 }
 
 impl Inner {
@@ -111,7 +116,12 @@ impl AddressBook {
     pub(in super::super) fn new(local: PeerId, peers: usize, per_peer: usize, profile: Profile) -> Self {
         let peers = NonZeroUsize::new(peers).unwrap_or(NonZeroUsize::MIN);
         let groups = std::array::from_fn(|_| LruCache::new(peers));
-        let inner = Inner { groups, trusted: LruCache::new(peers), own: Vec::new() };
+        let inner = Inner {
+            groups,
+            trusted: LruCache::new(peers),
+            own: Vec::new(),
+            for_browsers: LruCache::new(MAX_BROWSER_PEERS),
+        };
         let (per_peer, policy, dialled) = (per_peer.max(1), profile.into(), Mutex::new(LruCache::new(MAX_DIALLED)));
         AddressBook { inner: Mutex::new(inner), local, per_peer, policy, filters: Filters::default(), dialled }
     }
@@ -246,6 +256,21 @@ impl AddressBook {
             entries.retain(|entry| entry.source >= AddressSource::Proven || addrs.contains(&entry.address));
         });
         self.learn(peer, addrs, AddressSource::Identify);
+        let is_kept =
+            |at: &&Multiaddr| address::is_for_browsers(at) && at.len() <= address::MAX_BYTES && self.may_dial(at);
+        let mut kept: Vec<_> = addrs.iter().filter(is_kept).cloned().collect();
+        kept.sort_by_key(|at| (!address::is_public(at), address::is_relayed(at)));
+        kept.truncate(MAX_BROWSER_ADDRESSES);
+        if kept.is_empty() {
+            self.inner().for_browsers.pop(&peer);
+        } else {
+            self.inner().for_browsers.put(peer, kept);
+        }
+    }
+
+    /// The WebTransport and WebRTC addresses in a peer's last identify message.
+    pub(in super::super) fn browser_addresses_of(&self, peer: &PeerId) -> Vec<Multiaddr> {
+        self.inner().for_browsers.get(peer).cloned().unwrap_or_default()
     }
 
     /// Records a successful connection to the address.

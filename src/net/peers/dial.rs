@@ -48,13 +48,14 @@ pub(in super::super) struct Dialer {
 }
 
 /// The addresses that are dialled together, in order. Between near machines TCP is faster than QUIC; to a distant one
-/// QUIC saves two round trips.
+/// QUIC saves two round trips. WebSocket adds a handshake to TCP, and often a name and a second encryption.
 fn stages(addrs: Vec<Multiaddr>, another: bool) -> Vec<Vec<Multiaddr>> {
     let relayed = addrs.iter().filter(|address| address::is_relayed(address) && !another).cloned().collect();
     let direct = addrs.into_iter().filter(|address| !address::is_relayed(address)).take(MAX_ADDRESSES);
     let is_near = address::is_local_or_named;
-    let (first, second): (Vec<_>, Vec<_>) = direct.partition(|address| address::is_tcp(address) == is_near(address));
-    [first, second, relayed].into_iter().filter(|addrs| !addrs.is_empty()).collect()
+    let (websocket, plain): (Vec<_>, Vec<_>) = direct.partition(address::is_websocket);
+    let (first, second) = plain.into_iter().partition(|address| address::is_tcp(address) == is_near(address));
+    [first, second, websocket, relayed].into_iter().filter(|addrs| !addrs.is_empty()).collect()
 }
 
 impl Dialer {
@@ -79,6 +80,12 @@ impl Dialer {
             return Err(NetError::NoAddress { peer });
         }
         self.dial(Some(peer), addrs, another).await.map(drop)
+    }
+
+    /// Dials addresses that another peer has named. The address book may have no room for them beside stale ones.
+    pub(in super::super) async fn dial_named(&self, peer: PeerId, mut addrs: Vec<Multiaddr>) -> Result<(), NetError> {
+        addrs.retain(|address| address::is_supported(address) && self.book.may_dial(address));
+        self.dial(Some(peer), addrs, false).await.map(drop)
     }
 
     /// Connects at one of the addresses; skips those at which another peer answers.
@@ -167,5 +174,12 @@ mod tests {
         let ([near_tcp, near_quic], [far_tcp, far_quic]) = (at("10.0.0.1"), at("198.51.100.1"));
         let all = vec![far_tcp.clone(), far_quic.clone(), near_tcp.clone(), near_quic.clone()];
         assert_eq!(stages(all, false), [[far_quic, near_tcp], [far_tcp, near_quic]]);
+    }
+
+    #[test]
+    fn websocket_is_dialled_after_plain_tcp() {
+        let [named, tcp] =
+            ["/dns4/peer.test/tcp/1/tls/ws", "/ip4/198.51.100.1/tcp/1"].map(|at| at.parse::<Multiaddr>().unwrap());
+        assert_eq!(stages(vec![named.clone(), tcp.clone()], false), [[tcp], [named]]);
     }
 }

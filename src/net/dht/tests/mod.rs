@@ -1,5 +1,6 @@
 //! Tests of lookups on loopback, against a mock DHT server.
 
+mod internet;
 mod simulation;
 
 use std::{collections::HashMap, sync::Arc};
@@ -61,10 +62,8 @@ fn at(port: u16) -> Multiaddr {
 #[tokio::test]
 async fn responses_of_several_megabytes_are_read() {
     let provider = PeerId::random();
-    let addrs: Vec<_> = (1..30).map(at).collect();
-    let first = wire::peer(provider, &[at(7)]);
-    let many = (0..5000).map(|_| wire::peer(PeerId::random(), &addrs));
-    let answer = providers([first].into_iter().chain(many));
+    let departed = vec![wire::peer(PeerId::random(), &[]); 60_000];
+    let answer = providers(departed.into_iter().chain([wire::peer(provider, &[at(7)])]));
     assert!(prost::Message::encoded_len(&answer) > 1 << 20);
     let (server, _unanswered) = server([((MessageType::GetProviders, b"key".to_vec()), answer)].into()).await;
     let node = Node::new().await;
@@ -75,12 +74,13 @@ async fn responses_of_several_megabytes_are_read() {
 
 #[tokio::test]
 async fn providers_without_addresses_are_looked_up() {
-    let (provider, lost) = (PeerId::random(), PeerId::random());
+    let live = Node::new().await;
+    let (provider, addrs, lost) = (live.id(), live.net.peers().listen_addrs(), PeerId::random());
     let named = providers([wire::peer(provider, &[]), wire::peer(lost, &[])]);
     let request = |peer: PeerId| (MessageType::FindNode, peer.to_bytes());
     let mut closest = wire::request(MessageType::FindNode, &provider.to_bytes());
     let no_providers = closest.clone();
-    closest.closer_peers.push(wire::peer(provider, &[at(7)]));
+    closest.closer_peers.push(wire::peer(provider, &addrs));
     let answers = [
         ((MessageType::GetProviders, b"key".to_vec()), named),
         (request(provider), closest),
@@ -94,7 +94,22 @@ async fn providers_without_addresses_are_looked_up() {
     while let Some(record) = soon("a provider", found.recv()).await {
         assert!(records.insert(record.peer, record.addrs).is_none(), "named once");
     }
-    assert_eq!(records, HashMap::from([(provider, vec![at(7)]), (lost, vec![])]));
+    assert_eq!(records, HashMap::from([(provider, addrs), (lost, vec![])]));
+}
+
+#[tokio::test]
+async fn answers_have_the_addresses_that_browsers_need() {
+    let announce: Vec<Multiaddr> = ["quic-v1/webtransport", "webrtc-direct"]
+        .map(|transport| format!("/ip4/127.0.0.1/udp/4001/{transport}").parse().unwrap())
+        .into();
+    let options = NetOptions { announce: announce.clone(), ..NetOptions::new(Keypair::generate_ed25519()) };
+    let (peer, server) = (Node::with(options, Arc::new(MemoryDhtStore::default())).await, Node::new().await);
+    peer.meet(&server).await;
+    let request = wire::request(MessageType::FindNode, b"key");
+    let answer = server.net.dht().dhts[0].answer(PeerId::random(), &request).unwrap().unwrap();
+    let (_, named) = wire::peers(&answer.closer_peers).next().unwrap();
+    assert!(announce.iter().all(|address| named.contains(address)), "{named:?}");
+    assert_eq!(server.net.peers().addresses_of(&peer.id()), peer.net.peers().listen_addrs());
 }
 
 #[tokio::test]

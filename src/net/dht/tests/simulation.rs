@@ -70,6 +70,14 @@ impl Remote for Link {
         })
     }
 
+    fn connect(&self, peer: PeerId, _: Vec<Multiaddr>) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(self.network.node(&peer).is_some()))
+    }
+
+    fn is_connected(&self, peer: &PeerId) -> bool {
+        self.connected().contains(peer)
+    }
+
     fn learn(&self, _: PeerId, _: Vec<Multiaddr>) {}
 
     fn addresses_of(&self, _: &PeerId) -> Vec<Multiaddr> {
@@ -165,7 +173,14 @@ async fn finds(node: &Node, key: &[u8], provider: PeerId) -> bool {
     std::iter::from_fn(|| found.try_recv().ok()).any(|record| record.peer == provider)
 }
 
-fn keys(count: usize, rng: &mut StdRng) -> Vec<Vec<u8>> {
+/// Announces keys; returns how many servers have stored each.
+pub(super) async fn provide<R: Remote>(node: &Kademlia<R>, keys: &[Vec<u8>]) -> Vec<usize> {
+    let stored = RwLock::new(vec![None; keys.len()]);
+    node.provide(keys, &|at, servers| assert_eq!(stored.write().unwrap()[at].replace(servers), None)).await;
+    stored.into_inner().unwrap().into_iter().map(Option::unwrap).collect()
+}
+
+pub(super) fn keys(count: usize, rng: &mut StdRng) -> Vec<Vec<u8>> {
     (0..count).map(|_| [&[0x12, 0x20][..], &rng.random::<[u8; 32]>()].concat()).collect()
 }
 
@@ -177,10 +192,13 @@ async fn every_key_is_found(size: usize) {
     let (one, many) = (keys(20, rng), keys(200, rng));
     for key in &one {
         provider.records.providers().add_own(key, time::unix_ms());
-        assert!(provider.provide(key).await >= K.min(size.saturating_sub(1) * 8 / 10), "of {size}");
+        assert!(
+            provide(&provider, std::slice::from_ref(key)).await[0] >= K.min(size.saturating_sub(1) * 8 / 10),
+            "of {size}"
+        );
     }
     many.iter().for_each(|key| provider.records.providers().add_own(key, time::unix_ms()));
-    let stored = provider.provide_all(&many).await;
+    let stored = provide(&provider, &many).await;
     assert!(stored.iter().all(|servers| *servers >= K.min(size.saturating_sub(1) * 8 / 10)), "{stored:?} of {size}");
     network.churn(0.2, &provider.local, rng).await;
     for key in one.iter().chain(&many) {
@@ -199,9 +217,9 @@ async fn keys_are_found_between_two_networks_that_share_only_a_hub() {
     }
     let (one, many) = (keys(5, rng), keys(20, rng));
     for key in &one {
-        provider.provide(key).await;
+        provide(&provider, std::slice::from_ref(key)).await;
     }
-    provider.provide_all(&many).await;
+    provide(&provider, &many).await;
     for key in one.iter().chain(&many) {
         assert!(finds(&reader, key, provider.local).await);
     }
@@ -214,7 +232,9 @@ async fn a_lookup_that_finds_few_servers_of_a_large_network_does_not_stand_for_a
         let (network, key) = (Network::settled(size, rng), keys(1, rng).remove(0));
         let (provider, peers) = (network.any(rng), network.peers());
         network.nodes.write().unwrap().retain(|peer, _| peers[..6].contains(peer));
-        assert_eq!(provider.region(&key, &kad_id(&key)).await.bits == 0, is_whole);
+        let mut region = provider.region(&key).await;
+        provider.widen(&mut region).await;
+        assert_eq!(region.bits == 0, is_whole);
     }
 }
 
@@ -269,17 +289,17 @@ async fn all_servers_are_asked_at_once_after_an_outage_of_the_own_link() {
     assert_eq!(node.closest(b"key").await.len(), 4);
 }
 
-/// `KEYS=100000` is the size of the goal.
+/// `KEYS` sets their number.
 #[tokio::test]
 async fn many_keys_share_their_lookups() {
     let rng = &mut StdRng::seed_from_u64(1);
     let network = Network::settled(200, rng);
     let provider = network.any(rng);
     let requests = || network.requests.swap(0, Ordering::Relaxed);
-    provider.provide(&keys(1, rng)[0]).await;
+    provide(&provider, &keys(1, rng)).await;
     let one = requests();
     let count = std::env::var("KEYS").map_or(2_000, |count| count.parse().unwrap());
-    assert!(provider.provide_all(&keys(count, rng)).await.iter().all(|servers| *servers == K));
+    assert!(provide(&provider, &keys(count, rng)).await.iter().all(|servers| *servers == K));
     let together = requests();
     println!("{together} requests for {count} keys, {one} for one key");
     assert!(together * 100 < one * count * 3);

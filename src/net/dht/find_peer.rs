@@ -1,0 +1,49 @@
+//! Looks up a peer (`FIND_NODE`). Servers may name addresses that it has left, so only a connection ends the lookup early.
+
+use std::{future::ready, ops::ControlFlow, pin::pin};
+
+use futures::{FutureExt, StreamExt};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::{
+    kademlia::{Kademlia, Remote, SLOW},
+    wire::{self, Message, MessageType},
+};
+use crate::base::{Multiaddr, PeerId};
+
+/// Concurrent dials of the peer, each at the addresses that one answer has added.
+const MAX_DIALS: usize = 4;
+/// Further answers add no addresses once there are this many.
+const MAX_ADDRESSES: usize = 64;
+
+impl<R: Remote> Kademlia<R> {
+    /// Looks up the addresses of a peer, and dials them. Returns them, the last named first, and how many servers have
+    /// answered.
+    pub(super) async fn find_peer(&self, peer: PeerId) -> (Vec<Multiaddr>, usize) {
+        let (mut addrs, mut answers) = (Vec::new(), 0);
+        {
+            let ((to_dial, named), addrs, answers) = (mpsc::channel(MAX_ADDRESSES), &mut addrs, &mut answers);
+            let on_answer = move |_, answer: &Message| {
+                *answers += 1;
+                let found = wire::peers(&answer.closer_peers).find(|(who, _)| *who == peer);
+                let mut new = self.remote.admitted(found.map(|(_, addrs)| addrs).unwrap_or_default());
+                new.retain(|address| !addrs.contains(address));
+                if !new.is_empty() && addrs.len() < MAX_ADDRESSES && to_dial.try_send(new.clone()).is_ok() {
+                    addrs.splice(..0, new);
+                }
+                let is_found = !addrs.is_empty() && self.remote.is_connected(&peer);
+                if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            };
+            let request = wire::request(MessageType::FindNode, &peer.to_bytes());
+            let lookup = pin!(self.walk(request, Some(peer), on_answer));
+            let dials = ReceiverStream::new(named).map(|addrs| self.remote.connect(peer, addrs));
+            let mut connected = dials.buffer_unordered(MAX_DIALS).any(ready).boxed();
+            tokio::select! {
+                _ = &mut connected => {}
+                _ = lookup => drop(tokio::time::timeout(SLOW, connected).await),
+            }
+        }
+        (addrs, answers)
+    }
+}

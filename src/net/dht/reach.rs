@@ -1,0 +1,98 @@
+//! Connects to peers that may have moved: at their known addresses, or else at those that the DHT has.
+
+use std::{
+    pin::pin,
+    sync::{Mutex, PoisonError},
+};
+
+use tokio::sync::Semaphore;
+
+use super::{Dht, backoff::ServerBackoff, kademlia::SLOW};
+use crate::{
+    base::{Multiaddr, PeerId, time},
+    net::NetError,
+};
+
+/// Concurrent lookups of providers that were not reached.
+const MAX_LOOKUPS: usize = 8;
+
+/// The limits of those lookups.
+pub(super) struct MovedProviders {
+    lookups: Semaphore,
+    /// Those that a lookup has not reached either: the searches for many CIDs may name the same one.
+    gone: Mutex<ServerBackoff>,
+}
+
+impl Default for MovedProviders {
+    fn default() -> Self {
+        MovedProviders { lookups: Semaphore::new(MAX_LOOKUPS), gone: Mutex::default() }
+    }
+}
+
+/// Whether another address may help.
+fn may_have_moved(dialled: &Result<(), NetError>) -> bool {
+    !matches!(dialled, Ok(()) | Err(NetError::OwnAddress | NetError::Refused { .. }))
+}
+
+impl Dht {
+    /// Connects to a peer at its known addresses, or else at those that the DHT has.
+    pub(crate) async fn connect(&self, peer: PeerId) -> Result<(), NetError> {
+        let tried = self.peers.addresses_of(&peer);
+        let dialled = self.peers.connect_peer(peer, Vec::new()).await;
+        if !may_have_moved(&dialled) {
+            return dialled;
+        }
+        match self.find_peer(peer).await {
+            Ok(found) => self.dial_others(peer, found, &tried).await.unwrap_or(dialled),
+            Err(unknown) if tried.is_empty() => Err(unknown),
+            Err(_) => dialled,
+        }
+    }
+
+    /// Connects to a provider by `dial`, and looks it up as soon as that fails or is slow. `tried` are the dialled addresses.
+    pub(crate) async fn reach(
+        &self,
+        peer: PeerId,
+        tried: &[Multiaddr],
+        dial: impl Future<Output = Result<(), NetError>>,
+    ) -> Result<(), NetError> {
+        let (mut dial, mut found) = (pin!(dial), pin!(self.find_moved(peer, tried)));
+        let dialled = match tokio::time::timeout(SLOW, &mut dial).await {
+            Ok(dialled) => dialled,
+            Err(_) => tokio::select! {
+                dialled = &mut dial => dialled,
+                found = &mut found => return if found { Ok(()) } else { dial.await },
+            },
+        };
+        if may_have_moved(&dialled) && found.await { Ok(()) } else { dialled }
+    }
+
+    /// Looks up a provider; true when it is connected then.
+    async fn find_moved(&self, peer: PeerId, tried: &[Multiaddr]) -> bool {
+        let moved = &self.limits.moved;
+        let gone = || moved.gone.lock().unwrap_or_else(PoisonError::into_inner);
+        let _permit = moved.lookups.acquire().await;
+        if !self.peers.is_connected(&peer) && !gone().skips(&peer, time::now()) {
+            let (found, _) = self.look_up(peer).await;
+            match self.dial_others(peer, found, tried).await {
+                Some(Ok(())) => gone().answered(&peer),
+                _ => gone().failed(peer, time::now()),
+            }
+        }
+        self.peers.is_connected(&peer)
+    }
+
+    /// Connects at the addresses that were not tried; `None` without any.
+    async fn dial_others(
+        &self,
+        peer: PeerId,
+        mut found: Vec<Multiaddr>,
+        tried: &[Multiaddr],
+    ) -> Option<Result<(), NetError>> {
+        found.retain(|address| !tried.contains(address));
+        if found.is_empty() && !self.peers.is_connected(&peer) {
+            return None;
+        }
+        Some(self.peers.dialer.dial_named(peer, found).await)
+    }
+}
