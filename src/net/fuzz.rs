@@ -1,4 +1,4 @@
-//! Fuzz target: answers of routers, the files of a swarm key and a certificate, and the rows that the network saves.
+//! Fuzz target: answers of routers, AutoNAT requests, the files of a swarm key and a certificate, and saved rows.
 
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use crate::base::PeerId;
 /// The first byte is the length of a row's key.
 pub(crate) fn decoders(data: &[u8]) {
     port_mapping::fuzz(data);
+    super::autonat_server::fuzz::requests(data);
     let _ = String::from_utf8_lossy(data).parse::<SwarmKey>();
     let _ = WebSocketCertificate::from_pem(data, data);
     let Some((key, row)) = data.split_first().and_then(|(len, rest)| rest.split_at_checked(usize::from(*len))) else {

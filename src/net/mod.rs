@@ -7,6 +7,7 @@
 
 mod address;
 mod autonat_client;
+mod autonat_server;
 mod boxed;
 mod certificate;
 mod dht;
@@ -178,6 +179,9 @@ impl Net {
         let gossip_filter = gossip::MessageFilter::new(limits.gossip_message_bytes);
         let gossipsub = gossip::build(&options.keypair, gossip_filter.clone(), &mut registry)?;
         let swarm = swarm::build(&options, &connectivity, book.clone(), tunnels.clone(), behaviour, gossipsub, tasks)?;
+        if matches!(profile, Profile::Public | Profile::Server) {
+            autonat_server::start(&streams, connectivity.clone(), book.clone(), tasks);
+        }
         // The public DHT beside that of the local network, unless the node has one of its own.
         let is_private = options.kad_protocol != LAN_DHT;
         let names = match profile {

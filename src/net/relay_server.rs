@@ -19,6 +19,20 @@ use libp2p::{
 
 use crate::base::{Multiaddr, PeerId};
 
+const CIRCUITS_PER_PEER: usize = 16;
+
+/// Kubo's numbers of reservations and circuits. libp2p counts a peer's circuits only when that peer opens one, so its limits
+/// on the rate of new circuits stay.
+pub(super) fn config() -> relay::Config {
+    let default = relay::Config::default();
+    // libp2p allows a peer one more than it is told.
+    relay::Config {
+        max_circuits: default.max_reservations * CIRCUITS_PER_PEER,
+        max_circuits_per_peer: CIRCUITS_PER_PEER - 1,
+        ..default
+    }
+}
+
 pub(super) struct Behaviour {
     inner: relay::Behaviour,
     /// Taken from `inner` after each event of a handler, to see an expiry before the next event.

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use libp2p::{
-    Swarm, allow_block_list, autonat, connection_limits,
+    Swarm, allow_block_list, connection_limits,
     connection_limits::ConnectionLimits,
-    dcutr, relay, swarm,
+    dcutr, swarm,
     swarm::{NetworkBehaviour, behaviour::toggle::Toggle},
     upnp,
 };
@@ -14,7 +14,7 @@ use super::{
     address, autonat_client,
     boxed::BoxedHandlers,
     error::NetError,
-    gossip::Gossipsub,
+    gossip::{Gossipsub, SkipBadFrames},
     identify, mdns, observed,
     options::{Connectivity, NetOptions, Profile},
     peers::AddressBook,
@@ -35,11 +35,10 @@ pub(super) struct Behaviour {
     pub(super) streams: streams::Behaviour,
     pub(super) identify: identify::Behaviour,
     pub(super) ping: pings::Behaviour,
-    pub(super) gossip: Gossipsub,
+    pub(super) gossip: SkipBadFrames,
     pub(super) mdns: mdns::Behaviour,
     pub(super) observed: observed::Behaviour,
     pub(super) autonat_client: Toggle<autonat_client::Behaviour>,
-    pub(super) autonat_server: Toggle<autonat::v2::server::Behaviour>,
     pub(super) upnp: Toggle<upnp::tokio::Behaviour>,
     pub(super) relay_client: Toggle<relay_client::Behaviour>,
     pub(super) relay_server: Toggle<relay_server::Behaviour>,
@@ -77,16 +76,15 @@ pub(super) fn build(
         limits: connection_limits::Behaviour::new(connection_limits),
         identify: identify::Behaviour::new(identify, profile),
         ping: pings::Behaviour::new(streams.protected.clone()),
-        gossip,
+        gossip: SkipBadFrames(gossip),
         mdns: mdns::Behaviour::new(local, !options.listen.iter().all(address::is_loopback)),
         observed: observed::Behaviour::default(),
         autonat_client: profile.is_public().then(autonat_client::Behaviour::default).into(),
-        autonat_server: serves.then(autonat::v2::server::Behaviour::default).into(),
         // A server's ports need no router.
         upnp: (profile.is_public() && profile != Profile::Server).then(upnp::tokio::Behaviour::default).into(),
         relay_client: relay_client.map(relay_client::Behaviour::new).into(),
-        // With Kubo's limits. `reachability.rs` switches it on.
-        relay_server: serves.then(|| relay_server::Behaviour::new(local, relay::Config::default())).into(),
+        // `reachability.rs` switches it on.
+        relay_server: serves.then(|| relay_server::Behaviour::new(local, relay_server::config())).into(),
         hole_punching: profile.is_public().then(|| dcutr::Behaviour::new(local)).into(),
         streams,
     };

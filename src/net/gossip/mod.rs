@@ -4,6 +4,7 @@
 
 mod behaviour;
 mod driver;
+mod frames;
 
 use bytes::Bytes;
 use libp2p::gossipsub::MessageAcceptance;
@@ -13,6 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 pub(super) use self::behaviour::{Gossipsub, MessageFilter, build};
 use self::driver::PendingValidation;
 pub(super) use self::driver::{Command, Driver, ValidationResult};
+pub(super) use self::frames::SkipBadFrames;
 use super::{error::NetError, service};
 use crate::base::PeerId;
 

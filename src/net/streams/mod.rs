@@ -29,7 +29,7 @@ pub use self::rate::RateLimits;
 pub use self::stream::{Class, Inbound, Stream};
 pub(super) use self::{
     behaviour::{Behaviour, CrowdedAddress},
-    proposal::RawStreams,
+    proposal::{RawStreams, proposal},
 };
 use self::{
     shared::{AcceptedProtocol, Connection, HandlerCommand, OpenError, SharedState, StreamGuard},

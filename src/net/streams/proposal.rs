@@ -21,7 +21,8 @@ const RAW: &str = "/raw";
 /// The proposal of [`RAW`]. A listener confirms a proposal by repeating it.
 const RAW_PROPOSAL: &[u8] = b"\x13/multistream/1.0.0\n\x05/raw\n";
 
-fn proposal(protocol: &str) -> Vec<u8> {
+/// The bytes that propose a protocol, and that confirm it.
+pub(in crate::net) fn proposal(protocol: &str) -> Vec<u8> {
     let mut length = unsigned_varint::encode::usize_buffer();
     let length = unsigned_varint::encode::usize(protocol.len() + 1, &mut length);
     [b"\x13/multistream/1.0.0\n", length, protocol.as_bytes(), b"\n"].concat()

@@ -177,7 +177,7 @@ impl SharedState {
 /// Counts an open stream of a connection until it is dropped.
 #[derive(Debug)]
 pub(super) struct StreamGuard {
-    conn: Arc<Connection>,
+    pub(super) conn: Arc<Connection>,
     inbound: bool,
 }
 

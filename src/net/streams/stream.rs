@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, IoSlice, IoSliceMut},
+    net::IpAddr,
     pin::Pin,
     task::{Context, Poll, ready},
 };
@@ -41,6 +42,11 @@ impl Stream {
     /// Exempts the stream from the limits of bandwidth.
     pub(in crate::net) fn without_rate(self) -> Self {
         Stream { rate: None, ..self }
+    }
+
+    /// The peer's IP address, unless the connection runs through a relay or was dialled by a name.
+    pub(in crate::net) fn direct_ip(&self) -> Option<IpAddr> {
+        self.guard.conn.from.filter(|_| !self.guard.conn.relayed)
     }
 
     /// Lets the connection close as idle while this stream is open.

@@ -146,3 +146,27 @@ async fn messages_of_other_topics_are_not_cached() {
     }
     assert!(metric(&node, "topic_msg_recv_counts") <= 1);
 }
+
+#[tokio::test]
+async fn messages_arrive_behind_oversized_ones() {
+    let (node, mut reader) = subscriber().await;
+    let mut outsider = Outsider::new(ConfigBuilder::default().max_transmit_size(4 << 20), &[&node]).await;
+    outsider.refuse(&node).await;
+    // More often than libp2p opens a stream again.
+    for round in 0..6 {
+        for bytes in [node.net.gossip().limit + (100 << 10), 1] {
+            outsider.0.behaviour_mut().publish(IdentTopic::new(TOPIC), vec![round; bytes]).unwrap();
+        }
+        assert_eq!(outsider.during(reader.recv()).await.unwrap().data, vec![round]);
+    }
+}
+
+#[tokio::test]
+async fn a_stream_is_read_on_after_a_malformed_frame() {
+    let (node, peer) = (Node::new().await, Node::new().await);
+    peer.meet(&node).await;
+    let (_, mut stream) = peer.net.streams().open(node.id(), &["/meshsub/1.1.0"], Class::Bulk).await.unwrap();
+    let (malformed, subscription) = (b"\x02\xff\xff", b"\x0a\x0a\x08\x08\x01\x12\x04news");
+    stream.write_all(&[&malformed[..], subscription].concat()).await.unwrap();
+    soon("the subscription", eventually(async || node.net.gossip().subscribers(TOPIC).await == [peer.id()])).await;
+}

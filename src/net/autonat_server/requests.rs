@@ -1,0 +1,118 @@
+//! Answers one request. An address that this node cannot test is refused: reported as unreachable, its owner would
+//! withdraw it.
+
+use std::{io, net::IpAddr};
+
+use futures::{AsyncRead, AsyncWrite, FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+
+use super::wire::{self, v1, v2};
+use crate::{
+    base::{Multiaddr, PeerId},
+    net::address,
+};
+
+/// The addresses of a request that are looked at, and those that version 1 dials.
+const MAX_ADDRESSES: usize = 50;
+const MAX_DIALS: usize = 8;
+/// What a client sends before another IP address than its own is dialled: more than a handshake sends there.
+const DIAL_DATA_BYTES: usize = 30_000;
+
+/// How a dial has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Reached,
+    Unreachable,
+    NonceNotDelivered,
+}
+
+/// Tests addresses.
+pub(super) trait Prober: Sync {
+    /// Whether a failed dial would be the fault of the address.
+    fn can_dial(&self, address: &Multiaddr) -> bool;
+    /// Opens a connection of its own, and delivers the nonce on it.
+    fn dial(&self, peer: PeerId, address: Multiaddr, nonce: Option<u64>) -> BoxFuture<'_, Outcome>;
+}
+
+/// The sender of a request.
+#[derive(Clone, Copy)]
+pub(super) struct Client {
+    pub(super) peer: PeerId,
+    /// The address of its connection; `None` when it is not served.
+    pub(super) ip: Option<IpAddr>,
+}
+
+/// The valid addresses with their indexes.
+fn addresses(encoded: Vec<Vec<u8>>) -> Vec<(u32, Multiaddr)> {
+    let decode = |(at, bytes): (u32, Vec<u8>)| Some((at, address::split(&bytes.try_into().ok()?).0));
+    (0..).zip(encoded).take(MAX_ADDRESSES).filter_map(decode).collect()
+}
+
+/// Version 2: tests the first address that this node can dial.
+pub(super) async fn answer_v2(
+    io: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    client: Client,
+    prober: &dyn Prober,
+) -> io::Result<()> {
+    let request = wire::read::<v2::Message>(io).await?.request.ok_or(io::ErrorKind::InvalidData)?;
+    let chosen = client.ip.map(|_| addresses(request.addrs).into_iter().find(|(_, address)| prober.can_dial(address)));
+    let response = match chosen {
+        None => v2::DialResponse { status: v2::E_REQUEST_REJECTED, ..Default::default() },
+        Some(None) => v2::DialResponse { status: v2::E_DIAL_REFUSED, ..Default::default() },
+        Some(Some((addr_idx, address))) => {
+            if address::ip(&address) != client.ip {
+                receive_dial_data(io, addr_idx).await?;
+            }
+            let dial_status = match prober.dial(client.peer, address, Some(request.nonce)).await {
+                Outcome::Reached => v2::OK,
+                Outcome::Unreachable => v2::E_DIAL_ERROR,
+                Outcome::NonceNotDelivered => v2::E_DIAL_BACK_ERROR,
+            };
+            v2::DialResponse { status: v2::OK, addr_idx, dial_status }
+        }
+    };
+    wire::write(io, &v2::Message { response: Some(response), ..Default::default() }).await
+}
+
+async fn receive_dial_data(io: &mut (impl AsyncRead + AsyncWrite + Unpin), addr_idx: u32) -> io::Result<()> {
+    let data_request = Some(v2::DialDataRequest { addr_idx, num_bytes: DIAL_DATA_BYTES as u64 });
+    wire::write(io, &v2::Message { data_request, ..Default::default() }).await?;
+    let mut received = 0;
+    while received < DIAL_DATA_BYTES {
+        let part = wire::read::<v2::Message>(io).await?.data_response.filter(|part| !part.data.is_empty());
+        received += part.ok_or(io::ErrorKind::InvalidData)?.data.len();
+    }
+    Ok(())
+}
+
+/// Version 1: tests whether any port of the client is reached. Only the IP address of its connection is dialled.
+pub(super) async fn answer_v1(
+    io: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    client: Client,
+    prober: &dyn Prober,
+) -> io::Result<()> {
+    let named = wire::read::<v1::Message>(io).await?.dial.and_then(|dial| dial.peer);
+    let (status, addr) = match (named.filter(|named| named.id == client.peer.to_bytes()), client.ip) {
+        (None, _) => (v1::E_BAD_REQUEST, Vec::new()),
+        (_, None) => (v1::E_DIAL_REFUSED, Vec::new()),
+        (Some(named), Some(ip)) => dial_any(client.peer, ip, named.addrs, prober).await,
+    };
+    let response = Some(v1::DialResponse { status: Some(status), addr });
+    wire::write(io, &v1::Message { kind: Some(v1::DIAL_RESPONSE), dial: None, response }).await
+}
+
+async fn dial_any(peer: PeerId, ip: IpAddr, encoded: Vec<Vec<u8>>, prober: &dyn Prober) -> (i32, Vec<u8>) {
+    let (mut named, mut chosen, mut dials) = (addresses(encoded), Vec::new(), FuturesUnordered::new());
+    named.sort_by_key(|(_, address)| address::ip(address) != Some(ip));
+    for address in named.iter().filter_map(|(_, address)| address.replace(0, |_| Some(ip.into()))) {
+        if chosen.len() < MAX_DIALS && !chosen.contains(&address) && prober.can_dial(&address) {
+            chosen.push(address.clone());
+            dials.push(prober.dial(peer, address.clone(), None).map(move |outcome| (outcome, address)).boxed());
+        }
+    }
+    while let Some((outcome, address)) = dials.next().await {
+        if outcome == Outcome::Reached {
+            return (v1::OK, address.to_vec());
+        }
+    }
+    (if chosen.is_empty() { v1::E_DIAL_REFUSED } else { v1::E_DIAL_ERROR }, Vec::new())
+}

@@ -1,0 +1,198 @@
+//! Reads the inbound streams of gossipsub, and skips frames that are too large or malformed.
+//!
+//! libp2p stops reading a stream at such a frame, and its sender does not notice. So the handler here splits the stream
+//! into frames, and lets libp2p decode one at a time.
+
+use std::{
+    io,
+    ops::{Deref, DerefMut},
+    task::{Context, Poll},
+};
+
+use futures::{AsyncReadExt, FutureExt, StreamExt, future::Either, io::Cursor, stream::BoxStream};
+use libp2p::{
+    InboundUpgrade, Stream,
+    core::{Endpoint, UpgradeInfo, transport::PortUse},
+    gossipsub::{Event, TopicHash},
+    swarm::{
+        ConnectionDenied, ConnectionHandler, ConnectionHandlerEvent, ConnectionId, FromSwarm, NetworkBehaviour,
+        SubstreamProtocol, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
+        handler::{ConnectionEvent, FullyNegotiatedInbound},
+    },
+};
+
+use super::Gossipsub;
+use crate::base::{Multiaddr, PeerId};
+
+type HandlerEvent = THandlerOutEvent<Gossipsub>;
+type Upgrade = <THandler<Gossipsub> as ConnectionHandler>::OutboundProtocol;
+
+/// The next frame of at most `limit` bytes, with its length.
+async fn next_frame(stream: &mut Stream, limit: usize) -> io::Result<Vec<u8>> {
+    loop {
+        let bytes = unsigned_varint::aio::read_u64(&mut *stream).await.map_err(io::Error::other)?;
+        let mut body = (&mut *stream).take(bytes);
+        if bytes <= limit as u64 {
+            let mut frame = unsigned_varint::encode::u64(bytes, &mut Default::default()).to_vec();
+            body.read_to_end(&mut frame).await?;
+            return Ok(frame);
+        }
+        tracing::debug!(bytes, limit, "skipping a gossip frame that is too large");
+        futures::io::copy(body, &mut futures::io::sink()).await?;
+    }
+}
+
+/// The decoded frames of a stream.
+fn events(stream: Stream, upgrade: Upgrade) -> BoxStream<'static, HandlerEvent> {
+    let limit = upgrade.max_transmit_size_for_topic(&TopicHash::from_raw(""));
+    let mut kept = None;
+    let mut decode = move |frame| {
+        // libp2p's codec is private, but its upgrade takes any reader.
+        let new = || {
+            upgrade
+                .clone()
+                .upgrade_inbound(Cursor::new(Vec::new()), upgrade.protocol_info().pop()?)
+                .now_or_never()?
+                .ok()
+        };
+        let (mut decoder, kind) = kept.take().or_else(new)?;
+        *decoder = Cursor::new(frame);
+        let decoded = decoder.next().now_or_never()??;
+        let event = decoded.inspect_err(|error| tracing::debug!(%error, "skipping a gossip frame")).ok()?;
+        *decoder = Cursor::default();
+        // After an error it would still hold the frame.
+        kept = Some((decoder, kind));
+        Some(event)
+    };
+    let frames = futures::stream::unfold(stream, move |mut stream| async move {
+        Some((next_frame(&mut stream, limit).await.ok()?, stream))
+    });
+    frames.filter_map(move |frame| std::future::ready(decode(frame))).boxed()
+}
+
+/// libp2p's handler, without its inbound stream.
+pub(in crate::net) struct Handler {
+    inner: THandler<Gossipsub>,
+    inbound: Option<BoxStream<'static, HandlerEvent>>,
+    /// Both directions tell the peer's version of the protocol; the behaviour expects it once.
+    has_reported_kind: bool,
+}
+
+impl Handler {
+    fn new(inner: THandler<Gossipsub>) -> Self {
+        Handler { inner, inbound: None, has_reported_kind: false }
+    }
+
+    fn poll_inbound(&mut self, cx: &mut Context<'_>) -> Poll<HandlerEvent> {
+        match self.inbound.as_mut().map(|inbound| inbound.poll_next_unpin(cx)) {
+            Some(Poll::Ready(Some(event))) => return Poll::Ready(event),
+            Some(Poll::Ready(None)) => self.inbound = None,
+            _ => {}
+        }
+        Poll::Pending
+    }
+}
+
+impl ConnectionHandler for Handler {
+    type FromBehaviour = THandlerInEvent<Gossipsub>;
+    type ToBehaviour = HandlerEvent;
+    type InboundProtocol = <THandler<Gossipsub> as ConnectionHandler>::InboundProtocol;
+    type OutboundProtocol = Upgrade;
+    type InboundOpenInfo = ();
+    type OutboundOpenInfo = ();
+
+    fn listen_protocol(&self) -> SubstreamProtocol<Self::InboundProtocol> {
+        self.inner.listen_protocol()
+    }
+
+    fn connection_keep_alive(&self) -> bool {
+        self.inner.connection_keep_alive()
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ConnectionHandlerEvent<Upgrade, (), HandlerEvent>> {
+        loop {
+            let event = match self.inner.poll(cx) {
+                Poll::Pending => self.poll_inbound(cx).map(ConnectionHandlerEvent::NotifyBehaviour),
+                event => event,
+            };
+            let is_kind =
+                matches!(event, Poll::Ready(ConnectionHandlerEvent::NotifyBehaviour(HandlerEvent::PeerKind(_))));
+            if !(is_kind && std::mem::replace(&mut self.has_reported_kind, true)) {
+                return event;
+            }
+        }
+    }
+
+    fn on_behaviour_event(&mut self, event: Self::FromBehaviour) {
+        self.inner.on_behaviour_event(event);
+    }
+
+    fn on_connection_event(&mut self, event: ConnectionEvent<'_, Self::InboundProtocol, Upgrade>) {
+        match event {
+            ConnectionEvent::FullyNegotiatedInbound(FullyNegotiatedInbound {
+                protocol: Either::Left((framed, kind)),
+                ..
+            }) => {
+                let first = futures::stream::iter([HandlerEvent::PeerKind(kind)]);
+                let upgrade = self.listen_protocol().into_upgrade().0.left();
+                self.inbound = upgrade.map(|upgrade| first.chain(events(framed.into_inner(), upgrade)).boxed());
+            }
+            event => self.inner.on_connection_event(event),
+        }
+    }
+}
+
+/// Gossipsub with that handler.
+pub(in crate::net) struct SkipBadFrames(pub(in crate::net) Gossipsub);
+
+impl Deref for SkipBadFrames {
+    type Target = Gossipsub;
+
+    fn deref(&self) -> &Gossipsub {
+        &self.0
+    }
+}
+
+impl DerefMut for SkipBadFrames {
+    fn deref_mut(&mut self) -> &mut Gossipsub {
+        &mut self.0
+    }
+}
+
+impl NetworkBehaviour for SkipBadFrames {
+    type ConnectionHandler = Handler;
+    type ToSwarm = Event;
+
+    fn handle_established_inbound_connection(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        local: &Multiaddr,
+        remote: &Multiaddr,
+    ) -> Result<Handler, ConnectionDenied> {
+        self.0.handle_established_inbound_connection(id, peer, local, remote).map(Handler::new)
+    }
+
+    fn handle_established_outbound_connection(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        remote: &Multiaddr,
+        role: Endpoint,
+        port: PortUse,
+    ) -> Result<Handler, ConnectionDenied> {
+        self.0.handle_established_outbound_connection(id, peer, remote, role, port).map(Handler::new)
+    }
+
+    fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
+        self.0.on_swarm_event(event);
+    }
+
+    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: HandlerEvent) {
+        self.0.on_connection_handler_event(peer, id, event);
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Event, THandlerInEvent<Self>>> {
+        self.0.poll(cx)
+    }
+}
