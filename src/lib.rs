@@ -66,6 +66,7 @@ pub mod fuzz {
         ("net", net::fuzz::decoders),
         ("path", dag::fuzz::path),
         ("records", metadata::files::fuzz),
+        ("routing_v1", routing::http::records::fuzz),
         ("rows", rows),
         ("rules", content::fuzz::rules),
         ("segment", store::blocks::fuzz::segment),

@@ -16,6 +16,7 @@ pub mod keys;
 mod names;
 mod origin;
 pub mod repo;
+mod retrieval;
 pub mod settings;
 mod task_programs;
 mod tree;
@@ -30,6 +31,7 @@ use std::{
 
 pub use cluster_keys::{LIVE, cluster_keys};
 pub use error::ConfigError;
+pub use retrieval::Retrieval;
 pub use settings::Settings;
 pub use task_programs::TaskPrograms;
 

@@ -49,12 +49,29 @@ pub enum ExchangeError {
         /// The limit.
         limit: usize,
     },
+    /// Neither a peer nor a gateway or HTTP provider delivered the block in time.
+    #[error("{at_peers}; also asked {}", sources.join(", "))]
+    #[non_exhaustive]
+    NotFoundOverHttp {
+        /// The [`ExchangeError::NotFound`] of the peers.
+        at_peers: Box<ExchangeError>,
+        /// The URL of each source, with its last answer.
+        sources: Vec<String>,
+    },
+    /// A deny list names the block.
+    #[error("{cid} is blocked and cannot be provided: it is on a deny list of this node")]
+    #[non_exhaustive]
+    Blocked {
+        /// The wanted block.
+        cid: Box<Cid>,
+    },
 }
 
 impl HasKind for ExchangeError {
     fn kind(&self) -> Kind {
         match self {
-            ExchangeError::NotFound { .. } => Kind::NotFound,
+            ExchangeError::NotFound { .. } | ExchangeError::NotFoundOverHttp { .. } => Kind::NotFound,
+            ExchangeError::Blocked { .. } => Kind::Denied,
             ExchangeError::Cid(_) | ExchangeError::TooLarge { .. } => Kind::Invalid,
             ExchangeError::Store(_) => Kind::Bug,
             ExchangeError::Stopping => Kind::Offline,

@@ -132,19 +132,19 @@ async fn read_body(
 }
 
 /// A message with blocks that is being received or processed; until it is dropped, its blocks are not requested again.
-struct ReceiveGuard {
+pub(super) struct ReceiveGuard {
     inner: Arc<Inner>,
     peer: PeerId,
     id: u64,
 }
 
 impl ReceiveGuard {
-    fn begin(inner: &Arc<Inner>, peer: PeerId, length: usize) -> ReceiveGuard {
+    pub(super) fn begin(inner: &Arc<Inner>, peer: PeerId, length: usize) -> ReceiveGuard {
         let id = inner.fetching().client.message_started(&peer, length, time::now());
         ReceiveGuard { inner: inner.clone(), peer, id }
     }
 
-    fn progress(&self, received: usize, now: Instant) {
+    pub(super) fn progress(&self, received: usize, now: Instant) {
         self.inner.fetching().client.message_progress(&self.peer, self.id, received, now);
     }
 }
@@ -228,14 +228,14 @@ async fn take_wants(inner: &Arc<Inner>, peer: PeerId, version: Version, full: bo
     let before = inner.stored_blocks.load(Acquire);
     let mut asked = Vec::with_capacity(entries.len());
     for entry in entries {
-        let size = if entry.cancel { None } else { inner.blocks.size(&entry.cid).await.unwrap_or_default() };
+        let size = if entry.cancel { None } else { inner.served_size(&entry.cid).await };
         asked.push(SizedEntry { entry, size });
     }
     let missing: Vec<Cid> = asked.iter().filter(|a| a.size.is_none() && !a.entry.cancel).map(|a| a.entry.cid).collect();
     inner.server().wants(peer, version, full, asked);
     if inner.stored_blocks.load(Acquire) != before {
         for cid in missing {
-            if let Ok(Some(size)) = inner.blocks.size(&cid).await {
+            if let Some(size) = inner.served_size(&cid).await {
                 inner.server().came(&cid, size);
             }
         }
@@ -243,20 +243,23 @@ async fn take_wants(inner: &Arc<Inner>, peer: PeerId, version: Version, full: bo
     inner.to_serve.notify_one();
 }
 
-struct Hashed {
+pub(super) struct Hashed {
     /// `None` when the prefix names an inadmissible CID; the links are `None` when the block is malformed.
     block: Option<(Block, Option<Vec<Cid>>)>,
     bytes: usize,
 }
 
+impl Hashed {
+    pub(super) fn of(block: Block) -> Hashed {
+        let (bytes, links) = (block.data().len(), links(&block));
+        Hashed { block: Some((block, links)), bytes }
+    }
+}
+
 fn hash(blocks: Vec<RawBlock>) -> Vec<Hashed> {
     let hash = |raw: RawBlock| {
         let bytes = raw.data.len();
-        let block = raw.hash().ok().map(|block| {
-            let links = links(&block);
-            (block, links)
-        });
-        Hashed { block, bytes }
+        raw.hash().map_or(Hashed { block: None, bytes }, Hashed::of)
     };
     blocks.into_iter().map(hash).collect()
 }
@@ -268,7 +271,7 @@ fn links(block: &Block) -> Option<Vec<Cid>> {
 }
 
 /// Checks hashed blocks against the wantlist, stores the wanted ones and delivers them to waiting sessions.
-async fn take_blocks(inner: &Arc<Inner>, peer: PeerId, hashed: Vec<Hashed>, at: Instant) {
+pub(super) async fn take_blocks(inner: &Arc<Inner>, peer: PeerId, hashed: Vec<Hashed>, at: Instant) {
     let mut wanted: HashMap<Cid, (Block, Option<Vec<Cid>>)> = HashMap::new();
     let mut storing: Vec<Cid> = Vec::new();
     inner.with_client(|client, now| {

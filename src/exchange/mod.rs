@@ -2,13 +2,14 @@
 //!
 //! Invariants: a block is stored or delivered only after its CID was computed from its bytes; every queue, wantlist
 //! and buffer is bounded; replies are accepted on any stream of a peer. Start reading at [`service`], then [`client`]
-//! and [`server`].
+//! and [`server`]; `http` adds gateways and HTTP providers to the client's peers.
 
 pub mod client;
 pub mod error;
 pub mod frame;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
+mod http;
 mod inbound;
 mod inbound_limits;
 pub mod message;

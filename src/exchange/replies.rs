@@ -71,8 +71,9 @@ async fn read(inner: &Inner, job: ReplyJob) -> Reply {
     let mut blocks = stream::iter(job.blocks).map(read).buffered(READ_AHEAD);
     while let Some((cid, send_dont_have, data)) = blocks.next().await {
         match data {
-            Ok(Some(data)) => reply.blocks.push((cid, data)),
-            Ok(None) => {
+            // A list may have changed since the want came.
+            Ok(Some(data)) if inner.deny.check_block(&cid).is_ok() => reply.blocks.push((cid, data)),
+            Ok(_) => {
                 if send_dont_have {
                     reply.presences.push((cid, false));
                 }
@@ -80,7 +81,7 @@ async fn read(inner: &Inner, job: ReplyJob) -> Reply {
                 // happened.
                 inner.server().vanished(&peer, &cid);
                 if inner.stored_blocks.load(Acquire) != before
-                    && let Ok(Some(size)) = inner.blocks.size(&cid).await
+                    && let Some(size) = inner.served_size(&cid).await
                 {
                     inner.server().came(&cid, size);
                 }

@@ -60,6 +60,7 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
                     if !inner.take_candidate(session, &candidate) {
                         return;
                     }
+                    inner.add_dht_provider(session, &candidate.addrs);
                     // A peer that only delivered other blocks before gets a want-have like the rest.
                     if candidate.source == CandidateSource::Connected {
                         continue;

@@ -12,6 +12,7 @@ use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 use super::{
     ExchangeError, ExchangeStat, Session,
     client::{Action, BitswapClient, ClientLimits, SessionId, SessionWait},
+    http::Sources,
     inbound,
     inbound_limits::InboundLimits,
     message::{PROTOCOLS, Version},
@@ -24,8 +25,12 @@ use super::{
 };
 use crate::{
     base::{Cid, PeerId, Tasks, cid::Multihash, time},
+    deny::DenyList,
     net::{Class, Net, NetError, PeerEvent, Stream},
-    routing::{Candidate, Routing},
+    routing::{
+        Candidate, Routing,
+        http::{HttpOptions, HttpRouting, is_endpoint},
+    },
     store::Blocks,
 };
 
@@ -49,6 +54,8 @@ pub(super) struct Inner {
     pub(super) net: Net,
     pub(super) routing: Routing,
     pub(super) blocks: Blocks,
+    pub(super) deny: DenyList,
+    pub(super) http: Sources,
     pub(super) tasks: Tasks,
     fetching: Mutex<Fetching>,
     server: Mutex<BitswapServer>,
@@ -78,6 +85,19 @@ pub(super) struct Fetching {
 impl Exchange {
     /// Starts fetching and serving on `net`.
     pub fn start(net: Net, routing: Routing, blocks: Blocks, tasks: &Tasks) -> Exchange {
+        let http = HttpRouting::new(net.clone(), routing.clone(), HttpOptions::default()).expect("no file is read");
+        Exchange::start_with(net, routing, http, blocks, DenyList::default(), tasks)
+    }
+
+    /// As [`Exchange::start`], with sources beside Bitswap and with deny lists.
+    pub(crate) fn start_with(
+        net: Net,
+        routing: Routing,
+        http: HttpRouting,
+        blocks: Blocks,
+        deny: DenyList,
+        tasks: &Tasks,
+    ) -> Exchange {
         let incoming = net.streams().accept(PROTOCOLS, Class::Bulk, INBOUND);
         let events = net.peers().subscribe();
         let stored = blocks.subscribe();
@@ -85,6 +105,8 @@ impl Exchange {
             net,
             routing,
             blocks,
+            deny,
+            http: Sources::new(http),
             tasks: tasks.clone(),
             fetching: Mutex::new(Fetching {
                 client: BitswapClient::new(ClientLimits::default()),
@@ -110,6 +132,11 @@ impl Exchange {
             tasks.spawn("bitswap replies", replies::assemble(inner.clone()));
         }
         Exchange { inner }
+    }
+
+    /// The delegated routers and the gateways.
+    pub(crate) fn http(&self) -> &HttpRouting {
+        &self.inner.http.routing
     }
 
     /// Opens a session for the DAG of `root`, whose fetches share their providers. It ends when the last clone is
@@ -200,6 +227,7 @@ impl Inner {
     fn act(self: &Arc<Self>, actions: Vec<Action>) {
         for action in actions {
             match action {
+                Action::Wake(peer) if is_endpoint(&peer) => self.http.wake(&peer),
                 Action::Wake(peer) => wantlist::wake(self, peer),
                 Action::Note(peer, observation) => {
                     self.routing.note(peer, observation);
@@ -215,7 +243,7 @@ impl Inner {
 
     /// A peer's score for the client, and whether it may get requests. A peer in backoff gets them only when there is
     /// no other, a banned one never.
-    fn rating(&self, peer: &PeerId) -> (f64, bool) {
+    pub(super) fn rating(&self, peer: &PeerId) -> (f64, bool) {
         let score = self.routing.score(peer);
         let banned = score.banned_until_ms.is_some();
         (if self.routing.usable(peer) { score.value } else { score.value.min(0.1) }, !banned)
@@ -287,7 +315,7 @@ impl Inner {
             cids.iter().filter(waited).copied().collect()
         };
         for cid in cids.iter().filter(|_| awaited) {
-            if let Ok(Some(size)) = self.blocks.size(cid).await {
+            if let Some(size) = self.served_size(cid).await {
                 self.serve_arrival(cid, size);
             }
         }
@@ -323,6 +351,11 @@ impl Inner {
         };
         self.act(actions);
         waiters.notify(&outcome);
+    }
+
+    /// The size of a stored block that peers may have.
+    pub(super) async fn served_size(&self, cid: &Cid) -> Option<u32> {
+        self.blocks.size(cid).await.ok()?.filter(|_| self.deny.check_block(cid).is_ok())
     }
 
     /// Serves a newly stored block to the peers that want it.
@@ -455,6 +488,7 @@ async fn run_clock(inner: Arc<Inner>) {
         let wait = deadline.map_or(TICK, |at| at.saturating_duration_since(time::now())).min(TICK);
         tokio::time::sleep(wait.max(Duration::from_millis(2))).await;
         inner.with_client(|client, now| client.tick(now));
+        inner.fall_back();
         if rated.elapsed() >= RATE_EVERY {
             rated = time::now();
             for peer in inner.net.peers().connected() {

@@ -54,6 +54,7 @@ impl Session {
         if let Some(data) = local(inner, cid).await? {
             return Ok(data);
         }
+        inner.deny.check_block(cid).map_err(|_| ExchangeError::Blocked { cid: Box::new(*cid) })?;
         let (arrived, guard) = inner.want(self.handle.id, cid)?;
         // The block may have been stored between the lookup and the registration.
         if inner.blocks.has(cid).await.map_err(|e| ExchangeError::Store(e.to_string()))?
@@ -142,7 +143,11 @@ impl Session {
             return ExchangeError::TooLarge { cid: Box::new(*cid), bytes };
         }
         let Report { asked, refused, providers, .. } = self.report();
-        ExchangeError::NotFound { cid: Box::new(*cid), asked, refused, providers, waited }
+        let at_peers = ExchangeError::NotFound { cid: Box::new(*cid), asked, refused, providers, waited };
+        match self.handle.inner.sources_tried(self.handle.id) {
+            sources if sources.is_empty() => at_peers,
+            sources => ExchangeError::NotFoundOverHttp { at_peers: Box::new(at_peers), sources },
+        }
     }
 
     /// The numbers of requested peers and of found providers.

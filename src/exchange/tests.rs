@@ -20,7 +20,9 @@ use crate::{
     store::{Blocks, NewBlock, Repo, StoreError, StoreOptions},
 };
 
+mod deny;
 mod fair;
+mod http;
 mod large;
 mod progress;
 mod providers;

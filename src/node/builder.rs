@@ -7,13 +7,14 @@ use tokio::sync::watch;
 
 use super::{
     Inner, MetadataSpace, Node, NodeError, Online, bootstrap, cluster_settings::Adopter, dht_store::KvDhtStore,
-    reprovide, storage_limit,
+    reprovide, retrieval, storage_limit,
 };
 use crate::{
     base::{Multiaddr, Role, Tasks, time},
     cluster::{Cluster, ClusterOptions, Timing, Token, model::needs::Feature, settings::members::MemberValues},
-    config::{self, Config, DEFAULT_SWARM_PORT, Join},
+    config::{self, Config, DEFAULT_SWARM_PORT, Join, Retrieval},
     content::Content,
+    deny::DenyList,
     exchange::Exchange,
     metadata::Metadata,
     names::{NameOptions, Names},
@@ -38,6 +39,7 @@ pub struct NodeBuilder {
     join_later: bool,
     offline: bool,
     mdns: bool,
+    retrieval: Retrieval,
     connectivity: Connectivity,
     handlers: Registry,
     names: NameOptions,
@@ -86,6 +88,12 @@ impl NodeBuilder {
     /// Finds other nodes of the local network by mDNS, unless the swarm listens on loopback only.
     pub fn mdns(mut self, on: bool) -> Self {
         self.mdns = on;
+        self
+    }
+
+    /// Sets the delegated routers, the fallback gateways and further deny lists.
+    pub fn retrieval(mut self, retrieval: Retrieval) -> Self {
+        self.retrieval = retrieval;
         self
     }
 
@@ -150,12 +158,14 @@ impl NodeBuilder {
         let unfinished = tasks.stop_on_drop();
         let storage = watch::Sender::new(config.storage.clone());
         storage_limit::apply(&config.storage, &repo)?;
+        let deny = retrieval::deny_list(&self.retrieval, self.offline, &repo, &tasks).await?;
         let (content, online, notices, runner) = if self.offline {
             (with_block_timeout(Content::new(repo.clone(), None, None), &config), None, Vec::new(), None)
         } else {
             // Before the cluster can replace them. It reports a file that cannot be read.
             let started = MemberValues::load(repo.dir()).unwrap_or_default();
-            let assembled = assemble(&config, &self.connectivity, (self.handlers, self.labels), &repo, &tasks).await;
+            let work = (self.handlers, self.labels);
+            let assembled = assemble(&config, &self.connectivity, &self.retrieval, &deny, work, &repo, &tasks).await;
             let (content, online, notices, runner) = match assembled {
                 Ok(services) => services,
                 Err(error) => {
@@ -192,6 +202,7 @@ impl NodeBuilder {
             online,
             notices,
             connectivity: self.connectivity,
+            deny,
             bootstrap_turn: Default::default(),
             jobs: Default::default(),
             storage,
@@ -239,6 +250,8 @@ async fn try_open(config: &Config) -> Result<Repo, StoreError> {
 async fn assemble(
     config: &Config,
     connectivity: &Connectivity,
+    sources: &Retrieval,
+    deny: &DenyList,
     (handlers, labels): (Registry, Vec<Feature>),
     repo: &Repo,
     tasks: &Tasks,
@@ -246,7 +259,8 @@ async fn assemble(
     let mut notices = Vec::new();
     let net = listen(config, connectivity.clone(), repo, tasks, &mut notices).await?;
     let routing = Routing::start(net.clone(), repo.soft().clone(), tasks);
-    let exchange = Exchange::start(net.clone(), routing.clone(), repo.blocks().clone(), tasks);
+    let http = retrieval::http(sources, connectivity, repo, &net, &routing)?;
+    let exchange = Exchange::start_with(net.clone(), routing.clone(), http, repo.blocks().clone(), deny.clone(), tasks);
     let content = with_block_timeout(Content::new(repo.clone(), Some(exchange.clone()), Some(routing.clone())), config);
     // A node starts on a full disk too.
     if let Ok(dir) = repo.scratch() {

@@ -12,6 +12,7 @@ mod error;
 mod job;
 mod metadata;
 mod reprovide;
+mod retrieval;
 mod storage_limit;
 mod tasks;
 
@@ -30,6 +31,7 @@ use crate::{
     cluster::{Cluster, ClusterError, Token},
     config::{Config, Join, Storage},
     content::Content,
+    deny::DenyList,
     exchange::Exchange,
     metadata::Metadata,
     names::Names,
@@ -62,6 +64,7 @@ struct Inner {
     online: Option<Online>,
     notices: Vec<String>,
     connectivity: Connectivity,
+    deny: DenyList,
     /// Held while the file of bootstrap peers changes.
     bootstrap_turn: std::sync::Mutex<()>,
     jobs: job::RunningJobs,

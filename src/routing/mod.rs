@@ -9,6 +9,7 @@ mod all_roots;
 mod announcements;
 mod announcer;
 pub mod find;
+pub(crate) mod http;
 pub mod provide;
 pub mod rank;
 pub mod reputation;

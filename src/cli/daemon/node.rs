@@ -29,6 +29,7 @@ pub(super) async fn start(args: &DaemonArgs, config: Config, context: &Context) 
         .connectivity(connectivity)
         .mdns(mdns)
         .names(context.settings()?.names()?)
+        .retrieval(context.settings()?.retrieval())
         .join_later()
         .cluster_settings(own)
         .task_labels(programs.labels);

@@ -1,5 +1,34 @@
 //! Sans-IO: the settings of delegated routing and HTTP retrieval.
 
 use super::Key;
+use crate::config::{
+    retrieval::{self, Retrieval},
+    value::{Shape, Value, list},
+};
 
-pub(super) const KEYS: &[Key] = &[];
+pub(super) const KEYS: &[Key] = &[
+    Key::new(
+        "retrieval.routers",
+        "IPFS_KIT_RETRIEVAL_ROUTERS",
+        Shape::List("URLs, auto or none"),
+        "Delegated routers (/routing/v1), asked beside the DHT; auto is the public ones, unless the profile is local or \
+         there is a swarm key",
+    )
+    .default(|| Value::List(Retrieval::default().routers))
+    .check(|value| retrieval::routers(list(value)?, false).map(drop)),
+    Key::new(
+        "retrieval.gateways",
+        "IPFS_KIT_RETRIEVAL_GATEWAYS",
+        Shape::List("URLs, or none"),
+        "Trustless gateways, asked for blocks that no peer offers; every block is verified",
+    )
+    .unset("none")
+    .check(|value| retrieval::gateways(list(value)?).map(drop)),
+    Key::new(
+        "retrieval.ca_file",
+        "IPFS_KIT_RETRIEVAL_CA_FILE",
+        Shape::Text("the path of a PEM file"),
+        "Certificates that are trusted for routers, gateways and HTTP providers, beside the system's",
+    )
+    .unset("none"),
+];

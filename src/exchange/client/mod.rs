@@ -5,6 +5,7 @@
 
 mod arrivals;
 mod first_blocks;
+mod http;
 mod limits;
 mod oversized;
 mod peer;
@@ -31,6 +32,7 @@ use crate::{
     routing::Observation,
 };
 
+pub(super) use self::http::Fallback;
 pub use self::{limits::ClientLimits, session::Report, waits::SessionWait};
 
 /// Identifies a session.

@@ -7,6 +7,7 @@ use super::{Action, BitswapClient, SessionId, Want, peer::Lateness, peer::PeerSt
 use crate::{
     base::{Cid, PeerId},
     exchange::message::WantKind,
+    routing::http::is_endpoint,
 };
 
 /// Most queued wants checked per run, so that wants without a peer do not block those behind them.
@@ -203,9 +204,11 @@ impl BitswapClient {
     /// Requests the `n` oldest pending blocks of `late` from a second peer.
     pub(super) fn hedge(&mut self, late: &PeerId, n: usize, now: Instant) {
         let Some(peer) = self.peers.get(late) else { return };
-        for cid in peer.oldest_requests(n) {
-            self.ask_second(cid, f64::INFINITY, now);
+        let pending = peer.oldest_requests(n);
+        for cid in &pending {
+            self.ask_second(*cid, f64::INFINITY, now);
         }
+        self.probe_for_hedges(&pending);
     }
 
     /// Requests the blocks that an unproven peer owes from peers that have delivered. Among many bad providers an ordinary
@@ -288,10 +291,15 @@ impl BitswapClient {
             session.next_round = Some(now + wait);
         }
         let breadth = session.breadth;
-        let mut likely: Vec<(PeerId, f64)> =
-            self.peers.iter().filter(|(_, p)| p.reachable()).map(|(id, p)| (*id, p.score)).collect();
+        let mut likely: Vec<(PeerId, f64)> = self
+            .peers
+            .iter()
+            .filter(|(id, p)| p.reachable() && !is_endpoint(id))
+            .map(|(id, p)| (*id, p.score))
+            .collect();
         likely.sort_by(|a, b| b.1.total_cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
         for cid in stuck.iter().take(limits.probe_blocks) {
+            self.probe_sources(id, *cid);
             for (peer, _) in likely.iter().take(breadth) {
                 let fresh =
                     |w: &Want| ![&w.sent_to[..], &w.refused[..], &w.oversized_at[..]].iter().any(|l| l.contains(peer));

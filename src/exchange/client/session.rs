@@ -9,11 +9,15 @@ use std::{
 use super::{
     ClientLimits,
     first_blocks::{CHUNK_BYTES, FRAMING_BYTES},
+    http::HttpState,
 };
-use crate::base::{Cid, PeerId};
+use crate::{
+    base::{Cid, PeerId},
+    routing::http::is_endpoint,
+};
 
 /// Most peers counted in the report.
-const MAX_REPORTED: usize = 4096;
+pub(super) const MAX_REPORTED: usize = 4096;
 /// A partner is removed after this many refusals in a row.
 const MAX_REFUSALS: u32 = 16;
 /// Most partners.
@@ -73,6 +77,7 @@ pub(super) struct SessionState {
     pub(super) too_large: Vec<(Cid, u64)>,
     /// The request it belongs to, for [`BitswapClient::waits`](super::BitswapClient::waits).
     pub(super) request: Option<Arc<str>>,
+    pub(super) http: HttpState,
 }
 
 impl SessionState {
@@ -102,6 +107,7 @@ impl SessionState {
             duplicate_bytes: 0,
             too_large: Vec::new(),
             request: None,
+            http: HttpState::default(),
         }
     }
 
@@ -138,7 +144,7 @@ impl SessionState {
     }
 
     pub(super) fn note_asked(&mut self, peer: PeerId) {
-        if self.asked.len() < MAX_REPORTED {
+        if self.asked.len() < MAX_REPORTED && !is_endpoint(&peer) {
             self.asked.insert(peer);
         }
     }
@@ -158,8 +164,8 @@ impl SessionState {
     pub(super) fn report(&self) -> Report {
         Report {
             asked: self.asked.len(),
-            refused: self.refused.len(),
-            providers: self.providers,
+            refused: self.refused.iter().filter(|peer| !is_endpoint(peer)).count(),
+            providers: self.providers + self.http.named.len(),
             searches: self.searches,
         }
     }

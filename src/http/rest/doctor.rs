@@ -1,14 +1,17 @@
 //! `/api/v1/doctor`: says in words how well the node is connected, and what to change.
 
 use axum::{Json, extract::State};
+use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    base::Multiaddr,
+    base::{Multiaddr, time},
+    deny::ListFile,
     http::HttpError,
     net::{PortMapping, Reachability},
-    node::Node,
+    node::{Node, Online},
+    routing::http::Service,
 };
 
 /// The result of `doctor`.
@@ -23,7 +26,7 @@ pub struct DoctorReply {
 /// One finding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// `peers`, `dht`, `reachability` or `peering`
+    /// `peers`, `dht`, `reachability`, `peering`, `router`, `gateway` or `denylist`
     pub about: String,
     /// Whether it is as it should be
     pub ok: bool,
@@ -39,7 +42,8 @@ fn finding(about: &str, found: impl Into<String>, advice: Option<String>) -> Fin
 
 /// Examines the node's connections.
 pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpError> {
-    let net = &node.online()?.net;
+    let online = node.online()?;
+    let net = &online.net;
     let reachability = net.peers().reachability();
     let mut findings = vec![
         peers(net.peers().connected().len(), reachability.is_public),
@@ -52,7 +56,32 @@ pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpE
         let advice = format!("'ipfs-kit connect {address}/p2p/{peer}' tries at once, and says why it fails.");
         finding("peering", format!("The peer {peer} is not connected."), Some(advice))
     }));
+    findings.extend(join_all(online.exchange.http().services().into_iter().map(|one| service(online, one))).await);
+    findings.extend(node.deny_list().files().iter().map(deny_list));
     Ok(Json(DoctorReply { healthy: findings.iter().all(|finding| finding.ok), findings }))
+}
+
+async fn service(online: &Online, service: Service) -> Finding {
+    let (kind, url) = (service.kind.to_string(), &service.endpoint);
+    if let Some(until_ms) = online.routing.score(&url.id()).banned_until_ms {
+        let left = time::span(until_ms.saturating_sub(time::unix_ms()));
+        let advice = format!("Wrong bytes lead to a ban. When it is repaired: ipfs-kit swarm unban {}", url.id());
+        return finding(&kind, format!("The {kind} {url} is banned for {left}."), Some(advice));
+    }
+    match online.exchange.http().probe(&service).await {
+        Ok(taken) => finding(&kind, format!("The {kind} {url} answers in {} ms.", taken.as_millis()), None),
+        Err(failure) => {
+            let advice =
+                format!("The node works without it. If it is gone, set retrieval.{kind}s to others, or to none.");
+            finding(&kind, format!("The {kind} {url} fails: {failure}."), Some(advice))
+        }
+    }
+}
+
+fn deny_list(file: &ListFile) -> Finding {
+    let unread = file.error.as_ref().map(|error| format!("Its last change is not in force: {error}."));
+    let advice = unread.or_else(|| Some(format!("Correct {}.", file.faults()?)));
+    finding("denylist", format!("The deny list {} has {} rule(s).", file.path.display(), file.rules()), advice)
 }
 
 fn peers(connected: usize, is_public: bool) -> Finding {

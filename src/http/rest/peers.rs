@@ -35,11 +35,12 @@ pub struct PeerScore {
 /// Lists all peers with a record, best first.
 pub async fn scores(State(node): State<Node>) -> Result<Reply<Vec<PeerScore>>, HttpError> {
     let now = time::unix_ms();
+    let http = node.online()?.exchange.http();
     let scores = node.online()?.routing.scores().into_iter();
     let one = |(peer, score): (PeerId, crate::routing::Score)| PeerScore {
         id: peer.to_string(),
         score: (score.value * 1000.0).round() / 1000.0,
-        reasons: score.reasons(now),
+        reasons: http.describe(&peer).into_iter().chain(score.reasons(now)).collect(),
     };
     Ok(Reply(scores.map(one).collect()))
 }

@@ -58,7 +58,7 @@ async fn other(node: &Node, peer: PeerId, params: &Params) -> Result<IdReply, Ht
     if known().is_none() && !params.flag("offline")?.unwrap_or(false) {
         let mut events = peers.subscribe();
         if !peers.is_connected(&peer) {
-            net.dht().connect(peer).await?;
+            node.online()?.exchange.http().connect(peer).await?;
         }
         let identified = async { while known().is_none() && !matches!(events.recv().await, Err(RecvError::Closed)) {} };
         // Without an identify message its fields stay empty.

@@ -41,13 +41,14 @@ pub async fn ping(State(node): State<Node>, Args(params): Args) -> Result<Respon
     if count == 0 {
         return Err(HttpError::invalid("ping count must be greater than 0, was 0"));
     }
-    let net = node.online()?.net.clone();
+    let online = node.online()?;
+    let net = online.net.clone();
     let peer = match cids::peer_named(text) {
         Some(peer) => {
-            net.dht().connect(peer).await?;
+            online.exchange.http().connect(peer).await?;
             peer
         }
-        None => swarm::connect_to(&net, address::peer(text)?).await?,
+        None => swarm::connect_to(online, address::peer(text)?).await?,
     };
     let remark = |text| PingLine { success: true, time: 0, text };
     let lines = stream::unfold((0, Vec::new()), move |(number, mut times)| {

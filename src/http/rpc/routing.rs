@@ -3,7 +3,6 @@
 use axum::{body::Body, extract::State, response::Response};
 use data_encoding::BASE64;
 use futures::{StreamExt, stream};
-use tokio_stream::wrappers::ReceiverStream;
 
 use super::form::{Args, Form};
 use crate::{
@@ -28,12 +27,11 @@ const VALUE: u8 = 5;
 /// The most providers of one search.
 const MAX_PROVIDERS: usize = 1000;
 
-/// Streams provider records of the DHT as they are found; `ID` is the peer that returned the record.
+/// Streams provider records of the DHT and the routers as they are found; `ID` is the one that returned the record.
 pub async fn find_providers(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
     let cid = params.cid()?;
     let limit = params.number("num-providers")?.unwrap_or(20usize).clamp(1, MAX_PROVIDERS);
-    let net = &node.online()?.net;
-    let found = ReceiverStream::new(net.dht().find_providers(&cid.hash().to_bytes(), limit).await);
+    let found = node.online()?.exchange.http().find_providers(&cid, limit).await;
     let timeout = params.timeout()?;
     let lines = found.take_until(timeout_elapsed(timeout)).map(|record| Ok(reply::line(&event(record))));
     reply::stream(StreamType::Lines, params.trailers, Box::pin(lines)).await
@@ -46,7 +44,7 @@ pub async fn find_peer(State(node): State<Node>, Args(params): Args) -> Result<R
     if peer == node.peer_id() {
         return Err(HttpError::invalid("this is the node's own ID; 'id' shows its addresses"));
     }
-    let addrs = node.online()?.net.dht().find_peer(peer).await?;
+    let addrs = node.online()?.exchange.http().find_peer(peer).await?;
     let found = RoutingPeer { id: peer.to_string(), addrs: addrs.iter().map(ToString::to_string).collect() };
     one(&params, RoutingEvent { responses: vec![found], kind: FINAL_PEER, ..nothing() }).await
 }

@@ -19,8 +19,8 @@ use crate::{
         model::{PeerIdentify, Strings, SwarmPeer, SwarmPeers},
         params::Params,
     },
-    net::{AddressFilter, Direction, Net, NetError, Resource},
-    node::Node,
+    net::{AddressFilter, Direction, NetError, Resource},
+    node::{Node, Online},
 };
 
 /// Lists connected peers.
@@ -67,11 +67,11 @@ fn without_peer(address: &str) -> String {
     }
 }
 
-/// Connects to an address; a peer that is given as `/p2p/PEER` alone is searched in the DHT.
-pub(super) async fn connect_to(net: &Net, address: Multiaddr) -> Result<PeerId, NetError> {
+/// Connects to an address; a peer that is given as `/p2p/PEER` alone is searched in the DHT and at the routers.
+pub(super) async fn connect_to(online: &Online, address: Multiaddr) -> Result<PeerId, NetError> {
     match address.iter().collect::<Vec<_>>()[..] {
-        [Protocol::P2p(peer)] => net.dht().connect(peer).await.map(|()| peer),
-        _ => net.peers().connect(address.clone()).await,
+        [Protocol::P2p(peer)] => online.exchange.http().connect(peer).await.map(|()| peer),
+        _ => online.net.peers().connect(address.clone()).await,
     }
 }
 
@@ -85,12 +85,12 @@ pub(super) fn peer_in(text: &str) -> Result<PeerId, HttpError> {
 
 /// Connects to the given addresses.
 pub async fn connect(State(node): State<Node>, Args(params): Args) -> Result<Json<Strings>, HttpError> {
-    let net = &node.online()?.net;
+    let online = node.online()?;
     params.arg("address")?;
     let mut strings = Vec::new();
     for text in params.args() {
         let address = address::peer(text)?;
-        let connecting = connect_to(net, address);
+        let connecting = connect_to(online, address);
         let peer = match params.timeout()? {
             None => connecting.await?,
             Some(limit) => tokio::time::timeout(limit, connecting).await.map_err(|_| {

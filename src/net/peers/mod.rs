@@ -6,6 +6,7 @@
 //! connects those that cannot be dialled.
 
 mod address_book;
+mod contact;
 mod dial;
 mod driver;
 mod introduction;

@@ -77,7 +77,7 @@ impl Rates {
 
 /// The limits of one stream.
 #[derive(Debug)]
-pub(super) struct StreamRate {
+pub(crate) struct StreamRate {
     all: Arc<Paces>,
     peer: Arc<Paces>,
     waits: [Option<Pin<Box<Sleep>>>; 2],
@@ -90,7 +90,21 @@ pub(super) enum Way {
     Download,
 }
 
+impl super::Streams {
+    /// The limits for a download outside the swarm, which counts as one from `peer`.
+    pub(crate) fn download_rate(&self, peer: PeerId) -> Box<StreamRate> {
+        self.shared.rates.stream(peer)
+    }
+}
+
 impl StreamRate {
+    /// Waits until some of `bytes` may be downloaded, and counts them; returns how many.
+    pub(crate) async fn download(&mut self, bytes: usize) -> usize {
+        let bytes = bytes.min(std::future::poll_fn(|cx| self.poll_ready(Way::Download, cx)).await);
+        self.pass(Way::Download, bytes);
+        bytes
+    }
+
     /// The paces with a limit.
     fn limits(&self, way: Way) -> impl Iterator<Item = &Pace> {
         [&self.all[way as usize], &self.peer[way as usize]].into_iter().filter(|pace| pace.is_limited())

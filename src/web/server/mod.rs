@@ -26,6 +26,7 @@ use rustix::{
     io::Errno,
     process::{Resource, getrlimit},
 };
+use tokio::sync::Mutex;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{Request, Response};
@@ -144,7 +145,8 @@ impl Acceptor {
 /// A listener with its limits. Clones share both; the listener closes with the last one.
 #[derive(Clone)]
 pub(crate) struct Server {
-    listener: Arc<Listener>,
+    /// The lock is fair, so acceptors take turns.
+    listener: Arc<Mutex<Listener>>,
     table: Arc<Table>,
     protocol: Arc<Protocol>,
 }
@@ -156,7 +158,7 @@ struct Protocol {
 
 impl Server {
     pub(crate) fn new(listener: impl Into<Listener>, options: ServerOptions) -> Server {
-        let listener = listener.into();
+        let listener: Listener = listener.into();
         listener.raise_backlog();
         let mut http = auto::Builder::new(TokioExecutor::new());
         http.http1().max_buf_size(options.buffer_bytes).header_read_timeout(None);
@@ -166,7 +168,7 @@ impl Server {
             .max_header_list_size(options.buffer_bytes as u32);
         let descriptors = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |limit| limit as usize / 3 * 2);
         let table = Arc::new(Table::new(options.max_connections.min(descriptors)));
-        Server { listener: Arc::new(listener), table, protocol: Arc::new(Protocol { options, http }) }
+        Server { listener: Arc::new(listener.into()), table, protocol: Arc::new(Protocol { options, http }) }
     }
 
     /// Serves with one acceptor until `tasks` are stopped.
@@ -182,7 +184,7 @@ impl Server {
                 biased;
                 () = tasks.stopped() => return,
                 () = acceptor.0.drain.cancelled() => return,
-                accepted = self.listener.accept() => accepted,
+                accepted = async { self.listener.lock().await.accept().await } => accepted,
             };
             match accepted {
                 Ok((stream, remote)) => match self.table.admit(remote, acceptor) {

@@ -1,0 +1,113 @@
+//! Where a node gets content beside the DHT and Bitswap, and what it refuses.
+
+use std::{env, path::PathBuf};
+
+use super::{ConfigError, Settings, value::Value};
+use crate::{
+    net::Connectivity,
+    routing::http::{Endpoint, HttpOptions},
+};
+
+/// In a list of routers: those of the profile.
+const AUTO: &str = "auto";
+/// A list without services; a setting cannot be empty.
+const NONE: &str = "none";
+/// The routers of the public network, as Kubo has them.
+const PUBLIC_ROUTERS: [&str; 2] = ["https://cid.contact/routing/v1/providers", "https://delegated-ipfs.dev"];
+
+/// Delegated routers, fallback gateways and deny lists, for [`NodeBuilder::retrieval`](crate::node::NodeBuilder::retrieval).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Retrieval {
+    /// URLs of servers of `/routing/v1`. The default, `auto`, stands for the public ones on a node of the public network.
+    pub routers: Vec<String>,
+    /// URLs of trustless gateways, asked for blocks that no peer offers.
+    pub gateways: Vec<String>,
+    /// A PEM file with certificates to trust beside the system's.
+    pub ca_file: Option<PathBuf>,
+    /// Folders with `*.deny` files, beside the repo's `denylists`.
+    pub deny_folders: Vec<PathBuf>,
+}
+
+impl Default for Retrieval {
+    fn default() -> Self {
+        Retrieval { routers: vec![AUTO.into()], gateways: Vec::new(), ca_file: None, deny_folders: Vec::new() }
+    }
+}
+
+fn endpoints<'a>(
+    urls: impl Iterator<Item = &'a str>,
+    parse: fn(&str) -> Result<Endpoint, String>,
+) -> Result<Vec<Endpoint>, String> {
+    let mut all = Vec::new();
+    for url in urls.filter(|url| *url != NONE) {
+        let endpoint = parse(url).map_err(|wrong| format!("has {wrong}"))?;
+        if !all.contains(&endpoint) {
+            all.push(endpoint);
+        }
+    }
+    Ok(all)
+}
+
+pub(super) fn routers(urls: &[String], is_public: bool) -> Result<Vec<Endpoint>, String> {
+    let public = PUBLIC_ROUTERS.into_iter().filter(|_| is_public && urls.iter().any(|url| url == AUTO));
+    endpoints(urls.iter().map(String::as_str).filter(|url| *url != AUTO).chain(public), Endpoint::router)
+}
+
+pub(super) fn gateways(urls: &[String]) -> Result<Vec<Endpoint>, String> {
+    endpoints(urls.iter().map(String::as_str), Endpoint::gateway)
+}
+
+impl Retrieval {
+    pub(crate) fn http_options(&self, connectivity: &Connectivity) -> Result<HttpOptions, ConfigError> {
+        let is_public = connectivity.profile.is_public() && connectivity.swarm_key.is_none();
+        let wrong = |key: &str, reason| ConfigError::Setting { reason: format!("retrieval.{key} {reason}") };
+        Ok(HttpOptions {
+            routers: routers(&self.routers, is_public).map_err(|reason| wrong("routers", reason))?,
+            gateways: gateways(&self.gateways).map_err(|reason| wrong("gateways", reason))?,
+            ca_file: self.ca_file.clone(),
+            from_dht: is_public,
+        })
+    }
+}
+
+impl Settings {
+    /// The settings `retrieval.*`, with the folders that IPIP-383 names for deny lists.
+    pub(crate) fn retrieval(&self) -> Retrieval {
+        let list = |name| if let Value::List(items) = self.get(name) { items } else { Vec::new() };
+        let folder = |variable| env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
+        let of_user = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")));
+        let roots = [PathBuf::from("/etc")].into_iter().chain(of_user);
+        Retrieval {
+            routers: list("retrieval.routers"),
+            gateways: list("retrieval.gateways"),
+            ca_file: if let Value::Text(path) = self.get("retrieval.ca_file") { Some(path.into()) } else { None },
+            deny_folders: roots.map(|root| root.join("ipfs/denylists")).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::Profile;
+
+    #[test]
+    fn only_a_node_of_the_public_network_has_default_routers() {
+        let key = format!("/key/swarm/psk/1.0.0/\n/base16/\n{}", "7".repeat(64));
+        for (routers, profile, is_private, count) in [
+            (&["auto"][..], Profile::Local, false, 0),
+            (&["auto"], Profile::Public, true, 0),
+            (&["auto"], Profile::Server, false, 2),
+            (&["none"], Profile::Public, false, 0),
+            (&["http://127.0.0.1:1"], Profile::Public, false, 1),
+            (&["auto", "http://127.0.0.1:1"], Profile::Local, false, 1),
+        ] {
+            let swarm_key = is_private.then(|| key.parse().unwrap());
+            let retrieval =
+                Retrieval { routers: routers.iter().map(|url| url.to_string()).collect(), ..Default::default() };
+            let options = retrieval.http_options(&Connectivity { profile, swarm_key, ..Default::default() }).unwrap();
+            assert_eq!((options.routers.len(), options.gateways.len()), (count, 0), "{routers:?} {profile:?}");
+        }
+    }
+}

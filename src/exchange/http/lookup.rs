@@ -1,0 +1,66 @@
+//! A session's lookup at the delegated routers: adds the providers that they name, by Bitswap or by HTTP.
+
+use std::{collections::HashSet, sync::Arc, time::Duration};
+
+use futures::{StreamExt, stream::FuturesUnordered};
+
+use crate::{
+    base::{Cid, PeerId},
+    exchange::{client::SessionId, service::Inner},
+    routing::{Observation, http::records::PeerRecord},
+};
+
+/// Concurrent dials of one lookup.
+const DIALS: usize = 8;
+/// How often a lookup checks that its session still wants blocks.
+const WANTED_EVERY: Duration = Duration::from_millis(250);
+
+pub(super) async fn run(inner: Arc<Inner>, session: SessionId, cid: Cid) {
+    let mut records = inner.http.routing.providers_at_routers(&cid);
+    let (mut waiting, mut dials) = (Vec::<PeerRecord>::new(), FuturesUnordered::new());
+    let (mut is_open, mut dialled) = (true, HashSet::new());
+    let mut look = tokio::time::interval(WANTED_EVERY);
+    while is_open || !dials.is_empty() {
+        tokio::select! {
+            _ = look.tick() => if !inner.fetching().client.is_waiting(session) {
+                break;
+            },
+            record = records.next(), if is_open => match record {
+                Some(record) if admit(&inner, session, &record, &mut dialled) => waiting.push(record),
+                Some(_) => {}
+                None => is_open = false,
+            },
+            Some(()) = dials.next() => {}
+        }
+        // Providers in backoff, and those without addresses, have most likely left.
+        let doubt = |record: &PeerRecord| (!inner.routing.usable(&record.peer), record.addrs.is_empty());
+        while dials.len() < DIALS
+            && let Some(best) = (0..waiting.len()).min_by_key(|at| doubt(&waiting[*at]))
+        {
+            dials.push(connect(&inner, session, waiting.remove(best)));
+        }
+    }
+    inner.with_client(|client, now| client.lookup_done(session, now));
+}
+
+/// Adds a provider's HTTP addresses; returns whether it is to be dialled too.
+fn admit(inner: &Arc<Inner>, session: SessionId, record: &PeerRecord, dialled: &mut HashSet<PeerId>) -> bool {
+    if record.peer == inner.net.local_peer() || inner.routing.score(&record.peer).banned_until_ms.is_some() {
+        return false;
+    }
+    inner.fetching().client.router_named(session, record.peer);
+    let urls = if record.may_speak_http() { inner.add_http_provider(session, &record.addrs) } else { 0 };
+    let has_only_urls = urls > 0 && urls == record.addrs.len();
+    record.may_speak_bitswap() && !has_only_urls && dialled.insert(record.peer)
+}
+
+async fn connect(inner: &Arc<Inner>, session: SessionId, PeerRecord { peer, addrs, .. }: PeerRecord) {
+    let is_reached = !addrs.is_empty() && inner.net.peers().connect_peer(peer, addrs).await.is_ok();
+    if !is_reached && let Err(error) = inner.http.routing.connect(peer).await {
+        tracing::debug!(%peer, %error, "a router's provider could not be reached");
+        return inner.routing.note(peer, Observation::DialFailed);
+    }
+    // The connection's event may not have been processed yet.
+    inner.joined(peer);
+    inner.with_client(|client, now| client.provider(session, peer, now));
+}

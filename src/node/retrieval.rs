@@ -1,0 +1,50 @@
+//! Sets up the deny lists and the HTTP services of a node.
+
+use super::{Node, NodeError, bootstrap};
+use crate::{
+    base::Tasks,
+    config::{ConfigError, Retrieval},
+    deny::{DenyList, Unreadable},
+    net::{Connectivity, Net},
+    routing::{Routing, http::HttpRouting},
+    store::Repo,
+};
+
+/// The repo's folder of deny lists, as Kubo names it.
+const DENY_FOLDER: &str = "denylists";
+
+/// Reads the deny lists. The offline node of a single command serves nobody, and is spared that.
+pub(super) async fn deny_list(
+    retrieval: &Retrieval,
+    is_offline: bool,
+    repo: &Repo,
+    tasks: &Tasks,
+) -> Result<DenyList, NodeError> {
+    if is_offline && retrieval.deny_folders.is_empty() {
+        return Ok(DenyList::default());
+    }
+    let mut folders = retrieval.deny_folders.clone();
+    folders.push(repo.dir().join(DENY_FOLDER));
+    DenyList::watch(folders, tasks)
+        .await
+        .map_err(|Unreadable { file, reason }| ConfigError::File { file, reason }.into())
+}
+
+pub(super) fn http(
+    retrieval: &Retrieval,
+    connectivity: &Connectivity,
+    repo: &Repo,
+    net: &Net,
+    routing: &Routing,
+) -> Result<HttpRouting, NodeError> {
+    let options = retrieval.http_options(&bootstrap::read(repo.dir(), connectivity.clone())?)?;
+    HttpRouting::new(net.clone(), routing.clone(), options)
+        .map_err(|error| ConfigError::Setting { reason: format!("retrieval.ca_file: {error}") }.into())
+}
+
+impl Node {
+    /// The content that this node neither fetches nor serves.
+    pub(crate) fn deny_list(&self) -> &DenyList {
+        &self.inner.deny
+    }
+}

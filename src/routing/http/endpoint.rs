@@ -1,0 +1,162 @@
+//! Sans-IO: the base URL of a router, a gateway or a provider, and the id of its reputation.
+
+use std::{fmt, sync::Arc};
+
+use hyper::{
+    Method, Uri,
+    header::{ACCEPT, HOST},
+};
+use libp2p::multiaddr::Protocol;
+use sha2::{Digest, Sha256};
+use url::Url;
+
+use crate::{
+    base::{Multiaddr, PeerId},
+    web::{Body, Request},
+};
+
+/// An id is an inline multihash that begins with this, as no public key does.
+const ID_MARK: &[u8] = b"http";
+const ID_DIGEST_BYTES: usize = 20;
+const MAX_URL_BYTES: usize = 1024;
+const ROUTING_PATH: &str = "/routing/v1";
+
+/// A URL to which paths are appended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Endpoint {
+    base: Arc<str>,
+    id: PeerId,
+    /// A router that is asked for nothing else.
+    pub(super) providers_only: bool,
+}
+
+/// Whether an id is that of an [`Endpoint`].
+pub(crate) fn is_endpoint(id: &PeerId) -> bool {
+    id.as_ref().code() == 0 && id.as_ref().digest().starts_with(ID_MARK)
+}
+
+/// A URL in its normal form, without a trailing slash.
+fn normalize(text: &str) -> Result<String, String> {
+    // It is not quoted, since it may have a password.
+    if text.contains(['@', '?', '#']) {
+        return Err("a URL with a user, a query or a fragment".into());
+    }
+    let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    let url = url.filter(|url| url.as_str().len() <= MAX_URL_BYTES && url.as_str().parse::<Uri>().is_ok());
+    let url = url.ok_or_else(|| format!("'{text:.80}', which is no URL that begins with https:// or http://"))?;
+    Ok(url.as_str().trim_end_matches('/').to_owned())
+}
+
+/// Removes `suffix` from the path of `url`, but not from its host.
+fn without<'a>(url: &'a str, suffix: &str) -> Option<&'a str> {
+    url.strip_suffix(suffix).filter(|rest| rest.contains("://"))
+}
+
+impl Endpoint {
+    fn new(base: &str, providers_only: bool) -> Endpoint {
+        let digest = [ID_MARK, &Sha256::digest(base)[..ID_DIGEST_BYTES]].concat();
+        let id = PeerId::from_bytes(&[&[0, digest.len() as u8], &digest[..]].concat());
+        Endpoint { base: base.into(), id: id.expect("a short inline multihash is a peer id"), providers_only }
+    }
+
+    /// A gateway's URL, with or without `/ipfs`. The error describes the text, as a noun.
+    pub(crate) fn gateway(text: &str) -> Result<Endpoint, String> {
+        let url = normalize(text)?;
+        Ok(Endpoint::new(without(&url, "/ipfs").unwrap_or(&url), false))
+    }
+
+    /// A router's URL, with or without `/routing/v1`. With `/routing/v1/providers` it is asked for providers only.
+    pub(crate) fn router(text: &str) -> Result<Endpoint, String> {
+        let url = normalize(text)?;
+        let providers_only = without(&url, &format!("{ROUTING_PATH}/providers"));
+        let root = providers_only.or(without(&url, ROUTING_PATH)).unwrap_or(&url);
+        Ok(Endpoint::new(&format!("{root}{ROUTING_PATH}"), providers_only.is_some()))
+    }
+
+    /// The URL of `/HOST/tcp/PORT/tls/http` or `…/https`. Plain HTTP would let anyone aim requests at any server nearby.
+    pub(super) fn provider(address: &Multiaddr) -> Option<Endpoint> {
+        let parts: Vec<_> = address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect();
+        let (host, port, security) = match &parts[..] {
+            [host, Protocol::Tcp(port), security @ ..] => (host, *port, security),
+            [host, security @ ..] => (host, 443, security),
+            [] => return None,
+        };
+        let host = match security {
+            [Protocol::Https] | [Protocol::Tls, Protocol::Http] => host,
+            [Protocol::Tls, name @ Protocol::Sni(_), Protocol::Http] => name,
+            _ => return None,
+        };
+        let host = match host {
+            Protocol::Ip4(ip) => url::Host::Ipv4(*ip),
+            Protocol::Ip6(ip) => url::Host::Ipv6(*ip),
+            Protocol::Dns(name) | Protocol::Dns4(name) | Protocol::Dns6(name) | Protocol::Sni(name) => {
+                url::Host::parse(name).ok()?
+            }
+            _ => return None,
+        };
+        Endpoint::gateway(&format!("https://{host}:{port}")).ok()
+    }
+
+    /// The id of its reputation. It is not the peer id in a provider's record: anyone could have that peer banned.
+    pub(crate) fn id(&self) -> PeerId {
+        self.id
+    }
+
+    /// The URL without its path, which may hold an access key.
+    pub(crate) fn origin(&self) -> &str {
+        self.base.match_indices('/').nth(2).map_or(&self.base, |(path, _)| &self.base[..path])
+    }
+
+    /// A request without a body; `path` needs no escaping.
+    pub(super) fn request(&self, method: Method, path: &str, accept: &'static str) -> Request {
+        let uri: Uri = format!("{}{path}", self.base).parse().expect("the base is a URI");
+        let mut request = Request::builder().method(method).header(ACCEPT, accept);
+        // Under that name, gateways redirect to a subdomain.
+        if uri.scheme_str() == Some("http") && uri.host() == Some("localhost") {
+            request = request.header(HOST, format!("127.0.0.1:{}", uri.port_u16().unwrap_or(80)));
+        }
+        request.uri(uri).body(Body::empty()).expect("the headers are valid")
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.base)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spellings_of_a_url_share_one_id() {
+        let plain = Endpoint::gateway("https://a.example").unwrap();
+        assert_eq!(Endpoint::gateway("HTTPS://A.example:443/ipfs/").unwrap(), plain);
+        assert_eq!(Endpoint::gateway("http://ipfs/").unwrap().to_string(), "http://ipfs");
+        for text in ["https://a.example", "https://a.example/routing/v1/", "https://a.example/routing/v1/providers"] {
+            let router = Endpoint::router(text).unwrap();
+            assert_eq!(router.to_string(), "https://a.example/routing/v1");
+            assert!(router.providers_only == text.ends_with("providers") && router.id() != plain.id());
+        }
+        assert!(is_endpoint(&plain.id()) && !is_endpoint(&PeerId::random()));
+        for wrong in ["a.example", "localhost:8080", "ftp://a.example", "https://me:secret@a.example"] {
+            assert!(!Endpoint::gateway(wrong).unwrap_err().contains("secret"));
+        }
+    }
+
+    #[test]
+    fn providers_need_tls_and_choose_no_path() {
+        for (address, url) in [
+            ("/dns4/a.example/tcp/443/https", Some("https://a.example")),
+            ("/dns/a.example/https", Some("https://a.example")),
+            ("/ip6/::1/tcp/8/tls/http", Some("https://[::1]:8")),
+            ("/ip4/127.0.0.1/tcp/8/tls/sni/a.example/http", Some("https://a.example:8")),
+            ("/ip4/127.0.0.1/tcp/80/http", None),
+            ("/dns/a.example/tcp/443/tls/ws", None),
+            ("/dns/a.example\\admin/tcp/443/https", None),
+        ] {
+            assert_eq!(Endpoint::provider(&address.parse().unwrap()).map(|found| found.to_string()).as_deref(), url);
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Services beside the DHT and Bitswap: delegated routers (`/routing/v1`), and the gateways and providers that serve
+//! blocks over HTTP.
+//!
+//! Invariants: each URL has a reputation like a peer, under an id that no peer can have ([`Endpoint::id`]); a URL that the
+//! operator did not name needs TLS and an address that the profile allows. Start reading at [`HttpRouting`].
+
+mod endpoint;
+mod failure;
+mod lookups;
+pub(crate) mod records;
+mod router;
+
+use std::{
+    fmt,
+    num::NonZeroUsize,
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use hyper::{
+    Method,
+    header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
+};
+use lru::LruCache;
+
+use super::{Observation, Routing};
+use crate::{
+    base::{Cid, Multiaddr, PeerId, time},
+    net::Net,
+    web::{Client, ClientOptions, IpFilter, Response, WebError},
+};
+
+pub(crate) use endpoint::{Endpoint, is_endpoint};
+pub(crate) use failure::Failure;
+pub(crate) use router::Router;
+
+/// The media type of a block.
+const RAW_BLOCK: &str = "application/vnd.ipld.raw";
+/// The empty inline block, which every trustless gateway serves.
+const PROBE_CID: &str = "bafkqaaa";
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Providers whose URLs are remembered, to show them beside their scores.
+const MAX_REMEMBERED: NonZeroUsize = NonZeroUsize::new(1024).unwrap();
+
+/// The services that the operator, or the profile, has named.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HttpOptions {
+    pub routers: Vec<Endpoint>,
+    pub gateways: Vec<Endpoint>,
+    pub ca_file: Option<PathBuf>,
+    /// Whether HTTP addresses in the DHT's provider records are used.
+    pub from_dht: bool,
+}
+
+/// What a named service is used for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ServiceKind {
+    Router,
+    Gateway,
+}
+
+impl fmt::Display for ServiceKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == ServiceKind::Router { "router" } else { "gateway" })
+    }
+}
+
+/// A named router or gateway.
+#[derive(Clone, Debug)]
+pub(crate) struct Service {
+    pub kind: ServiceKind,
+    pub endpoint: Endpoint,
+}
+
+/// Asks routers, gateways and HTTP providers. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct HttpRouting(Arc<Inner>);
+
+struct Inner {
+    net: Net,
+    routing: Routing,
+    options: HttpOptions,
+    routers: Vec<Arc<Router>>,
+    named: Client,
+    /// With a pool of its own, so that no provider's URL gets a connection that only a named one may have.
+    untrusted: Client,
+    providers: Mutex<LruCache<PeerId, Endpoint>>,
+}
+
+impl HttpRouting {
+    /// Contacts nothing yet. It fails only over the CA file.
+    pub(crate) fn new(net: Net, routing: Routing, options: HttpOptions) -> Result<HttpRouting, WebError> {
+        let client = |is_named| {
+            let peers = net.peers().clone();
+            let filter: IpFilter = Arc::new(move |ip| peers.may_contact(ip, is_named));
+            Client::new(ClientOptions { ca_file: options.ca_file.clone(), filter: Some(filter), ..Default::default() })
+        };
+        let (named, untrusted) = (client(true)?, client(false)?);
+        let router = |endpoint: &Endpoint| Arc::new(Router::new(endpoint.clone(), named.clone(), routing.clone()));
+        let routers = options.routers.iter().map(router).collect();
+        let providers = Mutex::new(LruCache::new(MAX_REMEMBERED));
+        Ok(HttpRouting(Arc::new(Inner { net, routing, options, routers, named, untrusted, providers })))
+    }
+
+    pub(crate) fn options(&self) -> &HttpOptions {
+        &self.0.options
+    }
+
+    pub(crate) fn routers(&self) -> &[Arc<Router>] {
+        &self.0.routers
+    }
+
+    /// The routers, then the gateways.
+    pub(crate) fn services(&self) -> Vec<Service> {
+        let of = |kind| move |endpoint: &Endpoint| Service { kind, endpoint: endpoint.clone() };
+        let HttpOptions { routers, gateways, .. } = self.options();
+        routers.iter().map(of(ServiceKind::Router)).chain(gateways.iter().map(of(ServiceKind::Gateway))).collect()
+    }
+
+    fn providers(&self) -> MutexGuard<'_, LruCache<PeerId, Endpoint>> {
+        self.0.providers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The URL of a provider's address, if it is one of HTTPS.
+    pub(crate) fn provider_at(&self, address: &Multiaddr) -> Option<Endpoint> {
+        let endpoint = Endpoint::provider(address)?;
+        self.providers().put(endpoint.id(), endpoint.clone());
+        Some(endpoint)
+    }
+
+    /// The URL that a reputation belongs to; `None` for that of a peer.
+    pub(crate) fn describe(&self, id: &PeerId) -> Option<String> {
+        is_endpoint(id).then(|| {
+            let named = self.services().into_iter().map(|service| service.endpoint).find(|named| named.id() == *id);
+            let known = named.or_else(|| self.providers().peek(id).cloned());
+            known.map_or_else(|| "a former HTTP source".into(), |endpoint| endpoint.to_string())
+        })
+    }
+
+    /// Whether `source` is one of the operator's gateways.
+    pub(crate) fn is_gateway(&self, source: &Endpoint) -> bool {
+        self.options().gateways.contains(source)
+    }
+
+    /// Sends `HEAD` or `GET` for a block, without a time limit; `None` if the source does not have it.
+    pub(crate) async fn block(
+        &self,
+        source: &Endpoint,
+        method: Method,
+        cid: &Cid,
+    ) -> Result<Option<Response>, Failure> {
+        let is_probe = method == Method::HEAD;
+        let path = format!("/ipfs/{}?format=raw", Cid::new_v1(cid.codec(), *cid.hash()));
+        let mut request = source.request(method, &path, RAW_BLOCK);
+        let response = if self.is_gateway(source) {
+            self.0.named.send(request).await?
+        } else {
+            // Anyone can name any gateway as a provider; it is not to search on this node's behalf.
+            request.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
+            self.0.untrusted.send(request).await?
+        };
+        match response.status().as_u16() {
+            200 => Ok(Some(response)),
+            // Without HEAD, only GET can tell.
+            405 | 501 if is_probe => Ok(Some(response)),
+            // These concern one block. A gateway that has searched in vain answers 504, an older one 500.
+            400 | 403 | 404 | 410 | 412 | 451 | 500 | 504 => Ok(None),
+            _ => Err(Failure::of_status(&response)),
+        }
+    }
+
+    /// Checks that a service answers as one of its kind, also during its backoff, which a success ends.
+    pub(crate) async fn probe(&self, service: &Service) -> Result<Duration, Failure> {
+        let (began, endpoint) = (time::now(), &service.endpoint);
+        let (path, media_type) = match service.kind {
+            ServiceKind::Gateway => (format!("/ipfs/{PROBE_CID}?format=raw"), RAW_BLOCK),
+            // No CID: for a valid one a router may search half a minute before it answers.
+            ServiceKind::Router => ("/providers/probe".to_owned(), records::JSON),
+        };
+        let sending = self.0.named.send(endpoint.request(Method::GET, &path, media_type));
+        let response = tokio::time::timeout(PROBE_TIMEOUT, sending).await??;
+        match (service.kind, response.status().as_u16()) {
+            (_, 200) if has_type(&response, "text/html") => return Err(Failure::WebPage),
+            (_, 200) | (ServiceKind::Router, 400 | 422) => {}
+            _ => return Err(Failure::of_status(&response)),
+        }
+        self.0.routing.note(endpoint.id(), Observation::DontHave);
+        Ok(began.elapsed())
+    }
+}
+
+/// Whether a response has this media type, with any parameters.
+pub(crate) fn has_type(response: &Response, media_type: &str) -> bool {
+    let stated = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    stated
+        .and_then(|value| value.split(';').next())
+        .is_some_and(|stated| stated.trim().eq_ignore_ascii_case(media_type))
+}

@@ -1,0 +1,158 @@
+//! The client of one delegated router. A router that fails is left out for the time of its backoff.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{
+    FutureExt, StreamExt,
+    future::ready,
+    stream::{self, BoxStream},
+};
+use http_body_util::{BodyExt, Limited};
+use hyper::{
+    Method,
+    header::{CONTENT_TYPE, HeaderValue},
+};
+use tokio::{
+    sync::{Semaphore, mpsc},
+    time::timeout,
+};
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::{
+    Endpoint, Failure, has_type,
+    records::{Decoder, IPNS_RECORD, MAX_RECORDS, NDJSON, PeerRecord},
+};
+use crate::{
+    base::{Cid, PeerId, time},
+    routing::{Observation, Routing},
+    web::{Client, Request, Response},
+};
+
+/// Requests at a time; further ones wait.
+const MAX_REQUESTS: usize = 64;
+/// For the head of a response, and again for its body. Routers search the DHT for up to 30 s.
+const TIMEOUT: Duration = Duration::from_secs(35);
+const MAX_IPNS_BYTES: usize = 10 * 1024;
+const LIBP2P_KEY: u64 = 0x72;
+/// Keeps providers that speak neither from filling an answer.
+const USABLE: &str = "filter-protocols=transport-bitswap,transport-ipfs-gateway-http,unknown";
+
+/// A server of `/routing/v1`.
+pub(crate) struct Router {
+    pub(super) endpoint: Endpoint,
+    client: Client,
+    routing: Routing,
+    requests: Semaphore,
+    /// The end of its last `Retry-After`.
+    paused_until_ms: AtomicU64,
+}
+
+fn key_cid(peer: PeerId) -> ::cid::Cid {
+    ::cid::Cid::new_v1(LIBP2P_KEY, peer.into())
+}
+
+impl Router {
+    pub(super) fn new(endpoint: Endpoint, client: Client, routing: Routing) -> Router {
+        Router { endpoint, client, routing, requests: Semaphore::new(MAX_REQUESTS), paused_until_ms: 0.into() }
+    }
+
+    /// Whether it is asked for peers and names too.
+    pub(crate) fn is_general(&self) -> bool {
+        !self.endpoint.providers_only
+    }
+
+    /// The providers of `cid`, as they arrive.
+    pub(super) fn providers(self: &Arc<Self>, cid: &Cid) -> BoxStream<'static, PeerRecord> {
+        self.records(format!("/providers/{}?{USABLE}", Cid::new_v1(cid.codec(), *cid.hash())))
+    }
+
+    /// The records of `peer` that have addresses.
+    pub(super) fn peers(self: &Arc<Self>, peer: PeerId) -> BoxStream<'static, PeerRecord> {
+        let records = self.records(format!("/peers/{}", key_cid(peer)));
+        records.filter(move |record| ready(record.peer == peer && !record.addrs.is_empty())).boxed()
+    }
+
+    /// The IPNS record of `name`, unverified.
+    pub(crate) async fn get_name(&self, name: PeerId) -> Option<Bytes> {
+        let request = self.endpoint.request(Method::GET, &format!("/ipns/{}", key_cid(name)), IPNS_RECORD);
+        let _permit = self.requests.acquire().await;
+        let response = self.send(request).await.filter(|response| has_type(response, IPNS_RECORD))?;
+        let body = Limited::new(response.into_body(), MAX_IPNS_BYTES).collect().map(Result::ok).boxed();
+        Some(timeout(TIMEOUT, body).await.ok()??.to_bytes())
+    }
+
+    /// Publishes an IPNS record; returns whether the router has taken it.
+    pub(crate) async fn put_name(&self, name: PeerId, record: Bytes) -> bool {
+        let mut request = self.endpoint.request(Method::PUT, &format!("/ipns/{}", key_cid(name)), "*/*");
+        request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(IPNS_RECORD));
+        *request.body_mut() = record.into();
+        let _permit = self.requests.acquire().await;
+        self.send(request).await.is_some()
+    }
+
+    fn records(self: &Arc<Self>, path: String) -> BoxStream<'static, PeerRecord> {
+        let (router, (found, records)) = (self.clone(), mpsc::channel(MAX_RECORDS));
+        let reading = async move {
+            let request = router.endpoint.request(Method::GET, &path, "application/x-ndjson, application/json");
+            let _permit = router.requests.acquire().await;
+            // A stream that is still open at the time limit is a long search, and no failure.
+            if let Some(response) = router.send(request).await
+                && let Ok(Err(failure)) = timeout(TIMEOUT, read(response, found)).await
+            {
+                router.failed(&failure);
+            }
+        };
+        let reading = reading.into_stream().filter_map(|()| ready(None));
+        stream::select(ReceiverStream::new(records), reading).take(MAX_RECORDS).boxed()
+    }
+
+    /// The successful response, if the router may be asked and has one.
+    async fn send(&self, request: Request) -> Option<Response> {
+        let (id, began) = (self.endpoint.id(), time::now());
+        if !self.routing.usable(&id) || time::unix_ms() < self.paused_until_ms.load(Relaxed) {
+            return None;
+        }
+        let response = self.exchange(request).await.inspect_err(|failure| self.failed(failure)).ok()?;
+        let answered = Observation::Delivered { bytes: 0, first_byte: began.elapsed(), whole: began.elapsed() };
+        self.routing.note(id, if response.is_some() { answered } else { Observation::DontHave });
+        response
+    }
+
+    async fn exchange(&self, request: Request) -> Result<Option<Response>, Failure> {
+        let response = timeout(TIMEOUT, self.client.send(request)).await??;
+        match response.status().as_u16() {
+            200 if has_type(&response, "text/html") => Err(Failure::WebPage),
+            200..300 => Ok(Some(response)),
+            // These concern one key or one route. Kubo answers 500 when a lookup fails.
+            400 | 404 | 405 | 409 | 410 | 422 | 451 | 500 | 501 | 504 => Ok(None),
+            _ => Err(Failure::of_status(&response)),
+        }
+    }
+
+    fn failed(&self, failure: &Failure) {
+        self.paused_until_ms.fetch_max(time::unix_ms() + failure.retry_after().as_millis() as u64, Relaxed);
+        // Requests that fail together count once.
+        if self.routing.usable(&self.endpoint.id()) {
+            tracing::info!(router = %self.endpoint, %failure, "a router failed");
+            self.routing.note(self.endpoint.id(), failure.observation());
+        }
+    }
+}
+
+async fn read(response: Response, found: mpsc::Sender<PeerRecord>) -> Result<(), Failure> {
+    let mut decoder = Decoder::new(has_type(&response, NDJSON));
+    let mut pieces = response.into_body().into_data_stream();
+    // The channel has capacity for all that are used.
+    let report = |records: Vec<PeerRecord>| records.into_iter().for_each(|record| drop(found.try_send(record)));
+    while let Some(piece) = pieces.next().await {
+        report(decoder.push(&piece.map_err(|_| Failure::CUT_OFF)?)?);
+    }
+    decoder.finish().map(report)
+}
