@@ -66,7 +66,8 @@ impl List {
             Some(_) => Ok(status),
             None => Err("only hints such as name:value may follow a rule; a space in a path is %20".into()),
         });
-        let (item, action) = match item.strip_prefix('!') {
+        // Kubo also takes the signs of the format's drafts.
+        let (item, action) = match item.strip_prefix(['!', '+', '-']) {
             Some(item) => (item, Action::Allow),
             None => (item, Action::Deny { status: *hinted.as_ref().unwrap_or(&status) }),
         };

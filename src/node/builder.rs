@@ -192,6 +192,7 @@ impl NodeBuilder {
         };
         let join = config.join.clone().filter(|_| !self.offline && !self.join_later);
         let names = Names::start(&repo, online.as_ref().map(|online| &online.net), self.names, &tasks);
+        retrieval::add_routers(&names, online.as_ref());
         let inner = Inner {
             config,
             repo,

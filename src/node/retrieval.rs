@@ -1,12 +1,19 @@
 //! Sets up the deny lists and the HTTP services of a node.
 
-use super::{Node, NodeError, bootstrap};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use super::{Node, NodeError, Online, bootstrap};
 use crate::{
-    base::Tasks,
+    base::{PeerId, Tasks},
     config::{ConfigError, Retrieval},
     deny::{DenyList, Unreadable},
+    names::{Names, RecordRouter},
     net::{Connectivity, Net},
-    routing::{Routing, http::HttpRouting},
+    routing::{
+        Routing,
+        http::{HttpRouting, Router},
+    },
     store::Repo,
 };
 
@@ -40,6 +47,24 @@ pub(super) fn http(
     let options = retrieval.http_options(&bootstrap::read(repo.dir(), connectivity.clone())?)?;
     HttpRouting::new(net.clone(), routing.clone(), options)
         .map_err(|error| ConfigError::Setting { reason: format!("retrieval.ca_file: {error}") }.into())
+}
+
+/// Lets `names` use the delegated routers.
+pub(super) fn add_routers(names: &Names, online: Option<&Online>) {
+    let routers = online.into_iter().flat_map(|online| online.exchange.http().routers());
+    for router in routers.filter(|router| router.is_general()) {
+        names.add_router(router.clone());
+    }
+}
+
+impl RecordRouter for Router {
+    fn get(&self, name: PeerId) -> BoxFuture<'_, Vec<Bytes>> {
+        Box::pin(async move { Vec::from_iter(self.get_name(name).await) })
+    }
+
+    fn put(&self, name: PeerId, record: Bytes) -> BoxFuture<'_, usize> {
+        Box::pin(async move { usize::from(self.put_name(name, record).await) })
+    }
 }
 
 impl Node {

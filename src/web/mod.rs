@@ -14,7 +14,11 @@ use std::sync::Arc;
 
 use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
 
-pub(crate) use axum::{body::Body, extract::Request, response::Response};
+pub(crate) use axum::{
+    body::{Body, to_bytes},
+    extract::Request,
+    response::Response,
+};
 pub(crate) use client::{Client, ClientOptions, IpFilter};
 pub(crate) use error::WebError;
 pub(crate) use server::{Acceptor, Connection, Handler, Listener, Remote, Server, ServerOptions, Tls, handler};

@@ -14,7 +14,6 @@ use futures::{
     future::ready,
     stream::{self, BoxStream},
 };
-use http_body_util::{BodyExt, Limited};
 use hyper::{
     Method,
     header::{CONTENT_TYPE, HeaderValue},
@@ -30,16 +29,15 @@ use super::{
     records::{Decoder, IPNS_RECORD, MAX_RECORDS, NDJSON, PeerRecord},
 };
 use crate::{
-    base::{Cid, PeerId, time},
+    base::{Cid, PeerId, ipns::MAX_RECORD_BYTES, time},
     routing::{Observation, Routing},
-    web::{Client, Request, Response},
+    web::{Client, Request, Response, to_bytes},
 };
 
 /// Requests at a time; further ones wait.
 const MAX_REQUESTS: usize = 64;
 /// For the head of a response, and again for its body. Routers search the DHT for up to 30 s.
 const TIMEOUT: Duration = Duration::from_secs(35);
-const MAX_IPNS_BYTES: usize = 10 * 1024;
 const LIBP2P_KEY: u64 = 0x72;
 /// Keeps providers that speak neither from filling an answer.
 const USABLE: &str = "filter-protocols=transport-bitswap,transport-ipfs-gateway-http,unknown";
@@ -84,8 +82,7 @@ impl Router {
         let request = self.endpoint.request(Method::GET, &format!("/ipns/{}", key_cid(name)), IPNS_RECORD);
         let _permit = self.requests.acquire().await;
         let response = self.send(request).await.filter(|response| has_type(response, IPNS_RECORD))?;
-        let body = Limited::new(response.into_body(), MAX_IPNS_BYTES).collect().map(Result::ok).boxed();
-        Some(timeout(TIMEOUT, body).await.ok()??.to_bytes())
+        timeout(TIMEOUT, to_bytes(response.into_body(), MAX_RECORD_BYTES)).await.ok()?.ok()
     }
 
     /// Publishes an IPNS record; returns whether the router has taken it.
