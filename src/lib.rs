@@ -16,6 +16,7 @@ pub mod content;
 pub mod dag;
 mod deny;
 pub mod exchange;
+mod gateway;
 pub mod http;
 pub mod metadata;
 mod names;
@@ -57,6 +58,7 @@ pub mod fuzz {
         ("export", http::model::moving::fuzz),
         ("file", dag::fuzz::file),
         ("files_path", content::fuzz::files_path),
+        ("gateway", crate::gateway::fuzz::request),
         ("hamt", dag::fuzz::hamt),
         ("journal", store::kv::journal::fuzz),
         ("json", dag::fuzz::json),
@@ -66,6 +68,7 @@ pub mod fuzz {
         ("net", net::fuzz::decoders),
         ("path", dag::fuzz::path),
         ("records", metadata::files::fuzz),
+        ("redirects", crate::gateway::fuzz::redirects),
         ("routing_v1", routing::http::records::fuzz),
         ("rows", rows),
         ("rules", content::fuzz::rules),

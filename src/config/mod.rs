@@ -12,6 +12,7 @@ mod edit;
 pub mod error;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
+pub(crate) mod gateway;
 pub mod keys;
 mod names;
 mod origin;

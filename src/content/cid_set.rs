@@ -45,16 +45,16 @@ impl<V> CidMap<V> {
 
 /// A set of CIDs.
 #[derive(Default)]
-pub(super) struct CidSet(CidMap<()>);
+pub(crate) struct CidSet(CidMap<()>);
 
 impl CidSet {
     /// True when the CID is new.
-    pub(super) fn insert(&mut self, cid: &Cid) -> bool {
+    pub(crate) fn insert(&mut self, cid: &Cid) -> bool {
         self.0.insert(cid, ()).is_none()
     }
 
     /// Whether the CID is in the set.
-    pub(super) fn contains(&self, cid: &Cid) -> bool {
+    pub(crate) fn contains(&self, cid: &Cid) -> bool {
         self.0.contains(cid)
     }
 }

@@ -6,6 +6,7 @@
 
 mod add;
 mod add_path;
+mod block_reader;
 mod block_source;
 mod blocks;
 mod car;
@@ -55,8 +56,10 @@ use std::{
 };
 
 pub(crate) use add::CONCURRENT_PINS;
+pub(crate) use block_reader::BlockReader;
 pub use blocks::BlockFormat;
 pub use car::{CarImport, ExportOptions, ImportStats};
+pub(crate) use cid_set::CidSet;
 pub use dagnode::{DagStat, DagStats, Resolved};
 pub use error::ContentError;
 pub use extract::{extract, extract_tar};

@@ -13,6 +13,7 @@ mod examples;
 mod files;
 mod flood;
 mod formats;
+mod gateway;
 mod help;
 mod interface;
 mod jobs;

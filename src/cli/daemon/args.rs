@@ -17,6 +17,7 @@ use crate::{
 #[command(after_help = json_help::<ReadyOutput>("When the daemon is ready, it has printed these lines:
   Swarm listening on MULTIADDR
   API server listening on MULTIADDR
+  Gateway server listening on URL
   Daemon is ready
 A cluster member needs --join only the first time. It waits for its master and token file until --timeout; with the
 setting cluster.join instead, for ever.
@@ -33,6 +34,9 @@ pub struct DaemonArgs {
     /// Listen address of the API, HOST:PORT or a multiaddress; port 0 = any free port
     #[arg(long, value_name = "ADDR", help = format!("Listen address of the API, HOST:PORT or a multiaddress; port 0 = any free port [default: {DEFAULT_API}]"))]
     pub api: Option<String>,
+    /// Listen address of the gateway, as for --api, or 'off' [default: 127.0.0.1:8080, if that port is free]
+    #[arg(long, value_name = "ADDR")]
+    pub gateway: Option<String>,
     /// Listen address of the swarm; may be repeated [default: port 4001 over TCP and QUIC]
     #[arg(long, value_name = "MULTIADDR")]
     pub swarm: Vec<String>,

@@ -78,6 +78,8 @@ async fn become_ready(
     context: &Context,
 ) -> Result<(), Failure> {
     let api = Api::bind(args, node).await?;
+    let gateway = context.settings()?.gateway(node.config(), args.gateway.as_deref())?;
+    let gateway = crate::gateway::start(node, gateway).await?;
     let cluster = &node.online()?.cluster;
     // Requests wait for the first attempt, instead of being told that the node is in no cluster.
     if let Some(joiner) = joiner.as_mut().filter(|_| cluster.membership().is_none()) {
@@ -88,7 +90,7 @@ async fn become_ready(
         joiner.finish(node).await?;
     }
     node.tasks().spawn("join addresses", cluster.clone().retry_addresses(node.config().join_addresses.clone()));
-    ready::print(node, &address, context);
+    ready::print(node, &address, gateway, context);
     Ok(())
 }
 

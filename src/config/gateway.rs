@@ -1,0 +1,124 @@
+//! The settings of the gateway.
+
+use std::{
+    net::{SocketAddr, ToSocketAddrs},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use super::{Config, ConfigError, Settings, address, keys, origin::Origin, value::Value};
+
+/// Where the gateway listens and what it serves.
+#[derive(Clone, Debug)]
+pub(crate) struct GatewayOptions {
+    /// `None`: there is no gateway.
+    pub address: Option<SocketAddr>,
+    /// Whether the address is the default, which another daemon may have taken.
+    pub is_default_address: bool,
+    pub serve: Serve,
+    pub hosts: Hosts,
+    /// Whether `/routing/v1` is served.
+    pub routing: bool,
+    /// The files of the certificate and its key.
+    pub tls: Option<(PathBuf, PathBuf)>,
+    /// How long a request waits for a block or a name.
+    pub timeout: Duration,
+    /// How long a whole response may take.
+    pub max_duration: Option<Duration>,
+    pub max_requests: usize,
+}
+
+/// The content that a gateway serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Serve {
+    All,
+    Local,
+    Cluster,
+}
+
+/// The kind of gateway at a host name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HostKind {
+    Path,
+    Subdomain,
+    DnsLink,
+}
+
+/// The host names that a gateway answers to, beside those of loopback.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Hosts {
+    /// Lower-case names without a port.
+    pub known: Vec<(String, HostKind)>,
+    /// Whether other names are served too.
+    pub any: bool,
+}
+
+impl Hosts {
+    /// Reads the items of `gateway.hosts`.
+    pub(crate) fn parse(items: &[impl AsRef<str>]) -> Result<Self, String> {
+        let mut hosts = Hosts::default();
+        for item in items {
+            let item = item.as_ref().to_ascii_lowercase();
+            if item == "any" {
+                hosts.any = true;
+                continue;
+            }
+            let (name, kind) = item.split_once('=').unwrap_or((&item, "path"));
+            let kind = match kind.trim() {
+                "path" => HostKind::Path,
+                "subdomain" => HostKind::Subdomain,
+                "dnslink" => HostKind::DnsLink,
+                other => return Err(format!("has '{other}' after '=' instead of path, subdomain or dnslink")),
+            };
+            let host = url::Host::parse(name.trim().trim_end_matches('.')).ok().filter(|_| !name.contains('*'));
+            let host = host.ok_or_else(|| format!("has '{name}' instead of a host without scheme, port or '*'"))?;
+            hosts.known.push((host.to_string(), kind));
+        }
+        Ok(hosts)
+    }
+}
+
+/// The address in `gateway.address` or `--gateway`; `None` for `off`.
+fn listen_address(text: &str) -> Result<Option<SocketAddr>, ConfigError> {
+    if text == "off" {
+        return Ok(None);
+    }
+    let found = address::api(text)?.to_socket_addrs().ok().and_then(|mut found| found.next());
+    found.map(Some).ok_or_else(|| ConfigError::Setting { reason: format!("the host in '{text}' has no address") })
+}
+
+impl Settings {
+    /// The options of the gateway; `flag` replaces `gateway.address`.
+    pub(crate) fn gateway(&self, config: &Config, flag: Option<&str>) -> Result<GatewayOptions, ConfigError> {
+        let wrong = |reason| ConfigError::Setting { reason };
+        let number = |name| self.get(name).number().unwrap_or(0);
+        let file = |name| match self.get(name) {
+            Value::Text(path) => Some(config.path(Path::new(&path), std::env::var_os("HOME"))),
+            _ => None,
+        };
+        let is_default = keys::find("gateway.address").is_some_and(|key| self.origin(key) == Origin::Default);
+        let serve = match self.get("gateway.serve").to_string().as_str() {
+            "local" => Serve::Local,
+            "cluster" => Serve::Cluster,
+            _ => Serve::All,
+        };
+        Ok(GatewayOptions {
+            address: listen_address(flag.unwrap_or(&self.get("gateway.address").to_string()))?,
+            is_default_address: is_default && flag.is_none(),
+            serve,
+            routing: self.get("gateway.routing").number().map_or(serve == Serve::All, |flag| flag == 1),
+            hosts: match self.get("gateway.hosts") {
+                Value::List(items) => Hosts::parse(&items).map_err(|why| wrong(format!("gateway.hosts {why}")))?,
+                _ => Hosts::default(),
+            },
+            tls: match (file("gateway.certificate"), file("gateway.certificate_key")) {
+                (Some(certificate), key) => Some((certificate.clone(), key.unwrap_or(certificate))),
+                (None, Some(_)) => return Err(wrong("gateway.certificate_key needs gateway.certificate".into())),
+                (None, None) => None,
+            },
+            timeout: Duration::from_millis(number("gateway.timeout")),
+            max_duration: Some(Duration::from_millis(number("gateway.max_duration"))).filter(|limit| !limit.is_zero()),
+            max_requests: number("gateway.max_requests") as usize,
+        })
+    }
+}

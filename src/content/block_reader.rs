@@ -1,0 +1,37 @@
+//! [`BlockReader`]: the blocks of one DAG, for a caller that walks it by itself.
+
+use bytes::Bytes;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Content, ContentError, block_source::BlockSource, prefetch::Follow};
+use crate::base::Cid;
+
+/// Reads blocks from the store, then from the network. Clones share one exchange session.
+#[derive(Clone)]
+pub(crate) struct BlockReader(BlockSource);
+
+impl Content {
+    /// A reader of the blocks below `root`.
+    pub(crate) fn block_reader(&self, root: Cid) -> BlockReader {
+        BlockReader(self.source(root))
+    }
+}
+
+impl BlockReader {
+    /// The block's bytes.
+    pub(crate) async fn get(&self, cid: &Cid) -> Result<Bytes, ContentError> {
+        self.0.get(cid).await
+    }
+
+    /// The same reader for a depth-first walk of all links below `root`, which are fetched into the store ahead of it.
+    pub(crate) fn with_prefetch(&self, root: Cid) -> Self {
+        BlockReader(self.0.with_prefetch(root, Follow::Links))
+    }
+
+    /// Fetches a block into the store until the handle is dropped. `None` as long as no block was missing.
+    pub(crate) fn fetch_ahead(&self, cid: Cid) -> Option<AbortOnDropHandle<()>> {
+        let (session, source) = (self.0.unpaced_session()?, self.0.without_prefetch());
+        // The reader meets every error itself.
+        Some(session.spawn("fetch ahead", async move { drop(source.claim(&cid).await) }))
+    }
+}

@@ -1,0 +1,146 @@
+//! Errors of starting the gateway, and of requests with their HTTP statuses.
+
+use std::{io, net::SocketAddr, path::PathBuf, time::Duration};
+
+use axum::http::StatusCode;
+
+use crate::{
+    base::{Cid, HasKind, Kind},
+    cluster::ClusterError,
+    content::ContentError,
+    dag::DagError,
+    deny::Denied,
+    names::NameError,
+    web::WebError,
+};
+
+/// Why the gateway does not start.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StartError {
+    #[error(
+        "the gateway cannot listen on {address}: {source}; choose another address with --gateway 127.0.0.1:PORT or the \
+         setting gateway.address, or turn it off with --gateway off"
+    )]
+    Listen { address: SocketAddr, source: io::Error },
+    #[error("gateway.certificate: {0}")]
+    Tls(#[from] WebError),
+    #[error("cannot write {}: {source}", path.display())]
+    UrlFile { path: PathBuf, source: io::Error },
+}
+
+impl HasKind for StartError {
+    fn kind(&self) -> Kind {
+        match self {
+            StartError::Listen { source, .. } | StartError::UrlFile { source, .. } => HasKind::kind(source),
+            StartError::Tls(error) => error.kind(),
+        }
+    }
+}
+
+pub(super) type Result<T, E = GatewayError> = std::result::Result<T, E>;
+
+/// Why a request fails. Any client may read the messages, so they name no files of the node.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum GatewayError {
+    #[error("{0}")]
+    BadRequest(String),
+    #[error("invalid path \"{path}\": {reason}")]
+    BadPath { path: String, reason: String },
+    #[error("the gateway only reads: it answers GET, HEAD and OPTIONS")]
+    Method,
+    #[error("this gateway does not serve the host '{0}'; its setting gateway.hosts lists those that it serves")]
+    UnknownHost(String),
+    #[error("this is an IPFS gateway; content is at /ipfs/CID and /ipns/NAME")]
+    NoRoute,
+    #[error("this host is no site: {0}. Other content is at /ipfs/CID and /ipns/NAME")]
+    NoSite(Box<NameError>),
+    #[error("no entry named '{name}' in {parent}")]
+    NoEntry { parent: String, name: String },
+    #[error("{0} is not stored on this node; the network was not asked")]
+    NotStored(Box<Cid>),
+    #[error("{0} is not among the pins of this gateway's cluster; a file in a pinned folder is at /ipfs/FOLDER/NAME")]
+    NotPinned(Box<Cid>),
+    #[error("the cluster's pins cannot be looked up now")]
+    Cluster(#[source] Option<Box<ClusterError>>),
+    #[error(transparent)]
+    Denied(#[from] Denied),
+    #[error("this is {found}, which is not converted to {wanted}; ?format=raw returns its block")]
+    NotAcceptable { found: &'static str, wanted: &'static str },
+    #[error("the path ends inside the block {0}; only whole blocks are served")]
+    InsideBlock(Box<Cid>),
+    #[error("the range is outside the {size} bytes of the content")]
+    Range { size: u64 },
+    #[error("could not parse _redirects: {0}")]
+    Redirects(String),
+    #[error("too many requests are in progress; try again later")]
+    Busy,
+    #[error("{what} took longer than {} s", limit.as_secs_f64())]
+    Timeout { what: String, limit: Duration },
+    #[error(transparent)]
+    Name(Box<NameError>),
+    #[error(transparent)]
+    Dag(Box<DagError>),
+    #[error(transparent)]
+    Fetch(Box<ContentError>),
+    #[error("the node failed to read the content; its log says why")]
+    Internal,
+}
+
+impl GatewayError {
+    fn internal(error: &dyn std::error::Error) -> Self {
+        tracing::warn!(%error, "the gateway cannot read content");
+        Self::Internal
+    }
+
+    pub fn status(&self) -> StatusCode {
+        match self {
+            Self::BadRequest(_) | Self::BadPath { .. } => StatusCode::BAD_REQUEST,
+            Self::Method => StatusCode::METHOD_NOT_ALLOWED,
+            Self::UnknownHost(_) => StatusCode::MISDIRECTED_REQUEST,
+            Self::NoRoute | Self::NoSite(_) | Self::NoEntry { .. } | Self::NotStored(_) | Self::NotPinned(_) => {
+                StatusCode::NOT_FOUND
+            }
+            Self::Cluster(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Denied(denied) => StatusCode::from_u16(denied.status()).unwrap_or(StatusCode::GONE),
+            Self::NotAcceptable { .. } => StatusCode::NOT_ACCEPTABLE,
+            Self::InsideBlock(_) => StatusCode::NOT_IMPLEMENTED,
+            Self::Range { .. } => StatusCode::RANGE_NOT_SATISFIABLE,
+            Self::Redirects(_) | Self::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Busy => StatusCode::TOO_MANY_REQUESTS,
+            Self::Timeout { .. } => StatusCode::GATEWAY_TIMEOUT,
+            Self::Name(error) if error.kind() == Kind::Timeout => StatusCode::GATEWAY_TIMEOUT,
+            Self::Name(_) => StatusCode::BAD_GATEWAY,
+            Self::Dag(_) => StatusCode::UNPROCESSABLE_ENTITY,
+            Self::Fetch(error) => match error.kind() {
+                Kind::NotFound | Kind::Timeout => StatusCode::GATEWAY_TIMEOUT,
+                Kind::Busy => StatusCode::TOO_MANY_REQUESTS,
+                Kind::Denied => StatusCode::GONE,
+                Kind::Offline => StatusCode::SERVICE_UNAVAILABLE,
+                _ => StatusCode::BAD_GATEWAY,
+            },
+        }
+    }
+}
+
+impl From<DagError> for GatewayError {
+    fn from(error: DagError) -> Self {
+        Self::Dag(Box::new(error))
+    }
+}
+
+impl From<NameError> for GatewayError {
+    fn from(error: NameError) -> Self {
+        if matches!(error, NameError::Store(_)) { Self::internal(&error) } else { Self::Name(Box::new(error)) }
+    }
+}
+
+impl From<ContentError> for GatewayError {
+    fn from(error: ContentError) -> Self {
+        match error {
+            ContentError::NotFoundOffline { cid } => Self::NotStored(cid),
+            ContentError::Dag(error) => error.into(),
+            ContentError::Fetch(_) if error.kind() != Kind::Bug => Self::Fetch(Box::new(error)),
+            _ => Self::internal(&error),
+        }
+    }
+}

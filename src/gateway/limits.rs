@@ -1,0 +1,184 @@
+//! Limits on the number and duration of requests.
+//!
+//! A request takes a slot when it has to wait or its response is large. So small stored files are served even while
+//! slow clients hold all slots.
+
+use std::{
+    collections::{HashMap, hash_map::Entry},
+    net::{IpAddr, Ipv6Addr},
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use axum::{body::Body, response::Response};
+use bytes::Bytes;
+use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use prometheus_client::metrics::gauge::Gauge;
+use tokio::time::Sleep;
+
+use super::error::{GatewayError, Result};
+use crate::config::gateway::GatewayOptions;
+
+/// Largest response that needs no slot: it fits the socket's buffer.
+const SMALL_BYTES: u64 = 64 * 1024;
+
+pub struct Limits {
+    max_requests: usize,
+    /// Until a response begins.
+    head_limit: Duration,
+    max_duration: Option<Duration>,
+    /// Slots in use; changed under the lock of `by_client`.
+    pub in_use: Gauge,
+    by_client: Mutex<HashMap<IpAddr, usize>>,
+}
+
+/// Whether a client is on this machine or in a private network, where a reverse proxy would be.
+pub fn is_nearby(client: IpAddr) -> bool {
+    match client.to_canonical() {
+        IpAddr::V4(ip) => ip.is_loopback() || ip.is_private() || ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local(),
+    }
+}
+
+impl Limits {
+    pub fn new(options: &GatewayOptions) -> Arc<Self> {
+        let GatewayOptions { max_requests, max_duration, timeout, .. } = *options;
+        // Longer than the wait for one block, whose error says what was tried.
+        let head_limit = 3 * timeout;
+        Arc::new(Limits {
+            max_requests,
+            head_limit,
+            max_duration,
+            in_use: Gauge::default(),
+            by_client: Mutex::default(),
+        })
+    }
+
+    /// Makes a response within the limits.
+    pub async fn run(
+        self: &Arc<Self>,
+        client: IpAddr,
+        mut respond: Pin<&mut impl Future<Output = Result<Response>>>,
+    ) -> Result<Response> {
+        let (slot, response) = match futures::poll!(respond.as_mut()) {
+            Poll::Ready(response) => (None, response?),
+            Poll::Pending => {
+                let (slot, limit) = (self.acquire(client)?, self.head_limit);
+                let late = |_| GatewayError::Timeout { what: "finding the content".into(), limit };
+                (Some(slot), tokio::time::timeout(limit, respond).await.map_err(late)??)
+            }
+        };
+        if response.body().size_hint().upper().is_some_and(|bytes| bytes <= SMALL_BYTES) {
+            return Ok(response);
+        }
+        let slot = Arc::new(slot.map_or_else(|| self.acquire(client), Ok)?);
+        let deadline = self.max_duration.map(|limit| Box::pin(tokio::time::sleep(limit)));
+        Ok(response.map(|body| Body::new(LimitedBody { body, slot, deadline, failure: None })))
+    }
+
+    fn acquire(self: &Arc<Self>, client: IpAddr) -> Result<Slot> {
+        let share = if is_nearby(client) { self.max_requests } else { self.max_requests.div_ceil(4) };
+        let client = match client.to_canonical() {
+            // One client has a whole /64.
+            IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & (u128::MAX << 64)).into(),
+            ip => ip,
+        };
+        let mut by_client = self.by_client();
+        if self.in_use.get() >= self.max_requests as i64 || by_client.get(&client).is_some_and(|own| *own >= share) {
+            return Err(GatewayError::Busy);
+        }
+        *by_client.entry(client).or_default() += 1;
+        self.in_use.inc();
+        Ok(Slot { limits: self.clone(), client })
+    }
+
+    fn by_client(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
+        self.by_client.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct Slot {
+    limits: Arc<Limits>,
+    client: IpAddr,
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        if let Entry::Occupied(mut own) = self.limits.by_client().entry(self.client) {
+            self.limits.in_use.dec();
+            *own.get_mut() -= 1;
+            if *own.get() == 0 {
+                own.remove();
+            }
+        }
+    }
+}
+
+/// Keeps the slot until the piece is written: the server drops a body as soon as it has buffered the last piece.
+struct HeldPiece {
+    piece: Bytes,
+    _slot: Arc<Slot>,
+}
+
+impl AsRef<[u8]> for HeldPiece {
+    fn as_ref(&self) -> &[u8] {
+        &self.piece
+    }
+}
+
+struct LimitedBody {
+    body: Body,
+    slot: Arc<Slot>,
+    deadline: Option<Pin<Box<Sleep>>>,
+    failure: Option<axum::Error>,
+}
+
+impl HttpBody for LimitedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        if self.deadline.as_mut().is_some_and(|deadline| deadline.as_mut().poll(cx).is_ready()) {
+            self.failure = Some(axum::Error::new("the response took longer than gateway.max_duration"));
+        }
+        if let Some(error) = self.failure.take() {
+            tracing::debug!(%error, "a response of the gateway is cut off");
+            return Poll::Ready(Some(Err(error)));
+        }
+        match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
+            Some(Ok(frame)) => {
+                let hold = |piece| Bytes::from_owner(HeldPiece { piece, _slot: self.slot.clone() });
+                Poll::Ready(Some(Ok(frame.map_data(hold))))
+            }
+            // The server discards its buffer at an error; it gets a turn to send that first.
+            Some(Err(error)) => {
+                self.failure = Some(error);
+                cx.waker().wake_by_ref();
+                Poll::Pending
+            }
+            None => Poll::Ready(None),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_public_client_gets_a_quarter_of_the_slots() {
+        let (head_limit, max_duration, in_use, by_client) = Default::default();
+        let limits = Arc::new(Limits { max_requests: 8, head_limit, max_duration, in_use, by_client });
+        let all = |client: &str| Vec::from_iter(std::iter::from_fn(|| limits.acquire(client.parse().unwrap()).ok()));
+        let held = ["2001:db8::1", "2001:db8::2", "192.0.2.1", "::ffff:192.0.2.1", "10.0.0.1", "::1"].map(all);
+        assert_eq!(held.each_ref().map(Vec::len), [2, 0, 2, 0, 4, 0]);
+        drop(held);
+        assert_eq!((limits.in_use.get(), limits.by_client().len()), (0, 0));
+    }
+}

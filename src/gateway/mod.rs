@@ -1,0 +1,80 @@
+//! The HTTP gateway: content by URL, as <https://specs.ipfs.tech/http-gateways/> specifies it.
+//!
+//! The daemon calls [`start`]. Invariants: the gateway has its own listener and none of the API's routes; a response
+//! keeps only the blocks in memory that it is sending; a failed response never looks complete; names from content
+//! are escaped in every page and header. Start with [`service`]: it admits a request, [`request`] parses it, [`read`]
+//! walks the DAG, and [`reply`] makes the response.
+
+mod error;
+#[cfg(any(fuzzing, test))]
+pub(crate) mod fuzz;
+mod limits;
+mod pages;
+mod pinned;
+mod read;
+mod redirects;
+mod reply;
+mod request;
+mod service;
+
+use std::{
+    io,
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    path::Path,
+    sync::Arc,
+};
+
+use tokio::net::TcpListener;
+
+use self::{error::StartError, service::Gateway};
+use crate::{
+    config::gateway::GatewayOptions,
+    node::Node,
+    web::{self, Server, ServerOptions, Tls},
+};
+
+/// The file in the repo in which programs find the gateway's URL (IPIP-280).
+const URL_FILE: &str = "gateway";
+
+/// Serves until the node stops, and returns the URL. `None` when the gateway is off or its default port is taken.
+pub(crate) async fn start(node: &Node, options: GatewayOptions) -> Result<Option<String>, StartError> {
+    let file = node.repo().dir().join(URL_FILE);
+    // A killed daemon leaves it behind.
+    let _ = std::fs::remove_file(&file);
+    let Some(address) = options.address else { return Ok(None) };
+    let tls = options.tls.as_ref().map(|(certificate, key)| Tls::load(certificate, key)).transpose()?;
+    let unusable = |source| StartError::Listen { address, source };
+    let listener = match TcpListener::bind(address).await.map_err(unusable) {
+        Err(error) if options.is_default_address => {
+            tracing::warn!("running without a gateway: {error}");
+            return Ok(None);
+        }
+        bound => bound?,
+    };
+    let url = local_url(listener.local_addr().map_err(unusable)?, tls.is_some());
+    write_url(&file, &url).map_err(|source| StartError::UrlFile { path: file.clone(), source })?;
+    let tasks = node.tasks().clone();
+    node.tasks().spawn_graceful("gateway file", async move {
+        tasks.stopped().await;
+        let _ = std::fs::remove_file(file);
+    });
+    let gateway = Arc::new(Gateway::new(node.clone(), options));
+    let handler = web::handler(move |request, connection| gateway.clone().handle(request, connection));
+    Server::new(listener, ServerOptions { tls, tunnels: true, ..ServerOptions::default() })
+        .spawn(handler, node.tasks());
+    Ok(Some(url))
+}
+
+/// The URL under which a program on this machine reaches the listener.
+fn local_url(mut address: SocketAddr, tls: bool) -> String {
+    if address.ip().is_unspecified() {
+        address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+    }
+    format!("{}://{address}", if tls { "https" } else { "http" })
+}
+
+/// Readers never see a part of the URL. The file needs no sync: it means nothing after a crash.
+fn write_url(file: &Path, url: &str) -> io::Result<()> {
+    let part = file.with_extension("part");
+    std::fs::write(&part, url).and_then(|()| std::fs::rename(&part, file))
+}

@@ -1,0 +1,140 @@
+//! Sans-IO: the gateway's own HTML pages. `maud` escapes every value, and the pages need no script or other file.
+//!
+//! The conformance tests compare the markup of breadcrumbs, entry links and CID links literally.
+
+mod listing;
+mod node;
+
+use axum::http::StatusCode;
+use maud::{DOCTYPE, Markup, PreEscaped, html};
+use percent_encoding::{AsciiSet, percent_decode_str, percent_encode, utf8_percent_encode};
+
+pub(super) use self::{
+    listing::{Listing, Row, listing},
+    node::node,
+};
+use super::{
+    error::GatewayError,
+    request::{ContentPath, Mount, UNRESERVED, Url, encode_segments},
+};
+use crate::base::Cid;
+
+/// Makes the URLs of a page.
+pub struct Links<'a> {
+    pub path: &'a ContentPath,
+    pub mount: &'a Mount,
+    /// The request's host and port.
+    pub host: &'a str,
+}
+
+impl Links<'_> {
+    /// The requested path on this origin.
+    pub fn own(&self) -> String {
+        if *self.mount == Mount::Path { self.path.prefix() + &self.path.rest() } else { self.path.rest() }
+    }
+
+    /// The same with a trailing slash.
+    pub fn folder(&self) -> String {
+        self.own() + if self.path.has_trailing_slash { "" } else { "/" }
+    }
+
+    fn title(&self) -> String {
+        self.path.segments.iter().fold(self.path.prefix(), |title, name| title + "/" + &text(name))
+    }
+
+    fn breadcrumbs(&self) -> Markup {
+        let ContentPath { root, root_text, segments, .. } = self.path;
+        let (base, slash) = match self.mount {
+            Mount::Path => (self.path.prefix(), ""),
+            Mount::Subdomain(gateway) => (format!("//{gateway}{}", self.path.prefix()), ""),
+            Mount::DnsLink => (format!("//{}", self.host), "/"),
+        };
+        html! {
+            p.path translate="no" {
+                "/" (root.namespace()) "/" a href={ (base) (slash) } { (root_text) }
+                @for (at, name) in segments.iter().enumerate() {
+                    "/" a href={ (base) (encode_segments(&segments[..=at])) } { (text(name)) }
+                }
+            }
+        }
+    }
+
+    /// A link to content by its own CID. A site's domain has no `/ipfs`, so there it leads to the CID inspector.
+    fn by_cid(&self, cid: &Cid, name: Option<&[u8]>) -> Markup {
+        let cid = cid.to_string();
+        let label = if cid.len() > 16 { format!("{}…{}", &cid[..6], &cid[cid.len() - 6..]) } else { cid.clone() };
+        let name = name.map(|name| percent_encode(name, &AsciiSet::EMPTY).to_string());
+        let query = name.map(|name| format!("?filename={}", utf8_percent_encode(&name, UNRESERVED)));
+        let href = match self.mount {
+            Mount::Path => format!("/ipfs/{cid}{}", query.unwrap_or_default()),
+            Mount::Subdomain(gateway) => format!("//{gateway}/ipfs/{cid}{}", query.unwrap_or_default()),
+            Mount::DnsLink => format!("https://cid.ipfs.tech/#{cid}"),
+        };
+        let outside = |value| (*self.mount == Mount::DnsLink).then_some(value);
+        html! {
+            a class="ipfs-hash" translate="no" href=(href) target=[outside("_blank")] rel=[outside("noreferrer noopener")] {
+                (label)
+            }
+        }
+    }
+}
+
+/// A name for display, without the characters that hide or reorder text.
+fn text(name: &[u8]) -> String {
+    let misleads = |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    String::from_utf8_lossy(name).replace(misleads, "\u{fffd}")
+}
+
+fn size(bytes: u64) -> String {
+    match bytes.checked_ilog(1024).unwrap_or(0) {
+        0 => format!("{bytes} B"),
+        power => {
+            let unit = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][power as usize - 1];
+            format!("{:.1} {unit}", bytes as f64 / 1024u64.pow(power) as f64)
+        }
+    }
+}
+
+fn layout(title: &str, content: &Markup) -> Markup {
+    html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                link rel="icon" href="data:,";
+                title { (title) }
+                style { (PreEscaped(include_str!("style.css"))) }
+            }
+            body { main { (content) } footer { "ipfs-kit gateway" } }
+        }
+    }
+}
+
+/// Says what was requested, what was tried, and what may help.
+pub fn error(status: StatusCode, url: Url<'_>, error: &GatewayError) -> Markup {
+    let advice = match error {
+        GatewayError::NoEntry { .. } => Some("Check the spelling. Names are case-sensitive."),
+        GatewayError::NotStored(_) | GatewayError::NotPinned(_) => Some("Another gateway may have this content."),
+        GatewayError::Name(_) => Some("Check the spelling. A name expires unless its publisher renews it."),
+        GatewayError::Redirects(_) => Some("The author of the site has to correct its file _redirects."),
+        GatewayError::Dag(_) => Some("The content is malformed or too large to read. ?format=raw returns its block."),
+        _ if status == StatusCode::GATEWAY_TIMEOUT => {
+            Some("Check that a node with this content is running and reachable, then reload this page.")
+        }
+        _ => None,
+    };
+    let path: Vec<u8> = percent_decode_str(url.path).take(1024).collect();
+    let content = html! {
+        h1 { span.status { (status.as_str()) } " " (status.canonical_reason().unwrap_or_default()) }
+        dl.card {
+            dt { "Requested" } dd.path translate="no" { (url.host.get(..300).unwrap_or(url.host)) (text(&path)) }
+            dt { "What happened" } dd { (text(error.to_string().as_bytes())) }
+            @if let Some(advice) = advice { dt { "What may help" } dd { (advice) } }
+        }
+        @if matches!(error, GatewayError::NoEntry { .. }) {
+            nav { a.button href=(if url.path.ends_with('/') { "../" } else { "./" }) { "Open the parent folder" } }
+        }
+    };
+    layout(&status.to_string(), &content)
+}

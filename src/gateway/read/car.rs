@@ -1,0 +1,137 @@
+//! CAR responses: the blocks that prove a path, then those of the scope, depth first (IPIP-402, IPIP-412).
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::{
+    Ancestry, Link, MAX_DEPTH, MAX_NAME_BYTES, NodeKind, Pieces, Reader, Stack, Trail, check_limit,
+    directory::{ShardItem, ShardWalk},
+    file::FileWalk,
+    join_small,
+};
+use crate::{
+    base::{Cid, Codec, Hash},
+    content::CidSet,
+    dag::{self, car, hamt::slot_digits, pb::PbNode, unixfs::UnixFs},
+    gateway::{
+        error::Result,
+        request::{CarOptions, Scope},
+    },
+};
+
+/// The walk from the end of the path on.
+enum Walk {
+    None,
+    File(FileWalk),
+    Shards(ShardWalk),
+    Links(Stack<Place>, Ancestry),
+}
+
+#[derive(Default)]
+struct Place {
+    /// The links above it, and how many of those have names.
+    depth: usize,
+    level: usize,
+    name: Vec<u8>,
+}
+
+struct CarWalk {
+    reader: Reader,
+    path: std::vec::IntoIter<Cid>,
+    walk: Walk,
+    /// `None` when duplicates are wanted.
+    sent: Option<CidSet>,
+}
+
+/// The CAR of a path, whose last block is `block`.
+pub fn car(
+    mut reader: Reader,
+    ancestry: Ancestry,
+    trail: &Trail,
+    block: &Bytes,
+    options: CarOptions,
+) -> Result<Pieces> {
+    let (cid, mut path) = (trail.cid, trail.proof.clone());
+    let walk = match options.scope {
+        Scope::Block => Walk::None,
+        Scope::Entity(bytes) => match NodeKind::of(&cid, block)?.0 {
+            NodeKind::File { size } if options.duplicates => Walk::File(FileWalk::new(cid, bytes.within(size))),
+            NodeKind::File { size } => Walk::File(FileWalk::new(cid, bytes.within(size)).without_repeats()),
+            NodeKind::ShardedDirectory => Walk::Shards(ShardWalk::new(cid, None)),
+            _ => Walk::None,
+        },
+        Scope::All => {
+            reader = reader.with_prefetch(cid);
+            Walk::Links(Stack::new(cid, Place::default()), ancestry)
+        }
+    };
+    if matches!(walk, Walk::None) {
+        path.push(cid);
+    }
+    let walk = CarWalk { reader, path: path.into_iter(), walk, sent: (!options.duplicates).then(CidSet::default) };
+    let sections = stream::try_unfold(walk, |mut walk| async move {
+        let section = walk.next_section().await;
+        section.map(|section| Some((stream::iter(section?.map(Ok)), walk)))
+    });
+    Ok(join_small(stream::iter([Ok(car::header(&[cid]).into())]).chain(sections.try_flatten()).boxed()))
+}
+
+impl CarWalk {
+    async fn next_section(&mut self) -> Result<Option<[Bytes; 2]>> {
+        while let Some((cid, block)) = self.next_block().await? {
+            let is_new = self.sent.as_mut().is_none_or(|sent| sent.insert(&cid));
+            // The data of an identity block is in the link to it.
+            if is_new && cid.hash().code() != Hash::Identity.code() {
+                return Ok(Some([car::section_head(&cid, block.len()).into(), block]));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn next_block(&mut self) -> Result<Option<(Cid, Bytes)>> {
+        let reader = &self.reader;
+        if let Some(cid) = self.path.next() {
+            return Ok(Some((cid, reader.get(&cid).await?)));
+        }
+        match &mut self.walk {
+            Walk::None => {}
+            Walk::File(walk) => return Ok(walk.next(reader).await?.map(|next| (next.cid, next.block))),
+            Walk::Shards(walk) => {
+                while let Some(item) = walk.next(reader).await? {
+                    if let ShardItem::Shard(cid, block) = item {
+                        return Ok(Some((cid, block)));
+                    }
+                }
+            }
+            Walk::Links(stack, ancestry) => {
+                while let Some((cid, Place { depth, mut level, name })) = stack.pop(reader).await {
+                    if self.sent.as_ref().is_some_and(|sent| sent.contains(&cid)) {
+                        continue;
+                    }
+                    check_limit("levels of a DAG", depth, MAX_DEPTH)?;
+                    if !name.is_empty() {
+                        ancestry.enter(&reader.gateway, level, name, cid)?;
+                        level += 1;
+                    }
+                    let block = reader.get(&cid).await?;
+                    let link = |(cid, name)| Link { cid, weight: None, place: Place { depth: depth + 1, level, name } };
+                    stack.push(named_links(&cid, &block)?.into_iter().map(link))?;
+                    return Ok(Some((cid, block)));
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The links of a block, with the names of those that are entries of a directory.
+fn named_links(cid: &Cid, block: &Bytes) -> Result<Vec<(Cid, Vec<u8>)>> {
+    if Codec::from(cid.codec()) != Codec::DagPb {
+        return Ok(dag::links(cid, block)?.into_iter().map(|cid| (cid, Vec::new())).collect());
+    }
+    let PbNode { links, data } = PbNode::decode_shared(block)?;
+    let fanout = data.and_then(|data| UnixFs::decode(&data).ok()?.fanout).filter(|fanout| *fanout > 0);
+    let digits = fanout.map_or(0, |fanout| slot_digits(fanout as usize));
+    let name = |name: &[u8]| name.iter().skip(digits).take(MAX_NAME_BYTES).copied().collect();
+    Ok(links.iter().map(|link| (link.cid, name(&link.name))).collect())
+}

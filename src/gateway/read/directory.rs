@@ -1,0 +1,109 @@
+//! Walks sharded directories, and reads one page of a directory without the shards of the other pages.
+
+use bytes::Bytes;
+
+use super::{Link, MAX_NAME_BYTES, Reader, Stack, check_limit};
+use crate::{
+    base::Cid,
+    dag::{
+        DagError,
+        hamt::{Shard, Slot, hash_name, slot_at},
+        read::{DirEntry, entries},
+    },
+    gateway::error::Result,
+};
+
+/// Deepest sharded directory: 64 bits of hash, at least 3 a level.
+const MAX_LEVELS: usize = 22;
+
+enum Place {
+    /// The slots that lead to the shard.
+    Shard(Vec<usize>),
+    Entry {
+        name: Vec<u8>,
+        tsize: u64,
+    },
+}
+
+pub(super) enum ShardItem {
+    Shard(Cid, Bytes),
+    Entry(DirEntry),
+}
+
+/// Visits the shards and entries of a directory in the order of the names' hashes.
+pub(super) struct ShardWalk {
+    stack: Stack<Place>,
+    /// The hash up to which entries are skipped.
+    after: Option<u64>,
+}
+
+impl ShardWalk {
+    pub fn new(root: Cid, after: Option<&[u8]>) -> Self {
+        ShardWalk { stack: Stack::new(root, Place::Shard(Vec::new())), after: after.map(hash_name) }
+    }
+
+    /// The number of links that it holds.
+    pub fn pending(&self) -> usize {
+        self.stack.links.len()
+    }
+
+    pub async fn next(&mut self, reader: &Reader) -> Result<Option<ShardItem>> {
+        Ok(match self.stack.pop(reader).await {
+            Some((cid, Place::Shard(slots))) => {
+                let block = reader.get(&cid).await?;
+                self.open(&cid, &block, &slots)?;
+                Some(ShardItem::Shard(cid, block))
+            }
+            Some((cid, Place::Entry { name, tsize })) => Some(ShardItem::Entry(DirEntry { name, cid, tsize })),
+            None => None,
+        })
+    }
+
+    fn open(&mut self, cid: &Cid, block: &Bytes, slots: &[usize]) -> Result<()> {
+        check_limit("levels of a sharded directory", slots.len() + 1, MAX_LEVELS)?;
+        let shard = Shard::decode(cid, block)?;
+        shard.check_places(cid, slots)?;
+        for slot in &shard.slots {
+            if let Slot::Entry(entry) = slot {
+                check_limit("bytes of a name", entry.name.len(), MAX_NAME_BYTES)?;
+            }
+        }
+        let start: Vec<usize> =
+            (0..=slots.len()).map_while(|level| slot_at(self.after?, shard.fanout(), level)).collect();
+        let link = |(number, slot)| match slot {
+            Slot::Shard { cid, .. } => {
+                let slots = [slots, &[number]].concat();
+                (slots >= start).then_some(Link { cid, weight: Some(0), place: Place::Shard(slots) })
+            }
+            Slot::Entry(DirEntry { name, cid, tsize }) => {
+                let is_later = self.after.is_none_or(|after| hash_name(&name) > after);
+                is_later.then_some(Link { cid, weight: None, place: Place::Entry { name, tsize } })
+            }
+        };
+        let links: Vec<_> = shard.numbered().filter_map(link).collect();
+        self.stack.push(links.into_iter())
+    }
+}
+
+/// Up to `limit` entries after the one with that name: by name, or by hash if the directory is sharded.
+pub async fn page(reader: &Reader, cid: Cid, after: Option<&[u8]>, limit: usize) -> Result<Vec<DirEntry>> {
+    match entries(&cid, &reader.get(&cid).await?) {
+        Err(DagError::Sharded { .. }) => {}
+        listed => {
+            let mut entries = listed?;
+            entries.retain(|entry| after.is_none_or(|after| entry.name.as_slice() > after));
+            entries.sort_by(|a, b| a.name.cmp(&b.name));
+            entries.truncate(limit);
+            return Ok(entries);
+        }
+    }
+    let (mut walk, mut entries) = (ShardWalk::new(cid, after), Vec::new());
+    while entries.len() < limit
+        && let Some(item) = walk.next(reader).await?
+    {
+        if let ShardItem::Entry(entry) = item {
+            entries.push(entry);
+        }
+    }
+    Ok(entries)
+}

@@ -1,0 +1,147 @@
+//! Walks of DAGs for responses.
+//!
+//! The readers of `content` keep up to 16 MiB of blocks ahead in memory, which a thousand slow clients would multiply.
+//! These walks read a block when the client wants it, and fetch ahead only into the store.
+
+mod ancestry;
+mod car;
+mod directory;
+mod file;
+mod resolve;
+mod tar;
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use futures::{FutureExt, StreamExt, stream, stream::BoxStream};
+use tokio_util::task::AbortOnDropHandle;
+
+pub(super) use self::{
+    ancestry::Ancestry,
+    car::car,
+    directory::page,
+    file::file_bytes,
+    resolve::{NodeKind, Trail},
+    tar::tar,
+};
+use super::{error::Result, service::Gateway};
+use crate::{
+    base::Cid,
+    content::BlockReader,
+    dag::{DagError, pb::MAX_LINKS},
+};
+
+/// Deepest DAG that is walked.
+const MAX_DEPTH: usize = 1024;
+/// Most links that one walk has yet to visit.
+const MAX_PENDING_LINKS: usize = 2 * MAX_LINKS;
+/// Longest name of an entry that a walk keeps.
+const MAX_NAME_BYTES: usize = 1024;
+/// How far a walk fetches ahead.
+const AHEAD_BYTES: u64 = 16 << 20;
+const AHEAD_BLOCKS: usize = 64;
+/// Smaller pieces of a body are joined up to about this size.
+const PIECE_BYTES: usize = 32 * 1024;
+
+/// The body of a response. Its reader stops at the first error.
+pub type Pieces = BoxStream<'static, Result<Bytes>>;
+
+/// The blocks of one request.
+#[derive(Clone)]
+pub struct Reader {
+    pub gateway: Arc<Gateway>,
+    pub blocks: BlockReader,
+    /// The cluster's pin that covers the request, if the client may ask for the links of these blocks next.
+    pub pin: Option<Arc<Cid>>,
+}
+
+impl Reader {
+    /// A block for the response, unless a deny list has it.
+    pub async fn get(&self, cid: &Cid) -> Result<Bytes> {
+        self.gateway.node.deny_list().check_block(cid)?;
+        let block = self.blocks.get(cid).await?;
+        if let Some(pin) = &self.pin {
+            self.gateway.pinned.cover(pin, crate::dag::links(cid, &block).unwrap_or_default());
+        }
+        Ok(block)
+    }
+
+    fn with_prefetch(self, root: Cid) -> Self {
+        Reader { blocks: self.blocks.with_prefetch(root), ..self }
+    }
+}
+
+/// A link that a walk has yet to visit, and what the walk knows about its place.
+struct Link<T> {
+    cid: Cid,
+    /// The bytes that it takes of the read-ahead; `None` if it is not fetched ahead.
+    weight: Option<u64>,
+    place: T,
+}
+
+/// The unvisited links of a depth-first walk.
+struct Stack<T> {
+    /// The next one is last.
+    links: Vec<(Link<T>, Option<AbortOnDropHandle<()>>)>,
+    /// The fetch of the link that is being visited; ending it would cancel the want.
+    visiting: Option<AbortOnDropHandle<()>>,
+    fetches: usize,
+}
+
+impl<T> Stack<T> {
+    fn new(root: Cid, place: T) -> Self {
+        Stack { links: vec![(Link { cid: root, weight: None, place }, None)], visiting: None, fetches: 0 }
+    }
+
+    /// Adds the links of a node, in their order.
+    fn push(&mut self, links: impl DoubleEndedIterator<Item = Link<T>>) -> Result<()> {
+        self.links.extend(links.rev().map(|link| (link, None)));
+        check_limit("links of a DAG waiting", self.links.len(), MAX_PENDING_LINKS)
+    }
+
+    /// The next link; those after it are fetched meanwhile.
+    async fn pop(&mut self, reader: &Reader) -> Option<(Cid, T)> {
+        // Stored blocks are read without waiting.
+        tokio::task::consume_budget().await;
+        let (next, fetch) = self.links.pop()?;
+        self.fetches -= usize::from(fetch.is_some());
+        self.visiting = fetch;
+        let mut ahead = 0u64;
+        for (link, fetch) in self.links.iter_mut().rev().take(AHEAD_BLOCKS) {
+            let Some(weight) = link.weight else { continue };
+            if ahead >= AHEAD_BYTES || self.fetches >= 2 * AHEAD_BLOCKS {
+                break;
+            }
+            ahead = ahead.saturating_add(weight);
+            if fetch.is_none() {
+                let Some(started) = reader.blocks.fetch_ahead(link.cid) else { break };
+                *fetch = Some(started);
+                self.fetches += 1;
+            }
+        }
+        Some((next.cid, next.place))
+    }
+}
+
+fn check_limit(what: &'static str, count: usize, limit: usize) -> Result<()> {
+    if count > limit {
+        return Err(DagError::TooLarge { what, count: count as u64, limit: limit as u64 }.into());
+    }
+    Ok(())
+}
+
+/// Joins the small pieces that are ready, so that small blocks do not cost a write each.
+fn join_small(pieces: Pieces) -> Pieces {
+    let joined = stream::unfold(pieces.fuse(), |mut pieces| async move {
+        let (mut small, mut next) = (BytesMut::new(), Some(pieces.next().await?));
+        while let Some(Ok(piece)) = &next
+            && small.len() + piece.len() < PIECE_BYTES
+        {
+            small.extend_from_slice(piece);
+            next = pieces.next().now_or_never().flatten();
+        }
+        let small = (!small.is_empty()).then(|| Ok(small.freeze()));
+        Some((stream::iter(small.into_iter().chain(next)), pieces))
+    });
+    joined.flatten().boxed()
+}

@@ -1,0 +1,146 @@
+//! Resolves paths, and records the blocks that prove them.
+
+use bytes::Bytes;
+
+use super::Reader;
+use crate::{
+    base::{Cid, Codec},
+    dag::{
+        DagError,
+        codec::{self, Ipld},
+        dir::printable,
+        hamt::{Shard, Slot},
+        pb::{self, PbNode},
+        unixfs::{Attributes, DataType, UnixFs},
+    },
+    gateway::error::{GatewayError, Result},
+};
+
+/// What a block is the root of.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NodeKind {
+    File {
+        size: u64,
+    },
+    Symlink {
+        target: Bytes,
+    },
+    Directory,
+    ShardedDirectory,
+    /// No UnixFS.
+    Other,
+}
+
+impl NodeKind {
+    /// The kind, with the recorded mode and time.
+    pub fn of(cid: &Cid, block: &Bytes) -> Result<(Self, Attributes), DagError> {
+        let node = match Codec::from(cid.codec()) {
+            Codec::Raw => return Ok((NodeKind::File { size: block.len() as u64 }, Attributes::default())),
+            Codec::DagPb => pb::data(block)?.and_then(|data| UnixFs::decode(&data).ok()),
+            _ => None,
+        };
+        let Some(node) = node else { return Ok((NodeKind::Other, Attributes::default())) };
+        let (attributes, data) = (node.attributes(), node.data.unwrap_or_default());
+        let kind = match node.kind {
+            DataType::File | DataType::Raw => {
+                NodeKind::File { size: node.blocksizes.into_iter().fold(data.len() as u64, u64::saturating_add) }
+            }
+            DataType::Symlink => NodeKind::Symlink { target: data },
+            DataType::Directory => NodeKind::Directory,
+            DataType::HamtShard => NodeKind::ShardedDirectory,
+            DataType::Metadata => NodeKind::Other,
+        };
+        Ok((kind, attributes))
+    }
+
+    pub fn is_directory(&self) -> bool {
+        matches!(self, NodeKind::Directory | NodeKind::ShardedDirectory)
+    }
+}
+
+/// A resolved path.
+#[derive(Debug)]
+pub struct Trail {
+    /// The block at its end, which may not be stored yet.
+    pub cid: Cid,
+    /// Whether it ends at a value inside that block.
+    pub is_inside: bool,
+    /// The block in which each name was looked up.
+    pub parents: Vec<Cid>,
+    /// All blocks that lead to the last one, shards too.
+    pub proof: Vec<Cid>,
+}
+
+impl Reader {
+    /// Follows names from `root` through directories and IPLD nodes.
+    pub async fn resolve(&self, root: Cid, names: &[Vec<u8>]) -> Result<Trail> {
+        let mut trail = Trail { cid: root, is_inside: false, parents: Vec::new(), proof: Vec::new() };
+        loop {
+            let (cid, left) = (trail.cid, &names[trail.parents.len()..]);
+            // A rule for a path holds wherever its root is linked, and may allow one entry of a denied folder.
+            self.gateway.check_path(&cid, left)?;
+            let Some(name) = left.first() else { return Ok(trail) };
+            let no_entry =
+                |at: usize| GatewayError::NoEntry { parent: shown(&root, &names[..at]), name: printable(&names[at]) };
+            match Codec::from(cid.codec()) {
+                Codec::DagPb => {
+                    let found = self.find(cid, name, &mut trail.proof).await?;
+                    trail.cid = found.ok_or_else(|| no_entry(trail.parents.len()))?;
+                    trail.parents.push(cid);
+                }
+                codec if codec != Codec::Raw && codec::names::is_known(codec) => {
+                    let node = codec::decode(codec, &self.pass(&cid).await?)?;
+                    let mut value = &node;
+                    for name in left {
+                        let next = std::str::from_utf8(name).ok().and_then(|name| value.step(name));
+                        value = next.ok_or_else(|| no_entry(trail.parents.len()))?;
+                        trail.parents.push(cid);
+                        if let Ipld::Link(target) = value {
+                            trail.proof.push(cid);
+                            trail.cid = **target;
+                            break;
+                        }
+                    }
+                    trail.is_inside = !matches!(value, Ipld::Link(_));
+                }
+                _ => return Err(no_entry(trail.parents.len())),
+            }
+        }
+    }
+
+    /// A block on a path, which the deny lists have seen as a whole.
+    async fn pass(&self, cid: &Cid) -> Result<Bytes> {
+        let block = self.blocks.get(cid).await?;
+        // A path through many huge nodes must not keep the thread from other requests.
+        if block.len() > 256 * 1024 {
+            tokio::task::yield_now().await;
+        }
+        Ok(block)
+    }
+
+    /// The target of a name in a DAG-PB node or its shards.
+    async fn find(&self, mut cid: Cid, name: &[u8], proof: &mut Vec<Cid>) -> Result<Option<Cid>> {
+        // Ends, as a name's hash has bits for a limited number of levels.
+        for level in 0.. {
+            let block = self.pass(&cid).await?;
+            proof.push(cid);
+            if level == 0 {
+                let PbNode { links, data } = PbNode::decode_shared(&block)?;
+                if !data.is_some_and(|data| UnixFs::decode(&data).is_ok_and(|node| node.kind == DataType::HamtShard)) {
+                    return Ok(links.iter().find(|link| link.name == name).map(|link| link.cid));
+                }
+            }
+            match Shard::decode(&cid, &block)?.find(name, level) {
+                Some(Slot::Entry(entry)) => return Ok(Some(entry.cid)),
+                Some(Slot::Shard { cid: child, .. }) => cid = *child,
+                None => break,
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// A path for a message.
+fn shown(root: &Cid, names: &[Vec<u8>]) -> String {
+    names.iter().fold(format!("/ipfs/{root}"), |path, name| path + "/" + &printable(name))
+}

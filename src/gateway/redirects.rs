@@ -1,0 +1,159 @@
+//! Sans-IO: the `_redirects` file of a site (<https://specs.ipfs.tech/http-gateways/web-redirects-file/>).
+
+use axum::http::StatusCode;
+use percent_encoding::percent_encode;
+
+use super::{
+    error::{GatewayError, Result},
+    request::{UNRESERVED, decode_segments},
+};
+
+/// Largest file, by the specification.
+pub const MAX_BYTES: u64 = 64 * 1024;
+/// Longest target with its placeholders replaced.
+const MAX_TARGET_BYTES: usize = 32 * 1024;
+
+/// A line: `FROM TO [STATUS]`.
+#[derive(Debug)]
+pub struct Rule {
+    from: Vec<Vec<u8>>,
+    /// For a trailing `*`: what its segment has before it.
+    splat_prefix: Option<Vec<u8>>,
+    to: String,
+    pub status: StatusCode,
+}
+
+/// The rules of a file, in order.
+pub fn parse(file: &[u8]) -> Result<Vec<Rule>> {
+    // Also reads what editors on Windows save: a byte order mark selects the encoding.
+    let (text, ..) = encoding_rs::UTF_8.decode(file);
+    let mut rules = Vec::new();
+    for (number, line) in (1..).zip(text.lines().flat_map(|line| line.split('\r'))) {
+        let fields: Vec<&str> = line.split_whitespace().take_while(|field| !field.starts_with('#')).collect();
+        if !fields.is_empty() {
+            rules.push(Rule::parse(&fields).map_err(|why| GatewayError::Redirects(format!("line {number}: {why}")))?);
+        }
+    }
+    Ok(rules)
+}
+
+impl Rule {
+    fn parse(fields: &[&str]) -> Result<Self, String> {
+        let (from, to, status) = match *fields {
+            [from, to] => (from, to, "301"),
+            [from, to, status] => (from, to, status),
+            _ => return Err("a rule is FROM TO [STATUS]".into()),
+        };
+        if from.contains(char::REPLACEMENT_CHARACTER) || to.contains(char::REPLACEMENT_CHARACTER) {
+            return Err("it is not UTF-8".into());
+        }
+        let status = match status.parse::<StatusCode>() {
+            Ok(status) if matches!(status.as_u16(), 200 | 301..=303 | 307 | 308 | 404 | 410 | 451) => status,
+            _ if status.ends_with('!') => return Err("forced redirects (with '!') are not supported".into()),
+            _ => return Err("the status must be 200, 301, 302, 303, 307, 308, 404, 410 or 451".into()),
+        };
+        let is_url = ["http://", "https://", "ipfs://", "ipns://"].iter().any(|scheme| to.starts_with(scheme));
+        if !(to.starts_with('/') || is_url && status.is_redirection()) {
+            return Err("TO must begin with '/'; a redirect may also lead to an http, https, ipfs or ipns URL".into());
+        }
+        let fixed = from.strip_suffix('*').unwrap_or(from);
+        if !fixed.starts_with('/') || fixed.contains('*') {
+            return Err("FROM must begin with '/' and may have '*' only at its end".into());
+        }
+        let mut segments = decode_segments(fixed).map_err(|error| error.to_string())?;
+        let splat_prefix = from.ends_with('*').then(|| segments.pop_if(|_| !fixed.ends_with('/')).unwrap_or_default());
+        if (0..segments.len()).any(|at| segments[at].starts_with(b":") && segments[..at].contains(&segments[at])) {
+            return Err("FROM has a placeholder twice".into());
+        }
+        Ok(Rule { from: segments, splat_prefix, to: to.to_owned(), status })
+    }
+
+    /// Where the rule sends a path, if it matches.
+    pub fn target(&self, path: &[Vec<u8>]) -> Option<String> {
+        let encode = |name: &[u8]| percent_encode(name, UNRESERVED).to_string();
+        let (matched, rest) = path.split_at_checked(self.from.len())?;
+        let pairs = self.from.iter().zip(matched);
+        if pairs.clone().any(|(pattern, name)| !pattern.starts_with(b":") && pattern != name) {
+            return None;
+        }
+        let mut values = Vec::new();
+        if let Some(prefix) = &self.splat_prefix {
+            let first = rest.first().map_or(&[][..], Vec::as_slice).strip_prefix(prefix.as_slice())?;
+            let names = [first].into_iter().chain(rest.iter().skip(1).map(Vec::as_slice));
+            values.push((&b"splat"[..], names.map(encode).collect::<Vec<_>>().join("/")));
+        } else if !rest.is_empty() {
+            return None;
+        }
+        values.extend(pairs.filter_map(|(pattern, name)| Some((pattern.strip_prefix(b":")?, encode(name)))));
+        self.substitute(&values)
+    }
+
+    fn substitute(&self, values: &[(&[u8], String)]) -> Option<String> {
+        let mut parts = self.to.split(':');
+        let mut target = parts.next()?.to_owned();
+        for part in parts {
+            let known = values.iter().filter(|(name, _)| !name.is_empty() && part.as_bytes().starts_with(name));
+            match known.max_by_key(|(name, _)| name.len()) {
+                Some((name, value)) => target.extend([value, part.get(name.len()..)?]),
+                None => target.extend([":", part]),
+            }
+            if target.len() > MAX_TARGET_BYTES {
+                return None;
+            }
+        }
+        // A request must not turn a path into `//host`.
+        if target.starts_with("//") && !self.to.starts_with("//") {
+            target = format!("/{}", target.trim_start_matches('/'));
+        }
+        Some(target)
+    }
+}
+
+/// Adds the request's query to a target; its parameters replace those of the same name.
+pub fn merge_query(target: &str, query: &str) -> String {
+    fn name(pair: &str) -> Option<&str> {
+        pair.split('=').next()
+    }
+    if query.is_empty() {
+        return target.to_owned();
+    }
+    let (target, fragment) = target.split_at(target.find('#').unwrap_or(target.len()));
+    let (path, own) = target.split_once('?').unwrap_or((target, ""));
+    let replaced: std::collections::HashSet<_> = query.split('&').map(name).collect();
+    let kept = own.split('&').filter(|pair| !pair.is_empty() && !replaced.contains(&name(pair)));
+    format!("{path}?{}{fragment}", kept.chain([query]).collect::<Vec<_>>().join("&"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn placeholders_and_splats_are_replaced_once_and_encoded() {
+        for (rule, path, expected) in [
+            ("\u{feff}/a/ /b # moved\r\n", "/a", Some("/b")),
+            ("/a /b", "/a/c", None),
+            ("/:id/:id2 https://example.org:8/:id2/:id.html", "/:id2/y", Some("https://example.org:8/y/%3Aid2.html")),
+            ("/s/:word /find?q=:word", "/s/a&b%0d%0a", Some("/find?q=a%26b%0D%0A")),
+            ("/old/* /new/:splat", "/old/a/b", Some("/new/a/b")),
+            ("/old/* /new/:splat", "/old", Some("/new/")),
+            ("/old/* /new/:splat", "/older", None),
+            ("/old* /:splat", "/old/other.example", Some("/other.example")),
+            ("/ä%20b /c", "/%C3%A4%20b", Some("/c")),
+        ] {
+            let target = parse(rule.as_bytes()).unwrap()[0].target(&decode_segments(path).unwrap());
+            assert_eq!(target.as_deref(), expected, "{rule} {path}");
+        }
+        assert_eq!(merge_query("/a?x=1&y=2#f", "y=3&z"), "/a?x=1&y=3&z#f");
+    }
+
+    #[test]
+    fn an_error_names_the_line() {
+        for rule in
+            ["/a", "a /b", "/*/a /b", "/a /b 301!", "/a /b 500", "/a javascript:x", "/a http://b 200", "/:a/:a /"]
+        {
+            let error = parse(format!("# comment\r\n\r\n{rule}").as_bytes()).unwrap_err();
+            assert!(error.to_string().contains("line 3: "), "{rule}: {error}");
+        }
+    }
+}

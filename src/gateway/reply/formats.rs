@@ -1,0 +1,155 @@
+//! Responses in a named format: blocks, CAR and tar archives, IPLD nodes and IPNS records.
+
+use std::time::Duration;
+
+use axum::{
+    http::{header, request::Parts},
+    response::Response,
+};
+use sha2::{Digest, Sha256};
+
+use super::{
+    Found, Reply, accepts_html,
+    file::Source,
+    headers::{Freshness, Head, disposition},
+};
+use crate::{
+    base::{Codec, time},
+    dag::{self, codec},
+    gateway::{
+        error::{GatewayError, Result},
+        pages,
+        read::{self, Ancestry, Trail},
+        request::{CarOptions, ContentPath, Format, Root, Scope, Wanted},
+        service::Gateway,
+    },
+    names::Name,
+};
+
+impl Reply<'_> {
+    /// A block or an archive.
+    pub(super) async fn download(&self, format: Format) -> Result<Response> {
+        let trail = self.resolve(&self.path.segments).await?;
+        let (cid, car) = (trail.cid, self.wanted.car);
+        let mut head = self.format_head(&trail, format);
+        match format {
+            Format::Car => {
+                let duplicates = if car.duplicates { "y" } else { "n" };
+                let media_type = format!("{}; version=1; order=dfs; dups={duplicates}", format.media_type());
+                head.set(header::CONTENT_TYPE, media_type);
+                head.set(header::ETAG, car_tag(&trail, car));
+            }
+            // Weak, as items without a recorded time get the current one.
+            Format::Tar => head.set(header::ETAG, format!("W/\"{cid}.x-tar\"")),
+            _ => {}
+        }
+        if head.is_cached_by(&self.request.headers) {
+            return Ok(head.not_modified());
+        }
+        let block = self.reader.get(&cid).await?;
+        let pieces = match format {
+            Format::Car => read::car(self.reader.clone(), self.ancestry(&trail), &trail, &block, car)?,
+            Format::Tar => {
+                let name = self.path.segments.last().map_or(self.path.root_text.as_bytes(), Vec::as_slice);
+                read::tar(self.reader.clone(), self.ancestry(&trail), cid, name)
+            }
+            _ => return self.send(head, Source::Memory(block)).await,
+        };
+        head.set_static(header::ACCEPT_RANGES, "none");
+        self.stream(head, pieces).await
+    }
+
+    /// A node that is no UnixFS: its block, or a page for browsers. Codecs are not converted (IPIP-524).
+    pub(super) async fn ipld_node(&self, Found { trail, block, .. }: Found) -> Result<Response> {
+        let codec = Codec::from(trail.cid.codec());
+        self.show_links(self.pin.iter().flat_map(|_| dag::links(&trail.cid, &block).unwrap_or_default()));
+        let format = match (codec, self.wanted.format) {
+            (Codec::Json, None) | (Codec::Json | Codec::DagJson, Some(Format::Json)) => Format::Json,
+            (_, None) if accepts_html(self.request) && !self.wanted.download => {
+                let head = self.page_head(&trail, "DagIndex", 0);
+                if head.is_cached_by(&self.request.headers) {
+                    return Ok(head.not_modified());
+                }
+                return Ok(head.with_page(pages::node(&self.links(), &trail.cid, &block)));
+            }
+            (Codec::Cbor, None) | (Codec::Cbor | Codec::DagCbor, Some(Format::Cbor)) => Format::Cbor,
+            (Codec::DagJson, None | Some(Format::DagJson)) => Format::DagJson,
+            (Codec::DagCbor, None | Some(Format::DagCbor)) => Format::DagCbor,
+            (_, wanted) => {
+                let found = codec::names::codec(codec.code()).unwrap_or("an unknown codec");
+                return Err(GatewayError::NotAcceptable { found, wanted: wanted.map_or("a file", Format::name) });
+            }
+        };
+        let head = self.format_head(&trail, format);
+        if head.is_cached_by(&self.request.headers) {
+            return Ok(head.not_modified());
+        }
+        self.send(head, Source::Memory(block)).await
+    }
+
+    fn ancestry(&self, trail: &Trail) -> Ancestry {
+        let names = self.via.iter().map(|name| (Root::Name(name.clone()), self.base.segments.len()));
+        let folders = trail.parents.iter().chain([&trail.cid]).map(|cid| Root::Cid(*cid)).zip(0..);
+        Ancestry::new(self.below_base(&self.path.segments), names.chain(folders).collect())
+    }
+
+    fn format_head(&self, trail: &Trail, format: Format) -> Head {
+        let mut head = self.head(trail, |cid| format!("{cid}.{}", format.name()));
+        describe(&mut head, &self.wanted, format, &trail.cid.to_string());
+        if self.wanted.is_negotiated {
+            // The URL under which a cache can keep this representation apart from the others.
+            let duplicates = if self.wanted.car.duplicates { "&car-dups=y" } else { "" };
+            let (path, query) = (self.links().own(), self.url.query);
+            let separator = if query.is_empty() { "" } else { "&" };
+            let location = format!("{path}?format={}{duplicates}{separator}{query}", format.name());
+            head.set_url(header::CONTENT_LOCATION, &location);
+        }
+        head
+    }
+}
+
+/// The signed record of a key.
+pub(super) async fn ipns_record(
+    gateway: &Gateway,
+    request: &Parts,
+    path: &ContentPath,
+    wanted: &Wanted,
+) -> Result<Response> {
+    let (Root::Name(name @ Name::Key(key)), []) = (&path.root, path.segments.as_slice()) else {
+        return Err(GatewayError::BadRequest("only /ipns/KEY, without a path, has an IPNS record".into()));
+    };
+    gateway.check_name(name, &[])?;
+    let record = gateway.look_up(name, || gateway.names.get(*key)).await?;
+    let valid_ms = u64::try_from(record.expires().as_millisecond()).unwrap_or(0).saturating_sub(time::unix_ms());
+    let freshness = Freshness::For(record.ttl().min(Duration::from_millis(valid_ms)));
+    let mut head = Head::cached(&fingerprint(record.bytes()), freshness);
+    if head.is_cached_by(&request.headers) {
+        return Ok(head.not_modified());
+    }
+    describe(&mut head, wanted, Format::IpnsRecord, &path.root_text);
+    Ok(head.with_bytes(record.bytes().clone()))
+}
+
+/// Sets the type and the file name of a format.
+fn describe(head: &mut Head, wanted: &Wanted, format: Format, stem: &str) {
+    let name = wanted.filename.clone().unwrap_or_else(|| format!("{stem}.{}", format.extension()));
+    let is_attachment = wanted.download || !matches!(format, Format::Json | Format::DagJson);
+    head.set(header::CONTENT_DISPOSITION, disposition(is_attachment, &name));
+    head.set_exact_type(format.media_type());
+}
+
+/// A CAR also depends on the root of its path, which changes under a name.
+fn car_tag(trail: &Trail, options: CarOptions) -> String {
+    let scope = match options.scope {
+        Scope::Block => "block".into(),
+        Scope::Entity(bytes) => format!("{}:{}", bytes.from, bytes.to),
+        Scope::All => "all".into(),
+    };
+    let mut variant = format!("{scope} {} ", options.duplicates).into_bytes();
+    variant.extend(trail.proof.iter().flat_map(|cid| cid.to_bytes()));
+    format!("\"{}.car.{}\"", trail.cid, fingerprint(&variant))
+}
+
+fn fingerprint(bytes: &[u8]) -> String {
+    data_encoding::HEXLOWER.encode(&Sha256::digest(bytes)[..12])
+}

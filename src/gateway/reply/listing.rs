@@ -1,0 +1,71 @@
+//! Collects a page of a folder's listing. Entries are never fetched for it.
+
+use axum::response::Response;
+
+use super::{
+    Found, Reply,
+    headers::{Freshness, Head},
+};
+use crate::{
+    base::Codec,
+    dag::read::DirEntry,
+    gateway::{
+        error::Result,
+        pages::{self, Listing, Row},
+        read::{self, NodeKind, Trail},
+    },
+};
+
+/// Entries on a page.
+const PAGE_ENTRIES: usize = 1000;
+/// A larger block without links is taken for a file of its size, unread: the difference is lost in rounding.
+const LEAF_BYTES: u32 = 16 * 1024;
+
+impl Reply<'_> {
+    pub(super) async fn listing(&self, directory: &Found) -> Result<Response> {
+        let (cid, after) = (directory.trail.cid, self.wanted.after.as_deref());
+        let mut entries = read::page(&self.reader, cid, after, PAGE_ENTRIES + 1).await?;
+        let next = (entries.len() > PAGE_ENTRIES).then(|| entries[PAGE_ENTRIES - 1].name.clone());
+        entries.truncate(PAGE_ENTRIES);
+        self.show_links(entries.iter().map(|entry| entry.cid));
+        let mut rows = Vec::with_capacity(entries.len());
+        for entry in entries {
+            tokio::task::consume_budget().await;
+            rows.push(Row { kind: self.stored_kind(&entry).await, entry });
+        }
+        let head = self.page_head(&directory.trail, "DirIndex", rows.iter().filter(|row| row.kind.is_none()).count());
+        if head.is_cached_by(&self.request.headers) {
+            return Ok(head.not_modified());
+        }
+        let is_sharded = directory.kind == NodeKind::ShardedDirectory;
+        let listing = Listing { cid, rows, is_sharded, is_first: after.is_none(), next };
+        Ok(head.with_page(pages::listing(&self.links(), listing)))
+    }
+
+    /// The headers of a generated page. One with `unknown` entries changes when their blocks arrive.
+    pub(super) fn page_head(&self, trail: &Trail, kind: &str, unknown: usize) -> Head {
+        let mut head = self.head(trail, |cid| format!("{kind}-{}-{unknown}_CID-{cid}", env!("CARGO_PKG_VERSION")));
+        if self.freshness == Freshness::Immutable {
+            head.set_freshness(if unknown == 0 { Freshness::Generated } else { Freshness::Unknown });
+        }
+        head
+    }
+
+    async fn stored_kind(&self, DirEntry { cid, tsize, .. }: &DirEntry) -> Option<NodeKind> {
+        match Codec::from(cid.codec()) {
+            Codec::DagPb => {}
+            Codec::Raw => return Some(NodeKind::File { size: *tsize }),
+            _ => return Some(NodeKind::Other),
+        }
+        let blocks = self.reader.gateway.node.repo().blocks();
+        let bytes = blocks.size(cid).await.ok()??;
+        if bytes > LEAF_BYTES && blocks.links(cid).await.ok()??.is_empty() {
+            return Some(NodeKind::File { size: bytes.into() });
+        }
+        Some(match NodeKind::of(cid, &blocks.get(cid).await.ok()??).ok()?.0 {
+            // A slice would keep the whole block.
+            NodeKind::Symlink { target } => NodeKind::Symlink { target: target.iter().take(255).copied().collect() },
+            kind => kind,
+        })
+    }
+}

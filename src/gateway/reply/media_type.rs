@@ -1,0 +1,61 @@
+//! Sans-IO: the `Content-Type` of a file. The name comes first, so that HTML in a `.txt` file stays text.
+
+use serde::de::IgnoredAny;
+
+pub const UNKNOWN: &str = "application/octet-stream";
+/// The bytes at the start of a file that [`sniff`] looks at.
+pub const SNIFF_BYTES: usize = 512;
+
+pub fn by_name(name: &str) -> Option<&'static str> {
+    mime_guess::from_ext(name.rsplit_once('.')?.1).first_raw()
+}
+
+/// The type of a file that begins with `start`.
+pub fn sniff(start: &[u8]) -> &'static str {
+    let (is_cut, start) = (start.len() >= SNIFF_BYTES, &start[..start.len().min(SNIFF_BYTES)]);
+    let start = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(start);
+    let is_control = |byte: &u8| matches!(byte, 0..=8 | 14..=26 | 28..=31);
+    let is_text = std::str::from_utf8(start).err().is_none_or(|error| is_cut && error.error_len().is_none());
+    if !is_text || start.iter().any(is_control) || start.starts_with(b"%PDF-") {
+        return infer::get(start).map_or(UNKNOWN, |found| found.mime_type());
+    }
+    let text = start.trim_ascii_start();
+    let is_json = || serde_json::from_slice::<IgnoredAny>(text).err().is_none_or(|error| is_cut && error.is_eof());
+    match text.first() {
+        Some(b'{' | b'[') if is_json() => "application/json",
+        Some(b'<') if infer::text::is_html(text) => "text/html",
+        Some(b'<') if text.windows(4).any(|tag| tag == b"<svg") => "image/svg+xml",
+        Some(b'<') if infer::text::is_xml(text) => "text/xml",
+        _ => "text/plain",
+    }
+}
+
+/// Declares text as UTF-8, except in formats that name their encoding themselves.
+pub fn with_charset(media_type: &str) -> String {
+    let is_plain = media_type.starts_with("text/") && !matches!(media_type, "text/html" | "text/xml");
+    [media_type, if is_plain { "; charset=utf-8" } else { "" }].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn types_that_browsers_insist_on() {
+        let expected = ["text/javascript", "text/css", "application/wasm", "image/svg+xml"].map(Some);
+        assert_eq!(["a.min.JS", "a.css", "a.wasm", "a.svg"].map(by_name), expected);
+        assert!(by_name("a.mjs").unwrap().ends_with("/javascript"));
+        for (start, expected) in [
+            (&b"\xef\xbb\xbf\n<!doctype html><svg>"[..], "text/html"),
+            (b"<?xml version='1.0'?><svg/>", "image/svg+xml"),
+            (format!("[{}1]", "1, ".repeat(999)).as_bytes(), "application/json"),
+            (b"[section]\n", "text/plain"),
+            (b"BMW,MZ\n", "text/plain"),
+            (format!("a{}", "ä".repeat(999)).as_bytes(), "text/plain"),
+            (b"\x89PNG\r\n\x1a\n", "image/png"),
+            (b"\x01\x02\x03", UNKNOWN),
+        ] {
+            assert_eq!(sniff(start), expected, "{start:?}");
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Makes the response for a content path: resolves the name and the path, then picks the representation.
+
+mod file;
+mod formats;
+mod headers;
+mod listing;
+mod media_type;
+mod site;
+
+use std::sync::Arc;
+
+use axum::{
+    body::Body,
+    http::{Method, StatusCode, header, request::Parts},
+    response::Response,
+};
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+
+use self::headers::{Freshness, Head};
+#[cfg(any(fuzzing, test))]
+pub(super) use self::{headers::disposition, media_type::sniff};
+use super::{
+    error::{GatewayError, Result},
+    pages::{self, Links},
+    read::{NodeKind, Pieces, Reader, Trail},
+    request::{ContentPath, Format, Mount, Root, Url, Wanted, header_text},
+    service::{Gateway, METHODS},
+};
+use crate::{
+    base::{Cid, Hash},
+    config::gateway::Serve,
+    dag::{DagPath, unixfs::Attributes},
+    names::Name,
+};
+
+/// A request whose root is known.
+struct Reply<'a> {
+    request: &'a Parts,
+    url: Url<'a>,
+    path: &'a ContentPath,
+    mount: &'a Mount,
+    wanted: Wanted,
+    /// What the root of `path` stands for.
+    base: DagPath,
+    /// The names that lead to it.
+    via: Vec<Name>,
+    freshness: Freshness,
+    reader: Reader,
+    /// The cluster's pin that covers the root, if only pins are served.
+    pin: Option<Arc<Cid>>,
+}
+
+/// The UnixFS or IPLD node at the end of a path.
+struct Found {
+    trail: Trail,
+    block: Bytes,
+    kind: NodeKind,
+    attributes: Attributes,
+}
+
+/// Answers a GET or HEAD request.
+pub async fn content(
+    gateway: &Arc<Gateway>,
+    request: &Parts,
+    url: Url<'_>,
+    path: &ContentPath,
+    mount: &Mount,
+) -> Result<Response> {
+    if *mount == Mount::Path && request.headers.contains_key("service-worker") && !is_below_root(url) {
+        return Err(GatewayError::BadRequest("a service worker here would control all content on this host".into()));
+    }
+    let accept: Vec<_> = request.headers.get_all(header::ACCEPT).iter().flat_map(|value| value.to_str()).collect();
+    let wanted = Wanted::parse(url.query, &accept.join(","))?;
+    if wanted.format == Some(Format::IpnsRecord) {
+        return formats::ipns_record(gateway, request, path, &wanted).await;
+    }
+    let only_if_cached = is_only_if_cached(request);
+    let (base, via, freshness) = match &path.root {
+        Root::Cid(cid) => (DagPath::from(*cid), Vec::new(), Freshness::Immutable),
+        Root::Name(name) => {
+            gateway.check_name(name, &path.segments)?;
+            let names = if only_if_cached { &gateway.names.local() } else { &gateway.names };
+            let resolved = gateway.look_up(name, || names.resolve(name)).await?;
+            (resolved.path, resolved.via, resolved.ttl.map_or(Freshness::Unknown, Freshness::For))
+        }
+    };
+    let pin = covering_pin(gateway, base.root).await?;
+    let reader = Reader {
+        gateway: gateway.clone(),
+        blocks: if only_if_cached { &gateway.stored } else { &gateway.content }.block_reader(base.root),
+        pin: pin.clone().filter(|_| wanted.format.is_some()),
+    };
+    Reply { request, url, path, mount, wanted, base, via, freshness, reader, pin }.respond().await
+}
+
+/// Whether the URL has a slash after `/ipfs/CID`, which limits the scope of a service worker to that root.
+fn is_below_root(url: Url<'_>) -> bool {
+    url.path.trim_start_matches('/').matches('/').count() > 1
+}
+
+async fn covering_pin(gateway: &Gateway, root: Cid) -> Result<Option<Arc<Cid>>> {
+    // Clients test a gateway with the empty identity block, `bafkqaaa`.
+    let is_probe = root.hash().code() == Hash::Identity.code() && root.hash().size() == 0;
+    if gateway.options.serve != Serve::Cluster || is_probe {
+        return Ok(None);
+    }
+    let online = gateway.node.online().map_err(|_| GatewayError::Cluster(None))?;
+    gateway.pinned.pin_of(&online.cluster, root).await.map(Some)
+}
+
+impl Reply<'_> {
+    // The rarer branches are boxed, which keeps the future of a plain file small.
+    async fn respond(&self) -> Result<Response> {
+        let names = &self.path.segments;
+        if let Some(format @ (Format::Raw | Format::Car | Format::Tar)) = self.wanted.format {
+            return Box::pin(self.download(format)).await;
+        }
+        let found = match self.find(names).await {
+            Err(missing @ GatewayError::NoEntry { .. }) if *self.mount != Mount::Path => {
+                return Box::pin(self.apply_redirects()).await?.ok_or(missing);
+            }
+            found => found?,
+        };
+        match (&found.kind, self.wanted.format) {
+            (NodeKind::Other, _) => return Box::pin(self.ipld_node(found)).await,
+            (_, None) | (NodeKind::File { .. }, Some(Format::Json | Format::Cbor)) => {}
+            // Many HTTP libraries accept JSON by default.
+            (_, Some(Format::Json)) if self.wanted.is_negotiated => {}
+            (_, Some(format)) => return Err(GatewayError::NotAcceptable { found: "UnixFS", wanted: format.name() }),
+        }
+        if found.kind.is_directory() {
+            return Box::pin(self.directory(found)).await;
+        }
+        self.file(self.head(&found.trail, str::to_owned), found, names.last().map(Vec::as_slice)).await
+    }
+
+    /// Resolves a path below the request's root.
+    async fn resolve(&self, names: &[Vec<u8>]) -> Result<Trail> {
+        self.via.iter().try_for_each(|name| self.reader.gateway.check_name(name, names))?;
+        self.reader.resolve(self.base.root, &self.below_base(names)).await
+    }
+
+    /// The same path from the root CID on: a name may stand for a path.
+    fn below_base(&self, names: &[Vec<u8>]) -> Vec<Vec<u8>> {
+        self.base.segments.iter().map(|name| name.clone().into_bytes()).chain(names.iter().cloned()).collect()
+    }
+
+    async fn find(&self, names: &[Vec<u8>]) -> Result<Found> {
+        let trail = self.resolve(names).await?;
+        if trail.is_inside {
+            return Err(GatewayError::InsideBlock(Box::new(trail.cid)));
+        }
+        let block = self.reader.get(&trail.cid).await?;
+        let (kind, attributes) = NodeKind::of(&trail.cid, &block)?;
+        Ok(Found { trail, block, kind, attributes })
+    }
+
+    /// The headers that all representations have. `tag` makes the entity tag of the CID at the end of the path.
+    fn head(&self, trail: &Trail, tag: impl FnOnce(&str) -> String) -> Head {
+        let (cid, rest, root) = (trail.cid.to_string(), self.path.rest(), &self.path.root);
+        let mut head = Head::cached(&tag(&cid), self.freshness);
+        let parents = trail.parents.iter().skip(self.base.segments.len());
+        head.set(headers::X_IPFS_ROOTS, parents.map(|parent| parent.to_string() + ",").chain([cid]).collect());
+        head.set(headers::IPFS_URI, [root.namespace(), "://", &root.canonical(), &rest].concat());
+        head.set(headers::X_IPFS_PATH, self.path.prefix() + &rest);
+        head
+    }
+
+    fn links(&self) -> Links<'_> {
+        Links { path: self.path, mount: self.mount, host: self.url.host }
+    }
+
+    /// Lets a client follow the links of a page by CID.
+    fn show_links(&self, links: impl IntoIterator<Item = Cid>) {
+        if let Some(pin) = &self.pin {
+            self.reader.gateway.pinned.cover(pin, links);
+        }
+    }
+
+    /// Waits for the first piece, so that an early failure has its status and page.
+    async fn stream(&self, head: Head, mut pieces: Pieces) -> Result<Response> {
+        if self.request.method == Method::HEAD {
+            return Ok(head.with_body(Body::empty()));
+        }
+        let first = pieces.try_next().await?;
+        Ok(head.with_body(Body::from_stream(stream::iter(first.map(Ok)).chain(pieces))))
+    }
+}
+
+/// The body of a response to HEAD. It has no known size, which would become `Content-Length: 0`.
+pub fn no_body() -> Body {
+    Body::from_stream(stream::empty::<Result<Bytes>>())
+}
+
+pub fn redirect(status: StatusCode, location: &str) -> Response {
+    let mut head = Head::new(status);
+    head.set_url(header::LOCATION, location);
+    head.with_body(Body::empty())
+}
+
+/// An error as a page for browsers, otherwise as text.
+pub fn failure(request: &Parts, url: Url<'_>, error: &GatewayError) -> Response {
+    let is_missing = matches!(error, GatewayError::NotStored(_) | GatewayError::NotPinned(_) | GatewayError::Name(_));
+    let status =
+        if is_missing && is_only_if_cached(request) { StatusCode::PRECONDITION_FAILED } else { error.status() };
+    tracing::debug!(%status, path = url.path, ?error, "a request to the gateway failed");
+    let mut head = Head::new(status);
+    head.set_static(header::CACHE_CONTROL, "no-store");
+    match error {
+        GatewayError::Method => drop(head.headers.insert(header::ALLOW, METHODS)),
+        GatewayError::Range { size } => head.set(header::CONTENT_RANGE, format!("bytes */{size}")),
+        _ if matches!(status.as_u16(), 429 | 502..=504) => head.set_static(header::RETRY_AFTER, "10"),
+        _ => {}
+    }
+    if accepts_html(request) {
+        return head.with_page(pages::error(status, url, error));
+    }
+    head.set_exact_type("text/plain; charset=utf-8");
+    head.with_bytes(format!("{error}\n").into())
+}
+
+fn accepts_html(request: &Parts) -> bool {
+    header_text(&request.headers, header::ACCEPT).is_some_and(|accept| accept.contains("text/html"))
+}
+
+fn is_only_if_cached(request: &Parts) -> bool {
+    header_text(&request.headers, header::CACHE_CONTROL).is_some_and(|value| value.contains("only-if-cached"))
+}

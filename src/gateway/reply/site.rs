@@ -1,0 +1,82 @@
+//! Folders as web sites: the trailing slash, `index.html` and `_redirects`.
+
+use axum::{
+    http::{StatusCode, header},
+    response::Response,
+};
+use bytes::Bytes;
+use futures::TryStreamExt;
+
+use super::{Found, Reply, headers::Head};
+use crate::gateway::{
+    error::{GatewayError, Result},
+    read::{NodeKind, file_bytes},
+    redirects::{self, MAX_BYTES},
+    request::decode_segments,
+};
+
+const INDEX: &[u8] = b"index.html";
+const REDIRECTS: &[u8] = b"_redirects";
+
+impl Reply<'_> {
+    pub(super) async fn directory(&self, directory: Found) -> Result<Response> {
+        // Relative links need the slash.
+        if !self.path.has_trailing_slash {
+            return Ok(self.redirect(StatusCode::MOVED_PERMANENTLY, &self.url.with_query(self.links().folder())));
+        }
+        match self.file_in(&self.path.segments, INDEX).await? {
+            Some((index, _)) => self.file(self.head(&directory.trail, str::to_owned), index, Some(INDEX)).await,
+            None => self.listing(&directory).await,
+        }
+    }
+
+    /// The response of the first rule that matches a missing path.
+    pub(super) async fn apply_redirects(&self) -> Result<Option<Response>> {
+        let Some((file, size)) = self.file_in(&[], REDIRECTS).await? else { return Ok(None) };
+        if size > MAX_BYTES {
+            return Err(GatewayError::Redirects(format!("redirects file size cannot exceed {MAX_BYTES} bytes")));
+        }
+        let (mut pieces, mut text) = (file_bytes(self.reader.clone(), file.trail.cid, 0..size), Vec::new());
+        while let Some(piece) = pieces.try_next().await? {
+            text.extend_from_slice(&piece);
+        }
+        let matched =
+            redirects::parse(&text)?.iter().find_map(|rule| Some((rule.status, rule.target(&self.path.segments)?)));
+        match matched {
+            Some((status, target)) if status.is_redirection() => {
+                Ok(Some(self.redirect(status, &redirects::merge_query(&target, self.url.query))))
+            }
+            Some((status, target)) => self.rewrite(status, &target).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Answers with another file of the site.
+    async fn rewrite(&self, status: StatusCode, target: &str) -> Result<Response> {
+        let mut names = decode_segments(target.split(['?', '#']).next().unwrap_or_default())?;
+        let mut found = self.find(&names).await?;
+        if found.kind.is_directory() {
+            names.push(INDEX.to_vec());
+            found = self.find(&names).await?;
+        }
+        let head = Head { status, ..self.head(&found.trail, str::to_owned) };
+        self.file(head, found, names.last().map(Vec::as_slice)).await
+    }
+
+    /// Without a lifetime, browsers would keep a permanent redirect after the name has moved on.
+    fn redirect(&self, status: StatusCode, location: &str) -> Response {
+        let mut head = Head::new(status);
+        head.set_url(header::LOCATION, location);
+        head.set_freshness(self.freshness);
+        head.with_bytes(Bytes::new())
+    }
+
+    /// The file of this name in a folder, with its size.
+    async fn file_in(&self, folder: &[Vec<u8>], name: &[u8]) -> Result<Option<(Found, u64)>> {
+        match self.find(&[folder, &[name.to_vec()]].concat()).await {
+            Ok(found @ Found { kind: NodeKind::File { size }, .. }) => Ok(Some((found, size))),
+            Ok(_) | Err(GatewayError::NoEntry { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Sans-IO: content paths in URLs. Names are bytes, as in UnixFS, so that every entry of a listing has a link.
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+
+use crate::{
+    base::{Cid, cid},
+    dag::{
+        dir::check_entry,
+        path::{MAX_PATH_BYTES, MAX_SEGMENTS},
+    },
+    gateway::error::{GatewayError, Result},
+    names::Name,
+};
+
+/// Encodes all but the unreserved characters of RFC 3986.
+pub const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// The same for a path segment, with the exceptions that other gateways make.
+const SEGMENT: &AsciiSet =
+    &UNRESERVED.remove(b'$').remove(b'&').remove(b'+').remove(b',').remove(b':').remove(b'=').remove(b'@');
+/// Longest CID or name. Some bases take quadratic time to decode.
+const MAX_ROOT_BYTES: usize = 512;
+
+/// Where a content path begins.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Root {
+    Cid(Cid),
+    Name(Name),
+}
+
+impl Root {
+    /// Parses the part after `/ipfs/` or `/ipns/`.
+    pub fn parse(namespace: &str, text: &str) -> Result<Self> {
+        let root = match namespace {
+            _ if text.len() > MAX_ROOT_BYTES => Err("its root is too long".into()),
+            "ipfs" => cid::parse(text).map(Root::Cid).map_err(|error| error.to_string()),
+            _ => Name::parse(text).map(Root::Name).map_err(|error| error.to_string()),
+        };
+        root.map_err(|reason| bad_path(&format!("/{namespace}/{text}"), reason))
+    }
+
+    pub fn namespace(&self) -> &'static str {
+        match self {
+            Root::Cid(_) => "ipfs",
+            Root::Name(_) => "ipns",
+        }
+    }
+
+    /// The spelling in which case does not matter: a CIDv1 in base32, a key in base36, or a domain.
+    pub fn canonical(&self) -> String {
+        match self {
+            Root::Cid(cid) => Cid::new_v1(cid.codec(), *cid.hash()).to_string(),
+            Root::Name(name) => name.to_string(),
+        }
+    }
+}
+
+/// `/ipfs/CID/…` or `/ipns/NAME/…`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ContentPath {
+    pub root: Root,
+    /// The root as the request spells it, percent-encoded.
+    pub root_text: String,
+    pub segments: Vec<Vec<u8>>,
+    pub has_trailing_slash: bool,
+}
+
+impl ContentPath {
+    /// `rest` is the URL's path below the root.
+    pub fn new(root: Root, root_text: &str, rest: &str) -> Result<Self> {
+        let root_text = percent_encode(root_text.as_bytes(), SEGMENT).to_string();
+        Ok(ContentPath { root, root_text, segments: decode_segments(rest)?, has_trailing_slash: rest.ends_with('/') })
+    }
+
+    /// `/ipfs/CID` or `/ipns/NAME`.
+    pub fn prefix(&self) -> String {
+        ["/", self.root.namespace(), "/", &self.root_text].concat()
+    }
+
+    /// The percent-encoded path below the root.
+    pub fn rest(&self) -> String {
+        encode_segments(&self.segments) + if self.has_trailing_slash { "/" } else { "" }
+    }
+}
+
+/// The names in a URL's path. Repeated slashes count as one.
+pub fn decode_segments(path: &str) -> Result<Vec<Vec<u8>>> {
+    let decoded: Vec<u8> = percent_decode_str(path).collect();
+    let names = decoded.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
+    if decoded.len() > MAX_PATH_BYTES || names.clone().count() > MAX_SEGMENTS {
+        return Err(bad_path(path, format!("it has more than {MAX_PATH_BYTES} bytes or {MAX_SEGMENTS} names")));
+    }
+    names.clone().try_for_each(check_entry).map_err(|error| bad_path(path, error.to_string()))?;
+    Ok(names.map(<[u8]>::to_vec).collect())
+}
+
+/// `/name/name`, percent-encoded.
+pub fn encode_segments(segments: &[impl AsRef<[u8]>]) -> String {
+    segments.iter().flat_map(|name| ["/"].into_iter().chain(percent_encode(name.as_ref(), SEGMENT))).collect()
+}
+
+fn bad_path(path: &str, reason: String) -> GatewayError {
+    GatewayError::BadPath { path: path.chars().take(200).collect(), reason }
+}

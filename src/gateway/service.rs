@@ -1,0 +1,177 @@
+//! The path of every request: limits, routing by host, CORS and error pages.
+
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    pin::pin,
+    sync::{Arc, PoisonError},
+};
+
+use axum::{
+    body::Body,
+    extract::Request,
+    http::{HeaderValue, Method, StatusCode, header, request::Parts},
+    response::{IntoResponse, Response},
+};
+use prometheus_client::metrics::{counter::Counter, family::Family};
+
+use super::{
+    error::{GatewayError, Result},
+    limits::{Limits, is_nearby},
+    pinned::Pinned,
+    reply,
+    request::{Route, Url, header_text, route},
+};
+use crate::{
+    base::{Cid, HasKind, Kind},
+    config::gateway::{GatewayOptions, HostKind, Serve},
+    content::Content,
+    deny,
+    names::{Name, NameError, Names},
+    node::Node,
+    web::{Connection, Remote},
+};
+
+pub const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, OPTIONS");
+const ALLOWED_HEADERS: HeaderValue = HeaderValue::from_static(
+    "Accept, Cache-Control, Content-Type, If-None-Match, If-Range, Range, User-Agent, X-Requested-With",
+);
+const EXPOSED_HEADERS: HeaderValue = HeaderValue::from_static(
+    "Accept-Ranges, Content-Disposition, Content-Length, Content-Range, Etag, Ipfs-Uri, Retry-After, X-Chunked-Output, \
+     X-Ipfs-Path, X-Ipfs-Roots, X-Stream-Output",
+);
+
+/// What the requests of a gateway share.
+pub struct Gateway {
+    pub node: Node,
+    pub options: GatewayOptions,
+    pub content: Content,
+    /// The content without the network.
+    pub stored: Content,
+    pub names: Names,
+    pub pinned: Pinned,
+    limits: Arc<Limits>,
+    responses: Family<[(&'static str, u16); 1], Counter>,
+}
+
+impl Gateway {
+    pub fn new(node: Node, options: GatewayOptions) -> Self {
+        let (content, names) = match options.serve {
+            Serve::Local => (node.content().offline(), node.names().local()),
+            Serve::All | Serve::Cluster => (node.content().with_timeout(options.timeout), node.names().clone()),
+        };
+        let (limits, responses) = (Limits::new(&options), Family::default());
+        if let Ok(online) = node.online() {
+            let registry = online.net.metrics();
+            let mut registry = registry.lock().unwrap_or_else(PoisonError::into_inner);
+            let registry = registry.sub_registry_with_prefix("ipfs_kit_gateway");
+            registry.register("responses", "Responses of the gateway", responses.clone());
+            registry.register("requests", "Requests that count for gateway.max_requests", limits.in_use.clone());
+        }
+        Gateway { stored: content.offline(), node, options, content, names, pinned: Pinned::new(), limits, responses }
+    }
+
+    pub async fn handle(self: Arc<Self>, request: Request, connection: Connection) -> Response {
+        let (request, body) = request.into_parts();
+        let client: IpAddr = match connection.remote {
+            Remote::Tcp(address) => address.ip(),
+            Remote::Unix { .. } => Ipv4Addr::LOCALHOST.into(),
+        };
+        let forwarded = |name: &'static str| header_text(&request.headers, name)?.split(',').next().map(str::trim);
+        // From other clients it could poison a cache in front of the gateway.
+        let forwarded_host = forwarded("x-forwarded-host").filter(|_| is_nearby(client));
+        let host = forwarded_host
+            .or(request.uri.authority().map(|authority| authority.as_str()))
+            .or(header_text(&request.headers, header::HOST));
+        let url = Url {
+            https: connection.tls || forwarded("x-forwarded-proto") == Some("https"),
+            host: &host.unwrap_or_default().to_ascii_lowercase(),
+            path: request.uri.path(),
+            query: request.uri.query().unwrap_or_default(),
+        };
+        let outcome = self.limits.run(client, pin!(self.respond(&request, url, body))).await;
+        let mut response = outcome.unwrap_or_else(|error| reply::failure(&request, url, &error));
+        if request.method == Method::HEAD {
+            response = response.map(|_| reply::no_body());
+        }
+        let headers = response.headers_mut();
+        if !headers.contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN) {
+            headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, const { HeaderValue::from_static("*") });
+            headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, METHODS);
+            headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, ALLOWED_HEADERS);
+            headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED_HEADERS);
+        }
+        let vary = if forwarded_host.is_some() { "Accept, X-Forwarded-Host" } else { "Accept" };
+        headers.insert(header::VARY, HeaderValue::from_static(vary));
+        self.responses.get_or_create(&[("status", response.status().as_u16())]).inc();
+        response
+    }
+
+    async fn respond(self: &Arc<Self>, request: &Parts, url: Url<'_>, _body: Body) -> Result<Response> {
+        let route = match route(&self.options.hosts, url)? {
+            Route::Unlisted(domain) => self.route_unlisted(&domain, url).await?,
+            route => route,
+        };
+        match route {
+            _ if request.method == Method::OPTIONS => {
+                Ok((StatusCode::NO_CONTENT, [(header::ACCESS_CONTROL_MAX_AGE, "86400")]).into_response())
+            }
+            _ if !matches!(request.method, Method::GET | Method::HEAD) => Err(GatewayError::Method),
+            Route::Content(path, mount) => reply::content(self, request, url, &path, &mount).await,
+            Route::Redirect(status, location) => Ok(reply::redirect(status, &location)),
+            Route::Other | Route::Unlisted(_) => Err(GatewayError::NoRoute),
+        }
+    }
+
+    async fn route_unlisted(&self, domain: &Name, url: Url<'_>) -> Result<Route> {
+        let error = match self.look_up(domain, || self.names.resolve(domain)).await {
+            Ok(_) => return url.route_as(HostKind::DnsLink),
+            Err(GatewayError::Name(why)) => match &*why {
+                // It is a site whose DNSLink leads nowhere now. Other content must not get its origin.
+                NameError::Unresolved { name, .. } if **name != *domain => return Err(GatewayError::Name(why)),
+                _ if why.kind() == Kind::NotFound => GatewayError::NoSite(why),
+                _ => GatewayError::Name(why),
+            },
+            Err(error) => error,
+        };
+        match url.route_as(HostKind::Path)? {
+            Route::Other if !self.is_routing(url) => Err(error),
+            route => Ok(route),
+        }
+    }
+
+    fn is_routing(&self, url: Url<'_>) -> bool {
+        self.options.routing && url.path.starts_with("/routing/v1/")
+    }
+
+    /// Runs a lookup of `name` within the time limit. Its large future is boxed, as most requests need none.
+    pub async fn look_up<T, F>(&self, name: &Name, lookup: impl FnOnce() -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T, NameError>>,
+    {
+        let limit = self.options.timeout;
+        let late = |_| GatewayError::Timeout { what: format!("resolving /ipns/{name}"), limit };
+        Ok(tokio::time::timeout(limit, Box::pin(lookup())).await.map_err(late)??)
+    }
+
+    /// Errors if a deny list has the path `names` below `cid`.
+    pub fn check_path(&self, cid: &Cid, names: &[Vec<u8>]) -> Result<()> {
+        self.check(deny::Root::Cid(cid), names)
+    }
+
+    /// Errors if a deny list has the path `names` below `name`.
+    pub fn check_name(&self, name: &Name, names: &[Vec<u8>]) -> Result<()> {
+        match name {
+            Name::Key(key) => self.check(deny::Root::Key(key), names),
+            Name::Domain(domain) => self.check(deny::Root::Domain(domain), names),
+        }
+    }
+
+    fn check(&self, root: deny::Root<'_>, names: &[Vec<u8>]) -> Result<()> {
+        let list = self.node.deny_list();
+        if list.is_empty() {
+            return Ok(());
+        }
+        let names: Vec<_> = names.iter().map(|name| String::from_utf8_lossy(name).into_owned()).collect();
+        Ok(list.check(root, &names)?)
+    }
+}
