@@ -78,10 +78,7 @@ pub async fn add(
     let adding = async move {
         let (added, kept) = tokio::join!(run(content, options, form, to_files), backlog.fill(lines, early));
         kept?;
-        // While nothing is sent, a failure can still be the response's status.
-        if early || added.is_ok() {
-            backlog.drain().await?;
-        }
+        backlog.drain().await?;
         added
     };
     node.tasks().spawn("add", async move { drop(ending.send(adding.await)) });
