@@ -66,7 +66,12 @@ pub async fn inquire(ctx: Arc<Ctx>) {
         let inquiry = async {
             let (from, leader) = other_leader(&ctx, silent).await?;
             // A master that is alive answers its calls itself, and may know better than one that is cut off.
-            ctx.call_member(silent, hello(&ctx), OVERDUE).await.is_err().then_some((from, leader))
+            let of_silent = ctx.call_member(silent, hello(&ctx), OVERDUE);
+            // A master without a majority keeps naming the dead leader, which would restart every call for ever.
+            let leader_answers =
+                async { leader == from || ctx.call_member(leader, hello(&ctx), CALL_LIMIT).await.is_ok() };
+            let (of_silent, leader_answers) = tokio::join!(of_silent, leader_answers);
+            (of_silent.is_err() && leader_answers).then_some((from, leader))
         };
         tokio::select! {
             biased;

@@ -180,6 +180,7 @@ fn a_running_member_finds_a_restored_master_at_its_join_address() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_master_without_a_majority_lists_only_those_as_alive_that_it_reaches() {
     let mut cluster = Cluster::start(3, 1);
     let leader = cluster.masters[0].status_when("a leader", |status| status["leader"].is_string())["leader"].clone();

@@ -38,8 +38,8 @@ impl Takeovers {
     }
 
     /// Whether there are more than a restart explains. The alert then stands for their lines in the log.
-    pub fn are_repeated(self) -> bool {
-        self.count > 1
+    pub fn are_repeated(self, now_ms: u64) -> bool {
+        self.recent(now_ms) > Some(1)
     }
 
     fn recent(self, now_ms: u64) -> Option<u32> {

@@ -426,7 +426,10 @@ impl Leader {
             LeaderMsg::MasterHello { node, info, level } => {
                 self.levels.heard(node, level, boot_ms());
                 self.health.heard(node, boot_ms());
-                self.heard_masters.insert(node, info);
+                // Two daemons with one identity would change its addresses with each heartbeat.
+                if !self.sessions.get(&node).is_some_and(|session| session.takeovers.are_repeated(boot_ms())) {
+                    self.heard_masters.insert(node, info);
+                }
             }
         }
     }
@@ -439,7 +442,7 @@ impl Leader {
         }
         self.kinds.insert(node, kinds.clone());
         let takeovers = Takeovers::after(self.sessions.get(&node).map(|old| old.takeovers), boot_ms());
-        if !takeovers.are_repeated() {
+        if !takeovers.are_repeated(boot_ms()) {
             tracing::info!(%node, %peer, %role, capacity, "a member opened a session");
         }
         self.sessions
