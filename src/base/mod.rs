@@ -20,6 +20,7 @@ pub mod random;
 pub mod role;
 pub mod tasks;
 pub mod time;
+pub(crate) mod units;
 #[cfg(test)]
 pub(crate) mod vectors;
 

@@ -30,6 +30,7 @@ but for import.…, can be set for all members. What a member's own file, enviro
 
 Examples:
   ipfs-kit cluster config set pins.max_copies 4
+  ipfs-kit cluster config set pins.copy_rate 50MiB
   ipfs-kit cluster config set storage.gc_interval 30m
   ipfs-kit cluster config set storage.gc_interval default"))]
     Set {

@@ -1,6 +1,11 @@
 //! `cluster pin`: pins with copies on several members.
 
-use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
+use std::time::Instant;
+
+use clap::{
+    Args, Subcommand,
+    builder::{NonEmptyStringValueParser, PossibleValuesParser},
+};
 use futures::{StreamExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -14,7 +19,7 @@ use super::{
 };
 use crate::{
     base::{Cid, Codec, HasKind, Kind, cid, time},
-    cluster::replication::Pool,
+    cluster::replication::{PinState, Pool},
     http::{
         Client,
         client::ClientError,
@@ -80,8 +85,13 @@ Examples:
     },
     /// List what the cluster pins
     #[command(after_help = json_help::<Listing<ClusterPin>>("Examples:
-  ipfs-kit cluster pin ls"))]
-    Ls,
+  ipfs-kit cluster pin ls
+  ipfs-kit cluster pin ls --state under-replicated"))]
+    Ls {
+        /// Only pins with their target of copies, with fewer, with none, or with a copy in this state
+        #[arg(long, value_parser = PossibleValuesParser::new(PinState::NAMES))]
+        state: Option<String>,
+    },
     /// Show where the copies of a pin are, and why one is missing
     #[command(after_help = json_help::<ReplicasReply>("Examples:
   ipfs-kit cluster pin status CID"))]
@@ -153,13 +163,13 @@ async fn find(client: &Client, cid: &str) -> Result<ReplicasReply, ClientError> 
     }
 }
 
-/// Waits until a pin has its minimum of copies, at most as long as `--timeout` says.
-async fn replicated(client: &Client, context: &Context, cid: &str) -> Result<ReplicasReply, Failure> {
+/// Waits until a pin has its minimum of copies, at most until `--timeout` after the command `began`.
+async fn replicated(client: &Client, context: &Context, cid: &str, began: Instant) -> Result<ReplicasReply, Failure> {
     // Each request has the time limit too.
     let wait_ms = context.timeout().map_or(WAIT_MS, |limit| WAIT_MS.min(limit.as_millis() as u64 / 2));
-    let began = time::now();
     loop {
-        let status = status(client, cid, wait_ms).await?;
+        let left = context.timeout_or(None).map(|limit| limit.saturating_sub(began.elapsed()));
+        let status = status(client, cid, left.map_or(wait_ms, |left| wait_ms.min(left.as_millis() as u64))).await?;
         if status.replicated {
             return Ok(status);
         }
@@ -215,9 +225,10 @@ async fn remove(client: &Client, context: &Context, cids: Vec<String>) -> Result
 pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context) -> Result<(), Failure> {
     match command {
         ClusterPinCommand::Add { cids, copies, wait } => {
+            let began = time::now();
             let cids = cids_of(client, context, cids).await?;
             let added = with_waiting_line(context, "the cluster's log", add(client, &cids, &copies)).await?;
-            let waits = stream::iter(added.iter().filter(|_| wait)).map(|cid| replicated(client, context, cid));
+            let waits = stream::iter(added.iter().filter(|_| wait)).map(|cid| replicated(client, context, cid, began));
             let pins = with_waiting_line(context, "copies", waits.buffered(CONCURRENT_STATUS).try_collect()).await?;
             let output = AddOutput { pins, added };
             context.show(&output, || match output.pins.is_empty() {
@@ -226,12 +237,12 @@ pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context)
             })
         }
         ClusterPinCommand::Rm { cids } => remove(client, context, cids_of(client, context, cids).await?).await,
-        ClusterPinCommand::Ls => {
+        ClusterPinCommand::Ls { state } => {
             let (mut listing, mut after) = (Listing::new(context), String::new());
             loop {
-                let query = [("after", after.as_str())];
-                let query = if after.is_empty() { &query[..0] } else { &query[..] };
-                let page: ClusterPinsReply = client.get_json("/api/v1/cluster/pins", query).await?;
+                let mut query = vec![("after", after.as_str()), ("state", state.as_deref().unwrap_or_default())];
+                query.retain(|(_, value)| !value.is_empty());
+                let page: ClusterPinsReply = client.get_json("/api/v1/cluster/pins", &query).await?;
                 for cid in context.cids(&page.cids)? {
                     let pin = ClusterPin { cid };
                     listing.item(&pin, || pin.cid.clone())?;

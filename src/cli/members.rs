@@ -39,7 +39,7 @@ Examples:
     },
     /// End the membership of a node, running or lost
     #[command(after_help = json_help::<ChangedMember>("Its tasks run elsewhere. To be a member again, it joins with a new token.
-A lost member is removed even if it has the only copy of a pin: keep its repo until 'cluster alerts' has been empty for some minutes.
+A lost member is removed even if it has the only copy of a pin: keep its repo while 'cluster pin ls --state under-replicated' lists any.
 Leechers are in no list: 'task status ID' shows the peer ID of a task's author.
 
 Examples:
@@ -96,6 +96,7 @@ pub async fn run(command: MemberCommand, client: &Client, context: &Context) -> 
         MemberCommand::TransferLeader { member } => ("/api/v1/cluster/transfer-leader", json!({"member": member})),
         MemberCommand::Leave { force } => ("/api/v1/cluster/leave", json!({"force": force})),
     };
+    let warn = |warning: &Option<String>| warning.iter().for_each(|text| context.note(&format!("warning: {text}")));
     match command {
         MemberCommand::TransferLeader { .. } => {
             let reply: LeaderReply =
@@ -105,11 +106,13 @@ pub async fn run(command: MemberCommand, client: &Client, context: &Context) -> 
         MemberCommand::Leave { .. } => {
             let reply: LeaveReply =
                 with_waiting_line(context, "the end of the membership", client.post_json(route, &body)).await?;
+            warn(&reply.warning);
             context.show(&reply, || format!("left cluster {}", reply.cluster))
         }
         _ => {
             let reply: ChangedMember =
                 with_waiting_line(context, "the cluster's log", client.post_json(route, &body)).await?;
+            warn(&reply.warning);
             context.show(&reply, || match reply.role {
                 // The state is that of its former membership: leechers have none.
                 Role::Leecher if matches!(command, MemberCommand::SetRole { .. }) => {

@@ -5,7 +5,7 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use super::plan::alerts::{Alert, NAMES};
+use super::plan::alerts::{ALL, Alert};
 
 type Pair = (&'static str, &'static str);
 
@@ -44,6 +44,8 @@ pub struct ClusterMetrics {
     outcomes: Family<[Pair; 1], Counter>,
     running: Gauge,
     relayed: Gauge,
+    under_replicated: Gauge,
+    unavailable: Gauge,
     alerts: Family<[Pair; 1], Gauge>,
 }
 
@@ -60,6 +62,9 @@ impl ClusterMetrics {
         registry.register("cluster_relayed", "Connections between members that pass here now", counts.relayed.clone());
         let alerts = counts.alerts.clone();
         registry.register("cluster_alerts", "Open alerts by name, on the leader; no-leader on every master", alerts);
+        let (below, without) = (counts.under_replicated.clone(), counts.unavailable.clone());
+        registry.register("cluster_pins_under_replicated", "Pins below their target of copies, on the leader", below);
+        registry.register("cluster_pins_unavailable", "Pins without a reachable copy, on the leader", without);
         counts
     }
 
@@ -93,6 +98,12 @@ impl ClusterMetrics {
         self.relayed.inc_by(change);
     }
 
+    /// Sets the numbers of pins that lack copies.
+    pub fn pins(&self, under_replicated: u64, unavailable: u64) {
+        self.under_replicated.set(under_replicated as i64);
+        self.unavailable.set(unavailable as i64);
+    }
+
     /// Sets the alert that no leader can report.
     pub(super) fn no_leader(&self, is_open: bool) {
         self.alerts.get_or_create(&[("name", NO_LEADER)]).set(is_open.into());
@@ -100,7 +111,7 @@ impl ClusterMetrics {
 
     /// Sets the other open alerts.
     pub fn alerts(&self, open: &[Alert]) {
-        for name in NAMES.into_iter().filter(|name| *name != NO_LEADER) {
+        for name in ALL.into_iter().filter(|name| *name != NO_LEADER) {
             let count = open.iter().filter(|alert| alert.name == name).count();
             self.alerts.get_or_create(&[("name", name)]).set(count as i64);
         }

@@ -7,6 +7,7 @@ use super::{
     plan::resources::{MemberResources, Resources},
     rpc::{RpcRequest, RpcResponse, unexpected},
 };
+use crate::store::Repo;
 
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -30,6 +31,13 @@ pub(super) fn measure(repo: &Path, tasks: u32) -> Resources {
         cores: available_parallelism().map_or(1, |cores| cores.get() as u32),
         tasks,
     }
+}
+
+/// As [`measure`], with the disk space that the storage limit leaves.
+pub(super) fn usable(repo: &Repo, tasks: u32) -> Resources {
+    let (all, limit) = (measure(repo.dir(), tasks), repo.blocks().limit().unwrap_or(u64::MAX));
+    let disk_free = all.disk_free.min(limit.saturating_sub(repo.blocks().stat().disk_bytes));
+    Resources { disk_free, disk_total: all.disk_total.min(limit), ..all }
 }
 
 impl Cluster {

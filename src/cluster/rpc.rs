@@ -20,7 +20,7 @@ use super::{
     raft::Timing,
     replication::{
         group::{Group, Pool},
-        wire::{HeldGroups, PinStatus, PinsPage, ReplicaReport},
+        wire::{CopiesRequest, CopiesResponse, HeldGroups, PinStatus, PinsPage, ReplicaReport},
     },
     settings::members::MemberValues,
     state::{FEATURE_LEVEL, PinId, Reply, Request},
@@ -32,6 +32,8 @@ use super::{
 pub const PROTOCOL: &str = "/ipfs-kit/cluster/1.0.0";
 /// The second version, whose calls carry the feature level of the caller's build: [`CallWithLevel`].
 pub const PROTOCOL_1_1: &str = "/ipfs-kit/cluster/1.1.0";
+/// The third version, which adds [`RpcRequest::Copies`].
+pub(super) const PROTOCOL_1_2: &str = "/ipfs-kit/cluster/1.2.0";
 /// The largest call, in bytes: forwarded requests of one log entry fit.
 pub const MAX_CALL_BYTES: usize = 320 * 1024;
 /// The largest response, in bytes: the status of 10,000 members fits.
@@ -212,6 +214,8 @@ pub enum RpcRequest {
     },
     /// From a master: this one has just become the leader.
     Elected(PeerId),
+    /// About the copies of many pins.
+    Copies(CopiesRequest),
 }
 
 impl RpcRequest {
@@ -245,6 +249,7 @@ impl RpcRequest {
             | RpcRequest::Meet { .. }
             | RpcRequest::Elected(_)
             | RpcRequest::Output { .. } => &[PROTOCOL_1_1],
+            RpcRequest::Copies(_) => &[PROTOCOL_1_2],
             _ => &[PROTOCOL],
         }
     }
@@ -284,6 +289,7 @@ impl RpcRequest {
             RpcRequest::Introduce { .. } => "introduce",
             RpcRequest::Meet { .. } => "meet",
             RpcRequest::Elected(_) => "elected",
+            RpcRequest::Copies(_) => "copies",
         }
     }
 
@@ -304,6 +310,7 @@ impl RpcRequest {
                     | RpcRequest::ChangePins { .. }
                     | RpcRequest::Pins { .. }
                     | RpcRequest::PinStatus(_)
+                    | RpcRequest::Copies(_)
                     | RpcRequest::Settings
                     | RpcRequest::Alerts
                     | RpcRequest::Resources
@@ -449,6 +456,8 @@ pub enum RpcResponse {
         /// Its addresses.
         addrs: Vec<Multiaddr>,
     },
+    /// Answers [`RpcRequest::Copies`].
+    Copies(CopiesResponse),
 }
 
 /// Opens a stream to a member and sends the call.
@@ -463,7 +472,7 @@ pub(super) async fn send_call(net: &Net, peer: PeerId, call: &Call) -> Result<St
         opened => opened?,
     };
     match protocol {
-        PROTOCOL_1_1 => frame::write(&mut stream, &CallWithLevel { level: FEATURE_LEVEL, call }).await?,
+        PROTOCOL_1_1 | PROTOCOL_1_2 => frame::write(&mut stream, &CallWithLevel { level: FEATURE_LEVEL, call }).await?,
         _ => frame::write(&mut stream, call).await?,
     }
     Ok(stream)

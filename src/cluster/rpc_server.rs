@@ -56,7 +56,8 @@ struct CallLimits {
 
 /// Serves calls until the node stops.
 pub async fn run(ctx: Arc<Ctx>) {
-    let mut inbound = ctx.net.streams().accept(&[PROTOCOL_1_1, PROTOCOL], Class::Control, BOUND);
+    let mut inbound =
+        ctx.net.streams().accept(&[super::rpc::PROTOCOL_1_2, PROTOCOL_1_1, PROTOCOL], Class::Control, BOUND);
     let limits =
         Arc::new(CallLimits { calls: Semaphore::new(MAX_CALLS), waits: PeerLimits::new(MAX_WAITS.0, MAX_WAITS.1) });
     let unauthenticated = PeerLimits::unauthenticated();
@@ -76,7 +77,7 @@ pub async fn run(ctx: Arc<Ctx>) {
 async fn serve(ctx: &Arc<Ctx>, inbound: Inbound, permit: Permit, limits: &CallLimits) -> Result<(), ClusterError> {
     let Inbound { peer, protocol, mut stream } = inbound;
     let asked = match protocol {
-        PROTOCOL_1_1 => read(&mut stream, peer).await,
+        PROTOCOL_1_1 | super::rpc::PROTOCOL_1_2 => read(&mut stream, peer).await,
         _ => read(&mut stream, peer).await.map(|call| CallWithLevel { level: 0, call }),
     };
     let answer = match asked {
@@ -279,6 +280,7 @@ async fn answer_other(
             return Ok(tasks::own_output(ctx, task, fence, offset, wait_ms.min(MAX_WAIT_MS)).await);
         }
         RpcRequest::Meet { peer, addrs } => return introduction::meet(ctx, from, peer, addrs),
+        RpcRequest::Copies(request) => return replication::server::copies(ctx, request).await,
         RpcRequest::Elected(leader) => {
             from.require(Role::Master)?;
             ctx.note_election(from.peer, leader);
@@ -342,6 +344,7 @@ async fn answer_other(
         | RpcRequest::ChangePins { .. }
         | RpcRequest::SwitchRole { .. }
         | RpcRequest::Meet { .. }
+        | RpcRequest::Copies(_)
         | RpcRequest::Elected(_) => Err(unexpected(from.peer)),
         RpcRequest::Introduce { peer, addrs } => introduction::introduce(ctx, from, peer, addrs).await,
         RpcRequest::Pins { group, since, after } => {
@@ -380,10 +383,10 @@ async fn answer_other(
         }
         RpcRequest::Explain(task) => tasks::explain(side, task).await,
         RpcRequest::Replicas { report, wait_ms } => replication::server::replicas(side, from, *report, wait_ms).await,
-        RpcRequest::PinStatus(cid) => match replication::server::pin_status(side, cid)? {
+        RpcRequest::PinStatus(cid) => match replication::status::pin_status(ctx, side, cid).await? {
             // Only a missing pin is worth the barrier's round trip.
             RpcResponse::PinStatus(None) if side.raft.read_barrier().await.is_err() => Ok(redirect(ctx)),
-            RpcResponse::PinStatus(None) => replication::server::pin_status(side, cid),
+            RpcResponse::PinStatus(None) => replication::status::pin_status(ctx, side, cid).await,
             found => Ok(found),
         },
         RpcRequest::CopiesElsewhere(node) => replication::server::check_copies_elsewhere(ctx, side, node),

@@ -90,6 +90,7 @@ pub(super) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
         tasks.spawn("leader", leader::run(ctx.clone(), inbox));
         tasks.spawn("settings of members", members::follow_log(ctx.clone()));
         tasks.spawn("placement of pins", replication::groups::follow_log(ctx.clone()));
+        tasks.spawn("census of pins", replication::census::run(ctx.clone()));
         tasks.spawn("moves of pins", replication::superseded::run(ctx.clone()));
         tasks.spawn("changes of tasks", super::tasks::server::follow_log(ctx.clone()));
         tasks.spawn("pipelined rpc server", super::rpc_pipeline::serve(ctx.clone()));

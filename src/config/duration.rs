@@ -3,36 +3,11 @@
 use std::time::Duration;
 
 use super::ConfigError;
+use crate::base::units::read_duration;
 
 /// Reads `500ms`, `10s`, `1.5s`, `2m`, `24h`, `7d`, Go's `1m30s`, or a bare number of seconds.
 pub fn parse(text: &str) -> Result<Duration, ConfigError> {
-    let wrong = || ConfigError::Duration { text: text.chars().take(40).collect() };
-    let mut rest = text.trim();
-    if rest.is_empty() {
-        return Err(wrong());
-    }
-    if let Ok(seconds) = rest.parse::<f64>() {
-        return Duration::try_from_secs_f64(seconds).map_err(|_| wrong());
-    }
-    let mut total = Duration::ZERO;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(wrong)?;
-        let number: f64 = rest[..digits].parse().map_err(|_| wrong())?;
-        rest = &rest[digits..];
-        let letters = rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len());
-        let unit = match &rest[..letters] {
-            "ms" => 0.001,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3_600.0,
-            "d" => 86_400.0,
-            _ => return Err(wrong()),
-        };
-        rest = &rest[letters..];
-        let part = Duration::try_from_secs_f64(number * unit).map_err(|_| wrong())?;
-        total = total.checked_add(part).ok_or_else(wrong)?;
-    }
-    Ok(total)
+    read_duration(text).ok_or_else(|| ConfigError::Duration { text: text.chars().take(40).collect() })
 }
 
 /// Formats a duration: `350 ms`, `2.41 s`, `3 min 20 s`.

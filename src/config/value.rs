@@ -3,6 +3,7 @@
 use std::{fmt, time::Duration};
 
 use super::duration;
+pub use crate::base::units::read_size;
 
 /// Most items in a list.
 const MAX_ITEMS: usize = 256;
@@ -231,36 +232,6 @@ impl Shape {
             _ => Ok(Value::List(items)),
         }
     }
-}
-
-const UNITS: [(&str, u64); 9] = [
-    ("tib", 1 << 40),
-    ("gib", 1 << 30),
-    ("mib", 1 << 20),
-    ("kib", 1 << 10),
-    ("tb", 1_000_000_000_000),
-    ("gb", 1_000_000_000),
-    ("mb", 1_000_000),
-    ("kb", 1_000),
-    ("b", 1),
-];
-
-/// Parses `2GB`, `1.5 GiB`, `512k`, or a bare number of bytes. `KB`, `MB`, `GB` and `TB` are powers of 1000, `KiB`,
-/// `MiB`, `GiB` and `TiB` of 1024; the `B` is optional.
-pub fn read_size(text: &str) -> Option<u64> {
-    let lower = text.trim().to_ascii_lowercase();
-    let digits = lower.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(lower.len());
-    let (number, unit) = (&lower[..digits], lower[digits..].trim());
-    let unit = match unit {
-        "" => 1,
-        unit => UNITS.iter().find(|(name, _)| *name == unit || name.strip_suffix('b').is_some_and(|n| n == unit))?.1,
-    };
-    if let Ok(whole) = number.parse::<u64>() {
-        return whole.checked_mul(unit);
-    }
-    let number: f64 = number.parse().ok()?;
-    let bytes = number * unit as f64;
-    (bytes < u64::MAX as f64).then_some(bytes.round() as u64)
 }
 
 /// Formats a number of bytes in the largest unit that represents it exactly.

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     base::Cid,
-    store::{Pin, PinKind, StoreError},
+    store::{Pin, PinKind, StoreError, pins::CLUSTER_COPIES},
 };
 
 /// Concurrent block requests while a DAG is fetched.
@@ -32,6 +32,8 @@ const AHEAD_BYTES: u64 = 4 * 1024 * 1024;
 const MAX_FETCHES: usize = 768;
 /// Leaves counted from the index before the task yields to the runtime.
 const LEAVES_PER_YIELD: usize = 4096;
+/// The most blocks that [`Content::has_links`] fetches.
+const SAMPLED_DEPTH: usize = 4;
 /// Pins read from the store at a time.
 const PAGE: usize = 4096;
 
@@ -113,11 +115,29 @@ impl Content {
         Ok(progress.blocks())
     }
 
-    /// Fetches a block, and tells whether it links to others.
+    /// Fetches a block, and tells whether it links to others. It also fetches the way to its last leaf, which a partial copy
+    /// is most likely to lack.
     pub(crate) async fn has_links(&self, cid: &Cid) -> Result<bool, ContentError> {
-        let source = self.source(*cid);
-        source.claim(cid).await?;
-        Ok(!source.links(cid).await?.is_empty())
+        let (source, mut block) = (self.source(*cid), *cid);
+        for _ in 0..SAMPLED_DEPTH {
+            source.claim(&block).await?;
+            let Some(last) = source.links(&block).await?.pop() else { break };
+            block = last;
+        }
+        Ok(block != *cid)
+    }
+
+    /// Whether this node keeps `cid` as a copy of a cluster's pin.
+    async fn is_cluster_copy(&self, cid: Cid) -> Result<bool, ContentError> {
+        let (pins, mut after) = (self.repo.pins().clone(), None);
+        let search = move || loop {
+            let mut page = pins.holds_after(CLUSTER_COPIES, after.as_ref(), PAGE)?;
+            if page.is_empty() || page.iter().any(|(_, held)| held.hash() == cid.hash()) {
+                return Ok(!page.is_empty());
+            }
+            after = page.pop();
+        };
+        crate::base::spawn_blocking(search).await.map_err(ContentError::joined)?
     }
 
     /// Removes a pin of this kind, or of any kind.
@@ -131,6 +151,10 @@ impl Content {
         let hint = match self.repo.pins().get(&cid)? {
             Some(pin) if pin.kind == PinKind::Recursive => "is pinned recursively, and only direct pins were to go",
             Some(_) => "is not pinned recursively; it is pinned directly",
+            None if self.is_cluster_copy(cid).await? => {
+                "is not pinned or pinned indirectly: this node keeps it as a copy of a cluster pin, which \
+                 'ipfs-kit cluster pin rm' removes from all members"
+            }
             None => "is not pinned or pinned indirectly; pin ls shows what is pinned, and below what",
         };
         Err(ContentError::NotPinned { cid: Box::new(cid), hint })

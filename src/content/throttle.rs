@@ -18,6 +18,8 @@ pub(super) const CHUNK_BYTES: usize = 256 * 1024;
 const BURST: Duration = Duration::from_millis(250);
 /// Waiting requests pass at this interval: small ones share messages and syncs, and a refund or a new rate is noticed.
 const TICK: Duration = Duration::from_millis(25);
+/// A root that takes longer lowers the estimate, so that many which no peer has do not use up the rate.
+const UNANSWERED: Duration = Duration::from_secs(1);
 
 /// One limit for many fetches, which pass in the order of their requests.
 #[derive(Debug)]
@@ -50,7 +52,16 @@ impl Throttle {
         self.pace.pass(charged, time::now());
         drop(head);
 
-        let block = fetch.await?;
+        let mut fetch = std::pin::pin!(fetch);
+        let block = match tokio::time::timeout(UNANSWERED, &mut fetch).await {
+            Ok(block) => block?,
+            Err(_) => {
+                if declared.is_none() {
+                    self.estimate.store(estimate() / 2, Ordering::Relaxed);
+                }
+                fetch.await?
+            }
+        };
         let bytes = block.as_ref().len();
         match bytes.checked_sub(charged) {
             Some(more) => self.pace.pass(more, time::now()),

@@ -168,6 +168,7 @@ fn a_member_that_leaves_keeps_its_copies_as_pins_of_its_own() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "one copy").unwrap();
     let cid = master.json(&["add", file.path().to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    master.json(&["cluster", "drain", &master.peer]);
     master.json(&["cluster", "pin", "add", &cid, "--wait"]);
     assert_eq!(master.json(&["cluster", "peers", "--role", "worker"])["peers"].as_array().unwrap().len(), 1);
 
@@ -186,7 +187,7 @@ fn a_member_that_leaves_keeps_its_copies_as_pins_of_its_own() {
     watch.kill().unwrap();
     watch.wait().unwrap();
     let status = String::from_utf8(master.ok(&["cluster", "status"])).unwrap();
-    assert!(status.starts_with("health     needs attention: the drained"), "{status}");
+    assert!(status.starts_with("health     needs attention") && status.contains("the drained"), "{status}");
     let metrics = http(master, "GET /metrics", &[], "").2;
     assert!(metrics.contains("cluster_alerts{name=\"draining\"} 1"), "{metrics}");
 
@@ -258,4 +259,135 @@ fn cid_base_changes_how_cluster_pins_are_printed_but_not_what_is_pinned() {
     let file = format!("{root}/file");
     master.json(&["cluster", "pin", "add", "--cid-base", "base32", &file]);
     master.json(&["cluster", "pin", "status", &file]);
+}
+
+/// Stores a file on `at`, without a pin.
+fn stored(at: &Daemon, bytes: impl AsRef<[u8]>) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, bytes).unwrap();
+    let cid = at.json(&["add", file.path().to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
+    at.json(&["unpin", &cid]);
+    cid
+}
+
+fn pins_in(at: &Daemon, state: &str) -> Vec<Value> {
+    at.json(&["cluster", "pin", "ls", "--state", state])["pins"].as_array().unwrap().clone()
+}
+
+#[test]
+fn masters_hold_the_copies_for_which_workers_are_too_few() {
+    let mut cluster = Cluster::start(3, 0);
+    let (master, joiner) = (&cluster.masters[0], &mut cluster.leecher);
+    let cid = stored(master, "two copies");
+    master.json(&["cluster", "pin", "add", &cid]);
+    two_copies(master, &cid, None);
+    master.json(&["cluster", "set-role", &joiner.peer, "worker"]);
+    eventually("the worker has one of two", || two_copies(master, &cid, None).contains(&joiner.peer).then_some(()));
+    // A new pool has its holders only after further steps of the placement.
+    master.json(&["cluster", "pin", "add", &stored(master, "later"), "--copies", "1", "--wait"]);
+    two_copies(master, &cid, None);
+    cluster.masters.iter().for_each(|master| drop(master.json(&["repo", "gc"])));
+    joiner.child.kill().unwrap();
+    assert!(cluster.masters.iter().any(|master| master.run(&["--offline", "cat", &cid]).stdout == b"two copies"));
+}
+
+#[test]
+fn pins_below_their_target_show_in_warnings_health_gauges_and_lists() {
+    let cluster = Cluster::start(1, 1);
+    let master = &cluster.masters[0];
+    let (cid, missing) = (stored(master, "content"), "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nm");
+    master.json(&["cluster", "pin", "add", &cid, missing]);
+    two_copies(master, &cid, None);
+    assert_eq!(pins_in(&cluster.leecher, "pinned"), [json!({"cid": cid})]);
+    let said = master.run(&["cluster", "remove", "--force", &cluster.workers[0].peer]).stderr;
+    let (said, counts) = (String::from_utf8(said).unwrap(), "2 pins are below the target of copies (1 without any)");
+    assert!(said.contains(counts), "{said}");
+    master.status_when("an alert", |status| status["healthy"] == false && status.to_string().contains(counts));
+    let metrics = http(master, "GET /metrics", &[], "").2;
+    assert!(metrics.contains("pins_under_replicated 2") && metrics.contains("pins_unavailable 1"), "{metrics}");
+    assert_eq!(pins_in(master, "under-replicated").len(), 2);
+    assert_eq!(pins_in(master, "unavailable"), [json!({"cid": missing})]);
+    master.json(&["cluster", "pin", "rm", missing]);
+    master.json(&["cluster", "config", "set", "pins.target_copies", "1"]);
+    master.status_when("no alert", |status| status["healthy"] == true);
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn a_master_fills_in_for_a_full_worker_and_the_cluster_is_healthy() {
+    let mut cluster = Cluster::start(1, 2);
+    let repo = cluster.workers.remove(0).stop();
+    assert!(
+        binary().arg("--repo").arg(&repo).args(["config", "set", "storage.max", "2MiB"]).status().unwrap().success()
+    );
+    let (full, master) = (cluster.restart(&repo), &cluster.masters[0]);
+    let cid = stored(master, (0..1_000_000u32).flat_map(u32::to_be_bytes).collect::<Vec<_>>());
+    master.json(&["cluster", "pin", "add", &cid]);
+    two_copies(master, &cid, Some(&full.peer));
+    assert!(master.json(&["cluster", "resources"]).to_string().contains("\"disk_total\":2097152"));
+    // Once this pin's alert has come and gone, the first pin has been counted too.
+    let other = stored(master, "too few members");
+    master.json(&["cluster", "pin", "add", &other, "--copies", "4"]);
+    master.status_when("an alert", |status| status["healthy"] == false);
+    master.json(&["cluster", "pin", "rm", &other]);
+    master.status_when("no alert", |status| status["healthy"] == true);
+    assert_eq!(pins_in(master, "failed"), [json!({"cid": cid})]);
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn available_pins_pass_ten_thousand_that_no_peer_has() {
+    let cluster = Cluster::start(1, 2);
+    let master = &cluster.masters[0];
+    let among = stored(&cluster.leecher, "among them");
+    let mut cids: Vec<String> = (0..10_000).map(|n| format!("f01551220{n:064x}")).collect();
+    cids.insert(5_000, among.clone());
+    let add: Vec<&str> = ["cluster", "pin", "add"].into_iter().chain(cids.iter().map(String::as_str)).collect();
+    master.ok(&add);
+    let first = crate::common::timed(|| two_copies(master, &among, None)).1;
+    let behind = stored(master, vec![7; 600_000]);
+    master.json(&["cluster", "pin", "add", &behind]);
+    println!("copied after {first:?} and {:?}", crate::common::timed(|| two_copies(master, &behind, None)).1);
+    assert!(pins_in(master, "queued").len() > 9_000);
+    assert_eq!(pins_in(master, "pinned").len(), 2);
+}
+
+#[test]
+fn settings_of_pins_take_durations_and_sizes() {
+    let cluster = Cluster::start(1, 0);
+    let master = &cluster.masters[0];
+    for (key, text, value) in
+        [("pins.repair_delay", "2m", 120), ("pins.repair_delay", "7", 7), ("pins.copy_rate", "50MiB", 50 << 20)]
+    {
+        assert_eq!(master.json(&["cluster", "config", "set", key, text])["value"], value);
+    }
+    assert!(master.fails(&["cluster", "config", "set", "pins.repair_delay", "500ms"]).contains("whole seconds"));
+}
+
+#[test]
+fn unpinning_a_copy_names_the_command_for_cluster_pins() {
+    let cluster = Cluster::start(1, 0);
+    let (master, cid) = (&cluster.masters[0], stored(&cluster.masters[0], "a copy"));
+    master.json(&["cluster", "pin", "add", &cid, "--wait"]);
+    assert!(master.fails(&["unpin", &cid]).contains("cluster pin rm"));
+}
+
+#[test]
+fn no_request_waits_for_copies_beyond_the_timeout() {
+    let api = TcpListener::bind("127.0.0.1:0").unwrap();
+    api.set_nonblocking(true).unwrap();
+    let (address, mut command) = (api.local_addr().unwrap().to_string(), binary());
+    command.args(["--api-url", &address, "cluster", "pin", "add", "pin", "--wait", "--timeout", "4s"]);
+    let mut child = command.stderr(Stdio::null()).spawn().unwrap();
+    let body =
+        json!({"cids": ["pin"], "cid": "pin", "replicated": false, "complete": 0, "min": 1, "target": 1, "copies": []});
+    // Each answer comes at once, so the waits have to become shorter than half the timeout.
+    loop {
+        let (mut stream, line) = next_request(&api);
+        if line.contains("wait_ms=") && !line.contains("wait_ms=2000") {
+            break;
+        }
+        write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{body}").unwrap();
+    }
+    assert!(!child.wait().unwrap().success());
 }

@@ -4,7 +4,9 @@ use crate::base::{PeerId, Role};
 use crate::cluster::{
     model::{Member, MemberState},
     plan::{
-        alerts::{Alert, draining, duplicated, failed_copies, few_holders, low_disk, outdated, problems},
+        alerts::{
+            Alert, draining, duplicated, failed_copies, few_holders, low_disk, outdated, problems, under_replicated,
+        },
         health::MemberHealth,
         placement::Fitness,
     },
@@ -99,11 +101,6 @@ impl Leader {
             let report = side.progress.reported(member.node, now);
             let missed = |master: &&PeerId| report.as_ref().is_some_and(|report| report.unreached.contains(master));
             unreached.extend(running.iter().filter(missed).map(|master| (*master, member.peer)));
-            if let Some((count, (_, reason))) =
-                report.as_ref().and_then(|report| Some((report.failed.len(), report.failed.first()?)))
-            {
-                out.push(failed_copies(member.peer, count, reason));
-            }
         }
         out.extend(self.retention.problem());
         out.extend(self.unreached.update(unreached, now));
@@ -116,8 +113,11 @@ impl Leader {
             out.extend(members.iter().filter(|member| self.is_outdated(member)).map(|member| outdated(member.peer)));
             let (copies, fitness) = self.fitness_of_members(now)?;
             let min = groups.pools().iter().map(|pool| pool.copies(copies).min).fold(copies.min, usize::max);
-            let able = fitness.values().filter(|is| !matches!(is, Fitness::Lost | Fitness::Leaving));
-            out.extend(few_holders(able.count(), min));
+            let able = fitness.values().filter(|is| !matches!(is, Fitness::Lost | Fitness::Leaving)).count();
+            out.extend(few_holders(able, min));
+            let census = side.progress.census.borrow();
+            out.extend(under_replicated(census.under_replicated, census.unavailable, able < copies.target));
+            out.extend(census.failed.iter().map(|(peer, (count, reason))| failed_copies(*peer, *count, reason)));
         }
         Ok(out)
     }

@@ -1,4 +1,4 @@
-//! Assigns the groups of pins to members ([`next_holders`]).
+//! Assigns the groups of pins to members ([`next_holders_with`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::{
         model::{Member, MemberState, needs::FEATURE},
         plan::{
             health::MemberHealth,
-            placement::{Copies, Fitness, next_holders},
+            placement::{Copies, Fitness, next_holders_with},
         },
         replication::group::{Group, Holders, key, to_text},
         settings,
@@ -31,10 +31,9 @@ pub(super) struct PinPlacement {
     pub busy: bool,
 }
 
-/// Whether a member can hold copies. Masters hold them only while there is no worker.
-fn fitness(member: &Member, health: MemberHealth, workers: bool, delay_ms: u64, now_ms: u64) -> Fitness {
+/// Whether a member can hold copies.
+fn fitness(member: &Member, health: MemberHealth, delay_ms: u64, now_ms: u64) -> Fitness {
     match member.state {
-        _ if workers && member.role == Role::Master => Fitness::Leaving,
         MemberState::Draining | MemberState::Removed => Fitness::Leaving,
         MemberState::Lost if now_ms.saturating_sub(member.since_ms) >= delay_ms => Fitness::Lost,
         MemberState::Alive if health == MemberHealth::Alive => Fitness::Fit,
@@ -81,14 +80,13 @@ impl Leader {
         let state = self.raft.state();
         let ((copies, delay_ms), now_ms) = (settings::placement(state)?, self.raft.now_ms());
         let members = state.members()?;
-        let workers = members.iter().any(|member| member.role == Role::Worker && !self.is_outdated(member));
         let of = |member: &Member| {
             if self.is_outdated(member) {
                 return (member.node, Fitness::Leaving);
             }
             let own = self.ctx.node == Some(member.node);
             let health = if own { MemberHealth::Alive } else { self.health.status(member.node, now) };
-            (member.node, fitness(member, health, workers, delay_ms, now_ms))
+            (member.node, fitness(member, health, delay_ms, now_ms))
         };
         Ok((copies, members.iter().map(of).collect()))
     }
@@ -100,6 +98,8 @@ impl Leader {
             return Ok(Vec::new());
         }
         let (copies, mut members) = self.fitness_of_members(now)?;
+        let masters = self.raft.state().members()?.into_iter().filter(|member| member.role == Role::Master);
+        let masters: Vec<NodeId> = masters.map(|master| master.node).collect();
         // No holder has these, so none can lose them; they must not keep the rest of their groups from moving.
         let unavailable = side.progress.unavailable(&members, now);
         let (complete, failing) =
@@ -116,16 +116,17 @@ impl Leader {
             // Content that no holder has is no fault of theirs, unless they are full.
             let fails = |node: &NodeId| out_of_space(node) || !complete.is_empty() && failing.of(group).contains(node);
             let is_full = holders.iter().any(out_of_space);
-            // The limit keeps a group from spreading to all members.
-            let most = if is_full { FULL_TARGETS * copies.target } else { copies.target };
-            let mut failing: Vec<NodeId> =
-                holders.iter().copied().filter(|node| is_fit(node) && fails(node)).take(most).collect();
-            // A full member is no substitute for another.
-            if is_full {
-                failing.extend(full.iter().filter(|node| is_fit(node) && !holders.contains(node)));
+            let mut failing: Vec<NodeId> = holders.iter().copied().filter(|node| is_fit(node) && fails(node)).collect();
+            // The limits keep a group from spreading to all members; beyond them only masters substitute.
+            let exhausted = failing.len() > if is_full { FULL_TARGETS * copies.target } else { copies.target };
+            if exhausted || is_full {
+                let is_useless = |node: &NodeId| exhausted && !masters.contains(node) || is_full && full.contains(node);
+                failing
+                    .extend(members.keys().filter(|node| is_useless(node) && is_fit(node) && !holders.contains(node)));
             }
             members.extend(failing.iter().map(|node| (*node, Fitness::Failing)));
-            let next = next_holders(group.byte, holders, &members, |node| complete.contains(&node), copies);
+            let next =
+                next_holders_with(&masters, group.byte, holders, &members, |node| complete.contains(&node), copies);
             members.extend(failing.iter().map(|node| (*node, Fitness::Fit)));
             next
         };

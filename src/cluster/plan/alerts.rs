@@ -23,8 +23,10 @@ pub struct Alert {
     pub since_ms: u64,
 }
 
+/// The names of the first twelve alerts; [`OF_THE_LEADER`] has the later ones too.
+pub const NAMES: [&str; 12] = *ALL.first_chunk().expect("none is removed");
 /// The names of all alerts.
-pub const NAMES: [&str; 12] = [
+pub(in crate::cluster) const ALL: [&str; 13] = [
     "no-leader",
     "member-lost",
     "member-silent",
@@ -37,9 +39,10 @@ pub const NAMES: [&str; 12] = [
     "master-unreachable",
     "member-outdated",
     "tasks-full",
+    "pins-under-replicated",
 ];
 /// Those that [`problems`] does not find.
-pub const OF_THE_LEADER: &[&str] = NAMES.split_at(4).1;
+pub const OF_THE_LEADER: &[&str] = ALL.split_at(4).1;
 /// A disk is nearly full with less than this share free, and less than these bytes.
 const LOW_PERCENT: u64 = 5;
 const LOW_BYTES: u64 = 10 << 30;
@@ -128,10 +131,35 @@ impl UnreachedMasters {
 /// The problem of a member that cannot copy pins.
 pub fn failed_copies(peer: PeerId, count: usize, reason: &str) -> Alert {
     let message = format!(
-        "{peer} cannot copy {count} pins, one of them because: {reason}; 'ipfs-kit cluster pin status CID' shows each, and \
+        "{peer} cannot copy {count} pins, one of them because: {reason}; 'ipfs-kit cluster pin ls --state failed' lists them, and \
          'cluster pin recover' tries again at once"
     );
     alert("copies-failed", Some(peer), message)
+}
+
+/// Says how many pins are below their target, if any, and how many of them have no copy.
+pub(in crate::cluster) fn lacking_copies(pins: u64, unavailable: u64) -> Option<String> {
+    let without = if unavailable > 0 { format!(" ({unavailable} without any)") } else { String::new() };
+    let are = if pins == 1 { "pin is" } else { "pins are" };
+    (pins > 0).then(|| format!("{pins} {are} below the target of copies{without}"))
+}
+
+/// The problem of pins below their target, in a cluster that may have too few members for it.
+pub(in crate::cluster) fn under_replicated(pins: u64, unavailable: u64, few_members: bool) -> Option<Alert> {
+    let remedy = match few_members {
+        true => "too few members can hold copies, so let another join or lower pins.target_copies",
+        false => "'cluster pin status CID' says why",
+    };
+    let counts = lacking_copies(pins, unavailable)?;
+    let message = format!("{counts}: see 'ipfs-kit cluster pin ls --state under-replicated'; {remedy}");
+    Some(alert("pins-under-replicated", None, message))
+}
+
+/// Whether an alert of the leader adds to the [`problems`] that make the cluster unhealthy. A full worker does not: others
+/// make its copies, or another alert opens.
+pub(crate) fn affects_health(alert: &Alert, members: &[MemberStatus]) -> bool {
+    let of_worker = || members.iter().any(|member| Some(member.peer) == alert.peer && member.role == Role::Worker);
+    OF_THE_LEADER.contains(&alert.name.as_str()) && !(alert.name == "disk-low" && of_worker())
 }
 
 /// The problem of a drained member while it holds groups of pins.
@@ -156,7 +184,7 @@ pub fn low_disk(member: &MemberResources) -> Option<Alert> {
     let soon = soon.map(|hours| format!(", and is full in about {hours} hours if this continues")).unwrap_or_default();
     let message = || {
         format!(
-            "the disk of {peer} has {} MiB left{soon}: free some space there, or let another worker join and drain this one",
+            "the disk of {peer} has {} MiB left{soon}: free some space there, raise its storage.max, or let another worker join and drain this one",
             disk_free >> 20
         )
     };

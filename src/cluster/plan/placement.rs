@@ -33,7 +33,7 @@ pub enum Fitness {
     Failing,
     /// It is silent for long: its copies are made elsewhere, and it stays a holder until they are.
     Lost,
-    /// It is drained or of the wrong role: its copies are made elsewhere, as far as there are members for them.
+    /// It is drained or cannot copy pins: its copies are made elsewhere, as far as there are members for them.
     Leaving,
 }
 
@@ -46,27 +46,45 @@ pub fn next_holders(
     complete: impl Fn(NodeId) -> bool,
     copies: Copies,
 ) -> Vec<NodeId> {
+    next_holders_with(&[], group, holders, members, complete, copies)
+}
+
+/// As [`next_holders`]. The `masters` among the members hold only the copies for which there are too few workers.
+pub(in crate::cluster) fn next_holders_with(
+    masters: &[NodeId],
+    group: u8,
+    holders: &[NodeId],
+    members: &BTreeMap<NodeId, Fitness>,
+    complete: impl Fn(NodeId) -> bool,
+    copies: Copies,
+) -> Vec<NodeId> {
     let is = |node: &NodeId, fitness| members.get(node) == Some(&fitness);
+    let order = |node: &NodeId| (masters.contains(node), std::cmp::Reverse(rank(group, *node)));
     // Removed members hold nothing any more.
     let mut next: Vec<NodeId> = holders.iter().copied().filter(|node| members.contains_key(node)).collect();
     let mut fit: Vec<NodeId> = members.keys().copied().filter(|node| is(node, Fitness::Fit)).collect();
-    let target = copies.target.min(fit.len());
     // Of thousands of members only the first in rank are needed: enough for the target without any current holder.
-    let first = (target + next.len()).min(fit.len());
+    let (target, first) = (copies.target, copies.target + next.len());
     if first < fit.len() {
-        fit.select_nth_unstable_by_key(first, |node| std::cmp::Reverse(rank(group, *node)));
+        fit.select_nth_unstable_by_key(first, order);
         fit.truncate(first);
     }
-    fit.sort_by_key(|node| std::cmp::Reverse(rank(group, *node)));
-    let there = next.iter().filter(|node| is(node, Fitness::Fit)).count();
-    let away = next.iter().filter(|node| is(node, Fitness::Away)).count();
-    let present = if there < copies.min { there } else { there + away };
-    if present < target {
-        let spare: Vec<NodeId> = fit.into_iter().filter(|node| !next.contains(node)).take(target - present).collect();
+    fit.sort_by_key(order);
+    let has_min = next.iter().filter(|node| is(node, Fitness::Fit)).count() >= copies.min;
+    let counted = next.iter().filter(|node| is(node, Fitness::Fit) || has_min && is(node, Fitness::Away));
+    let (present, on_workers) = (counted.clone().count(), counted.filter(|node| !masters.contains(node)).count());
+    // A worker also takes a copy that a master has.
+    let is_needed =
+        |(nth, node): &(usize, &NodeId)| nth + if masters.contains(node) { present } else { on_workers } < target;
+    let spare = fit.iter().filter(|node| !next.contains(node)).enumerate().take_while(is_needed);
+    let spare: Vec<NodeId> = spare.map(|(_, node)| *node).collect();
+    let with = |fitness| next.iter().find(|node| is(node, fitness));
+    let lowest = next.iter().max_by_key(|node| order(node)).filter(|_| present > target);
+    if !spare.is_empty() {
         next.extend(spare);
-    } else if let Some(dropped) = surplus(group, &next, members, present > target) {
-        // Only when enough others have everything. Silent members may come back, so they do not lower that number.
-        let able = members.values().filter(|is| matches!(is, Fitness::Fit | Fitness::Away)).take(copies.target).count();
+    } else if let Some(&dropped) = with(Fitness::Leaving).or(with(Fitness::Lost)).or(lowest) {
+        // Only when enough others have everything. Silent and failing members may recover, so they count as able.
+        let able = members.values().filter(|is| !matches!(is, Fitness::Lost | Fitness::Leaving)).take(target).count();
         let others = next.iter().filter(|node| **node != dropped && is(node, Fitness::Fit) && complete(**node)).count();
         // No operator waits for a lost member to be empty, and it may come back with the only copy.
         let needed = if is(&dropped, Fitness::Lost) { copies.target } else { able };
@@ -79,13 +97,6 @@ pub fn next_holders(
     }
     next.sort_unstable();
     next
-}
-
-/// The holder to drop next: one that is leaving, one that is lost, or the one that ranks lowest if there are `too_many`.
-fn surplus(group: u8, holders: &[NodeId], members: &BTreeMap<NodeId, Fitness>, too_many: bool) -> Option<NodeId> {
-    let with = |fitness| holders.iter().find(|node| members.get(node) == Some(&fitness));
-    let lowest = holders.iter().min_by_key(|node| rank(group, **node)).filter(|_| too_many);
-    with(Fitness::Leaving).or(with(Fitness::Lost)).or(lowest).copied()
 }
 
 /// The member's rank in the group. All masters have to compute the same one, so it is fixed: SplitMix64's mixing function.

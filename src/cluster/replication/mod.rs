@@ -8,13 +8,17 @@
 //! members; [`Cluster`]'s methods are below.
 
 mod audit;
+pub(super) mod census;
 pub mod group;
 pub(super) mod groups;
 mod origins;
+mod probe;
 pub(super) mod progress;
-mod replicas;
+mod queue;
+pub(super) mod replicas;
 pub(super) mod replicator;
 pub(super) mod server;
+pub(super) mod status;
 pub(super) mod superseded;
 pub mod wire;
 
@@ -29,10 +33,13 @@ use super::{
 };
 
 pub use group::Pool;
-pub use wire::{PinStatus, PinsPage, ReplicaStatus};
+use wire::{CopiesRequest, CopiesResponse};
+pub use wire::{PinState, PinStatus, PinsPage, ReplicaStatus};
 
 /// Time limit of a change in the log.
 const CHANGE_LIMIT: Duration = Duration::from_secs(10);
+/// Timeout of a question that a command can do without.
+const WARNING_LIMIT: Duration = Duration::from_secs(3);
 
 impl Cluster {
     /// Pins DAGs in the cluster: members copy them until each has its target of copies. Returns when the pins are in the
@@ -84,6 +91,45 @@ impl Cluster {
             RpcResponse::Pins(page) => Ok(page),
             _ => Err(unexpected(ctx.peer)),
         }
+    }
+
+    /// As [`Cluster::pins`], for the pins in `state`: their CIDs, and the end of the page if more may follow.
+    ///
+    /// # Errors
+    /// [`ClusterError::NoLeader`]; [`ClusterError::Outdated`] when the leader runs an earlier release.
+    pub async fn pins_in(
+        &self,
+        state: PinState,
+        after: Option<PinId>,
+    ) -> Result<(Vec<Cid>, Option<PinId>), ClusterError> {
+        let (ctx, request) = (self.ctx()?, CopiesRequest::List { state, leaving: None, after });
+        match ctx.wait_for_leader(RpcRequest::Copies(request), CHANGE_LIMIT).await? {
+            RpcResponse::Copies(CopiesResponse::List { pins, next }) => {
+                Ok((pins.into_iter().map(|(cid, _)| cid).collect(), next))
+            }
+            _ => Err(unexpected(ctx.peer)),
+        }
+    }
+
+    /// A warning if pins fall below their target without the member of this peer id or node id; `None` is this node.
+    pub(crate) async fn removal_warning(&self, member: Option<&str>) -> Option<String> {
+        let ctx = self.ctx().ok()?;
+        let node = match member {
+            None => ctx.node?,
+            Some(name) => {
+                let members = self.raft()?.state().members().ok()?;
+                members.iter().find(|m| m.peer.to_string() == name || m.node.to_string() == name)?.node
+            }
+        };
+        let request = CopiesRequest::List { state: PinState::UnderReplicated, leaving: Some(node), after: None };
+        let response = ctx.call_leader(RpcRequest::Copies(request), WARNING_LIMIT).await.ok()?;
+        let RpcResponse::Copies(CopiesResponse::List { pins, next }) = response else { return None };
+        let (some, without) =
+            (if next.is_some() { "at least " } else { "" }, pins.iter().filter(|(_, copies)| *copies == 0));
+        let counts = super::plan::alerts::lacking_copies(pins.len() as u64, without.count() as u64)?;
+        Some(format!(
+            "without this member {some}{counts}; keep its repo until 'ipfs-kit cluster pin ls --state under-replicated' lists none"
+        ))
     }
 
     /// Where the copies of a pin are, and why one is missing; `None` when the cluster has no such pin.

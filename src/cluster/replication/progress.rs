@@ -20,6 +20,7 @@ use crate::{
 };
 
 use super::{
+    census::Census,
     group::Group,
     groups::Groups,
     origins::Origins,
@@ -46,6 +47,7 @@ impl MembersByGroup {
 #[derive(Debug, Default)]
 pub struct Progress {
     pub(in crate::cluster) groups: watch::Sender<Groups>,
+    pub(in crate::cluster) census: watch::Sender<Census>,
     /// Each member's last report, with its time since boot.
     reports: Mutex<HashMap<NodeId, (u64, Arc<ReplicaReport>)>>,
     disks: Mutex<HashMap<NodeId, DiskHistory>>,
@@ -76,7 +78,11 @@ impl Progress {
     }
 
     /// Takes a member's report.
-    pub fn report(&self, node: NodeId, report: ReplicaReport, now_ms: u64) {
+    pub fn report(&self, node: NodeId, mut report: ReplicaReport, now_ms: u64) {
+        // For binary searches.
+        report.missing.sort_unstable();
+        report.failed.sort_unstable();
+        report.groups.sort_unstable_by_key(|held| held.group);
         let mut disks = self.disks.lock().unwrap_or_else(PoisonError::into_inner);
         disks.entry(node).or_default().add(report.resources.disk_free, now_ms);
         drop(disks);
@@ -146,14 +152,13 @@ impl Progress {
         out
     }
 
-    /// Those of these groups that have at least their minimum of holders, all of them complete.
+    /// Those of these groups that have their target of complete holders.
     pub fn covered(&self, mut of: BTreeSet<Group>, copies: Copies, now_ms: u64) -> BTreeSet<Group> {
         if !of.is_empty() {
             let (complete, groups) = (self.complete(now_ms), self.groups.borrow());
             of.retain(|group| {
                 let (holders, complete) = (groups.holders(*group), complete.of(*group));
-                holders.len() >= group.pool.copies(copies).min.max(1)
-                    && holders.iter().all(|node| complete.contains(node))
+                holders.iter().filter(|node| complete.contains(node)).count() >= group.pool.copies(copies).target
             });
         }
         of

@@ -7,21 +7,20 @@ use std::{
 
 use super::{
     group::Group,
-    wire::{GroupVersion, MAX_FAILED, MAX_LISTED, MAX_REASON_BYTES, ReplicaReport},
+    queue::CopyQueue,
+    wire::{GroupVersion, MAX_FAILED, MAX_LISTED, MAX_REASON_BYTES, PAGE, ReplicaReport},
 };
 use crate::{
     base::{Cid, PeerId},
     cluster::{CopyError, state::PinId},
 };
 
-/// Pins that are copied at once, so that small ones share their syncs.
-pub(super) const PARALLEL: usize = 64;
 /// Shortest and longest pause before a failed copy is tried again.
 const RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
 
 /// The content of a pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Root {
+pub struct Root {
     pub cid: Cid,
     /// The member to ask first. The DHT knows neither the results of jobs nor the files inside a folder.
     pub source: Option<PeerId>,
@@ -35,20 +34,16 @@ struct Missing {
     error: Option<CopyError>,
     /// The version of its group at which it was last read as changed.
     version: u64,
-    /// When it may be tried, in milliseconds since boot.
-    next_ms: u64,
-    running: bool,
     /// It was unpinned while it was being copied: the copy is aborted and dropped.
     unpinned: bool,
 }
 
 /// The member's copies: what it has read of its groups, and what is missing.
 #[derive(Default)]
-pub(super) struct Replicas {
+pub struct Replicas {
     pub groups: BTreeMap<Group, u64>,
     missing: BTreeMap<PinId, Missing>,
-    /// The missing pins that are not being copied, by [`Missing::next_ms`].
-    queue: BTreeSet<(u64, PinId)>,
+    pub(super) queue: CopyQueue,
     pub retries: u64,
     pub log: u64,
     /// See [`ReplicaReport::orphans`]. After a switch of roles they may be the only copies.
@@ -58,9 +53,9 @@ pub(super) struct Replicas {
 impl Replicas {
     pub fn add(&mut self, pin: PinId, root: Root) {
         let version = self.groups.get(&Group::of(&pin)).copied().unwrap_or(0);
-        let new = Missing { root, failures: 0, error: None, version, next_ms: 0, running: false, unpinned: false };
+        let new = Missing { root, failures: 0, error: None, version, unpinned: false };
         if !self.missing.contains_key(&pin) {
-            self.queue.insert((new.next_ms, pin));
+            self.queue.push(pin, version);
         }
         self.missing.entry(pin).or_insert(new).unpinned = false;
     }
@@ -70,7 +65,10 @@ impl Replicas {
         self.groups.insert(group, version);
         self.orphans.remove(&group);
         for pin in changed {
-            self.missing.entry(*pin).and_modify(|missing| missing.version = version);
+            if let Some(missing) = self.missing.get_mut(pin) {
+                missing.version = version;
+                self.queue.push(*pin, version);
+            }
         }
     }
 
@@ -92,18 +90,35 @@ impl Replicas {
 
     pub fn remove(&mut self, pin: &PinId) {
         match self.missing.get_mut(pin) {
-            Some(missing) if missing.running => missing.unpinned = true,
-            Some(missing) => {
-                self.queue.remove(&(missing.next_ms, *pin));
+            Some(missing) if self.queue.is_running(pin) => missing.unpinned = true,
+            Some(_) => {
+                self.queue.remove(pin);
                 self.missing.remove(pin);
             }
             None => {}
         }
     }
 
-    pub fn retry_now(&mut self) {
-        self.missing.values_mut().for_each(|missing| missing.next_ms = 0);
-        self.queue = self.queue.iter().map(|(_, pin)| (0, *pin)).collect();
+    /// The state of each copy, with the reason of a failure; a group must have been read at the given version.
+    pub fn states(&self, pins: &[(PinId, u64)]) -> Vec<(String, Option<String>)> {
+        let state = |(pin, version): &(PinId, u64)| match self.missing.get(pin) {
+            Some(Missing { error: Some(error), .. }) => ("failed".into(), Some(error.reason.clone())),
+            Some(_) if self.queue.is_running(pin) => ("copying".into(), None),
+            None if self.groups.get(&Group::of(pin)) >= Some(version) => ("pinned".into(), None),
+            _ => ("queued".into(), None),
+        };
+        pins.iter().take(PAGE).map(state).collect()
+    }
+
+    /// These missing pins with their content.
+    pub fn roots(&self, pins: impl IntoIterator<Item = PinId>) -> Vec<(PinId, Root)> {
+        pins.into_iter().filter_map(|pin| Some((pin, self.missing.get(&pin)?.root))).collect()
+    }
+
+    /// `peer` stores the root block of a missing pin.
+    pub fn found(&mut self, pin: PinId, peer: Option<PeerId>) {
+        self.missing.entry(pin).and_modify(|missing| missing.root.source = peer.or(missing.root.source));
+        self.queue.found(pin);
     }
 
     /// The pins that are missing in a group.
@@ -145,37 +160,31 @@ impl Replicas {
         }
     }
 
-    /// The next copies to make, while `running` are being made.
-    pub fn due(&mut self, running: usize, now_ms: u64) -> Vec<(PinId, Root)> {
-        let due = self.queue.extract_if(..=(now_ms, PinId([u8::MAX; 32])), |_| true);
-        let mut out = Vec::new();
-        for (_, pin) in due.take(PARALLEL.saturating_sub(running)) {
-            let Some(missing) = self.missing.get_mut(&pin) else { continue };
-            missing.running = true;
-            out.push((pin, missing.root));
-        }
-        out
+    /// The copies to start.
+    pub fn due(&mut self, now_ms: u64) -> Vec<(PinId, Root)> {
+        let pins = self.queue.start(now_ms);
+        self.roots(pins)
     }
 
     /// The time until a copy can be tried again.
     pub fn next_try(&self, now_ms: u64) -> Duration {
-        self.queue.first().map_or(RETRY.1, |(next, _)| Duration::from_millis(next.saturating_sub(now_ms)))
+        self.queue.next_retry_ms().map_or(RETRY.1, |next| Duration::from_millis(next.saturating_sub(now_ms)))
     }
 
     /// Takes the result of a copy, `None` if it was aborted; returns whether the copy is to be dropped.
     pub fn done(&mut self, pin: &PinId, result: Option<Result<(), CopyError>>, now_ms: u64, jitter: f64) -> bool {
         let Some(missing) = self.missing.get_mut(pin) else { return false };
         if missing.unpinned || result == Some(Ok(())) {
+            self.queue.remove(pin);
             return self.missing.remove(pin).is_some_and(|missing| missing.unpinned);
         }
-        if let Some(Err(CopyError { reason, full })) = result {
+        let retry_ms = result.and_then(Result::err).map(|CopyError { reason, full }| {
             missing.failures += 1;
             missing.error = Some(CopyError { reason: shortened(reason), full });
             let pause = RETRY.0 * 2u32.saturating_pow(missing.failures.min(10) - 1);
-            missing.next_ms = now_ms + pause.min(RETRY.1).mul_f64(1.0 + jitter / 4.0).as_millis() as u64;
-        }
-        missing.running = false;
-        self.queue.insert((missing.next_ms, *pin));
+            now_ms + pause.min(RETRY.1).mul_f64(1.0 + jitter / 4.0).as_millis() as u64
+        });
+        self.queue.ended(*pin, retry_ms);
         false
     }
 }
@@ -204,15 +213,14 @@ mod tests {
         replicas.add(pin, root());
         let mut now = 0;
         for (nth, pause) in [5_000, 10_000, 20_000].into_iter().enumerate() {
-            assert_eq!(replicas.due(0, now), [(pin, root())]);
-            assert!(replicas.due(0, now).is_empty(), "it is running");
+            assert_eq!(replicas.due(now), [(pin, root())]);
+            assert!(replicas.due(now).is_empty(), "it is running");
             replicas.done(&pin, Some(Err(CopyError { reason: "no provider".into(), full: false })), now, 0.0);
             assert_eq!(replicas.next_try(now), Duration::from_millis(pause), "failure {nth}");
             let report = replicas.report();
             assert_eq!((report.open, report.missing.len(), &report.failed[0].1[..]), (1, 0, "no provider"));
             now += pause;
         }
-        assert!(replicas.due(PARALLEL, now).is_empty());
         assert!(!replicas.done(&pin, Some(Ok(())), now, 0.0));
         assert_eq!(replicas.report(), ReplicaReport::default());
     }
@@ -229,13 +237,13 @@ mod tests {
         let (pin, mut replicas) = (PinId([7; 32]), Replicas::default());
         for (again, dropped) in [(false, true), (true, false)] {
             replicas.add(pin, root());
-            assert_eq!(replicas.due(0, 0).len(), 1);
+            assert_eq!(replicas.due(0).len(), 1);
             replicas.remove(&pin);
             assert_eq!((replicas.report(), replicas.missing_in(Group::of(&pin)).len()), (ReplicaReport::default(), 0));
             if again {
                 replicas.add(pin, root());
             }
-            assert!(replicas.due(0, 0).is_empty(), "one copy at a time");
+            assert!(replicas.due(0).is_empty(), "one copy at a time");
             assert_eq!(replicas.done(&pin, Some(Ok(())), 0, 0.0), dropped);
             assert!(replicas.missing.is_empty());
         }
@@ -245,10 +253,10 @@ mod tests {
     fn a_pin_that_is_added_while_its_copy_is_aborted_is_copied_again_at_once() {
         let (pin, mut replicas) = (PinId([7; 32]), Replicas::default());
         replicas.add(pin, root());
-        replicas.due(0, 0);
+        replicas.due(0);
         replicas.remove(&pin);
         replicas.add(pin, root());
         assert!(!replicas.done(&pin, None, 0, 0.0));
-        assert_eq!((replicas.report().missing, replicas.due(0, 0)), (vec![pin], vec![(pin, root())]));
+        assert_eq!((replicas.report().missing, replicas.due(0)), (vec![pin], vec![(pin, root())]));
     }
 }

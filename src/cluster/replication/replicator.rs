@@ -16,7 +16,7 @@ use crate::{
     base::{Cid, alongside, random, time},
     cluster::{
         ClusterError, CopyError,
-        ctx::Ctx,
+        ctx::{Ctx, lock},
         resources,
         rpc::{RpcRequest, RpcResponse, unexpected},
         state::PinId,
@@ -26,8 +26,9 @@ use crate::{
 use super::{
     audit,
     group::Group,
-    replicas::{PARALLEL, Replicas, Root},
-    wire::{GroupVersion, HeldGroups, ReplicaReport},
+    probe,
+    replicas::Root,
+    wire::{GroupVersion, HeldGroups, PAGE, ReplicaReport},
 };
 
 /// Copies that are dropped at once, so that they share their syncs.
@@ -48,6 +49,8 @@ const PAGE_LIMIT: Duration = Duration::from_secs(10);
 /// far from the leader the round trips of 256 groups take a minute, but on a slow link a page needs all the bandwidth.
 const MAX_READS: usize = 32;
 const QUICK: Duration = Duration::from_secs(2);
+/// The interval at which time slices are checked.
+const TICK: Duration = Duration::from_millis(250);
 /// Pause after a failed call.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The start of the owners of all copies.
@@ -96,20 +99,21 @@ struct Copies {
 
 impl Copies {
     /// Records the copies that have ended, aborts those of removed pins, and starts those that are due.
-    async fn advance(&mut self, ctx: &Ctx, replicas: &mut Replicas) {
+    async fn advance(&mut self, ctx: &Ctx) {
         let mut unwanted = Vec::new();
         for (pin, result) in self.ended.drain(..) {
             self.aborts.remove(&pin);
             if let Some(Err(CopyError { reason, .. })) = &result {
                 tracing::debug!(%pin, reason, "a pin could not be copied yet");
             }
-            if replicas.done(&pin, result, now_ms(), random::fraction()) {
+            if lock(&ctx.replicas).done(&pin, result, now_ms(), random::fraction()) {
                 unwanted.push(pin);
             }
         }
         drop_copies(ctx, &mut unwanted).await;
+        let mut replicas = lock(&ctx.replicas);
         self.aborts.iter().filter(|(pin, _)| replicas.is_unpinned(pin)).for_each(|(_, copy)| copy.abort());
-        for (pin, Root { cid, source }) in replicas.due(self.running.len(), now_ms()) {
+        for (pin, Root { cid, source }) in replicas.due(now_ms()) {
             if let Some(source) = source {
                 ctx.data.hint(cid, source);
             }
@@ -117,6 +121,18 @@ impl Copies {
             self.aborts.insert(pin, abort);
             self.running.push(Box::pin(copy.map(move |result| (pin, result.ok()))));
         }
+    }
+
+    /// Aborts the copies that have to make way for others.
+    async fn preempt(&mut self, ctx: &Ctx) {
+        let (pins, roots): (Vec<_>, Vec<_>) = {
+            let replicas = lock(&ctx.replicas);
+            replicas.roots(replicas.queue.searching()).into_iter().map(|(pin, root)| (pin, root.cid)).unzip()
+        };
+        let stored = self.during(probe::stored(&ctx.repo, &roots)).await;
+        let queue = &mut lock(&ctx.replicas).queue;
+        pins.into_iter().zip(stored).filter(|(_, stored)| *stored).for_each(|(pin, _)| queue.found(pin));
+        queue.preempt(now_ms()).iter().filter_map(|pin| self.aborts.get(pin)).for_each(AbortHandle::abort);
     }
 
     /// Awaits `work` while the running copies continue.
@@ -132,64 +148,75 @@ impl Copies {
 
 /// Copies pins until the membership ends.
 pub async fn run(ctx: Arc<Ctx>) {
-    let mut replicas = Replicas::default();
-    replicas.orphans = kept_groups(&ctx).await;
-    let mut copies = Copies::default();
-    let mut asking = ask(&ctx, replicas.report());
+    let replicas = || lock(&ctx.replicas);
+    replicas().orphans = kept_groups(&ctx).await;
+    let (mut copies, mut probing) = (Copies::default(), FuturesUnordered::new());
+    let mut asking = ask(&ctx);
     // Blocks may have been lost while the daemon was stopped.
     let mut auditing = audit::now(&ctx, OWNERS);
+    let mut tick = tokio::time::interval(TICK);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        copies.advance(&ctx, &mut replicas).await;
+        copies.advance(&ctx).await;
+        let unprobed = replicas().queue.take_unprobed(if probing.is_empty() { PAGE } else { 0 });
+        if !unprobed.is_empty() {
+            probing.push(probe::find(ctx.clone(), replicas().roots(unprobed)));
+        }
+        let next_try = replicas().next_try(now_ms());
         tokio::select! {
             answer = &mut asking => {
-                let (began, retries) = (time::now(), replicas.retries);
+                let (began, retries) = (time::now(), replicas().retries);
                 let followed = match answer {
-                    Ok(held) => follow(&ctx, &mut replicas, &mut copies, held).await,
+                    Ok(held) => follow(&ctx, &mut copies, held).await,
                     Err(e) => Err(e),
                 };
                 if let Err(e) = followed {
                     tracing::debug!("the pins to copy cannot be read: {e}");
                     copies.during(tokio::time::sleep(PAUSE)).await;
-                    copies.advance(&ctx, &mut replicas).await;
+                    copies.advance(&ctx).await;
                 }
                 // After `cluster pin recover`.
-                if replicas.retries != retries {
+                if replicas().retries != retries {
                     auditing = audit::now(&ctx, OWNERS);
                 }
-                asking = ask(&ctx, replicas.report());
-                if replicas.len() >= FEW {
+                asking = ask(&ctx);
+                if replicas().len() >= FEW {
                     let rest = tokio::time::sleep(MAX_REST.min(began.elapsed() * REST_FACTOR));
                     asking = rest.then(|()| asking).boxed();
                 }
             }
             Some(ended) = copies.running.next() => {
                 copies.ended.push(ended);
-                copies.advance(&ctx, &mut replicas).await;
-                // The leader and `cluster pin add --wait` learn of complete copies at once, and of others in batches.
-                if replicas.len() < FEW {
-                    asking = ask(&ctx, replicas.report());
+                copies.advance(&ctx).await;
+                // The leader learns of the last copies at once, and of others in batches.
+                if replicas().len() < FEW {
+                    asking = ask(&ctx);
                 }
             }
             incomplete = &mut auditing => {
                 auditing = audit::after_damage(&ctx, OWNERS);
-                if copy_again(&ctx, &mut replicas, incomplete).await {
-                    asking = ask(&ctx, replicas.report());
+                if copy_again(&ctx, incomplete).await {
+                    asking = ask(&ctx);
                 }
             }
-            () = tokio::time::sleep(replicas.next_try(now_ms())), if copies.running.len() < PARALLEL => {}
+            Some(found) = probing.next() => {
+                found.into_iter().for_each(|(pin, peer)| replicas().found(pin, (peer != ctx.peer).then_some(peer)));
+            }
+            _ = tick.tick(), if !copies.aborts.is_empty() => copies.preempt(&ctx).await,
+            () = tokio::time::sleep(next_try) => {}
         }
     }
 }
 
 /// Counts incomplete copies as missing; false if there is none.
-async fn copy_again(ctx: &Ctx, replicas: &mut Replicas, incomplete: Vec<(String, Cid)>) -> bool {
+async fn copy_again(ctx: &Ctx, incomplete: Vec<(String, Cid)>) -> bool {
     let mut copies = 0;
     for (owner, cid) in incomplete {
         // It may have been unpinned since the audit.
         if let Some(pin) = pin_of(&owner)
             && !ctx.data.kept(owner).await.is_empty()
         {
-            replicas.add(pin, Root { cid, source: None });
+            lock(&ctx.replicas).add(pin, Root { cid, source: None });
             copies += 1;
         }
     }
@@ -203,10 +230,10 @@ async fn copy_again(ctx: &Ctx, replicas: &mut Replicas, incomplete: Vec<(String,
 }
 
 /// Reports to the leader and asks for this member's groups; the answer waits for a change.
-fn ask(ctx: &Arc<Ctx>, report: ReplicaReport) -> BoxFuture<'static, Result<HeldGroups, ClusterError>> {
-    let ctx = ctx.clone();
+fn ask(ctx: &Arc<Ctx>) -> BoxFuture<'static, Result<HeldGroups, ClusterError>> {
+    let (ctx, report) = (ctx.clone(), lock(&ctx.replicas).report());
     Box::pin(async move {
-        let resources = resources::measure(ctx.repo.dir(), ctx.metrics.attempts());
+        let resources = resources::usable(&ctx.repo, ctx.metrics.attempts());
         let mut unreached = ctx.candidates(None);
         unreached.retain(|master| !ctx.net.peers().is_connected(master));
         let report = ReplicaReport { resources, unreached, ..report };
@@ -219,47 +246,43 @@ fn ask(ctx: &Arc<Ctx>, report: ReplicaReport) -> BoxFuture<'static, Result<HeldG
 }
 
 /// Takes in the groups that this member has to hold. Far from the leader that takes seconds, so the copies continue.
-async fn follow(
-    ctx: &Arc<Ctx>,
-    replicas: &mut Replicas,
-    copies: &mut Copies,
-    held: HeldGroups,
-) -> Result<(), ClusterError> {
+async fn follow(ctx: &Arc<Ctx>, copies: &mut Copies, held: HeldGroups) -> Result<(), ClusterError> {
     ctx.data.set_copy_rate(held.copy_rate);
-    if replicas.retries != held.retries {
-        replicas.retries = held.retries;
-        replicas.retry_now();
+    let replicas = || lock(&ctx.replicas);
+    if std::mem::replace(&mut replicas().retries, held.retries) != held.retries {
+        replicas().queue.retry_now();
     }
     let wanted: BTreeSet<Group> = held.groups.iter().map(|held| held.group).collect();
-    if ![0, held.log].contains(&std::mem::replace(&mut replicas.log, held.log)) {
+    if ![0, held.log].contains(&std::mem::replace(&mut replicas().log, held.log)) {
         // The placement of a backup may name members that have long passed their copies on to this one.
-        let groups = std::mem::take(&mut replicas.groups);
-        groups.into_keys().filter(|group| !wanted.contains(group)).for_each(|group| replicas.release(group));
-        replicas.orphans = kept_groups(ctx).await;
+        let groups = std::mem::take(&mut replicas().groups);
+        groups.into_keys().filter(|group| !wanted.contains(group)).for_each(|group| replicas().release(group));
+        replicas().orphans = kept_groups(ctx).await;
     }
-    let had: BTreeSet<Group> = replicas.groups.keys().chain(&held.covered).copied().collect();
+    let had: BTreeSet<Group> = replicas().groups.keys().chain(&held.covered).copied().collect();
     let mut unwanted = Vec::new();
     for group in had.difference(&wanted) {
-        replicas.release(*group);
-        replicas.orphans.remove(group);
+        replicas().release(*group);
+        replicas().orphans.remove(group);
         unwanted.extend(kept(ctx, *group).await);
         if unwanted.len() >= PARALLEL_DROPS {
             drop_copies(ctx, &mut unwanted).await;
         }
     }
     drop_copies(ctx, &mut unwanted).await;
-    let changed = |held: &GroupVersion| replicas.groups.get(&held.group) != Some(&held.version);
+    let changed = |held: &GroupVersion| replicas().groups.get(&held.group) != Some(&held.version);
     let (mut unread, mut at_once) = (held.groups.into_iter().filter(changed).collect::<Vec<_>>().into_iter(), 1);
     while unread.len() > 0 {
-        let (began, known) = (time::now(), &*replicas);
+        let began = time::now();
         let reads = unread.by_ref().take(at_once).map(|GroupVersion { group, version }| async move {
-            read_group(ctx, known, group, version).await.map(|changes| (group, version, changes))
+            read_group(ctx, group, version).await.map(|changes| (group, version, changes))
         });
         // A read takes a pin from the stored copies or the missing ones: none may leave the latter meanwhile.
         let read = copies.during(join_all(reads)).await;
         at_once = if began.elapsed() < QUICK { MAX_READS.min(2 * at_once) } else { at_once.div_ceil(2) };
         let applied = read.into_iter().try_for_each(|read| {
             let (group, version, GroupChanges { added, changed, removed }) = read?;
+            let mut replicas = replicas();
             removed.iter().for_each(|pin| replicas.remove(pin));
             unwanted.extend(removed);
             added.into_iter().for_each(|(pin, root)| replicas.add(pin, root));
@@ -268,7 +291,7 @@ async fn follow(
         });
         drop_copies(ctx, &mut unwanted).await;
         applied?;
-        copies.advance(ctx, replicas).await;
+        copies.advance(ctx).await;
     }
     Ok(())
 }
@@ -290,16 +313,11 @@ struct GroupChanges {
 
 /// Compares a group's pins at `version` or later with this member's copies. Only pins that changed since the last time are
 /// read, unless some were removed.
-async fn read_group(
-    ctx: &Arc<Ctx>,
-    replicas: &Replicas,
-    of: Group,
-    version: u64,
-) -> Result<GroupChanges, ClusterError> {
+async fn read_group(ctx: &Arc<Ctx>, of: Group, version: u64) -> Result<GroupChanges, ClusterError> {
     let kept = kept(ctx, of).await;
-    let since = replicas.groups.get(&of).copied().unwrap_or(0);
+    let since = lock(&ctx.replicas).groups.get(&of).copied().unwrap_or(0);
     let (mut pins, scanned) = read_pins(ctx, of, since, version).await?;
-    let known: BTreeSet<PinId> = kept.union(&replicas.missing_in(of)).copied().collect();
+    let known: BTreeSet<PinId> = kept.union(&lock(&ctx.replicas).missing_in(of)).copied().collect();
     let new = pins.keys().filter(|pin| !known.contains(pin)).count();
     let (changed, mut removed) = (pins.keys().copied().collect(), Vec::new());
     if known.len() + new != scanned {

@@ -6,7 +6,7 @@ use crate::{
     base::{Cid, Kind, NodeId, PeerId, Role, time},
     cluster::{
         ClusterError,
-        ctx::{Ctx, MasterSide},
+        ctx::{Ctx, MasterSide, lock},
         error::storage,
         model::{Certificate, Member, MemberState, PinRecord},
         plan::{health::MemberHealth, placement::GROUPS},
@@ -18,10 +18,12 @@ use crate::{
 };
 
 use super::{
+    census,
     group::{Group, MAX_POOLS, Pool},
-    groups,
+    groups, probe,
+    status::state_of,
     superseded::pins_of,
-    wire::{HeldGroups, MAX_LISTED, PAGE, PinStatus, PinsPage, ReplicaReport, ReplicaStatus},
+    wire::{CopiesRequest, CopiesResponse, HeldGroups, MAX_LISTED, PAGE, PinsPage, ReplicaReport},
 };
 
 /// Time limit for a proposal.
@@ -31,7 +33,7 @@ const MAX_WAIT_MS: u32 = 20_000;
 /// A change with this id is applied each time.
 pub const NO_ID: [u8; 16] = [0; 16];
 
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     time::since_boot().as_millis() as u64
 }
 
@@ -149,7 +151,7 @@ fn is_up(ctx: &Ctx, peer: &PeerId) -> bool {
     *peer == ctx.peer || ctx.net.peers().is_connected(peer)
 }
 
-fn is_away(side: &MasterSide, member: &Member) -> bool {
+pub(super) fn is_away(side: &MasterSide, member: &Member) -> bool {
     member.state == MemberState::Lost
         || matches!(side.health.borrow().get(&member.node), Some(MemberHealth::Suspect | MemberHealth::Lost))
 }
@@ -347,55 +349,14 @@ fn runs_first_release(ctx: &Ctx, peer: PeerId) -> bool {
     ctx.net.peers().connected().iter().any(|info| info.peer == peer && is_old(info))
 }
 
-/// Where the copies of a pin are, on the leader.
-pub fn pin_status(side: &MasterSide, cid: Cid) -> Result<RpcResponse, ClusterError> {
-    let mut pins = pins_of(side.raft.state(), &cid).map_err(storage)?;
-    let Some((id, newest)) = pins.pop() else { return Ok(RpcResponse::PinStatus(None)) };
-    let mut status = status_of(side, &id, &newest)?;
-    // While its numbers change, the former holders may have the only copies.
-    for (id, former) in &pins {
-        for copy in status_of(side, id, former)?.replicas {
-            if copy.state == "pinned" && status.replicas.iter().all(|listed| listed.node != copy.node) {
-                let reason = Some("until the copies for the pin's new numbers are complete".into());
-                status.replicas.push(ReplicaStatus { reason, ..copy });
-            }
+/// Answers a question about many copies, on any member.
+pub async fn copies(ctx: &Ctx, request: CopiesRequest) -> Result<RpcResponse, ClusterError> {
+    Ok(RpcResponse::Copies(match (request, &ctx.master) {
+        (CopiesRequest::Stored(roots), _) => CopiesResponse::Stored(probe::stored(&ctx.repo, &roots).await),
+        (CopiesRequest::States(pins), _) => CopiesResponse::States(lock(&ctx.replicas).states(&pins)),
+        (CopiesRequest::List { state, leaving, after }, Some(side)) if side.raft.read_barrier().await.is_ok() => {
+            census::list(ctx, side, state, leaving, after).await?
         }
-    }
-    Ok(RpcResponse::PinStatus(Some(Box::new(status))))
-}
-
-/// Where the copies of one record of a pin are.
-pub(super) fn status_of(side: &MasterSide, id: &PinId, pin: &PinRecord) -> Result<PinStatus, ClusterError> {
-    let (group, state) = (Group::of(id), side.raft.state());
-    let copies = group.pool.copies(settings::placement(state).map_err(storage)?.0);
-    let holders = side.progress.groups.borrow().holders_since(group).to_vec();
-    let mut replicas = Vec::with_capacity(holders.len());
-    for (node, since) in holders {
-        let Some(member) = state.member(node).map_err(storage)? else { continue };
-        let report = side.progress.reported(node, now_ms());
-        let (state, reason) = match report {
-            _ if is_away(side, &member) => ("away", None),
-            None => ("away", Some("it has not reported its copies yet".into())),
-            Some(report) => state_of(&report, id, pin.index, since),
-        };
-        replicas.push(ReplicaStatus { peer: member.peer, node, state: state.into(), reason });
-    }
-    let (min, target) = (copies.min as u32, copies.target as u32);
-    Ok(PinStatus { cid: pin.cid, time_ms: pin.time_ms, min, target, replicas })
-}
-
-/// The state of the pin logged at `index`, by the report of a member that is its holder `since` another index.
-pub(super) fn state_of(report: &ReplicaReport, id: &PinId, index: u64, since: u64) -> (&'static str, Option<String>) {
-    if let Some((_, reason)) = report.failed.iter().find(|(pin, _)| pin == id) {
-        return ("failed", Some(reason.clone()));
-    }
-    let read = report.groups.iter().any(|held| held.group == Group::of(id) && held.version >= index.max(since));
-    match report.unlisted_until(Group::of(id)) {
-        _ if !read || report.missing.contains(id) => ("copying", None),
-        Some(until) if index <= until => {
-            let why = "it has failed to copy more pins than it can list; 'ipfs-kit cluster alerts' says why";
-            ("copying", (!report.unlisted.is_empty()).then(|| why.into()))
-        }
-        _ => ("pinned", None),
-    }
+        _ => return Ok(RpcResponse::Elsewhere { leader: ctx.leader(), masters: ctx.masters() }),
+    }))
 }

@@ -18,7 +18,7 @@ use crate::{
 
 use super::{
     group::{Group, MAX_POOLS},
-    server::status_of,
+    status::status_of,
 };
 
 /// The shortest pause between two searches.

@@ -147,8 +147,74 @@ pub struct ReplicaStatus {
     pub peer: PeerId,
     /// Its number.
     pub node: NodeId,
-    /// `pinned`, `copying`, `failed` or `away`.
+    /// `pinned`, `queued`, `copying`, `failed` or `away`.
     pub state: String,
     /// Why it is missing, or will be dropped.
     pub reason: Option<String>,
+}
+
+/// A condition on the copies of a pin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum PinState {
+    /// It has its target of copies.
+    Pinned,
+    /// It has fewer.
+    UnderReplicated,
+    /// No member that can be reached has a copy.
+    Unavailable,
+    /// A copy waits for its turn.
+    Queued,
+    /// A copy is being made.
+    Copying,
+    /// A copy has failed, and is tried again.
+    Failed,
+}
+
+impl PinState {
+    /// The names of all states.
+    pub(crate) const NAMES: &[&str] = &["pinned", "under-replicated", "unavailable", "queued", "copying", "failed"];
+
+    pub(super) fn matches(self, status: &PinStatus) -> bool {
+        let any = |state| status.replicas.iter().any(|copy| copy.state == state);
+        match self {
+            PinState::Pinned => status.complete() >= status.target as usize,
+            PinState::UnderReplicated => status.complete() < status.target as usize,
+            PinState::Unavailable => status.complete() == 0,
+            PinState::Queued => any("queued"),
+            PinState::Copying => any("copying"),
+            PinState::Failed => any("failed"),
+        }
+    }
+}
+
+/// A question about the copies of up to [`PAGE`] pins.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+#[doc(hidden)]
+pub enum CopiesRequest {
+    /// To any member: which of these blocks it stores.
+    Stored(Vec<Cid>),
+    /// To a holder: the states of its copies, each with the version of the group that it must have read.
+    States(Vec<(PinId, u64)>),
+    /// To the leader: a page of the pins in a state; with `leaving`, as they would be without that member.
+    List { state: PinState, leaving: Option<NodeId>, after: Option<PinId> },
+}
+
+/// The response to the [`CopiesRequest`] of the same name.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+#[doc(hidden)]
+pub enum CopiesResponse {
+    Stored(Vec<bool>),
+    /// States and reasons, as in [`ReplicaStatus`].
+    States(Vec<(String, Option<String>)>),
+    /// Each pin with its number of complete copies.
+    List {
+        pins: Vec<(Cid, usize)>,
+        next: Option<PinId>,
+    },
 }

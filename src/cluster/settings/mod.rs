@@ -6,7 +6,10 @@ pub mod members;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use crate::base::{HasKind, Kind, NodeId, Role};
+use crate::base::{
+    HasKind, Kind, NodeId, Role,
+    units::{read_duration, read_size},
+};
 
 use super::{Cluster, ClusterError, ctx::Ctx, log_value, plan::placement::Copies, raft::State, state::StateError};
 
@@ -75,14 +78,14 @@ pub const KEYS: [ClusterKey; 7] = [
     ClusterKey {
         name: DELAY,
         default: 300,
-        allowed: Allowed::Range(0, 30 * 24 * 3600),
+        allowed: Allowed::Read(seconds),
         guarded: false,
         about: "seconds after which the copies of a lost member are made elsewhere",
     },
     ClusterKey {
         name: RATE,
         default: 100 * 1024 * 1024,
-        allowed: Allowed::Range(0, 1 << 40),
+        allowed: Allowed::Read(bytes),
         guarded: false,
         about: "most bytes a second that a member fetches for its copies; 0 is no limit",
     },
@@ -101,6 +104,17 @@ pub const KEYS: [ClusterKey; 7] = [
         about: "1 = the results of tasks are copied like pins, and outlive the worker that made them",
     },
 ];
+
+fn seconds(name: &str, text: &str) -> Result<u64, String> {
+    let span = read_duration(text).filter(|span| span.subsec_nanos() == 0 && span.as_secs() <= 30 * 24 * 3600);
+    let wrong = || format!("{name} is a duration in whole seconds from 0 to 30d, such as 10s or 5m, not '{text}'");
+    span.map(|span| span.as_secs()).ok_or_else(wrong)
+}
+
+fn bytes(name: &str, text: &str) -> Result<u64, String> {
+    let size = read_size(text.strip_suffix("/s").unwrap_or(text)).filter(|size| *size <= 1 << 40);
+    size.ok_or_else(|| format!("{name} is a size from 0 to 1TiB, such as 50MiB, not '{text}'"))
+}
 
 fn refused(kind: Kind, message: impl Into<String>) -> ClusterError {
     ClusterError::Refused { kind, message: message.into() }

@@ -20,6 +20,12 @@ pub(super) async fn copied(node: &Node, pins: &[Cid], what: &str, wanted: impl F
     }
 }
 
+/// Founds a cluster whose master is drained, and so does not fill in for workers.
+pub(super) async fn init_without_copies(master: &Node) {
+    master.cluster.init().await.unwrap();
+    master.cluster.drain(&master.net.local_peer().to_string(), true).await.unwrap();
+}
+
 pub(super) fn holds(node: &Node, pin: &Cid) -> bool {
     node.data.copies.lock().unwrap().values().any(|cid| cid == pin)
 }
@@ -125,7 +131,7 @@ async fn failed_copies_name_their_reason_and_lost_workers_are_replaced() {
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_lost_worker_stays_a_holder_until_another_has_its_copy() {
     let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    init_without_copies(&master).await;
     master.cluster.set_setting("pins.repair_delay", "0").await.unwrap();
     let (stays, lost) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await);
     let (pin, peer) = (cid(1), lost.net.local_peer());
@@ -184,7 +190,7 @@ async fn has_alert(node: &Node, name: &str) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_copy_stays_until_another_member_has_one() {
     let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    init_without_copies(&master).await;
     let (first, pin) = (Node::joined(&master, Role::Worker).await, cid(1));
     let name = first.net.local_peer().to_string();
     master.cluster.pin_add(vec![pin]).await.unwrap();
@@ -202,7 +208,7 @@ async fn the_only_copy_stays_until_another_member_has_one() {
         assert!(error.to_string().contains(&format!("the only copy of {pin}")), "{error}");
     }
 
-    // As a master it has a new number, and no group.
+    // As a master it has a new number.
     master.cluster.set_role(&name, Role::Master).await.unwrap();
     let calls = || master.cluster.inner.parts.metrics.calls("replicas");
     let before = calls();
@@ -215,7 +221,7 @@ async fn the_only_copy_stays_until_another_member_has_one() {
     assert!(master.cluster.remove(&name, false).await.unwrap_err().to_string().contains("the only copy"));
     master.cluster.drain(&name, true).await.unwrap();
     poll("its copy keeps the drain open", async || has_alert(&master, "draining").await.then_some(())).await;
-    master.cluster.drain(&name, false).await.unwrap();
+    master.cluster.set_setting("pins.target_copies", "1").await.unwrap();
     second.data.broken.store(false, Ordering::SeqCst);
     poll("the copy has moved", async || {
         master.cluster.retry_pins().await.unwrap();
@@ -275,14 +281,17 @@ async fn a_running_member_is_not_removed_before_it_has_reported_its_copies() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_worker_keeps_its_copy_while_new_numbers_lack_their_minimum() {
     let (master, pin) = (Node::start().await, cid(1));
-    master.cluster.init().await.unwrap();
+    init_without_copies(&master).await;
     let workers = [Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await];
     master.cluster.pin_add_to(Pool::new(Some(2), 3, None).unwrap(), vec![pin]).await.unwrap();
     copied(&master, &[pin], "two copies", |status| status.complete() == 2).await;
     master.cluster.set_role(&workers[0].net.local_peer().to_string(), Role::Master).await.unwrap();
-    copied(&master, &[pin], "one holder", |status| status.replicas.len() == 1).await;
+    workers[0].data.broken.store(true, Ordering::SeqCst);
     master.cluster.pin_add_to(Pool::new(Some(2), 2, None).unwrap(), vec![pin]).await.unwrap();
-    copied(&master, &[pin], "a new copy", |status| status.target == 2 && status.complete() == 1).await;
+    copied(&master, &[pin], "a new copy", |status| {
+        status.target == 2 && status.complete() == 1 && status.replicas.len() == 2
+    })
+    .await;
     let ctx = master.cluster.ctx().unwrap();
     let ending = crate::cluster::replication::superseded::end_of_move(ctx.master.as_ref().unwrap(), &pin).unwrap();
     assert_eq!(ending, Some(Vec::new()));
@@ -394,7 +403,7 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
     let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    init_without_copies(&master).await;
     let (worker, pin) = (Node::joined(&master, Role::Worker).await, cid(1));
     master.cluster.pin_add(vec![pin]).await.unwrap();
     copied(&master, &[pin], "one copy", |status| status.complete() == 1 && holds(&worker, &pin)).await;
@@ -416,7 +425,7 @@ async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
     let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    init_without_copies(&master).await;
     let (drained, pins) = (Node::joined(&master, Role::Worker).await, [unavailable(0)]);
     master.cluster.pin_add(pins.to_vec()).await.unwrap();
     let fails_at = |status: &PinStatus, node: &Node| matches!(&status.replicas[..], [copy] if copy.peer == node.net.local_peer() && copy.state == "failed");
@@ -433,7 +442,7 @@ async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_pin_that_only_a_lost_worker_has_does_not_keep_a_drained_one_a_holder() {
     let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    init_without_copies(&master).await;
     master.cluster.set_setting("pins.repair_delay", "0").await.unwrap();
     let (drained, lost) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await);
     drained.data.broken.store(true, Ordering::SeqCst);
@@ -486,7 +495,7 @@ async fn a_member_that_copies_content_is_told_which_member_has_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_later_copy_is_fetched_from_a_holder_instead_of_the_member_that_added_the_pin() {
     let (master, pin) = (Node::start().await, cid(1));
-    master.cluster.init().await.unwrap();
+    init_without_copies(&master).await;
     let holder = Node::joined(&master, Role::Worker).await;
     master.cluster.pin_add(vec![pin]).await.unwrap();
     let peer = holder.net.local_peer();

@@ -13,7 +13,7 @@ use crate::{
     base::{Role, time},
     cluster::{
         Alert, AlertEvent, ClusterError, ClusterStatus, Timing, Token,
-        plan::{alerts::OF_THE_LEADER, resources::MemberResources},
+        plan::{alerts::affects_health, resources::MemberResources},
         problems,
         tokens::TokenRecord,
     },
@@ -110,7 +110,7 @@ pub struct AlertsReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct AlertReply {
-    /// The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full` or `no-leader`
+    /// The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full` or `no-leader`
     pub name: String,
     /// Peer ID of the member that has it; null when it is the cluster's
     pub peer: Option<String>,
@@ -153,9 +153,9 @@ pub struct MemberResourcesReply {
     pub memory_free: u64,
     /// All bytes of memory
     pub memory_total: u64,
-    /// Free bytes of the disk with the repo
+    /// Free bytes of the disk with the repo, within storage.max
     pub disk_free: u64,
-    /// All bytes of that disk
+    /// All bytes of that disk, or storage.max if that is less
     pub disk_total: u64,
     /// By how many bytes an hour the free disk space changes; null during the first ten minutes
     pub disk_trend: Option<i64>,
@@ -267,7 +267,7 @@ pub async fn status(State(node): State<Node>) -> Reply<ClusterReply> {
     // The leader knows of further ones. Masters of earlier versions have no alerts.
     if status.leader.is_some() {
         let alerts = cluster.alerts_at_once().await.into_iter();
-        found.extend(alerts.filter(|alert| OF_THE_LEADER.contains(&alert.name.as_str())));
+        found.extend(alerts.filter(|alert| affects_health(alert, &status.members)));
     }
     let warnings: Vec<String> = found.into_iter().map(|alert| alert.message).chain(cluster.warnings()?).collect();
     let status = status_reply(status);

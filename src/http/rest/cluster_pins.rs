@@ -10,7 +10,7 @@ use super::Json;
 use crate::{
     base::{Cid, Kind, cid},
     cluster::{
-        replication::{PinStatus, Pool},
+        replication::{PinState, PinStatus, Pool},
         state::PinId,
     },
     http::{HttpError, params::Params},
@@ -80,7 +80,7 @@ pub struct ReplicasReply {
 pub struct CopyReply {
     /// Peer ID of the member
     pub peer: String,
-    /// `pinned`, `copying`, `failed` or `away`
+    /// `pinned`, `queued`, `copying`, `failed` or `away`
     pub state: String,
     /// Why it is not pinned there, as far as known; or until when it stays
     pub reason: Option<String>,
@@ -127,9 +127,20 @@ pub async fn list(State(node): State<Node>, params: Params) -> Reply<ClusterPins
         let bytes = data_encoding::HEXLOWER.decode(text.as_bytes()).map_err(|_| wrong())?;
         bytes.try_into().map(PinId).map_err(|_| wrong())
     });
-    let page = node.online()?.cluster.pins(after.transpose()?).await?;
-    let cids = page.pins.iter().map(|(_, cid)| cid.to_string()).collect();
-    Ok(axum::Json(ClusterPinsReply { cids, next: page.next.map(|id| id.to_string()) }))
+    let (cluster, after) = (&node.online()?.cluster, after.transpose()?);
+    let (cids, next) = match params.text("state") {
+        Some(name) => {
+            let unknown = |_| HttpError::invalid(format!("'state' is one of {}", PinState::NAMES.join(", ")));
+            cluster.pins_in(serde_json::from_value(name.into()).map_err(unknown)?, after).await?
+        }
+        None => {
+            cluster.pins(after).await.map(|page| (page.pins.into_iter().map(|(_, cid)| cid).collect(), page.next))?
+        }
+    };
+    Ok(axum::Json(ClusterPinsReply {
+        cids: cids.iter().map(Cid::to_string).collect(),
+        next: next.map(|id| id.to_string()),
+    }))
 }
 
 /// Where the copies of a pin are.

@@ -77,6 +77,9 @@ pub struct ChangedMember {
     pub role: Role,
     /// `alive`, `lost`, `draining` or `removed`
     pub state: String,
+    /// Set when pins are below their target of copies without this member
+    #[serde(default)]
+    pub warning: Option<String>,
 }
 
 /// The leader after a transfer.
@@ -93,6 +96,9 @@ pub struct LeaderReply {
 pub struct LeaveReply {
     /// ID of the cluster that the node was in
     pub cluster: String,
+    /// Set when pins are below their target of copies without this member
+    #[serde(default)]
+    pub warning: Option<String>,
 }
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
@@ -104,19 +110,21 @@ fn changed(member: Member) -> Reply<ChangedMember> {
         node: Some(node.to_string()),
         role,
         state: state.to_string(),
+        warning: None,
     }))
 }
 
 /// Ends a membership.
 pub async fn remove(State(node): State<Node>, Json(request): Json<RemoveRequest>) -> Reply<ChangedMember> {
     let cluster = &node.online()?.cluster;
+    let warning = cluster.removal_warning(Some(&request.member)).await;
     match (cluster.remove(&request.member, request.force).await, request.member.parse()) {
         (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
             cluster.remove_leecher(peer, request.force).await?;
             let state = MemberState::Removed.to_string();
-            Ok(axum::Json(ChangedMember { peer: request.member, node: None, role: Role::Leecher, state }))
+            Ok(axum::Json(ChangedMember { peer: request.member, node: None, role: Role::Leecher, state, warning }))
         }
-        (removed, _) => changed(removed?),
+        (removed, _) => Ok(axum::Json(ChangedMember { warning, ..changed(removed?)?.0 })),
     }
 }
 
@@ -143,8 +151,9 @@ pub async fn transfer_leader(State(node): State<Node>, Json(request): Json<Leade
 
 /// Ends the node's own membership.
 pub async fn leave(State(node): State<Node>, Json(request): Json<LeaveRequest>) -> Reply<LeaveReply> {
+    let warning = node.online()?.cluster.removal_warning(None).await;
     let cluster = node.online()?.cluster.leave(request.force).await?;
-    Ok(axum::Json(LeaveReply { cluster: cluster.to_string() }))
+    Ok(axum::Json(LeaveReply { cluster: cluster.to_string(), warning }))
 }
 
 /// The state and the key of the cluster, from which a new master can be made.
