@@ -5,6 +5,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message as _;
 
+#[allow(deprecated)]
+pub use super::compat::{Entry, Incoming};
 use crate::base::{Block, BlockError, Cid, CidError, Codec, Hash, MAX_BLOCK_BYTES, cid};
 
 /// The generated protobuf types.
@@ -335,14 +337,6 @@ fn put_varint(out: &mut BytesMut, value: u64) {
     let mut buffer = unsigned_varint::encode::u64_buffer();
     out.put_slice(unsigned_varint::encode::u64(value, &mut buffer));
 }
-
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `WantlistEntry`")]
-pub type Entry = WantlistEntry;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `IncomingMessage`")]
-pub type Incoming = IncomingMessage;
 
 #[cfg(test)]
 mod tests {

@@ -5,6 +5,7 @@
 //! and [`server`]; `http` adds gateways and HTTP providers to the client's peers.
 
 pub mod client;
+mod compat;
 pub mod error;
 pub mod frame;
 #[cfg(any(fuzzing, test))]

@@ -71,7 +71,7 @@ pub(super) fn is_relayed(address: &Multiaddr) -> bool {
     address.iter().any(|part| part == Protocol::P2pCircuit)
 }
 
-/// Whether it is the address of a [tunnel](super::tunnels), which names its relay by peer id only.
+/// Whether it is the address of a [tunnel](super::transport::tunnels), which names its relay by peer id only.
 pub(super) fn is_tunnel(address: &Multiaddr) -> bool {
     matches!(address.iter().next(), Some(Protocol::P2p(_))) && is_relayed(address)
 }

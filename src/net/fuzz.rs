@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use super::{
-    DhtStore, MemoryDhtStore, SwarmKey, WebSocketCertificate, dht::ProviderStore, peers::SavedPeers, port_mapping,
+    DhtStore, MemoryDhtStore, SwarmKey, WebSocketCertificate, dht::ProviderStore, peers::SavedPeers,
+    reachability::port_mapping,
 };
 use crate::base::PeerId;
 
 /// The first byte is the length of a row's key.
 pub(crate) fn decoders(data: &[u8]) {
     port_mapping::fuzz(data);
-    super::autonat_server::fuzz::requests(data);
+    super::reachability::autonat_server::fuzz::requests(data);
     let _ = String::from_utf8_lossy(data).parse::<SwarmKey>();
     let _ = WebSocketCertificate::from_pem(data, data);
     let Some((key, row)) = data.split_first().and_then(|(len, rest)| rest.split_at_checked(usize::from(*len))) else {

@@ -3,49 +3,25 @@
 //! [`Peers`] manages connections and addresses, [`Streams`] opens and accepts negotiated substreams, [`Dht`] finds and
 //! announces providers, [`Gossip`] publishes to topics. Invariants: one task owns the swarm and only routes commands
 //! and events to the driver of each handle; it never blocks; stream data bypasses it. Start reading at `service.rs`,
-//! then `streams/`.
+//! then `streams/`. `transport/` makes connections, `swarm/` assembles the protocols, `discovery/` finds peers, and
+//! `reachability/` gets through routers.
 
 mod address;
-mod autonat_client;
-mod autonat_server;
-mod boxed;
-mod certificate;
 mod dht;
 mod discovery;
-mod dnsaddr;
 mod error;
-mod filters;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
-mod gate;
 mod gossip;
-mod identify;
-mod mdns;
-mod muxer;
-mod names;
-mod observed;
 mod options;
 mod peers;
-mod pings;
-mod port_mapping;
-mod quic;
 mod reachability;
-mod relay_client;
-mod relay_server;
-mod rendezvous;
-mod resources;
-mod security;
 mod service;
-mod silence;
 mod streams;
 mod swarm;
-mod swarm_key;
 #[cfg(test)]
 mod tests;
-mod tls_buffers;
-mod tls_client;
 mod transport;
-mod tunnels;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -56,10 +32,9 @@ use tokio::sync::{mpsc, watch};
 use self::{
     address::Scope,
     dht::{PendingWrites, ProviderStore, Records, Servers, SwarmRemote},
-    filters::Filters,
     peers::{AddressBook, Dialer, SavedPeers, SwarmState},
     service::Service,
-    tunnels::Tunnels,
+    transport::{filters::Filters, tunnels::Tunnels},
 };
 use crate::base::{PeerId, Tasks};
 
@@ -79,25 +54,22 @@ const PUBLIC_DHT: &str = "/ipfs/kad/1.0.0";
 pub(crate) const HUB: &str = "hub";
 
 pub(crate) use address::{is_loopback, translated};
-pub use certificate::WebSocketCertificate;
 #[cfg(any(fuzzing, test))]
 pub(crate) use dht::fuzz::message as fuzz_dht;
 pub use dht::{Dht, DhtStore, MemoryDhtStore, ProviderRecord, StoreChange, StoreRecord};
 pub(crate) use dht::{SweepOrder, is_announced};
-pub use discovery::{Discovery, PUBLIC_BOOTSTRAP};
+pub use discovery::{Discovery, PUBLIC_BOOTSTRAP, rendezvous::rendezvous_key};
 pub use error::NetError;
-pub use filters::AddressFilter;
 pub use gossip::{Gossip, Incoming};
-#[cfg(any(fuzzing, test))]
-pub(crate) use muxer::fuzz as fuzz_yamux;
 pub use options::{Connectivity, NetLimits, NetOptions, Profile};
 pub use peers::{Direction, PeerEvent, PeerInfo, Peers};
 pub use reachability::{PortMapping, Reachability};
-pub use rendezvous::rendezvous_key;
-pub use resources::Resource;
 pub use service::has_ipv6;
 pub use streams::{Class, Inbound, RateLimits, Stream, Streams};
-pub use swarm_key::SwarmKey;
+pub use swarm::resources::Resource;
+#[cfg(any(fuzzing, test))]
+pub(crate) use transport::muxer::fuzz as fuzz_yamux;
+pub use transport::{certificate::WebSocketCertificate, filters::AddressFilter, swarm_key::SwarmKey};
 
 /// The network of a node. Cheap to clone; clones share one swarm.
 #[derive(Clone)]
@@ -180,7 +152,7 @@ impl Net {
         let gossipsub = gossip::build(&options.keypair, gossip_filter.clone(), &mut registry)?;
         let swarm = swarm::build(&options, &connectivity, book.clone(), tunnels.clone(), behaviour, gossipsub, tasks)?;
         if matches!(profile, Profile::Public | Profile::Server) {
-            autonat_server::start(&streams, connectivity.clone(), book.clone(), tasks);
+            reachability::autonat_server::start(&streams, connectivity.clone(), book.clone(), tasks);
         }
         // The public DHT beside that of the local network, unless the node has one of its own.
         let is_private = options.kad_protocol != LAN_DHT;
@@ -242,7 +214,7 @@ impl Net {
         }
         if profile.is_public() && profile != Profile::Server {
             let peers = peers.clone();
-            tasks.spawn("port mapping", port_mapping::run(move || peers.listen_addrs(), opened));
+            tasks.spawn("port mapping", reachability::port_mapping::run(move || peers.listen_addrs(), opened));
         }
         let discovery = Discovery::start(peers.clone(), dht.clone(), tasks);
         discovery.set_bootstrap_peers(connectivity.bootstrap);
@@ -254,7 +226,7 @@ impl Net {
             }
         }
         if let Some(name) = connectivity.rendezvous {
-            tasks.spawn("rendezvous", rendezvous::meet(dht.clone(), name));
+            tasks.spawn("rendezvous", discovery::rendezvous::meet(dht.clone(), name));
         }
         let gossip = Gossip { commands, dropped, limit: limits.gossip_message_bytes };
         tasks.spawn_graceful("dht records", dht::persist_records(pending_writes, records, tasks.clone()));

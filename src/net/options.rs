@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{certificate::WebSocketCertificate, filters::AddressFilter, streams::RateLimits, swarm_key::SwarmKey};
+use super::{AddressFilter, RateLimits, SwarmKey, WebSocketCertificate};
 use crate::base::{Keypair, Multiaddr};
 
 /// Settings of the network.

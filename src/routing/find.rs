@@ -5,6 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+#[allow(deprecated)]
+pub use super::compat::Merge;
 use crate::base::{Cid, Multiaddr, PeerId, cid::Multihash};
 
 /// Most multihashes with hints; the oldest are evicted first.
@@ -105,11 +107,6 @@ impl<T> CandidateFilter<T> {
         self.resting
     }
 }
-
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CandidateFilter`")]
-pub type Merge<T> = CandidateFilter<T>;
 
 #[cfg(test)]
 mod tests {

@@ -8,6 +8,7 @@ mod all_blocks;
 mod all_roots;
 mod announcements;
 mod announcer;
+mod compat;
 pub mod find;
 pub(crate) mod http;
 pub mod provide;

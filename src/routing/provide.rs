@@ -5,6 +5,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+#[allow(deprecated)]
+pub use super::compat::Queue;
 use crate::base::{Cid, backoff::Backoff};
 
 /// Most queued CIDs; others are announced with the next reprovide of all roots.
@@ -135,11 +137,6 @@ impl ProvideQueue {
         self.later.keys().next().map(|k| k.0)
     }
 }
-
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ProvideQueue`")]
-pub type Queue = ProvideQueue;
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,7 @@
 //! Sans-IO: the order in which peers get requests: usable ones first, then by score; equal ones keep their order.
 
+#[allow(deprecated)]
+pub use super::compat::Standing;
 use crate::base::PeerId;
 
 /// The properties that [`rank`] compares.
@@ -20,11 +22,6 @@ pub fn rank(peers: &mut [PeerId], status: impl Fn(&PeerId) -> PeerStatus) {
         (!s.usable, u32::MAX - value)
     });
 }
-
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `PeerStatus`")]
-pub type Standing = PeerStatus;
 
 #[cfg(test)]
 mod tests {

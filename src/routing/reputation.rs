@@ -11,6 +11,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+#[allow(deprecated)]
+pub use super::compat::{Book, Deed};
 use crate::base::{PeerId, backoff::Backoff, cbor, time};
 
 /// Most peers with a record; records with the least evidence are evicted first.
@@ -384,14 +386,6 @@ pub(crate) fn fuzz(data: &[u8]) {
         all.note(peer, observation, now_ms, 0.5);
     }
 }
-
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Observation`")]
-pub type Deed = Observation;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ReputationTable`")]
-pub type Book = ReputationTable;
 
 #[cfg(test)]
 mod tests {

@@ -6,6 +6,8 @@ use std::{
     time::Duration,
 };
 
+#[allow(deprecated)]
+pub use super::compat::Ledger;
 use super::{
     find::Fitness,
     rank::{self, PeerStatus},
@@ -179,8 +181,3 @@ impl ReputationStore {
         self.table().scores(time::unix_ms())
     }
 }
-
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ReputationStore`")]
-pub type Ledger = ReputationStore;

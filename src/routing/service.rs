@@ -282,7 +282,5 @@ impl Routing {
     }
 }
 
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CandidateSource`")]
-pub type Source = CandidateSource;
+#[allow(deprecated)]
+pub use super::compat::Source;

@@ -576,17 +576,5 @@ impl BitswapClient {
     }
 }
 
-// Names of 0.1.0.
-impl BitswapClient {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `provider_found`")]
-    pub fn named(&mut self, id: SessionId) {
-        self.provider_found(id);
-    }
-}
-#[doc(hidden)]
-#[deprecated(note = "renamed to `BitswapClient`")]
-pub type Client = BitswapClient;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ClientLimits`")]
-pub type Limits = ClientLimits;
+#[allow(deprecated)]
+pub use super::compat::{Client, Limits};

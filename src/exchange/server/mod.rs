@@ -11,6 +11,8 @@ use std::{
 
 use smallvec::SmallVec;
 
+#[allow(deprecated)]
+pub use super::compat::{Asked, Job, Server};
 use super::message::{BLOCK_OVERHEAD, Version, WantKind, WantlistEntry};
 use crate::base::{Cid, PeerId, cid::Multihash};
 
@@ -472,14 +474,3 @@ impl BitswapServer {
 
 #[cfg(test)]
 mod tests;
-
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `BitswapServer`")]
-pub type Server = BitswapServer;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SizedEntry`")]
-pub type Asked = SizedEntry;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ReplyJob`")]
-pub type Job = ReplyJob;

@@ -7,11 +7,9 @@ use tokio::sync::Semaphore;
 
 use super::{
     super::{
-        HUB,
+        HUB, NetError, Stream, Streams,
         address::{self, Scope},
-        error::NetError,
         peers::{AddressSource, Dialer},
-        streams::{Stream, Streams},
     },
     kademlia::Remote,
     wire::{self, Message},

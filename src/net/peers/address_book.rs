@@ -9,9 +9,9 @@ use std::{
 use lru::LruCache;
 
 use super::super::{
+    AddressFilter, Profile,
     address::{self, DialPolicy},
-    filters::{AddressFilter, Filters},
-    options::Profile,
+    transport::filters::Filters,
 };
 use crate::base::{Multiaddr, PeerId};
 

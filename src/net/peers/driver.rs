@@ -15,10 +15,9 @@ use tokio::sync::oneshot;
 
 use super::{
     super::{
-        address,
+        NetError, address,
         dht::PendingWrites,
-        error::NetError,
-        mdns,
+        discovery::mdns,
         swarm::{BehaviourEvent, NetSwarm},
     },
     Direction,
@@ -193,7 +192,7 @@ impl Driver {
                 self.state.remove_external_addr(&address::split(address).0);
             }
             SwarmEvent::ListenerClosed { addresses, reason, .. } => {
-                // Relays refuse and end reservations all the time; `reachability.rs` asks the next one.
+                // Relays refuse and end reservations all the time; `reachability` asks the next one.
                 if let Err(error) = reason
                     && !addresses.iter().all(address::is_relayed)
                 {

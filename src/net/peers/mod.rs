@@ -30,7 +30,7 @@ pub(super) use self::{
     state::SwarmState,
 };
 use super::{
-    address, error::NetError, filters::AddressFilter, reachability::Reachability, streams::Streams, tunnels::Tunnels,
+    AddressFilter, address, error::NetError, reachability::Reachability, streams::Streams, transport::tunnels::Tunnels,
 };
 use crate::base::{Multiaddr, PeerId};
 

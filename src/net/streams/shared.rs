@@ -14,14 +14,12 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::{
+    super::address,
     Class, Inbound, RateLimits,
     rate::{Rates, StreamRate},
     table::ConnectionTable,
 };
-use crate::{
-    base::{Multiaddr, PeerId, time},
-    net::address,
-};
+use crate::base::{Multiaddr, PeerId, time};
 
 /// The command queue of one connection handler.
 pub(super) const OPEN_QUEUE: usize = 256;
@@ -61,7 +59,7 @@ pub(super) struct Connection {
     pub(super) from: Option<IpAddr>,
     /// It runs through a relay, which limits its time and bytes.
     pub(super) relayed: bool,
-    /// It is a [tunnel](crate::net::tunnels): hole punching has been tried before.
+    /// It is a [tunnel](crate::net::transport::tunnels): hole punching has been tried before.
     pub(super) tunnel: bool,
     /// It was selected by `trim.rs` and is closing.
     pub(super) closing: AtomicBool,

@@ -12,7 +12,7 @@ use libp2p::{
 use prost::Message;
 
 use super::*;
-use crate::{base::time, net::relay_client::Behaviour};
+use crate::{base::time, net::reachability::relay_client::Behaviour};
 
 #[derive(Message)]
 struct HopMessage {

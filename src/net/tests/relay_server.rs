@@ -9,8 +9,7 @@ use libp2p::{
     tcp, yamux,
 };
 
-use super::*;
-use crate::net::relay_server::Behaviour;
+use super::{super::reachability::relay_server::Behaviour, *};
 
 const HOP: &[&str] = &["/libp2p/circuit/relay/0.2.0/hop"];
 const RESERVATION: Duration = Duration::from_millis(500);
@@ -58,7 +57,7 @@ async fn each_peer_may_open_sixteen_circuits() {
     const STOP_OK: [u8; 5] = [4, 8, 1, 32, 100];
     let (target, sources) = (Node::new().await, [Node::new().await, Node::new().await]);
     let mut stops = target.net.streams().accept(&["/libp2p/circuit/relay/0.2.0/stop"], Class::Bulk, 4);
-    let (server, address) = reserved(&target, crate::net::relay_server::config()).await;
+    let (server, address) = reserved(&target, crate::net::reachability::relay_server::config()).await;
     target.tasks.spawn("relay", server.count().map(drop));
     let (connect, mut open) = ([&[44, 8, 1, 18, 40, 10, 38], &target.id().to_bytes()[..]].concat(), Vec::new());
     for source in &sources {

@@ -17,8 +17,11 @@ use libp2p::{
     dns,
 };
 
-use super::{address, gate::Resolved, peers::AddressBook};
-use crate::base::Multiaddr;
+use super::gate::Resolved;
+use crate::{
+    base::Multiaddr,
+    net::{address, peers::AddressBook},
+};
 
 /// The time of the last change and the size of each file with the resolver's settings.
 type Version = [Option<(SystemTime, u64)>; 2];

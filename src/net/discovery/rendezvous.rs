@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use super::{Dht, NetError};
+use super::super::{Dht, NetError};
 use crate::base::{PeerId, backoff::Backoff, cid::Hash, random, time::WallClock};
 
 /// How often a node announces itself; records expire after 48 hours.
@@ -75,7 +75,7 @@ impl Dht {
 }
 
 /// Connects to the nodes that name the same meeting point, until the node stops.
-pub(super) async fn meet(dht: Dht, name: String) {
+pub(in crate::net) async fn meet(dht: Dht, name: String) {
     let key = rendezvous_key("ipfs-kit rendezvous v1", name.as_bytes());
     let looking = async {
         loop {

@@ -13,7 +13,7 @@ const KIND: &str = "/key/swarm/psk/1.0.0/";
 pub struct SwarmKey(PreSharedKey);
 
 impl SwarmKey {
-    pub(super) fn config(self) -> PnetConfig {
+    pub(in crate::net) fn config(self) -> PnetConfig {
         PnetConfig::new(self.0)
     }
 }

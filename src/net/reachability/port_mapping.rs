@@ -142,7 +142,7 @@ fn external_address(listen: &Multiaddr, external: SocketAddr) -> Multiaddr {
 }
 
 /// Keeps the ports of the listen addresses open; sends their external addresses to `opened`, for AutoNAT to test.
-pub(super) async fn run(listen_addrs: impl Fn() -> Vec<Multiaddr>, opened: mpsc::Sender<Multiaddr>) {
+pub(in crate::net) async fn run(listen_addrs: impl Fn() -> Vec<Multiaddr>, opened: mpsc::Sender<Multiaddr>) {
     loop {
         let listen = listen_addrs();
         let routes = tokio::fs::read_to_string("/proc/net/route").await.unwrap_or_default();
@@ -176,7 +176,7 @@ pub(super) async fn run(listen_addrs: impl Fn() -> Vec<Multiaddr>, opened: mpsc:
 
 /// Reads any bytes as each kind of answer.
 #[cfg(any(fuzzing, test))]
-pub(super) fn fuzz(answer: &[u8]) {
+pub(in crate::net) fn fuzz(answer: &[u8]) {
     let found = [
         pcp_answer(answer, &[0; 12]).is_some(),
         pmp_port(answer, Transport::Tcp).is_some(),

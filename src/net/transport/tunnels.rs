@@ -16,12 +16,11 @@ use libp2p::{
     core::transport::{DialOpts, ListenerId, TransportError, TransportEvent},
 };
 
-use super::streams::Stream;
-use crate::base::Multiaddr;
+use crate::{base::Multiaddr, net::streams::Stream};
 
 /// The streams that are about to be dialled, by their address. Clones share them.
 #[derive(Clone, Default)]
-pub(super) struct Tunnels {
+pub(in crate::net) struct Tunnels {
     waiting: Arc<Mutex<HashMap<Multiaddr, Stream>>>,
 }
 
@@ -31,11 +30,11 @@ impl Tunnels {
     }
 
     /// The next dial of `address` gets the stream.
-    pub(super) fn insert(&self, address: Multiaddr, stream: Stream) {
+    pub(in crate::net) fn insert(&self, address: Multiaddr, stream: Stream) {
         self.waiting().insert(address, stream);
     }
 
-    pub(super) fn take(&self, address: &Multiaddr) -> Option<Stream> {
+    pub(in crate::net) fn take(&self, address: &Multiaddr) -> Option<Stream> {
         self.waiting().remove(address)
     }
 }

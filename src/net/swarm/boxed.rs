@@ -18,7 +18,7 @@ use libp2p::{
 use crate::base::{Multiaddr, PeerId};
 
 /// A behaviour whose handlers are boxed.
-pub(super) struct BoxedHandlers<B>(pub(super) B);
+pub(in crate::net) struct BoxedHandlers<B>(pub(in crate::net) B);
 
 impl<B> Deref for BoxedHandlers<B> {
     type Target = B;
@@ -94,7 +94,7 @@ impl<B: NetworkBehaviour> NetworkBehaviour for BoxedHandlers<B> {
 }
 
 /// A handler on the heap.
-pub(super) struct Handler<H>(Box<H>);
+pub(in crate::net) struct Handler<H>(Box<H>);
 
 impl<H: ConnectionHandler> ConnectionHandler for Handler<H> {
     type FromBehaviour = H::FromBehaviour;

@@ -24,7 +24,7 @@ use self::{
     handler::{Handler, HandlerCommand},
     rounds::{Round, Rounds},
 };
-use super::address;
+use super::super::address;
 use crate::base::{Multiaddr, PeerId, time};
 
 /// How often a server is asked to test an address that the round has no result for.
@@ -33,7 +33,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const DIAL_BACK_TIME: Duration = Duration::from_secs(3);
 
 /// The `NetworkBehaviour` of the client.
-pub(super) struct Behaviour {
+pub(in crate::net) struct Behaviour {
     inner: client::Behaviour,
     rounds: Rounds,
     connections: HashMap<ConnectionId, (PeerId, ConnectedPoint)>,
@@ -55,7 +55,7 @@ impl Default for Behaviour {
 
 impl Behaviour {
     /// Begins a round if one is due at this time since boot. The swarm has to be polled afterwards.
-    pub(super) fn tick(&mut self, now: Duration) {
+    pub(in crate::net) fn tick(&mut self, now: Duration) {
         let Some(Round { tested, expired }) = self.rounds.begin(now) else { return };
         for address in expired {
             tracing::info!(%address, "others no longer reach this node at an address");
@@ -77,7 +77,7 @@ impl Behaviour {
     }
 
     /// The connections that servers have opened for tests which have ended by now, each once.
-    pub(super) fn ended_dial_backs(&mut self, now: Duration) -> Vec<ConnectionId> {
+    pub(in crate::net) fn ended_dial_backs(&mut self, now: Duration) -> Vec<ConnectionId> {
         self.dial_backs.extract_if(|_, at| now >= *at + DIAL_BACK_TIME).map(|(id, _)| id).collect()
     }
 }

@@ -14,7 +14,7 @@ use libp2p::{
     },
 };
 
-use super::streams::ProtectedPeers;
+use super::super::streams::ProtectedPeers;
 use crate::base::{Multiaddr, PeerId};
 
 /// The interval for protected peers, and for connections made while fewer than [`FEW`] are open.
@@ -25,7 +25,7 @@ const FEW: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Chooses the interval when a connection is made.
-pub(super) struct Behaviour {
+pub(in crate::net) struct Behaviour {
     /// Reports the results of all connections.
     results: ping::Behaviour,
     protected: ProtectedPeers,
@@ -33,7 +33,7 @@ pub(super) struct Behaviour {
 }
 
 impl Behaviour {
-    pub(super) fn new(protected: ProtectedPeers) -> Self {
+    pub(in crate::net) fn new(protected: ProtectedPeers) -> Self {
         Behaviour { results: ping::Behaviour::default(), protected, connections: 0 }
     }
 

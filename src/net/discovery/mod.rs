@@ -1,5 +1,8 @@
 //! Bootstrap and peering: dials bootstrap peers while few DHT servers are connected, and redials the peering list.
 
+pub(super) mod mdns;
+pub(super) mod rendezvous;
+
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},

@@ -31,7 +31,7 @@ struct Reservation {
     addresses: HashSet<Multiaddr>,
 }
 
-pub(super) struct Behaviour {
+pub(in crate::net) struct Behaviour {
     inner: client::Behaviour,
     /// Requested and granted reservations, by the listener of their circuits.
     reservations: HashMap<ListenerId, Reservation>,
@@ -42,22 +42,22 @@ pub(super) struct Behaviour {
 }
 
 impl Behaviour {
-    pub(super) fn new(inner: client::Behaviour) -> Self {
+    pub(in crate::net) fn new(inner: client::Behaviour) -> Self {
         Behaviour { inner, reservations: HashMap::new(), backoffs: HashMap::new(), closing: Vec::new() }
     }
 
     /// Records that `listener` asks `relay` for a reservation.
-    pub(super) fn requested(&mut self, listener: ListenerId, relay: PeerId) {
+    pub(in crate::net) fn requested(&mut self, listener: ListenerId, relay: PeerId) {
         self.reservations.insert(listener, Reservation { relay, addresses: HashSet::new() });
     }
 
-    pub(super) fn back_off(&mut self, relay: PeerId) {
+    pub(in crate::net) fn back_off(&mut self, relay: PeerId) {
         let now = time::now();
         self.backoffs.retain(|_, until| now < *until);
         self.backoffs.insert(relay, now + BACKOFF);
     }
 
-    pub(super) fn is_backed_off(&self, relay: &PeerId) -> bool {
+    pub(in crate::net) fn is_backed_off(&self, relay: &PeerId) -> bool {
         self.backoffs.get(relay).is_some_and(|until| time::now() < *until)
     }
 }

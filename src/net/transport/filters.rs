@@ -7,8 +7,7 @@ use std::{
 
 use libp2p::multiaddr::Protocol;
 
-use super::address;
-use crate::base::Multiaddr;
+use crate::{base::Multiaddr, net::address};
 
 /// The most filters.
 const MAX_FILTERS: usize = 10_000;
@@ -47,7 +46,7 @@ impl AddressFilter {
         (len <= most).then_some(AddressFilter { network: network & mask, mask, is_v4, text })
     }
 
-    pub(super) fn matches(&self, ip: IpAddr) -> bool {
+    pub(in crate::net) fn matches(&self, ip: IpAddr) -> bool {
         let (ip, is_v4) = bits(ip);
         is_v4 == self.is_v4 && ip & self.mask == self.network
     }
@@ -70,19 +69,19 @@ impl std::fmt::Display for AddressFilter {
 
 /// The filters of a node.
 #[derive(Debug, Default)]
-pub(super) struct Filters(RwLock<Vec<AddressFilter>>);
+pub(in crate::net) struct Filters(RwLock<Vec<AddressFilter>>);
 
 impl Filters {
-    pub(super) fn new(filters: Vec<AddressFilter>) -> Self {
+    pub(in crate::net) fn new(filters: Vec<AddressFilter>) -> Self {
         Filters(RwLock::new(filters))
     }
 
-    pub(super) fn list(&self) -> Vec<AddressFilter> {
+    pub(in crate::net) fn list(&self) -> Vec<AddressFilter> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Adds a filter; false when there are too many.
-    pub(super) fn add(&self, filter: AddressFilter) -> bool {
+    pub(in crate::net) fn add(&self, filter: AddressFilter) -> bool {
         let mut filters = self.0.write().unwrap_or_else(PoisonError::into_inner);
         let known = filters.contains(&filter);
         if !known && filters.len() < MAX_FILTERS {
@@ -93,7 +92,7 @@ impl Filters {
     }
 
     /// Removes a filter; false when there was none.
-    pub(super) fn remove(&self, filter: &AddressFilter) -> bool {
+    pub(in crate::net) fn remove(&self, filter: &AddressFilter) -> bool {
         let mut filters = self.0.write().unwrap_or_else(PoisonError::into_inner);
         let before = filters.len();
         filters.retain(|other| other != filter);
@@ -101,7 +100,7 @@ impl Filters {
     }
 
     /// Whether a filter keeps the address out. That of a circuit is its relay's.
-    pub(super) fn deny(&self, address: &Multiaddr) -> bool {
+    pub(in crate::net) fn deny(&self, address: &Multiaddr) -> bool {
         let Some(ip) = address::ip(address) else { return false };
         self.0.read().unwrap_or_else(PoisonError::into_inner).iter().any(|filter| filter.matches(ip))
     }

@@ -16,7 +16,7 @@ use libp2p::{
     },
 };
 
-use super::{address, options::Profile};
+use super::super::{Profile, address};
 use crate::base::{Multiaddr, PeerId};
 
 /// The bytes of all addresses in a message. libp2p reads none above 4 KiB, and the key and the protocols need the rest.
@@ -53,7 +53,7 @@ impl Distance {
 }
 
 /// The `NetworkBehaviour` of identify.
-pub(super) struct Behaviour {
+pub(in crate::net) struct Behaviour {
     inner: identify::Behaviour,
     profile: Profile,
     listening: ListenAddresses,
@@ -62,7 +62,7 @@ pub(super) struct Behaviour {
 }
 
 impl Behaviour {
-    pub(super) fn new(config: identify::Config, profile: Profile) -> Self {
+    pub(in crate::net) fn new(config: identify::Config, profile: Profile) -> Self {
         let (listening, external, connections) = Default::default();
         Behaviour { inner: identify::Behaviour::new(config), profile, listening, external, connections }
     }

@@ -19,10 +19,8 @@ use self::{
     requests::Client,
     wire::{v1, v2},
 };
-use crate::{
-    base::Tasks,
-    net::{Connectivity, Inbound, Streams, address, peers::AddressBook},
-};
+use super::super::{Connectivity, Inbound, Streams, address, peers::AddressBook};
+use crate::base::Tasks;
 
 /// Concurrent tests, in all and for one [`address::origin`]. Further requests are refused.
 const MAX_TESTS: usize = 32;

@@ -22,7 +22,7 @@ use crate::base::{Multiaddr, PeerId};
 const MAX_ADDRESSES: NonZeroUsize = NonZeroUsize::new(16).expect("it is not zero");
 
 /// Tells the other behaviours about observed addresses.
-pub(super) struct Behaviour {
+pub(in crate::net) struct Behaviour {
     seen: LruCache<Multiaddr, ()>,
     queue: VecDeque<Multiaddr>,
     waker: Option<Waker>,
@@ -36,7 +36,7 @@ impl Default for Behaviour {
 
 impl Behaviour {
     /// Takes the address at which a peer sees a connection that this node dialled from its listen port.
-    pub(super) fn add(&mut self, address: Multiaddr) {
+    pub(in crate::net) fn add(&mut self, address: Multiaddr) {
         if self.seen.get(&address).is_none() && self.seen.len() >= MAX_ADDRESSES.get() {
             return;
         }
@@ -48,7 +48,7 @@ impl Behaviour {
     }
 
     /// Forgets all: the address of the router may have changed.
-    pub(super) fn forget(&mut self) {
+    pub(in crate::net) fn forget(&mut self) {
         self.seen.clear();
     }
 }

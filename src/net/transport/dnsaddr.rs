@@ -23,7 +23,7 @@ use libp2p::{
     multiaddr::Protocol,
 };
 
-use super::{names::system_settings, transport::Connections};
+use super::{Connections, names::system_settings};
 use crate::base::{Multiaddr, PeerId};
 
 /// The most DNS lookups for one address; records may name other records, also in a circle.

@@ -23,7 +23,7 @@ const CIRCUITS_PER_PEER: usize = 16;
 
 /// Kubo's numbers of reservations and circuits. libp2p counts a peer's circuits only when that peer opens one, so its limits
 /// on the rate of new circuits stay.
-pub(super) fn config() -> relay::Config {
+pub(in crate::net) fn config() -> relay::Config {
     let default = relay::Config::default();
     // libp2p allows a peer one more than it is told.
     relay::Config {
@@ -33,7 +33,7 @@ pub(super) fn config() -> relay::Config {
     }
 }
 
-pub(super) struct Behaviour {
+pub(in crate::net) struct Behaviour {
     inner: relay::Behaviour,
     /// Taken from `inner` after each event of a handler, to see an expiry before the next event.
     actions: VecDeque<ToSwarm<Event, THandlerInEvent<Self>>>,
@@ -41,13 +41,13 @@ pub(super) struct Behaviour {
 
 impl Behaviour {
     /// A server that is switched off.
-    pub(super) fn new(local: PeerId, config: relay::Config) -> Self {
+    pub(in crate::net) fn new(local: PeerId, config: relay::Config) -> Self {
         let mut server = Behaviour { inner: relay::Behaviour::new(local, config), actions: VecDeque::new() };
         server.set_enabled(false);
         server
     }
 
-    pub(super) fn set_enabled(&mut self, enabled: bool) {
+    pub(in crate::net) fn set_enabled(&mut self, enabled: bool) {
         self.inner.set_status(Some(if enabled { Status::Enable } else { Status::Disable }));
     }
 

@@ -35,7 +35,7 @@ impl WebSocketCertificate {
         Ok(WebSocketCertificate(config.finish()))
     }
 
-    pub(super) fn config(&self) -> tls::Config {
+    pub(in crate::net) fn config(&self) -> tls::Config {
         self.0.clone()
     }
 }

@@ -11,11 +11,13 @@ use quinn::{
 };
 
 use super::{
-    super::tls_client,
     congestion::CubicOrRenoFactory,
     muxer::{FIRST_STREAMS, Muxer},
 };
-use crate::base::{Keypair, PeerId};
+use crate::{
+    base::{Keypair, PeerId},
+    net::transport::tls_client,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Inbound handshakes beyond which a peer must first prove its address: anybody can forge the sender of a datagram.

@@ -1,5 +1,12 @@
 //! How others reach this node: confirmed addresses, the router's port mapping, relays, and hole punching.
 
+pub(super) mod autonat_client;
+pub(super) mod autonat_server;
+pub(super) mod observed;
+pub(super) mod port_mapping;
+pub(super) mod relay_client;
+pub(super) mod relay_server;
+
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
@@ -21,8 +28,7 @@ use libp2p::{
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    address,
-    options::Profile,
+    Profile, address,
     peers::{AddressBook, SwarmState},
     swarm::{BehaviourEvent, NetSwarm},
 };

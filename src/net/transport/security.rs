@@ -12,7 +12,7 @@ use libp2p::{
 };
 
 use super::{
-    error::NetError,
+    super::NetError,
     tls_buffers::{HoldHeader, ReadAhead},
     tls_client::TlsClient,
 };

@@ -1,5 +1,10 @@
 //! Builds the libp2p swarm: connection limits, and the protocols of its `NetworkBehaviour`.
 
+mod boxed;
+mod identify;
+mod pings;
+pub(super) mod resources;
+
 use std::sync::Arc;
 
 use libp2p::{
@@ -10,16 +15,15 @@ use libp2p::{
     upnp,
 };
 
+use self::boxed::BoxedHandlers;
 use super::{
-    address, autonat_client,
-    boxed::BoxedHandlers,
-    error::NetError,
+    Connectivity, NetError, NetOptions, Profile, address,
+    discovery::mdns,
     gossip::{Gossipsub, SkipBadFrames},
-    identify, mdns, observed,
-    options::{Connectivity, NetOptions, Profile},
     peers::AddressBook,
-    pings, relay_client, relay_server, streams, transport,
-    tunnels::Tunnels,
+    reachability::{autonat_client, observed, relay_client, relay_server},
+    streams,
+    transport::{self, tunnels::Tunnels},
 };
 use crate::base::Tasks;
 
@@ -83,7 +87,7 @@ pub(super) fn build(
         // A server's ports need no router.
         upnp: (profile.is_public() && profile != Profile::Server).then(upnp::tokio::Behaviour::default).into(),
         relay_client: relay_client.map(relay_client::Behaviour::new).into(),
-        // `reachability.rs` switches it on.
+        // `reachability` switches it on.
         relay_server: serves.then(|| relay_server::Behaviour::new(local, relay_server::config())).into(),
         hole_punching: profile.is_public().then(|| dcutr::Behaviour::new(local)).into(),
         streams,

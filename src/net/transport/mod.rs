@@ -1,5 +1,19 @@
 //! The transports: TCP, QUIC and WebSocket with DNS names, circuits through relays, and tunnels. With a swarm key TCP only.
 
+pub(super) mod certificate;
+mod dnsaddr;
+pub(super) mod filters;
+mod gate;
+pub(super) mod muxer;
+mod names;
+mod quic;
+mod security;
+mod silence;
+pub(super) mod swarm_key;
+mod tls_buffers;
+mod tls_client;
+pub(super) mod tunnels;
+
 use std::sync::Arc;
 
 use futures::{AsyncRead, AsyncWrite};
@@ -16,19 +30,16 @@ use libp2p::{
     websocket,
 };
 
-use super::{
+use self::{
     dnsaddr::Dnsaddr,
-    error::NetError,
     gate::Gate,
     muxer::Yamux,
     names::named,
-    options::{Connectivity, NetOptions},
-    peers::AddressBook,
     quic::{Handshakes, Quic},
     security::{Security, Socket},
-    streams::RawStreams,
     tunnels::Tunnels,
 };
+use super::{Connectivity, NetError, NetOptions, peers::AddressBook, streams::RawStreams};
 use crate::base::PeerId;
 
 pub(super) type Connections = Boxed<(PeerId, StreamMuxerBox)>;

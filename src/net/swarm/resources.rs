@@ -1,6 +1,6 @@
 //! How much of its limits the network uses.
 
-use super::Net;
+use crate::net::Net;
 
 /// A limited resource.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -23,8 +23,11 @@ use libp2p::{
     },
 };
 
-use super::{address, options::Profile, peers::AddressBook, transport::Connections};
-use crate::base::{Multiaddr, PeerId};
+use super::Connections;
+use crate::{
+    base::{Multiaddr, PeerId},
+    net::{address, options::Profile, peers::AddressBook},
+};
 
 /// One IP address may have this part of the pending inbound connections, but at least [`MIN_PENDING`].
 const PENDING_SHARE: u32 = 4;

@@ -22,7 +22,7 @@ use libp2p::{
     },
 };
 
-use super::address;
+use super::super::address;
 use crate::base::{Multiaddr, PeerId};
 
 /// Peers taken from mDNS at a time: half the addresses of a /24 network, an eighth of the default connection limit.
@@ -46,7 +46,7 @@ const MAX_OWN: usize = 64;
 
 /// A change of the address book by mDNS.
 #[derive(Debug)]
-pub(super) enum Event {
+pub(in crate::net) enum Event {
     /// A peer is announced at the address.
     Found(PeerId, Multiaddr),
     /// It is not any more, or the peer was given up.
@@ -149,7 +149,7 @@ impl Candidates {
 }
 
 /// The `NetworkBehaviour` of mDNS.
-pub(super) struct Behaviour {
+pub(in crate::net) struct Behaviour {
     local: PeerId,
     /// Whether this node has addresses for others.
     reachable: bool,
@@ -168,12 +168,12 @@ pub(super) struct Behaviour {
 
 impl Behaviour {
     /// Neither asks nor announces until [`Behaviour::enable`], and never on a node that is not `reachable`.
-    pub(super) fn new(local: PeerId, reachable: bool) -> Self {
+    pub(in crate::net) fn new(local: PeerId, reachable: bool) -> Self {
         let (listening, announced, candidates, events) = Default::default();
         Behaviour { local, reachable, inner: None, listening, announced, candidates, events, seconds: 0, resume: None }
     }
 
-    pub(super) fn enable(&mut self) {
+    pub(in crate::net) fn enable(&mut self) {
         if self.reachable && self.inner.is_none() {
             self.seconds = 0;
             self.start();
@@ -181,7 +181,7 @@ impl Behaviour {
     }
 
     /// To be called every second.
-    pub(super) fn tick(&mut self) {
+    pub(in crate::net) fn tick(&mut self) {
         self.candidates.start_second();
         self.seconds += 1;
         if self.resume.take_if(|at| *at <= self.seconds).is_some() {
