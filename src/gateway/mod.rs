@@ -15,6 +15,7 @@ mod read;
 mod redirects;
 mod reply;
 mod request;
+mod routing;
 mod service;
 
 use std::{

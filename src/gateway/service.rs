@@ -20,6 +20,7 @@ use super::{
     pinned::Pinned,
     reply,
     request::{Route, Url, header_text, route},
+    routing::{self, RoutingApi},
 };
 use crate::{
     base::{Cid, HasKind, Kind},
@@ -50,6 +51,7 @@ pub struct Gateway {
     pub names: Names,
     pub pinned: Pinned,
     limits: Arc<Limits>,
+    routing: Option<RoutingApi>,
     responses: Family<[(&'static str, u16); 1], Counter>,
 }
 
@@ -67,7 +69,8 @@ impl Gateway {
             registry.register("responses", "Responses of the gateway", responses.clone());
             registry.register("requests", "Requests that count for gateway.max_requests", limits.in_use.clone());
         }
-        Gateway { stored: content.offline(), node, options, content, names, pinned: Pinned::new(), limits, responses }
+        let (stored, routing) = (content.offline(), RoutingApi::new(&node).filter(|_| options.routing));
+        Gateway { stored, node, options, content, names, pinned: Pinned::new(), limits, routing, responses }
     }
 
     pub async fn handle(self: Arc<Self>, request: Request, connection: Connection) -> Response {
@@ -106,11 +109,16 @@ impl Gateway {
         response
     }
 
-    async fn respond(self: &Arc<Self>, request: &Parts, url: Url<'_>, _body: Body) -> Result<Response> {
+    async fn respond(self: &Arc<Self>, request: &Parts, url: Url<'_>, body: Body) -> Result<Response> {
         let route = match route(&self.options.hosts, url)? {
             Route::Unlisted(domain) => self.route_unlisted(&domain, url).await?,
             route => route,
         };
+        if let (Route::Other, Some(routing)) = (&route, &self.routing)
+            && self.is_routing(url)
+        {
+            return Ok(Box::pin(routing.respond(request, body)).await);
+        }
         match route {
             _ if request.method == Method::OPTIONS => {
                 Ok((StatusCode::NO_CONTENT, [(header::ACCESS_CONTROL_MAX_AGE, "86400")]).into_response())
@@ -140,7 +148,7 @@ impl Gateway {
     }
 
     fn is_routing(&self, url: Url<'_>) -> bool {
-        self.options.routing && url.path.starts_with("/routing/v1/")
+        self.routing.is_some() && url.path.starts_with(routing::PREFIX)
     }
 
     /// Runs a lookup of `name` within the time limit. Its large future is boxed, as most requests need none.

@@ -30,6 +30,7 @@ mod released;
 mod remote_reads;
 mod replication;
 mod repo;
+mod retrieval;
 mod rolling;
 mod rpc;
 mod several;

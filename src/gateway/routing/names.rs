@@ -1,0 +1,78 @@
+//! The routes that read and publish IPNS records.
+
+use std::time::Duration;
+
+use axum::{
+    body::{Body, to_bytes},
+    http::{StatusCode, header, request::Parts},
+    response::{IntoResponse, Response},
+};
+use data_encoding::HEXLOWER;
+use sha2::{Digest, Sha256};
+use tokio::time::timeout;
+
+use super::{
+    LOOKUP_TIMEOUT, MISS_TTL, Refusal, RoutingApi, cache_headers, http_date, lists, parse_peer, require_accept,
+};
+use crate::{
+    base::{HasKind, Kind, PeerId, time},
+    deny,
+    names::{MAX_RECORD_BYTES, NameError, Record},
+    routing::http::records::IPNS_RECORD,
+};
+
+/// For a record without a TTL.
+const DEFAULT_TTL: Duration = Duration::from_secs(60);
+/// The longest time that caches are told to keep a record.
+const MAX_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
+
+impl RoutingApi {
+    fn allowed_name(&self, text: &str) -> Result<PeerId, Refusal> {
+        let name = parse_peer(text).map_err(|(_, why)| (StatusCode::BAD_REQUEST, why))?;
+        match self.node.deny_list().check(deny::Root::Key(&name), &[]) {
+            Ok(()) => Ok(name),
+            Err(denied) => Err((StatusCode::from_u16(denied.status()).unwrap_or(StatusCode::GONE), denied.to_string())),
+        }
+    }
+
+    pub(super) async fn get_name(&self, request: &Parts, name: &str) -> Result<Response, Refusal> {
+        let name = self.allowed_name(name)?;
+        require_accept(request, IPNS_RECORD)?;
+        match timeout(LOOKUP_TIMEOUT, self.node.names().without_routers().get(name)).await {
+            Ok(Ok(record)) => Ok(record_reply(&record)),
+            Ok(Err(error)) if matches!(error.kind(), Kind::Busy | Kind::Corrupt | Kind::Bug) => Err(refusal(&error)),
+            // Clients tell it from a record by its type (IPIP-513).
+            _ => Ok((cache_headers(MISS_TTL, MISS_TTL), "no record was found").into_response()),
+        }
+    }
+
+    pub(super) async fn put_name(&self, request: &Parts, name: &str, body: Body) -> Result<Response, Refusal> {
+        let name = self.allowed_name(name)?;
+        if !lists(request, header::CONTENT_TYPE, IPNS_RECORD) {
+            return Err((StatusCode::NOT_ACCEPTABLE, format!("retry with 'Content-Type: {IPNS_RECORD}'")));
+        }
+        let unread =
+            |_| (StatusCode::BAD_REQUEST, format!("the record is cut off or has over {MAX_RECORD_BYTES} bytes"));
+        let record = to_bytes(body, MAX_RECORD_BYTES).await.map_err(unread)?;
+        self.node.names().without_routers().put(name, record).await.map_err(|error| refusal(&error))?;
+        Ok(StatusCode::OK.into_response())
+    }
+}
+
+fn record_reply(record: &Record) -> Response {
+    let valid = record.remaining(time::unix_ms()).min(MAX_VALIDITY);
+    let fresh = if record.ttl().is_zero() { DEFAULT_TTL } else { record.ttl() }.min(valid);
+    let etag = format!("\"{}\"", HEXLOWER.encode(&Sha256::digest(record.bytes())[..16]));
+    let headers =
+        [(header::CONTENT_TYPE, IPNS_RECORD.into()), (header::ETAG, etag), (header::EXPIRES, http_date(valid))];
+    (cache_headers(fresh, valid - fresh), headers, record.bytes().clone()).into_response()
+}
+
+fn refusal(error: &NameError) -> Refusal {
+    let status = match error.kind() {
+        Kind::Invalid | Kind::Conflict => StatusCode::BAD_REQUEST,
+        Kind::Busy => StatusCode::TOO_MANY_REQUESTS,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    (status, error.to_string())
+}
