@@ -70,7 +70,7 @@ impl Cluster {
     }
 
     /// Checks that `peer` is a member by this certificate; only masters know of removals.
-    pub(crate) async fn check_member(&self, peer: PeerId, certificate: &Certificate) -> Result<(), ClusterError> {
+    pub(crate) async fn verify_member(&self, peer: PeerId, certificate: &Certificate) -> Result<(), ClusterError> {
         let ctx = self.ctx()?;
         certificate.verify_shown_by(peer, &ctx.cluster, ctx.clock.now_ms())?;
         rpc_server::refuse_removed(&ctx, certificate).await
