@@ -43,6 +43,7 @@ pub mod fuzz {
 
     /// All fuzz targets.
     pub const TARGETS: &[Target] = &[
+        ("access", http::access::fuzz),
         ("bitswap", exchange::fuzz::bitswap),
         ("car", dag::fuzz::car),
         ("cbor", dag::fuzz::cbor),

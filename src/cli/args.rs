@@ -34,6 +34,7 @@ const FORMAT_VARIABLE: &str = "IPFS_KIT_FORMAT";
 
 Help for a command, with examples: ipfs-kit COMMAND --help
 Environment: IPFS_KIT_PATH (--repo), IPFS_KIT_CONFIG (--config), IPFS_KIT_API_URL (--api-url), \
+IPFS_KIT_API_TOKEN, IPFS_KIT_API_TOKEN_FILE (--api-token-file), IPFS_KIT_API_CA_FILE (--api-ca-file), \
 IPFS_KIT_FORMAT (--format), IPFS_KIT_TIMEOUT (--timeout), IPFS_KIT_ROLE (--role), and one for every setting: \
 see 'ipfs-kit config show'.")]
 pub struct Cli {
@@ -94,9 +95,15 @@ pub struct Common {
     /// Read only this settings file; /dev/null = none [default: the first that is found]
     #[arg(long, global = true, value_name = "FILE", env = FILE_VARIABLE, hide_env = true, display_order = 899)]
     pub config: Option<PathBuf>,
-    /// API address of the daemon, HOST:PORT or a multiaddress [default: $IPFS_KIT_API_URL, else the repo's daemon]
+    /// API address of the daemon: HOST:PORT, https://HOST:PORT, unix:PATH or a multiaddress [default: $IPFS_KIT_API_URL, else the repo's daemon]
     #[arg(long, global = true, value_name = "ADDR", display_order = 901)]
     pub api_url: Option<String>,
+    /// File with the token for --api-url [default: $IPFS_KIT_API_TOKEN, else the file $IPFS_KIT_API_TOKEN_FILE]
+    #[arg(long, global = true, value_name = "FILE", display_order = 901)]
+    pub api_token_file: Option<PathBuf>,
+    /// PEM file with further certificates to trust for --api-url [default: $IPFS_KIT_API_CA_FILE]
+    #[arg(long, global = true, value_name = "FILE", display_order = 901)]
+    pub api_ca_file: Option<PathBuf>,
     /// Output format
     #[arg(long, global = true, value_enum, default_value_t = Format::Text, env = FORMAT_VARIABLE, hide_env = true, display_order = 902)]
     pub format: Format,

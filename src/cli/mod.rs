@@ -8,6 +8,7 @@
 
 mod add;
 mod args;
+mod auth;
 mod bitswap;
 mod block;
 mod bootstrap;
@@ -80,6 +81,8 @@ pub enum Command {
     Config(config::ConfigArgs),
     /// Run this node until Ctrl-C or SIGTERM
     Daemon(daemon::DaemonArgs),
+    /// Create, list and revoke the tokens of the API
+    Auth(auth::AuthArgs),
     /// Add files and folders and print their CIDs
     Add(Box<add::AddArgs>),
     /// Write the bytes of files to standard output
@@ -153,6 +156,7 @@ impl Command {
         match self {
             Command::Init(args) => init::run(args, context).await,
             Command::Config(args) => config::run(args, context),
+            Command::Auth(args) => auth::run(args, context).await,
             Command::Daemon(args) => daemon::run(args, context).await,
             Command::Add(args) => add::run(*args, context).await,
             Command::Cat(args) => cat::run(args, context).await,

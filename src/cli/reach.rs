@@ -1,6 +1,10 @@
 //! The node that a command calls: the daemon named, the daemon on the repo, or a node opened in this process.
 
-use std::path::Path;
+use std::{
+    fs::File,
+    io::Read,
+    path::{Path, PathBuf},
+};
 
 use super::{
     output::{Context, Failure},
@@ -8,9 +12,14 @@ use super::{
 };
 use crate::{
     config::repo,
-    http::{Client, ClientError},
+    http::{Client, ClientError, access::redact},
     node::Node,
 };
+
+const TOKEN_VARIABLE: &str = "IPFS_KIT_API_TOKEN";
+const TOKEN_FILE_VARIABLE: &str = "IPFS_KIT_API_TOKEN_FILE";
+const CA_FILE_VARIABLE: &str = "IPFS_KIT_API_CA_FILE";
+const MAX_TOKEN_FILE_BYTES: u64 = 16 * 1024;
 
 /// The access to a node that a command needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,8 +65,9 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
     let named = context.common.api_url.clone();
     let named = named.or_else(|| std::env::var(repo::API_VARIABLE).ok().filter(|url| !url.is_empty()));
     if let Some(url) = named {
+        let client = with_credentials(Client::connect(&url)?, context)?;
         tracing::info!(%url, "using the node of --api-url or its variable");
-        return Ok(NodeAccess::remote(Client::connect(&url)?, context));
+        return Ok(NodeAccess::remote(client, context));
     }
     let folder = context.repo()?;
     if let Some(client) = daemon_on(&folder).await? {
@@ -86,6 +96,29 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
     })
 }
 
+/// The client with the token and the certificates for `--api-url`. The repo's own daemon needs neither.
+fn with_credentials(mut client: Client, context: &Context) -> Result<Client, Failure> {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    if let Some(file) = context.common.api_ca_file.clone().or_else(|| variable(CA_FILE_VARIABLE).map(PathBuf::from)) {
+        client = client.with_ca_file(file)?;
+    }
+    let file_by_variable = variable(TOKEN_FILE_VARIABLE).map(PathBuf::from);
+    let (source, token) = match (&context.common.api_token_file, variable(TOKEN_VARIABLE), &file_by_variable) {
+        (Some(file), ..) | (None, None, Some(file)) => (redact(&file.to_string_lossy()), read_token(file)),
+        (None, Some(token), _) => (TOKEN_VARIABLE.to_owned(), Ok(token.to_string_lossy().into_owned())),
+        (None, None, None) => return Ok(client),
+    };
+    let token = token.map_err(|error| Failure::new(format!("cannot read the token file {source}: {error}")))?;
+    client.with_token(&token).map_err(|error| Failure::new(format!("{source}: {error}")))
+}
+
+fn read_token(file: &Path) -> std::io::Result<String> {
+    let mut bytes = Vec::new();
+    File::open(file)?.take(MAX_TOKEN_FILE_BYTES).read_to_end(&mut bytes)?;
+    // This follows a byte order mark: PowerShell redirects output as UTF-16.
+    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
+}
+
 /// The client with the global options.
 fn with_global_options(client: Client, context: &Context) -> Client {
     let mut client = client.with_timeout(context.timeout());
@@ -98,7 +131,7 @@ fn with_global_options(client: Client, context: &Context) -> Client {
     }
 }
 
-/// The daemon whose address is in the repo's `api` file; the file of a daemon that was killed is ignored.
+/// The daemon at the repo's socket, or at the address in its `api` file; the files of a killed daemon are ignored.
 async fn daemon_on(folder: &Path) -> Result<Option<Client>, Failure> {
     let file = repo::api_file(folder);
     let address = match std::fs::read_to_string(&file) {
@@ -106,7 +139,9 @@ async fn daemon_on(folder: &Path) -> Result<Option<Client>, Failure> {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(ClientError::file(&file, &e).into()),
     };
-    let Ok(client) = Client::connect(&address) else { return Ok(None) };
+    let socket = repo::api_socket(folder);
+    let client = if socket.exists() { Client::connect_socket(&socket) } else { Client::connect(&address) };
+    let Ok(client) = client else { return Ok(None) };
     Ok(client.serves(folder).await.then_some(client))
 }
 

@@ -1,6 +1,9 @@
 //! Addresses in settings and flags: HOST:PORT or a multiaddress.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::{
+    net::{IpAddr, SocketAddr, ToSocketAddrs},
+    path::PathBuf,
+};
 
 use libp2p::multiaddr::Protocol;
 
@@ -75,7 +78,7 @@ pub fn api(text: &str) -> Result<(String, u16), ConfigError> {
     if !text.starts_with('/') {
         let bare = text.strip_prefix("http://").unwrap_or(text);
         if bare.starts_with("https://") {
-            return Err(wrong(text, "the API speaks plain http"));
+            return Err(wrong(text, "TLS is switched on by a certificate in the settings, not by the address"));
         }
         return host_port(bare.split('/').next().unwrap_or(bare));
     }
@@ -97,11 +100,47 @@ pub fn api(text: &str) -> Result<(String, u16), ConfigError> {
     }
 }
 
-/// The API's listen address; loopback only.
-pub fn api_bind(text: &str) -> Result<SocketAddr, ConfigError> {
+/// Where a client finds an API.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ApiTarget {
+    Tcp { host: String, port: u16, tls: bool },
+    Unix(PathBuf),
+}
+
+/// As [`api`], and `https://HOST[:PORT]`, a multiaddress that ends in `/tls/http`, `unix:PATH` or `/unix/PATH`.
+pub(crate) fn api_target(text: &str) -> Result<ApiTarget, ConfigError> {
+    let text = text.trim();
+    let as_multiaddr = text.strip_prefix("/unix").filter(|path| path.starts_with('/'));
+    if let Some(path) = text.strip_prefix("unix://").or(text.strip_prefix("unix:")).or(as_multiaddr) {
+        return Ok(ApiTarget::Unix(path.into()));
+    }
+    if let Some((_, rest)) = text.rsplit_once('@') {
+        return Err(wrong(&format!("…@{rest}"), "a token belongs in IPFS_KIT_API_TOKEN, not in the address"));
+    }
+    let of_url = |rest: &str, default_port: u16| {
+        let authority = rest.split(['/', '?', '#']).next().unwrap_or(rest);
+        let has_port = authority.contains(':') && !authority.ends_with(']');
+        if has_port { host_port(authority) } else { host_port(&format!("{authority}:{default_port}")) }
+    };
+    let below_tls = ["/tls/http", "/https"].iter().find_map(|suffix| text.strip_suffix(suffix));
+    let ((host, port), tls) = match text.split_once("://") {
+        Some(("https", rest)) => (of_url(rest, 443)?, true),
+        Some(("http", rest)) => (of_url(rest, 80)?, false),
+        _ => (api(below_tls.unwrap_or(text))?, below_tls.is_some()),
+    };
+    Ok(ApiTarget::Tcp { host, port, tls })
+}
+
+/// The API's listen address.
+pub(crate) fn api_listen(text: &str) -> Result<SocketAddr, ConfigError> {
     let (host, port) = api(text)?;
     let mut found = (host.as_str(), port).to_socket_addrs().map_err(|e| wrong(text, e))?;
-    let address = found.next().ok_or_else(|| wrong(text, "the name has no address"))?;
+    found.next().ok_or_else(|| wrong(text, "the name has no address"))
+}
+
+/// The listen address of an API that requires no tokens; loopback only.
+pub fn api_bind(text: &str) -> Result<SocketAddr, ConfigError> {
+    let address = api_listen(text)?;
     if address.ip().is_loopback() {
         Ok(address)
     } else {
@@ -156,6 +195,23 @@ mod tests {
         assert_eq!(api_bind("127.0.0.1:0").unwrap().port(), 0);
         assert!(matches!(api_bind("0.0.0.0:5001"), Err(ConfigError::ApiNotLoopback { .. })));
         assert_eq!(multiaddr("[::1]:7".parse().unwrap()).to_string(), "/ip6/::1/tcp/7");
+    }
+
+    #[test]
+    fn clients_reach_an_api_by_tls_and_by_socket() {
+        let tcp = |host: &str, port, tls| ApiTarget::Tcp { host: host.into(), port, tls };
+        for (text, expected) in [
+            ("node:5001", tcp("node", 5001, false)),
+            ("http://node/", tcp("node", 80, false)),
+            ("https://node:5001/api/v0", tcp("node", 5001, true)),
+            ("https://[::1]", tcp("::1", 443, true)),
+            ("/dns/node/tcp/5001/tls/http", tcp("node", 5001, true)),
+            ("unix:///run/a@b.sock", ApiTarget::Unix("/run/a@b.sock".into())),
+            ("/unix/run/api.sock", ApiTarget::Unix("/run/api.sock".into())),
+        ] {
+            assert_eq!(api_target(text).unwrap(), expected, "{text}");
+        }
+        assert!(!api_target("https://me:hunter2@node").unwrap_err().to_string().contains("hunter2"));
     }
 
     #[test]

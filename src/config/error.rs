@@ -20,8 +20,8 @@ pub enum ConfigError {
     },
     /// The API would be reachable from other machines, without authentication.
     #[error(
-        "the API gives full control of this node and has no passwords yet, so it listens on loopback only; \
-         '{address}' is not: use --api 127.0.0.1:PORT and reach it from elsewhere through an SSH tunnel"
+        "an API without tokens gives full control of this node, so it listens on loopback only; \
+         '{address}' is not: use 127.0.0.1:PORT"
     )]
     ApiNotLoopback {
         /// The input.

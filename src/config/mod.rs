@@ -4,6 +4,7 @@
 //! text, [`repo`] finds the repo folder, and [`settings`] reads files and the environment by the table in [`keys`],
 //! which `docs/reference/configuration.md` repeats.
 
+mod access;
 pub mod address;
 mod cluster_keys;
 mod connectivity;
@@ -30,6 +31,7 @@ use std::{
     time::Duration,
 };
 
+pub(crate) use access::AccessOptions;
 pub use cluster_keys::{LIVE, cluster_keys};
 pub use error::ConfigError;
 pub use retrieval::Retrieval;

@@ -32,6 +32,11 @@ pub fn api_file(repo: &Path) -> PathBuf {
     repo.join("api")
 }
 
+/// The API's Unix socket, or a link to it.
+pub(crate) fn api_socket(repo: &Path) -> PathBuf {
+    repo.join("api.sock")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -451,7 +451,7 @@ mod tests {
             ("timeouts:\n  api: soon\n", "f.yaml:2:8: timeouts.api is 'soon', which is no span of time"),
             ("timeouts: 7\nrole: {a: b\n", "f.yaml:"),
             ("role: [master]\n", "f.yaml:1:7: role is a list"),
-            ("api: {address: '0.0.0.0:5001'}\n", "f.yaml:1:16: api.address cannot be used: the API gives full control"),
+            ("api: {address: '0.0.0.0'}\n", "f.yaml:1:16: api.address cannot be used: '0.0.0.0' is no address"),
         ] {
             let error = read(text).unwrap_err().to_string();
             assert!(error.starts_with(words), "{text}: {error}");

@@ -5,8 +5,10 @@ use axum::{
     http::{HeaderValue, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::access::redact;
 use crate::base::{HasKind, Kind};
 
 /// A failed request.
@@ -22,7 +24,7 @@ pub struct HttpError {
 }
 
 /// The JSON body of an error response.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorBody {
     /// The message.
     #[serde(rename = "Message")]
@@ -33,7 +35,8 @@ pub struct ErrorBody {
     /// Always `error`.
     #[serde(rename = "Type")]
     pub kind_of_reply: String,
-    /// The error kind; not in Kubo.
+    /// `not_found`, `invalid`, `denied`, `conflict`, `busy`, `timeout`, `offline`, `corrupt` or `bug`; not in Kubo.
+    #[schemars(with = "Option<String>")]
     #[serde(rename = "Kind", default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<Kind>,
 }
@@ -60,7 +63,7 @@ impl HttpError {
     }
 
     fn body(&self, code: u8) -> ErrorBody {
-        ErrorBody { code, message: self.message.clone(), kind_of_reply: "error".into(), kind: Some(self.kind) }
+        ErrorBody { code, message: redact(&self.message), kind_of_reply: "error".into(), kind: Some(self.kind) }
     }
 
     /// The status. Kubo's clients know only 500 (failures), 400 (bad arguments) and 403 (forbidden requests).
@@ -103,15 +106,31 @@ pub async fn as_kubo(mut response: Response) -> Response {
     }
 }
 
+/// Gives an error under `/api/v2` the status of its kind.
+pub(super) fn as_v2(mut response: Response) -> Response {
+    let status = match response.extensions().get::<HttpError>().map(|error| error.kind) {
+        Some(Kind::NotFound) => StatusCode::NOT_FOUND,
+        Some(Kind::Conflict) => StatusCode::CONFLICT,
+        Some(Kind::Busy) => StatusCode::TOO_MANY_REQUESTS,
+        Some(Kind::Offline) => StatusCode::SERVICE_UNAVAILABLE,
+        Some(Kind::Timeout) => StatusCode::GATEWAY_TIMEOUT,
+        Some(Kind::Invalid | Kind::Denied | Kind::Corrupt | Kind::Bug) | None => return response,
+    };
+    if status == StatusCode::TOO_MANY_REQUESTS {
+        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    }
+    (status, response).into_response()
+}
+
 /// The response for an unknown path.
 pub async fn no_such_route(uri: Uri) -> Response {
     let error = HttpError::new(Kind::NotFound, format!("404 - nothing answers at {}", uri.path()));
-    (StatusCode::NOT_FOUND, error.into_response().into_body()).into_response()
+    (StatusCode::NOT_FOUND, Json(error.body(0))).into_response()
 }
 
 /// The response for a wrong method.
 pub async fn wrong_method(uri: Uri) -> Response {
     let method = if uri.path().starts_with("/api/v0/") { "POST" } else { "the other of GET and POST" };
     let error = HttpError::invalid(format!("405 - Method Not Allowed: ask {} by {method}", uri.path()));
-    (StatusCode::METHOD_NOT_ALLOWED, error.into_response().into_body()).into_response()
+    (StatusCode::METHOD_NOT_ALLOWED, Json(error.body(1))).into_response()
 }

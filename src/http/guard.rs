@@ -1,10 +1,5 @@
 //! Rejects requests of foreign web pages (CSRF) and DNS rebinding. A browser sends the origin of the page (`Origin`,
-//! `Referer`, `Sec-Fetch-Site`) and the resolved name (`Host`); only loopback names are allowed.
-
-use std::{
-    future::{Ready, ready},
-    task::{Context, Poll},
-};
+//! `Referer`, `Sec-Fetch-Site`) and the resolved name (`Host`); by default only loopback names are allowed.
 
 use axum::{
     extract::Request,
@@ -12,63 +7,56 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use futures::future::Either;
-use tower::Service;
 
 use super::HttpError;
 use crate::base::Kind;
 
 /// Middleware that answers 403 to forbidden requests.
 pub async fn check(request: Request, next: Next) -> Response {
-    match refusal(&request) {
-        None => next.run(request).await,
-        Some(refusal) => refusal,
-    }
-}
-
-/// [`check`] as a service, which neither clones nor boxes the route behind it.
-#[derive(Clone)]
-pub(super) struct Guarded<S>(pub S);
-
-impl<S: Service<Request, Response = Response>> Service<Request> for Guarded<S> {
-    type Response = Response;
-    type Error = S::Error;
-    type Future = Either<S::Future, Ready<Result<Response, S::Error>>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.0.poll_ready(cx)
-    }
-
-    fn call(&mut self, request: Request) -> Self::Future {
-        match refusal(&request) {
-            None => Either::Left(self.0.call(request)),
-            Some(refusal) => Either::Right(ready(Ok(refusal))),
-        }
-    }
-}
-
-fn refusal(request: &Request) -> Option<Response> {
-    let why = verdict(request.headers(), request.uri()).err()?;
+    let Err(why) = verdict(request.headers(), request.uri(), &Trust::default()) else { return next.run(request).await };
     tracing::warn!(why, path = request.uri().path(), "request refused");
-    Some(HttpError::new(Kind::Denied, format!("403 - Forbidden: {why}")).into_response())
+    HttpError::new(Kind::Denied, format!("403 - Forbidden: {why}")).into_response()
 }
 
-fn verdict(headers: &HeaderMap, uri: &Uri) -> Result<(), &'static str> {
+/// What is allowed beyond loopback names and the API's own pages.
+#[derive(Default)]
+pub(super) struct Trust<'a> {
+    pub any_host: bool,
+    pub origins: &'a [String],
+}
+
+pub(super) fn has_listed_origin(headers: &HeaderMap, origins: &[String]) -> bool {
+    let mut named = headers.get_all(header::ORIGIN).iter();
+    named.next().is_some_and(|origin| origins.iter().any(|listed| origin == listed)) && named.next().is_none()
+}
+
+/// For GET under `/api/v0`: an image or a link can send it without naming its page.
+pub(super) fn refuse_browsers(headers: &HeaderMap) -> Result<(), &'static str> {
+    let is_browser = ["origin", "referer", "sec-fetch-site"].iter().any(|name| headers.contains_key(*name))
+        || headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla"));
+    if is_browser { Err("a browser has to call /api/v0 by POST") } else { Ok(()) }
+}
+
+pub(super) fn verdict(headers: &HeaderMap, uri: &Uri, trust: &Trust<'_>) -> Result<(), &'static str> {
     let named = headers.get(header::HOST).map(|h| h.to_str().unwrap_or_default());
     let host = named.or_else(|| uri.authority().map(|a| a.as_str())).ok_or("the request names no Host")?;
     let (name, port) = split(host);
-    if !is_loopback(name) || headers.get_all(header::HOST).iter().count() > 1 {
+    if !(trust.any_host || is_loopback(name)) || headers.get_all(header::HOST).iter().count() > 1 {
         return Err("the Host is not this machine's loopback; call the API as 127.0.0.1 or localhost");
+    }
+    if has_listed_origin(headers, trust.origins) {
+        return Ok(());
     }
     for header in [header::ORIGIN, header::REFERER] {
         for value in headers.get_all(&header) {
             let page = value.to_str().ok().and_then(page_host);
             let own = page.is_some_and(|page| {
                 let (page_name, page_port) = split(page);
-                is_loopback(page_name) && page_port == port
+                page_port == port
+                    && (page_name.eq_ignore_ascii_case(name) || is_loopback(page_name) && is_loopback(name))
             });
             if !own {
-                return Err("the request comes from a web page of another origin");
+                return Err("the request comes from a web page of another origin; see the setting api.cors_origins");
             }
         }
     }
@@ -106,7 +94,7 @@ mod tests {
         for (name, value) in pairs {
             headers.append(*name, value.parse().unwrap());
         }
-        verdict(&headers, &Uri::from_static("/api/v0/id")).is_ok()
+        verdict(&headers, &Uri::from_static("/api/v0/id"), &Trust::default()).is_ok()
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub mod repo;
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use super::rest::{
@@ -29,7 +30,7 @@ pub use super::rest::{
 pub use ls::{LsLink, LsObject, LsReply};
 
 /// `id`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct IdReply {
     /// The peer id.
@@ -53,7 +54,7 @@ fn list_or_null<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<String>
 }
 
 /// One peer of `swarm/peers`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct SwarmPeer {
     /// Its address, without `/p2p/…`.
@@ -78,7 +79,7 @@ pub struct SwarmPeer {
 }
 
 /// A peer's information from the identify protocol.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PeerIdentify {
     /// Its id.
@@ -91,7 +92,7 @@ pub struct PeerIdentify {
 }
 
 /// `swarm/peers`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct SwarmPeers {
     /// The connected peers; null when there are none, as in Kubo.
@@ -99,7 +100,7 @@ pub struct SwarmPeers {
 }
 
 /// `swarm/connect` and other replies in plain text.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Strings {
     /// The lines of text.
@@ -107,7 +108,7 @@ pub struct Strings {
 }
 
 /// A line of `add`: progress (`Bytes`), or a file or folder that was added (`Hash`, `Size`).
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AddEvent {
     /// The path of the file or folder, or its CID when it has no name.
@@ -133,7 +134,7 @@ pub struct AddEvent {
 }
 
 /// `pin/rm` and `pin/update`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct PinsReply {
     /// The CIDs of the pins.
@@ -141,7 +142,7 @@ pub struct PinsReply {
 }
 
 /// A line of `pin/add`: the pins, or progress.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PinEvent {
     /// The CIDs of the pins; absent in a line of progress.
@@ -160,7 +161,7 @@ fn is_zero(n: &u64) -> bool {
 }
 
 /// One pin of `pin/ls` as a map's value.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct PinType {
     /// `recursive`, `direct`, `indirect` or `indirect through CID`.
@@ -172,7 +173,7 @@ pub struct PinType {
 }
 
 /// `pin/ls` without streaming.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PinList {
     /// Type and name by CID; absent when there is none.
@@ -181,7 +182,7 @@ pub struct PinList {
 }
 
 /// One line of `pin/ls` with streaming.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct PinLine {
     /// The CID.
@@ -195,7 +196,7 @@ pub struct PinLine {
 }
 
 /// One line of `pin/verify`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PinVerifyLine {
     /// The pin's root.
@@ -210,7 +211,7 @@ pub struct PinVerifyLine {
 }
 
 /// A block that is missing or damaged.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct BadNode {
     /// Its CID.
@@ -220,7 +221,7 @@ pub struct BadNode {
 }
 
 /// `block/put` and `block/stat`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct BlockReply {
     /// The CID.
@@ -230,7 +231,7 @@ pub struct BlockReply {
 }
 
 /// `version`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct VersionReply {
     /// Version of this program.
@@ -246,7 +247,7 @@ pub struct VersionReply {
 }
 
 /// One line of `routing/findprovs`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct RoutingEvent {
     /// Empty.
@@ -262,7 +263,7 @@ pub struct RoutingEvent {
 }
 
 /// A peer in a [`RoutingEvent`].
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct RoutingPeer {
     /// Its id.

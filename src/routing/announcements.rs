@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Numbers of the announcements since the start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, schemars::JsonSchema)]
 #[non_exhaustive]
 pub struct ProvideStat {
     /// CIDs that wait for their announcement, or for another try.

@@ -11,7 +11,7 @@ mod compat;
 mod drop_behind;
 mod encoding;
 pub mod error;
-mod files;
+pub(crate) mod files;
 mod frames;
 pub mod keys;
 pub mod kv;

@@ -164,7 +164,7 @@ fn invalid_input_returns_a_specific_error() {
     assert!(fails(&repo, &["pin", "add"]).contains("at least one CID"));
     assert!(fails(&repo, &["add", "/does/not/exist"]).contains("/does/not/exist"));
     assert!(fails(&repo, &["connect", "no-port"]).contains("HOST:PORT"));
-    assert!(fails(&repo, &["daemon", "--api", "0.0.0.0:5001"]).contains("loopback"));
+    assert!(fails(&repo, &["daemon", "--api", "0.0.0.0"]).contains("the port is missing"));
     assert!(fails(&repo, &["daemon", "--swarm", "/ip4/1.2.3/tcp/1"]).contains("/ip4/1.2.3/tcp/1"));
     assert!(fails(&repo, &["daemon", "--dht-namespace", "a/b"]).contains("a/b"));
     assert!(fails(&repo, &["--api-url", "127.0.0.1:1", "id"]).contains("no daemon answers"));

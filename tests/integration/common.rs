@@ -141,7 +141,14 @@ impl Daemon {
                 }
             }
         }
-        daemon.peer = daemon.json(&["id"])["id"].as_str().expect("id has an id").to_owned();
+        let id = if repo.join("api.sock").exists() {
+            // Its port may require a token or TLS.
+            let out = binary().arg("--repo").arg(repo).args(["id", "--format", "json"]).output().unwrap();
+            serde_json::from_slice(&out.stdout).expect("the socket answers")
+        } else {
+            daemon.json(&["id"])
+        };
+        daemon.peer = id["id"].as_str().expect("id has an id").to_owned();
         Ok(daemon)
     }
 

@@ -215,6 +215,9 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
     run("bootstrap add", &[peer]);
     assert_eq!(run("bootstrap list", &[])["peers"][0], peer);
     run("bootstrap rm", &[peer]);
+    run("auth create", &["ci", "--scope", "read", "--ttl", "1h", "--rate-limit", "9"]);
+    run("auth list", &[]);
+    run("auth revoke", &["ci"]);
     std::fs::create_dir(at("tree")).unwrap();
     write(&at("tree/a"), "one");
     write(&at("tree/b"), "two");

@@ -2,6 +2,7 @@
 //!
 //! Tests run beside each other in one process: environment, current folder and limits are set for child processes only.
 
+mod access;
 mod architecture;
 mod backup;
 mod cli;

@@ -1,7 +1,6 @@
 //! Tests of `/api/v0` for compatibility with Kubo's clients: errors, listings, archives and ranges.
 
 use std::{
-    collections::BTreeSet,
     io::{self, BufRead, Read, Write},
     net::TcpStream,
     path::Path,
@@ -293,33 +292,4 @@ fn part_headers_are_parsed_in_all_notations() {
     let listed = daemon.json(&["ls", lines[2]["Hash"].as_str().unwrap()]);
     let kinds: Vec<_> = listed["entries"].as_array().unwrap().iter().map(|entry| entry["type"].as_str()).collect();
     assert_eq!(kinds, [Some("symlink"), Some("file")], "{listed}");
-}
-
-/// The routes that `src/http/rest/mod.rs` adds, as `METHOD /PATH`.
-fn own_routes() -> BTreeSet<String> {
-    let source = include_str!("../../src/http/rest/mod.rs");
-    let (below, operations) = source.split_once("pub fn operations").expect("operations follow the rest");
-    let routes = |text: &str, prefix: &str| -> Vec<String> {
-        let calls = text.split(".route(\"").skip(1);
-        let parts = calls.map(|call| call.split_once("\", ").expect("a path and its method"));
-        parts
-            .map(|(path, method)| format!("{} {prefix}{path}", method.split('(').next().unwrap().to_uppercase()))
-            .collect()
-    };
-    routes(below, "/api/v1").into_iter().chain(routes(operations, "")).collect()
-}
-
-#[test]
-fn the_api_page_lists_every_route() {
-    let page = include_str!("../../docs/http.md");
-    let table = page.split("<!-- routes:").nth(1).and_then(|rest| rest.split("<!-- end of routes").next()).unwrap();
-    let named: BTreeSet<String> =
-        table.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).map(str::to_owned).collect();
-    assert_eq!(named, own_routes());
-    let folder = tempfile::tempdir().unwrap();
-    let daemon = start(folder.path());
-    for route in &named {
-        let status = http(&daemon, route, &[], "").0;
-        assert!(![404, 405].contains(&status), "{route}: {status}");
-    }
 }

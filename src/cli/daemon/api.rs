@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UnixListener};
 
 use super::DaemonArgs;
 use crate::{
     base::Multiaddr,
-    cli::output::Failure,
-    config::{address, repo},
+    cli::output::{Context, Failure},
+    config::repo,
     http,
     node::Node,
 };
@@ -16,11 +16,12 @@ use crate::{
 /// The API's bound listeners. Their connections wait until [`Api::serve`].
 pub(super) struct Api {
     listener: TcpListener,
-    address: Multiaddr,
+    socket: Option<UnixListener>,
+    api: http::Api,
 }
 
 impl Api {
-    pub(super) async fn bind(args: &DaemonArgs, node: &Node) -> Result<Api, Failure> {
+    pub(super) async fn bind(args: &DaemonArgs, node: &Node, context: &Context) -> Result<Api, Failure> {
         let api = node.config().api;
         let listener = TcpListener::bind(api).await.map_err(|e| {
         Failure::new(format!(
@@ -29,14 +30,20 @@ impl Api {
         ))
     })?;
         let bound = listener.local_addr().map_err(|e| Failure::new(format!("the API's address: {e}")))?;
-        Ok(Api { listener, address: address::multiaddr(bound) })
+        let api = http::Api::open(node, context.settings()?.access(node.config()), bound)?;
+        api.notices().iter().for_each(|notice| context.note(notice));
+        Ok(Api { listener, socket: api.bind_socket().await?, api })
     }
 
     /// Starts to answer requests; returns the address.
     pub(super) fn serve(self, node: &Node) -> Result<Multiaddr, Failure> {
-        http::serve(self.listener, http::router(node.clone()), node.tasks());
-        write_api_file(node.repo().dir(), &self.address)?;
-        Ok(self.address)
+        let (router, address) = (self.api.router(), self.api.address());
+        if let Some(socket) = self.socket {
+            http::serve_on(socket.into(), None, router.clone(), node.tasks());
+        }
+        http::serve_on(self.listener.into(), self.api.tls(), router, node.tasks());
+        write_api_file(node.repo().dir(), &address)?;
+        Ok(address)
     }
 }
 

@@ -64,7 +64,7 @@ impl DaemonArgs {
     pub(super) fn config(&self, context: &Context) -> Result<Config, Failure> {
         let mut config = context.config()?;
         if let Some(api) = &self.api {
-            config.api = address::api_bind(api)?;
+            config.api = address::api_listen(api)?;
         }
         if !self.swarm.is_empty() {
             config.swarm = Some(self.swarm.iter().map(|text| address::swarm(text)).collect::<Result<_, _>>()?);

@@ -77,7 +77,7 @@ async fn become_ready(
     mut joiner: Option<Joiner>,
     context: &Context,
 ) -> Result<(), Failure> {
-    let api = Api::bind(args, node).await?;
+    let api = Api::bind(args, node, context).await?;
     let gateway = context.settings()?.gateway(node.config(), args.gateway.as_deref())?;
     let gateway = crate::gateway::start(node, gateway).await?;
     let cluster = &node.online()?.cluster;

@@ -39,6 +39,7 @@ use futures::{
     stream::{BoxStream, StreamExt},
 };
 use rustix::fs::OFlags;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use error::TransferError;
@@ -113,7 +114,7 @@ pub enum FilesImport {
 }
 
 /// An item that was not imported.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Skipped {
     /// `pin`, `files`, `key`, `block`, or `archive` for what has no CID.
     pub what: String,
@@ -130,7 +131,7 @@ fn skipped_keys(names: Vec<String>) -> Vec<Skipped> {
 }
 
 /// Progress of an import, and its final totals.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ImportProgress {
     /// Pins of the source repo.
     pub pins: u64,
@@ -153,7 +154,7 @@ pub struct ImportProgress {
 }
 
 /// An event of an import.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ImportEvent {
     /// Progress, about once a second.

@@ -58,6 +58,20 @@ pub enum ClientError {
         /// The system's error.
         reason: String,
     },
+    /// The token is empty or has characters that no token has.
+    #[error("an API token is one word, as 'ipfs-kit auth create' prints it")]
+    Token,
+    /// The node's TLS certificate was not accepted.
+    #[error(
+        "cannot trust {address} ({reason}); use a name that its certificate has, and name a self-signed certificate or \
+         a private authority with --api-ca-file"
+    )]
+    Certificate {
+        /// The API address.
+        address: String,
+        /// Why the certificate was rejected.
+        reason: String,
+    },
 }
 
 impl HasKind for ClientError {
@@ -66,7 +80,8 @@ impl HasKind for ClientError {
             ClientError::Refused { kind, .. } | ClientError::File { kind, .. } => *kind,
             ClientError::Unreachable { .. } | ClientError::Broken { .. } => Kind::Offline,
             ClientError::Content(error) => error.kind(),
-            ClientError::Address(_) => Kind::Invalid,
+            ClientError::Address(_) | ClientError::Token => Kind::Invalid,
+            ClientError::Certificate { .. } => Kind::Denied,
             ClientError::Timeout { .. } => Kind::Timeout,
             ClientError::Malformed { .. } => Kind::Bug,
         }

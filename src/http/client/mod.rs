@@ -1,4 +1,4 @@
-//! The typed client of a node, over TCP or in the same process, for the command line and for programs in Rust.
+//! The typed client of a node, over TCP, TLS, a Unix socket or in the same process, for the command line and for programs in Rust.
 //!
 //! Invariant: an incomplete reply is an error, never a shorter result. Start with [`Client::connect`];
 //! [`Client::get_json`], [`Client::post_json`] and [`Client::call_kubo`] call any route.
@@ -11,6 +11,7 @@ mod form;
 mod kubo;
 mod list;
 mod pins;
+mod pool;
 mod repo;
 mod repo_transfer;
 mod transport;
@@ -25,10 +26,12 @@ pub use list::Listing;
 pub use pins::PinQuery;
 pub use transport::{Lines, Reply};
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
+use axum::http::HeaderValue;
+use pool::Pool;
 use serde::{Serialize, de::DeserializeOwned};
-use transport::{ApiRequest, Transport};
+use transport::{ApiRequest, Link, Transport};
 
 use super::model::{
     ClusterReply, HealthReply, IdReply, InitRequest, RoutingEvent, StatusReply, Strings, SwarmPeer, SwarmPeers,
@@ -51,6 +54,48 @@ pub struct Client {
 }
 
 impl Client {
+    /// A client of the node at `url`: `http://HOST:PORT`, `https://HOST:PORT`, HOST:PORT, a multiaddress, or
+    /// `unix:PATH` for a socket. It connects with its first request.
+    pub fn connect(url: &str) -> Result<Self, ClientError> {
+        Ok(Client::over(Link::Remote(Box::new(Pool::new(url)?))))
+    }
+
+    /// As [`Client::connect`], for a path that need not be UTF-8.
+    #[cfg(not(fuzzing))]
+    pub(crate) fn connect_socket(path: &Path) -> Result<Self, ClientError> {
+        Ok(Client::over(Link::Remote(Box::new(Pool::of_socket(path)?))))
+    }
+
+    /// A client of a node in this process: the same routes, without a socket.
+    pub fn in_process(node: crate::node::Node) -> Self {
+        Client::over(Link::Local(super::embedded_router(node, false)))
+    }
+
+    fn over(link: Link) -> Self {
+        Client { transport: Transport { link, authorization: None }, limit: None, no_limit: false, every: Vec::new() }
+    }
+
+    /// The same client, which sends a token of `ipfs-kit auth create`. White space around it is ignored.
+    pub fn with_token(mut self, token: &str) -> Result<Self, ClientError> {
+        let token = token.trim();
+        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(ClientError::Token);
+        }
+        let mut authorization = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| ClientError::Token)?;
+        authorization.set_sensitive(true);
+        self.transport.authorization = Some(authorization);
+        Ok(self)
+    }
+
+    /// The same client, which trusts the certificates in a PEM file beside the system's: those of a private authority,
+    /// or the node's self-signed one.
+    pub fn with_ca_file(mut self, path: impl AsRef<Path>) -> Result<Self, ClientError> {
+        if let Link::Remote(pool) = &mut self.transport.link {
+            **pool = pool.clone().trusting(path.as_ref())?;
+        }
+        Ok(self)
+    }
+
     /// The same client with a time limit for the start of a reply and for each further piece of it; `None` = no limit.
     /// Without this call, the limit in the node's settings applies. The node gets the limit too, so that its error can
     /// name the missing block.
@@ -245,13 +290,13 @@ impl Client {
     }
 
     /// Whether the node has opened the repo in `folder`; false when it cannot be reached.
-    pub async fn serves(&self, folder: &std::path::Path) -> bool {
+    pub async fn serves(&self, folder: &Path) -> bool {
         let ask = async {
             let client = self.clone().with_timeout(Some(PROBE));
             client.get_json::<HealthReply>("/health", &[]).await
         };
         match (ask.await, folder.canonicalize()) {
-            (Ok(health), Ok(folder)) => folder == std::path::Path::new(&health.repo),
+            (Ok(health), Ok(folder)) => folder == Path::new(&health.repo),
             // A slow daemon may still have the repo open.
             (Err(ClientError::Timeout { .. }), _) => true,
             _ => false,

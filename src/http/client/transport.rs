@@ -1,35 +1,27 @@
-//! Sends requests to a node, over TCP or to the router of a node in this process, and reads the replies.
+//! Sends requests to a node, over a connection or to the router of a node in this process, and reads the replies.
 
 use std::time::Duration;
 
 use axum::{
     Router,
     body::Body,
-    http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header},
+    http::{HeaderValue, Method, Request, StatusCode, Uri, header},
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http_body_util::BodyExt;
-use hyper_util::{
-    client::legacy::connect::HttpConnector,
-    rt::{TokioExecutor, TokioTimer},
-};
 use tower::ServiceExt;
 
+pub(super) use super::pool::Pool;
 use super::{ClientError, upload};
 use crate::{
     base::Kind,
-    config,
     http::{
         error::ErrorBody,
         reply::{CONTENT_LENGTH, STREAM_ERROR},
     },
 };
 
-/// Time limit for connecting to the API.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// Idle connections kept for the next requests.
-const MAX_IDLE: usize = 32;
 /// Most bytes of a reply that is not streamed.
 const REPLY_LIMIT_BYTES: usize = 64 * 1024 * 1024;
 /// Most bytes of an error message.
@@ -40,8 +32,14 @@ const ARGS_BYTES: usize = 16 * 1024;
 const GRACE: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
-pub(super) enum Transport {
-    Tcp(Box<Pool>),
+pub(super) struct Transport {
+    pub link: Link,
+    pub authorization: Option<HeaderValue>,
+}
+
+#[derive(Clone)]
+pub(super) enum Link {
+    Remote(Box<Pool>),
     Local(Router),
 }
 
@@ -146,6 +144,9 @@ impl Transport {
         if let Some(kind) = ask.content_type.as_deref().and_then(|k| HeaderValue::from_str(k).ok()) {
             headers.insert(header::CONTENT_TYPE, kind);
         }
+        if let Some(authorization) = self.authorization.clone() {
+            headers.insert(header::AUTHORIZATION, authorization);
+        }
         *request.body_mut() = ask.body;
         let response = with_limit(limit, "an answer", self.send_raw(request)).await??;
         tracing::debug!(route = ask.path, status = response.0.as_u16(), "answered");
@@ -171,60 +172,19 @@ impl Transport {
     }
 
     async fn send_raw(&self, mut request: Request<Body>) -> Result<(StatusCode, Body, Option<u64>), ClientError> {
-        let response = match self {
-            Transport::Local(router) => {
+        let response = match &self.link {
+            Link::Local(router) => {
                 request.headers_mut().insert(header::HOST, HeaderValue::from_static("localhost"));
                 match router.clone().oneshot(request).await {
                     Ok(response) => response,
                     Err(never) => match never {},
                 }
             }
-            Transport::Tcp(pool) => pool.send(request).await?,
+            Link::Remote(pool) => pool.send(request).await?,
         };
         let (head, body) = response.into_parts();
         let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         Ok((head.status, body, length))
-    }
-}
-
-/// The connection pool of one API. Cheap to clone.
-#[derive(Clone)]
-pub(super) struct Pool {
-    /// HOST:PORT, as in a URI.
-    pub authority: String,
-    client: hyper_util::client::legacy::Client<HttpConnector, Body>,
-}
-
-impl Pool {
-    /// Creates a pool for the API at `url`, without a connection.
-    pub fn new(url: &str) -> Result<Pool, ClientError> {
-        let (host, port) = config::address::api(url)?;
-        let authority = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(CONNECT_LIMIT));
-        let mut client = hyper_util::client::legacy::Client::builder(TokioExecutor::new());
-        client.pool_timer(TokioTimer::new()).pool_max_idle_per_host(MAX_IDLE);
-        Ok(Pool { authority, client: client.build(connector) })
-    }
-
-    /// Sends a request whose URI has no host.
-    pub async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>, ClientError> {
-        let uri = format!("http://{}{}", self.authority, request.uri());
-        *request.uri_mut() = uri.parse().map_err(|e| self.unreachable(&e))?;
-        match self.client.request(request).await {
-            Ok(response) => Ok(response.map(Body::new)),
-            Err(error) if error.is_connect() => Err(self.unreachable(&error)),
-            Err(error) => Err(broken(error)),
-        }
-    }
-
-    fn unreachable(&self, error: &(dyn std::error::Error + 'static)) -> ClientError {
-        let cause = std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error);
-        // hyper-util's connect timeout.
-        let timeout = cause.downcast_ref().is_some_and(|e: &std::io::Error| e.kind() == std::io::ErrorKind::TimedOut);
-        let reason = if timeout { "it does not answer".into() } else { cause.to_string() };
-        ClientError::Unreachable { address: self.authority.clone(), reason }
     }
 }
 
@@ -359,28 +319,6 @@ impl Lines {
     }
 }
 
-impl super::Client {
-    /// A client of the node at `url`: `http://HOST:PORT`, HOST:PORT or a multiaddress.
-    pub fn connect(url: &str) -> Result<Self, ClientError> {
-        Ok(super::Client {
-            transport: Transport::Tcp(Box::new(Pool::new(url)?)),
-            limit: None,
-            no_limit: false,
-            every: Vec::new(),
-        })
-    }
-
-    /// A client of a node in this process: the same routes, without a socket.
-    pub fn in_process(node: crate::node::Node) -> Self {
-        super::Client {
-            transport: Transport::Local(crate::http::router(node)),
-            limit: None,
-            no_limit: false,
-            every: Vec::new(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -391,7 +329,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::base::Tasks;
+    use crate::{Client, base::Tasks};
 
     #[test]
     fn queries_are_escaped() {
@@ -436,7 +374,7 @@ mod tests {
     #[tokio::test]
     async fn connections_are_reused() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let transport = Transport::Tcp(Box::new(Pool::new(&listener.local_addr().unwrap().to_string()).unwrap()));
+        let transport = Client::connect(&listener.local_addr().unwrap().to_string()).unwrap().transport;
         let tasks = Tasks::new();
         let connections = tasks.clone();
         tasks.spawn("server", async move {
@@ -452,17 +390,10 @@ mod tests {
         tasks.stop();
     }
 
-    #[test]
-    fn errors_name_a_port_that_does_not_answer() {
-        let late = std::io::Error::new(std::io::ErrorKind::TimedOut, "deadline has elapsed");
-        let error = Pool::new("127.0.0.1:1").unwrap().unreachable(&late).to_string();
-        assert!(error.contains("it does not answer"), "{error}");
-    }
-
     #[tokio::test]
     async fn errors_name_a_port_without_a_listener() {
         let address = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
-        let transport = Transport::Tcp(Box::new(Pool::new(&address).unwrap()));
+        let transport = Client::connect(&address).unwrap().transport;
         let Err(ClientError::Unreachable { address: named, reason }) =
             transport.send(ApiRequest::get("/")).await.map(drop)
         else {

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A CID in the form of a DAG-JSON link.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CidLink {
     /// The CID as text.
     #[serde(rename = "/")]
@@ -12,7 +12,7 @@ pub struct CidLink {
 }
 
 /// A line of `dag/import`: a root or, at the end, the totals.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ImportEvent {
     /// A root of an archive, and whether it was pinned.
@@ -24,7 +24,7 @@ pub struct ImportEvent {
 }
 
 /// A root of an archive.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImportRoot {
     /// Its CID.
@@ -34,7 +34,7 @@ pub struct ImportRoot {
 }
 
 /// The totals of the imported archives.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImportStats {
     /// Number of blocks, repeated ones counted each time.
@@ -44,7 +44,7 @@ pub struct ImportStats {
 }
 
 /// A line of `dag/put`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct CidReply {
     /// The CID.
@@ -52,7 +52,7 @@ pub struct CidReply {
 }
 
 /// `dag/resolve`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ResolveReply {
     /// CID of the last block on the path.
@@ -62,7 +62,7 @@ pub struct ResolveReply {
 }
 
 /// A line of `dag/stat`. Values of 0 are left out, as in Kubo.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct StatSummary {
     /// Different blocks of all DAGs; at the end only.
@@ -83,7 +83,7 @@ pub struct StatSummary {
 }
 
 /// The size of a DAG.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DagStatReply {
     /// CID of its root.
@@ -97,7 +97,7 @@ pub struct DagStatReply {
 }
 
 /// A line of `block/rm`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Removed {
     /// The CID.
@@ -109,7 +109,7 @@ pub struct Removed {
 }
 
 /// A line of `refs` and `refs/local`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RefLine {
     /// The reference, formatted.
@@ -120,7 +120,7 @@ pub struct RefLine {
 }
 
 /// `resolve`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct PathReply {
     /// `/ipfs/CID`, and the rest of the path within that block.
@@ -128,7 +128,7 @@ pub struct PathReply {
 }
 
 /// A line of `cid/format` and `cid/base32`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CidFormatted {
     /// The CID as it was given.
@@ -140,7 +140,7 @@ pub struct CidFormatted {
 }
 
 /// An item of `cid/bases`, `cid/codecs` and `cid/hashes`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct CodeAndName {
     /// Its number.
@@ -150,7 +150,7 @@ pub struct CodeAndName {
 }
 
 /// `cid/inspect`; its keys begin in lower case, as in Kubo.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CidInspected {
     /// The CID as it was given.

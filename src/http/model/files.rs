@@ -1,5 +1,6 @@
 //! Sans-IO: the JSON of `files/…`, with Kubo's keys.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
@@ -7,7 +8,7 @@ fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// `files/stat`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct StatReply {
     /// The CID.
@@ -52,7 +53,7 @@ pub fn go_mode(unix: u32) -> u32 {
 }
 
 /// `files/ls`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct LsReply {
     /// The entries; null for an empty directory.
@@ -60,7 +61,7 @@ pub struct LsReply {
 }
 
 /// One entry of `files/ls`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct LsEntry {
     /// Its name.
@@ -75,7 +76,7 @@ pub struct LsEntry {
 }
 
 /// `files/flush`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct FlushReply {
     /// CID of the file or directory at the path.

@@ -1,6 +1,7 @@
 //! Sans-IO: the JSON of `ls`, with Kubo's keys.
 
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::files::{MODE_DIR, MODE_SYMLINK, go_mode};
@@ -15,7 +16,7 @@ const NO_TIME: &str = "0001-01-01T00:00:00Z";
 const YEAR_0: Timestamp = Timestamp::constant(-62_167_219_200, 0);
 
 /// `ls`: one reply with all entries, or one for each entry when streamed.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct LsReply {
     /// One for each requested path.
@@ -23,7 +24,7 @@ pub struct LsReply {
 }
 
 /// One path of `ls`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct LsObject {
     /// The path as it was given.
@@ -33,7 +34,7 @@ pub struct LsObject {
 }
 
 /// One entry of a folder.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct LsLink {
     /// Its name; empty for a part of a file.

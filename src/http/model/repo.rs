@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::dag::CidLink;
 
 /// `repo/stat` and `stats/repo`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RepoStat {
     /// Bytes of all files of the repo.
@@ -22,7 +22,7 @@ pub struct RepoStat {
 }
 
 /// A line of `repo/gc`: a block that was removed, or an error.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct GcLine {
     /// CID of the block, with the codec `raw`.
@@ -33,7 +33,7 @@ pub struct GcLine {
 }
 
 /// A line of `repo/verify`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VerifyLine {
     /// The damage or the final result; empty in a line of progress.
@@ -62,7 +62,7 @@ pub struct FaultReply {
 }
 
 /// `repo/version`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct RepoVersion {
     /// Version of the layout.

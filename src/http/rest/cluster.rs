@@ -25,7 +25,7 @@ use crate::{
 const TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 
 /// The request body of `POST /api/v1/cluster/init`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct InitRequest {
     /// Raft's timers: `lan` or `wan`; `None` = `lan`.
@@ -33,7 +33,7 @@ pub struct InitRequest {
 }
 
 /// The request body of `POST /api/v1/cluster/token`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
     /// Role of the nodes that join with the token.
@@ -58,7 +58,7 @@ pub struct TokenReply {
 }
 
 /// The request body of `POST /api/v1/cluster/token/revoke`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RevokeRequest {
     /// The token, or its id.

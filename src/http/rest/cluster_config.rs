@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The request body of the routes that change a setting or propose it.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SettingRequest {
     /// The setting's name.
@@ -27,7 +27,7 @@ pub struct SettingRequest {
 }
 
 /// The request body of `POST /api/v1/cluster/config/vote`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VoteRequest {
     /// The proposal's number.
@@ -37,7 +37,7 @@ pub struct VoteRequest {
 }
 
 /// The request body of `POST /api/v1/cluster/config/rollback`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RollbackRequest {
     /// The revision whose values are restored.

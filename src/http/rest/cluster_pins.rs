@@ -13,7 +13,7 @@ use crate::{
         replication::{PinState, PinStatus, Pool},
         state::PinId,
     },
-    http::{HttpError, params::Params},
+    http::{HttpError, Route, Scope, params::Params},
     node::Node,
 };
 
@@ -23,7 +23,7 @@ const MAX_WAIT: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The request body of the routes that change pins.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PinsRequest {
     /// The roots.
@@ -47,7 +47,7 @@ impl PinsRequest {
 }
 
 /// Pins of the cluster.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ClusterPinsReply {
     /// The roots.
@@ -103,6 +103,27 @@ impl From<PinStatus> for ReplicasReply {
 }
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
+
+/// This file's rows of the route table.
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::get("/api/v1/cluster/pins", Scope::Read, "List the cluster's pins", list)
+            .text("after", "`next` of the previous page")
+            .note("The last page has no `next`."),
+        Route::post("/api/v1/cluster/pins", Scope::Write, "Pin DAGs in the cluster", add)
+            .note("Replies with the same `cids` once they are in the cluster's log, as `cluster pin add`."),
+        Route::post("/api/v1/cluster/pins/rm", Scope::Write, "Remove pins from the cluster", remove)
+            .note("Replies with the same `cids` once the removal is in the cluster's log."),
+        Route::get("/api/v1/cluster/pins/status", Scope::Read, "Show where the copies of a pin are", status)
+            .or(Scope::Write)
+            .text("cid", "The pin's root")
+            .required()
+            .number("wait_ms", "How long to wait for its minimum of copies")
+            .note("As `cluster pin status`."),
+        Route::post("/api/v1/cluster/pins/recover", Scope::Write, "Retry failed copies", recover)
+            .note("Members also check their copies for missing blocks. `cids` of the reply is empty."),
+    ]
+}
 
 fn cids(request: &PinsRequest) -> Result<Vec<Cid>, HttpError> {
     request.cids.iter().map(|text| Ok(cid::parse(text)?)).collect()

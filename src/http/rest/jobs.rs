@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::{body::Body, extract::State, response::Response};
 use futures::{FutureExt, stream};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
@@ -18,7 +19,7 @@ use crate::{
 const PROGRESS: Duration = Duration::from_millis(500);
 
 /// A line of the reply.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum JobEvent {

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The request body of the routes that name a member.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MemberRequest {
     /// Its peer id or node id.
@@ -28,7 +28,7 @@ pub struct MemberRequest {
 }
 
 /// The request body of `POST /api/v1/cluster/remove`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveRequest {
     /// The member's peer id or node id.
@@ -39,7 +39,7 @@ pub struct RemoveRequest {
 }
 
 /// The request body of `POST /api/v1/cluster/set-role`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RoleRequest {
     /// The member's peer id or node id.
@@ -49,7 +49,7 @@ pub struct RoleRequest {
 }
 
 /// The request body of `POST /api/v1/cluster/transfer-leader`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LeaderRequest {
     /// The next leader's peer id or node id; `None` = the master that answers first.
@@ -57,7 +57,7 @@ pub struct LeaderRequest {
 }
 
 /// The request body of `POST /api/v1/cluster/leave`.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LeaveRequest {
     /// Whether it may be the only master, which ends the cluster, or have the only copy of a pin.

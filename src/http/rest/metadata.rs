@@ -16,7 +16,7 @@ use crate::{
     base::{Cid, Kind, cid, time},
     content::EntryKind,
     dag::DagPath,
-    http::{HttpError, params::Params},
+    http::{HttpError, Route, Scope, params::Params},
     metadata::{Entry, Order, Property, Query, Record, media_type},
     node::Node,
     store::PinKind,
@@ -70,7 +70,7 @@ pub struct MetaRecords {
 }
 
 /// A page of all records.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct MetaPage {
     /// The records.
@@ -145,7 +145,7 @@ pub struct MetaLocation {
 }
 
 /// The request body of `POST /api/v1/meta/rm`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MetaRemoval {
     /// The CIDs whose records are to be removed.
@@ -153,6 +153,33 @@ pub struct MetaRemoval {
 }
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
+
+/// This file's rows of the route table.
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::get("/api/v1/meta", Scope::Read, "Show the records of all nodes about a CID", get)
+            .arg("The CID")
+            .note("As `meta get`."),
+        Route::post("/api/v1/meta", Scope::Write, "Store records in place of this node's earlier ones", put)
+            .note("A record has the keys of `meta put`; only `cid` is needed. Replies with the records as stored."),
+        Route::post("/api/v1/meta/import", Scope::Write, "Store records and reply with their number only", import),
+        Route::post("/api/v1/meta/rm", Scope::Write, "Remove this node's records about CIDs", remove),
+        Route::get("/api/v1/meta/query", Scope::Read, "Search the records", query)
+            .text("q", "Conditions, as those of `meta query`")
+            .text("order", "Order of the records, as in `meta query`")
+            .number("limit", "Most records"),
+        Route::get("/api/v1/meta/all", Scope::Read, "List all records in the order of storage", page)
+            .text("after", "`next` of the previous page")
+            .note("The last page has no `next`."),
+        Route::get("/api/v1/meta/stats", Scope::Read, "Count the records", stats).note("As `meta stats`."),
+        Route::post("/api/v1/meta/sync", Scope::Write, "Compare the records with other members now", sync)
+            .note("Replies with the number of members that were reached, and of new records."),
+        Route::get("/api/v1/meta/locations", Scope::Read, "Find the nodes that have copies", locations)
+            .arg("The CID")
+            .duration("timeout", "Time limit of the search; 5 s by default")
+            .note("As `meta locations`."),
+    ]
+}
 
 impl From<Entry> for MetaRecord {
     fn from(entry: Entry) -> Self {

@@ -9,12 +9,13 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use prometheus_client::encoding::text::encode;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{base::Kind, config, http::HttpError, node::Node};
 
 /// `/health`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct HealthReply {
     /// `ok`.
     pub status: String,

@@ -22,7 +22,7 @@ pub const BAN_SECONDS: u64 = 24 * 3600;
 const MAX_BAN_SECONDS: u64 = 100 * 365 * 24 * 3600;
 
 /// The reputation of a peer.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PeerScore {
     /// Its ID.
     pub id: String,
@@ -73,7 +73,7 @@ pub async fn resources(State(node): State<Node>) -> Result<Reply<ResourcesReply>
 }
 
 /// A peer to ban, or not any more.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct BanRequest {
     /// Its ID.
     pub peer: String,
@@ -83,7 +83,7 @@ pub struct BanRequest {
 }
 
 /// The reply to it.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct BanReply {
     /// The peer's ID.
     pub id: String,

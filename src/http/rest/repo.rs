@@ -6,6 +6,7 @@ use std::{path::PathBuf, sync::Arc};
 
 use axum::{body::Body, extract::State, response::Response};
 use futures::StreamExt;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Json;
@@ -26,7 +27,7 @@ use crate::{
 };
 
 /// The source of an import.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ImportFrom {
     /// A folder that `repo export` made, on the machine of the node.
@@ -38,7 +39,7 @@ pub enum ImportFrom {
 }
 
 /// The request body of `POST /api/v1/repo/import`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ImportRequest {
     /// The source.
     pub from: ImportFrom,

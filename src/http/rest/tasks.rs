@@ -46,7 +46,7 @@ pub struct TaskRequest {
 }
 
 /// The request body of `POST /api/v1/tasks` with everything that it may say; [`TaskRequest`] is a part of it.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct TaskOrder {
@@ -147,7 +147,7 @@ impl From<TaskRecord> for TaskReport {
 }
 
 /// The request body of the routes that name a task.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TaskIdRequest {
     /// The task's id.
@@ -155,7 +155,7 @@ pub struct TaskIdRequest {
 }
 
 /// A page of tasks.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct TasksReply {
     /// The tasks.
@@ -165,7 +165,7 @@ pub struct TasksReply {
 }
 
 /// A part of what the last attempt at a task has printed.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct OutputReply {
     /// The attempt's fencing token; none before the first attempt.

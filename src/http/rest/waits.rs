@@ -1,6 +1,7 @@
 //! `/api/v1/waits`: the blocks that the node waits for from the network.
 
 use axum::{Json, extract::State};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{http::params::Params, node::Node};
@@ -18,7 +19,7 @@ pub fn request(params: &Params) -> Option<&str> {
 }
 
 /// The blocks that a node waits for.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct WaitsReply {
     /// Number of connected peers.
@@ -28,7 +29,7 @@ pub struct WaitsReply {
 }
 
 /// The blocks that one walk of a DAG waits for.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct WaitReply {
     /// The root of the DAG.

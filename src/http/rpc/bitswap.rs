@@ -1,6 +1,7 @@
 //! `bitswap`: what the node exchanges with others.
 
 use axum::{Json, extract::State};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::form::Args;
@@ -15,7 +16,7 @@ use crate::{
 const MAX_WANTS: usize = 100_000;
 
 /// A CID as a link.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Link {
     /// The CID.
     #[serde(rename = "/")]
@@ -29,7 +30,7 @@ fn links(cids: Vec<Cid>, text: &CidText) -> Vec<Link> {
 }
 
 /// The reply of `bitswap/stat`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct StatReply {
     /// The blocks this node wants.
@@ -72,7 +73,7 @@ pub async fn stat(State(node): State<Node>, params: Params) -> Result<Json<StatR
 }
 
 /// A list of CIDs.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct KeysReply {
     /// The CIDs.
@@ -95,7 +96,7 @@ pub async fn wantlist(State(node): State<Node>, params: Params) -> Result<Json<K
 }
 
 /// The reply of `bitswap/ledger`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct LedgerReply {
     /// The peer's ID.

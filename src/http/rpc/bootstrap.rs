@@ -2,6 +2,7 @@
 
 use axum::{Json, extract::State};
 use libp2p::multiaddr::Protocol;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{form::Args, swarm::peer_in};
@@ -15,7 +16,7 @@ use crate::{
 const DEFAULT: [&str; 2] = ["default", "auto"];
 
 /// Addresses of bootstrap peers.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct BootstrapReply {
     /// The addresses, sorted.

@@ -15,20 +15,35 @@ use crate::{
         model::dag::{CidFormatted, CidInspected, CodeAndName, InspectedBase, InspectedCodec, InspectedHash},
         params::Params,
         reply,
-        route::post,
+        route::{self, Route, Scope},
     },
     node::Node,
 };
 
 /// The routes below `/api/v0/cid`.
 pub fn routes() -> Router<Node> {
-    Router::new()
-        .route("/cid/format", post(format))
-        .route("/cid/base32", post(base32))
-        .route("/cid/inspect", post(inspect))
-        .route("/cid/bases", post(bases))
-        .route("/cid/codecs", post(codecs))
-        .route("/cid/hashes", post(hashes))
+    route::unguarded("/api/v0", |path| path.starts_with("/cid/"))
+}
+
+/// This file's rows of the route table.
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::post("/api/v0/cid/format", Scope::Read, "Convert and format CIDs", format)
+            .args("The CIDs")
+            .text("f", "Format string; `%s` by default")
+            .text("v", "CID version")
+            .text("mc", "Codec")
+            .text("b", "Multibase")
+            .lines::<CidFormatted>(),
+        Route::post("/api/v0/cid/base32", Scope::Read, "Convert CIDs to version 1 in base32", base32)
+            .args("The CIDs")
+            .lines::<CidFormatted>(),
+        Route::post("/api/v0/cid/inspect", Scope::Read, "Show the parts of a CID", inspect).arg("The CID"),
+        Route::post("/api/v0/cid/bases", Scope::Read, "List multibases", bases),
+        Route::post("/api/v0/cid/codecs", Scope::Read, "List codecs", codecs)
+            .flag("supported", "Only those that the node can decode"),
+        Route::post("/api/v0/cid/hashes", Scope::Read, "List hash functions", hashes),
+    ]
 }
 
 async fn format(Args(params): Args) -> Result<Response<Body>, HttpError> {

@@ -1,11 +1,6 @@
 //! `dag/export`, `dag/import`, `dag/put`, `dag/get`, `dag/resolve` and `dag/stat`.
 
-use axum::{
-    Json, Router,
-    body::Body,
-    extract::{DefaultBodyLimit, State},
-    response::Response,
-};
+use axum::{Json, body::Body, extract::State, response::Response};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{
@@ -27,7 +22,7 @@ use crate::{
         },
         params::Params,
         reply,
-        route::post,
+        route::{Route, Scope},
     },
     node::Node,
 };
@@ -37,15 +32,38 @@ const PUT_BYTES: usize = 4 * MAX_INPUT_BYTES;
 /// The most values in one `dag/put`.
 const PUT_VALUES: usize = 1024;
 
-/// The routes below `/api/v0/dag`.
-pub fn routes() -> Router<Node> {
-    Router::new()
-        .route("/dag/export", post(export))
-        .route("/dag/import", post(import).layer(DefaultBodyLimit::disable()))
-        .route("/dag/put", post(put).layer(DefaultBodyLimit::max(PUT_BYTES)))
-        .route("/dag/get", post(get))
-        .route("/dag/resolve", post(resolve))
-        .route("/dag/stat", post(stat))
+/// This file's rows of the route table.
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::post("/api/v0/dag/export", Scope::Read, "Export a DAG as a CAR", export)
+            .arg("A CID or path")
+            .flag("local-only", "Leave out blocks that are not in the repo")
+            .bytes("application/vnd.ipld.car"),
+        Route::post("/api/v0/dag/import", Scope::Write, "Import CAR files", import)
+            .flag("pin-roots", "Pin the roots; true by default")
+            .flag("local-only", "Accept incomplete DAGs, without pinning them")
+            .flag("stats", "End with the number of blocks and bytes")
+            .flag("allow-big-block", "Accept blocks of up to 4 MiB")
+            .upload()
+            .lines::<ImportEvent>(),
+        Route::post("/api/v0/dag/put", Scope::Write, "Store IPLD values", put)
+            .text("store-codec", "Codec of the blocks; `dag-cbor` by default")
+            .text("input-codec", "Codec of the input; `dag-json` by default")
+            .text("hash", "Hash function")
+            .flag("pin", "Pin the blocks")
+            .flag("allow-big-block", "Accept blocks of up to 4 MiB")
+            .body_limit(PUT_BYTES)
+            .lines::<CidReply>(),
+        Route::post("/api/v0/dag/get", Scope::Read, "Read an IPLD value", get)
+            .arg("A CID or path")
+            .text("output-codec", "Codec of the reply; `dag-json` by default")
+            .bytes("text/plain"),
+        Route::post("/api/v0/dag/resolve", Scope::Read, "Find the block that a path ends in", resolve).arg("The path"),
+        Route::post("/api/v0/dag/stat", Scope::Read, "Count the blocks and bytes of DAGs", stat)
+            .args("CIDs or paths")
+            .flag("progress", "Send interim counts; true by default")
+            .lines::<StatSummary>(),
+    ]
 }
 
 /// Streams a DAG as a CARv1.

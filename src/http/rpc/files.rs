@@ -1,11 +1,6 @@
 //! `files/…`: commands on the files tree (MFS).
 
-use axum::{
-    Json,
-    body::Body,
-    extract::{DefaultBodyLimit, State},
-    response::Response,
-};
+use axum::{Json, body::Body, extract::State, response::Response};
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 
@@ -22,10 +17,10 @@ use crate::{
     dag::{cids::CidText, unixfs::Attributes},
     http::{
         HttpError,
-        model::files::{FlushReply, LsEntry, MODE_DIR, MODE_SYMLINK, StatReply, go_mode},
+        model::files::{FlushReply, LsEntry, LsReply, MODE_DIR, MODE_SYMLINK, StatReply, go_mode},
         params::Params,
         reply::{self, StreamType},
-        route::post,
+        route::{Route, Scope},
     },
     names::ContentPath,
     node::Node,
@@ -40,22 +35,72 @@ const STAT_FORMAT: &str = "<hash>\nSize: <size>\nCumulativeSize: <cumulsize>\nCh
 
 type EmptyReply = Result<(), HttpError>;
 
-/// The routes below `/api/v0/files`.
-pub fn routes() -> axum::Router<Node> {
-    axum::Router::new()
-        .route("/stat", post(stat))
-        .route("/ls", post(ls))
-        .route("/read", post(read))
-        .route("/write", post(write).layer(DefaultBodyLimit::disable()))
-        .route("/mkdir", post(mkdir))
-        .route("/cp", post(cp))
-        .route("/mv", post(mv))
-        .route("/rm", post(rm))
-        .route("/flush", post(flush))
-        .route("/chcid", post(chcid))
-        .route("/chmod", post(chmod))
-        .route("/touch", post(touch))
-        .route("/chroot", post(chroot))
+/// This file's rows of the route table.
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::post("/api/v0/files/stat", Scope::Read, "Show the CID, type and size of a path", stat)
+            .arg("The path")
+            .flag("with-local", "Measure how much of it is in the repo"),
+        Route::post("/api/v0/files/ls", Scope::Read, "List a directory", ls)
+            .arg("The path; `/` by default")
+            .optional()
+            .flag("long", "Include CIDs, types and sizes")
+            .json::<LsReply>(),
+        Route::post("/api/v0/files/read", Scope::Read, "Read a file", read)
+            .arg("The path")
+            .number("offset", "First byte")
+            .number("count", "Most bytes")
+            .bytes("text/plain"),
+        Route::post("/api/v0/files/write", Scope::Write, "Write to a file", write)
+            .arg("The path")
+            .number("offset", "First byte")
+            .number("count", "Most bytes")
+            .flag("create", "Create the file if it is missing")
+            .flag("truncate", "Empty the file first")
+            .flag("raw-leaves", "Store leaves as raw blocks")
+            .flag("parents", "Create missing parent directories")
+            .number("cid-version", "CID version of new nodes")
+            .text("hash", "Hash function of new nodes")
+            .flag("flush", "Make the change durable; true by default")
+            .upload(),
+        Route::post("/api/v0/files/mkdir", Scope::Write, "Create a directory", mkdir)
+            .arg("The path")
+            .flag("parents", "Create missing parent directories")
+            .number("cid-version", "CID version of new nodes")
+            .text("hash", "Hash function of new nodes")
+            .flag("flush", "Make the change durable; true by default"),
+        Route::post("/api/v0/files/cp", Scope::Write, "Copy content into or within the tree", cp)
+            .args("Source and destination")
+            .flag("force", "Replace an existing file")
+            .flag("parents", "Create missing parent directories")
+            .flag("flush", "Make the change durable; true by default"),
+        Route::post("/api/v0/files/mv", Scope::Write, "Move a file or directory", mv)
+            .args("Source and destination")
+            .flag("parents", "Create missing parent directories")
+            .flag("flush", "Make the change durable; true by default"),
+        Route::post("/api/v0/files/rm", Scope::Write, "Remove files or directories", rm)
+            .args("The paths")
+            .flag("recursive", "Remove directories too")
+            .flag("force", "Also ignore missing paths"),
+        Route::post("/api/v0/files/flush", Scope::Write, "Make all changes durable", flush)
+            .arg("The path whose CID is returned")
+            .optional(),
+        Route::post("/api/v0/files/chcid", Scope::Write, "Change a directory's CID version or hash", chcid)
+            .arg("The path")
+            .optional()
+            .number("cid-version", "CID version of new nodes")
+            .text("hash", "Hash function of new nodes"),
+        Route::post("/api/v0/files/chmod", Scope::Write, "Set permissions", chmod).args("Octal mode and path"),
+        Route::post("/api/v0/files/touch", Scope::Write, "Set the modification time", touch)
+            .arg("The path")
+            .integer("mtime", "Modification time in seconds since 1970")
+            .number("mtime-nsecs", "Its nanoseconds"),
+        Route::post("/api/v0/files/chroot", Scope::Write, "Replace the root of the tree", chroot)
+            .arg("CID of the new root; an empty directory by default")
+            .optional()
+            .flag("confirm", "Must be true")
+            .required(),
+    ]
 }
 
 fn files(node: &Node, params: &Params) -> Result<Mfs, HttpError> {

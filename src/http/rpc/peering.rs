@@ -2,6 +2,7 @@
 
 use axum::{Json, body::Body, extract::State, response::Response};
 use futures::stream;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::form::Args;
@@ -16,7 +17,7 @@ use crate::{
 };
 
 /// A line of `swarm/peering/add` and `swarm/peering/rm`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PeeringLine {
     /// The peer's ID.
     #[serde(rename = "ID")]
@@ -27,7 +28,7 @@ pub struct PeeringLine {
 }
 
 /// The reply of `swarm/peering/ls`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PeeringReply {
     /// The peers and their addresses.
     #[serde(rename = "Peers")]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::{body::Body, extract::State, response::Response};
 use futures::{AsyncReadExt, AsyncWriteExt, stream};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{form::Args, swarm};
@@ -23,7 +24,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// A line of `ping`: a round trip, a failed one, or a remark.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct PingLine {
     /// Whether the peer answered; true for a remark.

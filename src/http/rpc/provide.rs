@@ -1,6 +1,7 @@
 //! `provide`: the announcements of this node in the DHT.
 
 use axum::{Json, extract::State};
+use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -11,7 +12,7 @@ use crate::{
 };
 
 /// The reply of `provide/stat`.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub struct StatReply {
     #[serde(flatten)]
     own: ProvideStat,

@@ -1,6 +1,6 @@
 //! `refs`, `refs/local` and `resolve`.
 
-use axum::{Json, Router, body::Body, extract::State, response::Response};
+use axum::{Json, body::Body, extract::State, response::Response};
 use futures::{StreamExt, TryStreamExt};
 
 use super::{content, form::Args, resolve_all};
@@ -13,15 +13,26 @@ use crate::{
         model::dag::{PathReply, RefLine},
         params::Params,
         reply,
-        route::post,
+        route::{Route, Scope},
     },
     names::ContentPath,
     node::Node,
 };
 
-/// The routes.
-pub fn routes() -> Router<Node> {
-    Router::new().route("/refs", post(refs)).route("/refs/local", post(local)).route("/resolve", post(resolve))
+/// This file's rows of the route table.
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::post("/api/v0/refs", Scope::Read, "List the links of blocks", refs)
+            .args("CIDs or paths")
+            .flag("recursive", "Follow the links")
+            .flag("unique", "List each block once")
+            .flag("edges", "Show the source of each link too")
+            .text("format", "Format with `<src>`, `<dst>` and `<linkname>`")
+            .integer("max-depth", "Depth limit of `recursive`; -1 is none")
+            .lines::<RefLine>(),
+        Route::post("/api/v0/refs/local", Scope::Read, "List the blocks in the repo", local).lines::<RefLine>(),
+        Route::post("/api/v0/resolve", Scope::Read, "Resolve a path to a CID", resolve).arg("The path"),
+    ]
 }
 
 async fn refs(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use axum::{Json, Router, body::Body, extract::State, response::Response};
+use axum::{Json, body::Body, extract::State, response::Response};
 use futures::{StreamExt, stream};
 
 use super::{content, refs};
@@ -15,26 +15,36 @@ use crate::{
     http::{
         HttpError,
         model::{
-            dag::CidLink,
+            dag::{CidLink, RefLine},
             repo::{FaultReply, GcLine, RepoStat, RepoVersion, VerifyLine},
         },
         params::Params,
         reply,
-        route::post,
+        route::{Route, Scope},
     },
     node::Node,
     store::{Fault, repo::LAYOUT},
 };
 
-/// The routes.
-pub fn routes() -> Router<Node> {
-    Router::new()
-        .route("/repo/stat", post(stat))
-        .route("/stats/repo", post(stat))
-        .route("/repo/gc", post(gc))
-        .route("/repo/verify", post(verify))
-        .route("/repo/version", post(version))
-        .route("/repo/ls", post(refs::local))
+/// This file's rows of the route table.
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::post("/api/v0/repo/stat", Scope::Read, "Show the size of the repo", stat)
+            .flag("size-only", "Only its size and limit"),
+        Route::post("/api/v0/stats/repo", Scope::Read, "The same as `repo/stat`", stat)
+            .flag("size-only", "Only its size and limit"),
+        Route::post("/api/v0/repo/gc", Scope::Admin, "Collect garbage", gc)
+            .flag("silent", "Do not list the removed blocks")
+            .flag("stream-errors", "Send errors as lines")
+            .lines::<GcLine>(),
+        Route::post("/api/v0/repo/verify", Scope::Admin, "Check the repo for damage", verify)
+            .flag("drop", "Remove damaged blocks")
+            .flag("heal", "Fetch damaged blocks again")
+            .duration("heal-timeout", "Time limit for each such block")
+            .lines::<VerifyLine>(),
+        Route::post("/api/v0/repo/version", Scope::Read, "Show the version of the repo's layout", version),
+        Route::post("/api/v0/repo/ls", Scope::Read, "The same as `refs/local`", refs::local).lines::<RefLine>(),
+    ]
 }
 
 async fn stat(State(node): State<Node>, params: Params) -> Result<Json<RepoStat>, HttpError> {

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use axum::{Json, extract::State};
 use libp2p::multiaddr::Protocol;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -129,7 +130,7 @@ pub async fn disconnect(State(node): State<Node>, Args(params): Args) -> Result<
 }
 
 /// The reply of `swarm/addrs`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct AddrsReply {
     /// The known addresses by peer ID.
@@ -146,7 +147,7 @@ pub async fn addrs(State(node): State<Node>) -> Result<Json<AddrsReply>, HttpErr
 }
 
 /// The reply of `swarm/addrs/autonat`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct AutonatReply {
     /// `Public`, `Private` or `Unknown`.
     pub reachability: String,

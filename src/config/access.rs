@@ -1,0 +1,72 @@
+//! The settings that decide how the API is reached, and by which callers.
+
+use std::{
+    num::NonZeroU32,
+    path::{Path, PathBuf},
+};
+
+use super::{Config, Settings, value::Value};
+
+/// The API's listeners beside its address, and its access rules.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AccessOptions {
+    /// Whether every TCP caller needs a token.
+    pub requires_token: bool,
+    pub certificate: Option<PathBuf>,
+    pub certificate_key: Option<PathBuf>,
+    pub socket: Option<PathBuf>,
+    /// The origins of web pages that may call the API.
+    pub origins: Vec<String>,
+    /// Requests a second of each token that has no limit of its own.
+    pub rate_limit: Option<NonZeroU32>,
+    /// Most bytes of a request's body.
+    pub max_body: Option<u64>,
+}
+
+impl Settings {
+    pub(crate) fn access(&self, config: &Config) -> AccessOptions {
+        let path = |name| match self.get(name) {
+            Value::Text(text) => Some(config.path(Path::new(&text), std::env::var_os("HOME"))),
+            _ => None,
+        };
+        let limit = |name| self.get(name).number().filter(|limit| *limit > 0);
+        AccessOptions {
+            requires_token: self.get("api.auth") == Value::Text("required".into()),
+            certificate: path("api.certificate"),
+            certificate_key: path("api.certificate_key"),
+            socket: path("api.socket"),
+            origins: match self.get("api.cors_origins") {
+                Value::List(origins) => origins.iter().filter_map(|text| origin(text)).collect(),
+                _ => Vec::new(),
+            },
+            rate_limit: limit("api.rate_limit").and_then(|rate| NonZeroU32::new(u32::try_from(rate).ok()?)),
+            max_body: limit("api.max_body"),
+        }
+    }
+}
+
+/// An origin as browsers write it; `None` for a pattern, or a URL with more than scheme, host and port.
+pub(super) fn origin(text: &str) -> Option<String> {
+    let url = url::Url::parse(text).ok()?;
+    let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
+    let origin = format!("{}://{}{port}", url.scheme(), url.host_str()?);
+    (url.as_str().trim_end_matches('/') == origin && !origin.contains('*')).then_some(origin)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::origin;
+
+    #[test]
+    fn origins_are_normalised_and_patterns_refused() {
+        assert_eq!(origin("HTTPS://App.example:443/").unwrap(), "https://app.example");
+        for text in ["http://[::1]:3000", "chrome-extension://abc"] {
+            assert_eq!(origin(text).unwrap(), text);
+        }
+        for text in
+            ["*", "null", "localhost:3000", "https://*.example", "https://a.example/app", "http://u@a", "file://"]
+        {
+            assert_eq!(origin(text), None, "{text}");
+        }
+    }
+}

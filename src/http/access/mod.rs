@@ -1,0 +1,249 @@
+//! Decides which requests reach their handlers: browser guards, tokens, scopes, rate and body limits, the audit log.
+//!
+//! Invariants: where tokens are required, no TCP caller is trusted for its address, because a proxy makes every caller
+//! look local; a request ends with its token; no secret is stored or logged. Start reading at [`Access::serve`].
+
+mod audit;
+mod bodies;
+mod credentials;
+mod rate;
+mod refusal;
+mod scope;
+mod tokens;
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use axum::{
+    Json,
+    extract::{FromRequestParts, Request},
+    http::{HeaderMap, HeaderName, Method, StatusCode, Version, header, request::Parts},
+    response::{IntoResponse, Response},
+};
+use serde_json::json;
+use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
+
+pub(crate) use credentials::redact;
+pub(crate) use scope::Scope;
+pub(crate) use tokens::{Grant, TokenError, Tokens};
+
+use super::{
+    guard::{self, Trust},
+    reply,
+    route::{Dialect, Input, Route},
+};
+use crate::{
+    config::AccessOptions,
+    node::Node,
+    web::{Connection, Remote},
+};
+use audit::AuditLog;
+use bodies::BodyMeter;
+use refusal::Refusal;
+use tokens::Token;
+
+/// How long a browser may cache the reply to a preflight request.
+const PREFLIGHT_AGE: Duration = Duration::from_secs(600);
+
+/// The sender of a request: a token, or a local caller that needs none.
+#[derive(Clone, Default)]
+pub(crate) struct Caller(Option<Arc<Token>>);
+
+impl Caller {
+    /// Resolves when its token is revoked or expires. Only work that outlives the response has to wait for it.
+    pub async fn revoked(&self) {
+        match &self.0 {
+            Some(token) => token.ended().await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+impl Input for Caller {}
+
+impl FromRequestParts<Node> for Caller {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &Node) -> Result<Self, Infallible> {
+        Ok(parts.extensions.get().cloned().unwrap_or_default())
+    }
+}
+
+impl Input for Tokens {}
+
+impl FromRequestParts<Node> for Tokens {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(_: &mut Parts, node: &Node) -> Result<Self, Infallible> {
+        Ok(Tokens::of(node.repo().dir()))
+    }
+}
+
+/// The access rules of one API.
+pub(crate) struct Access {
+    options: AccessOptions,
+    tokens: Tokens,
+    audit: Arc<AuditLog>,
+    /// Only routes whose paths begin with this are audited.
+    audited_prefix: &'static str,
+}
+
+impl Access {
+    /// The rules of a daemon.
+    pub fn open(node: &Node, options: AccessOptions) -> Result<Access, TokenError> {
+        let access = Access::new(node, options, "/");
+        access.tokens.check()?;
+        Ok(access)
+    }
+
+    /// The rules inside the program that has opened the repo. Only changes of tokens are audited.
+    pub fn embedded(node: &Node, requires_token: bool) -> Access {
+        Access::new(node, AccessOptions { requires_token, ..AccessOptions::default() }, "/api/v1/auth/")
+    }
+
+    fn new(node: &Node, options: AccessOptions, audited_prefix: &'static str) -> Access {
+        let repo = node.repo().dir();
+        Access { options, tokens: Tokens::of(repo), audit: AuditLog::new(repo, node.tasks().clone()), audited_prefix }
+    }
+
+    /// Whether tokens are required and there is none.
+    pub fn admits_no_one(&self) -> bool {
+        self.options.requires_token && !self.tokens.any_is_valid()
+    }
+
+    /// Calls `handler` if the request may use `route`.
+    pub async fn serve<F: Future<Output = Response>>(
+        &self,
+        route: &'static Route,
+        mut request: Request,
+        handler: impl FnOnce(Request) -> F,
+    ) -> Response {
+        if let Err(why) = self.guard(route, &request) {
+            // Other machines must not be able to fill the log.
+            if !self.options.requires_token {
+                tracing::warn!(why, path = route.path, "request refused");
+            }
+            return Refusal::WebPage(why).into_response();
+        }
+        let admitted = self.authenticate(&request).and_then(|caller| self.authorize(caller, route, &mut request));
+        match admitted {
+            Ok(caller) => self.audited(route, caller, request, handler).await,
+            Err(_) if route.is_liveness => Json(json!({"status": "ok"})).into_response(),
+            Err(refusal) => refusal.into_response(),
+        }
+    }
+
+    fn guard(&self, route: &Route, request: &Request) -> Result<(), &'static str> {
+        // A page that has rebound its name to this address has no token, and no page reaches a socket.
+        let any_host = self.options.requires_token || matches!(remote(request), Some(Remote::Unix { .. }));
+        guard::verdict(request.headers(), request.uri(), &Trust { any_host, origins: &self.options.origins })?;
+        if route.method == Method::GET && Dialect::of(route.path) == Dialect::Kubo {
+            guard::refuse_browsers(request.headers())?;
+        }
+        Ok(())
+    }
+
+    /// A token counts also where none is required, so that it never has more rights than its scopes.
+    fn authenticate(&self, request: &Request) -> Result<Caller, Refusal> {
+        let header = request.headers().get(header::AUTHORIZATION);
+        if let Some(hash) = header.and_then(|header| credentials::presented(header.as_bytes())) {
+            let token = self.tokens.find(&hash).filter(|token| token.is_valid()).ok_or(Refusal::InvalidToken)?;
+            return Ok(Caller(Some(token)));
+        }
+        let is_owner = |uid| uid == 0 || uid == rustix::process::geteuid().as_raw();
+        match remote(request) {
+            _ if !self.options.requires_token => Ok(Caller(None)),
+            Some(Remote::Unix { uid: Some(uid) }) if is_owner(uid) => Ok(Caller(None)),
+            _ if header.is_some() => Err(Refusal::InvalidToken),
+            _ => Err(Refusal::NoToken),
+        }
+    }
+
+    fn authorize(&self, caller: Caller, route: &'static Route, request: &mut Request) -> Result<Caller, Refusal> {
+        let Some(token) = &caller.0 else { return Ok(caller) };
+        if let Some(rate) = token.grant.rate_limit.or(self.options.rate_limit)
+            && !token.admit(rate)
+        {
+            return Err(Refusal::Rate(rate));
+        }
+        if token.has_any(&route.scopes) {
+            return Ok(caller);
+        }
+        if route.is_audited && !self.audit.is_behind() {
+            self.audit.begin(route, &caller, request).end(StatusCode::FORBIDDEN);
+        }
+        Err(Refusal::Scope { path: route.path, needed: route.scope_text(), token: token.grant.name.clone() })
+    }
+
+    async fn audited<F: Future<Output = Response>>(
+        &self,
+        route: &'static Route,
+        caller: Caller,
+        mut request: Request,
+        handler: impl FnOnce(Request) -> F,
+    ) -> Response {
+        let is_audited = route.is_audited && route.path.starts_with(self.audited_prefix);
+        if is_audited && self.audit.is_behind() {
+            self.audit.flush().await;
+        }
+        let meter = BodyMeter::attach(&mut request, self.options.max_body);
+        let entry = is_audited.then(|| self.audit.begin(route, &caller, &mut request));
+        let response = match meter {
+            Ok(meter) => {
+                let response = run_as(caller, request, handler).await;
+                meter.and_then(|meter| meter.check().err()).map_or(response, Refusal::into_response)
+            }
+            Err(refusal) => refusal.into_response(),
+        };
+        if let Some(entry) = entry {
+            entry.end(response.status());
+            if route.scopes == [Scope::Admin] {
+                self.audit.flush().await;
+            }
+        }
+        response
+    }
+
+    /// The CORS layer for a request from a listed origin. It allows no ambient credentials: a page sends its token.
+    pub fn cors(&self, headers: &HeaderMap) -> Option<CorsLayer> {
+        let exposed = ["x-stream-output", "x-chunked-output", "x-content-length", "retry-after"];
+        guard::has_listed_origin(headers, &self.options.origins).then(|| {
+            CorsLayer::new()
+                .allow_origin(AllowOrigin::mirror_request())
+                .allow_methods([Method::GET, Method::POST])
+                .allow_headers(AllowHeaders::mirror_request())
+                .allow_private_network(true)
+                .expose_headers(exposed.map(HeaderName::from_static))
+                .max_age(PREFLIGHT_AGE)
+        })
+    }
+}
+
+/// Runs `handler` and its streamed response for as long as the caller's token is valid.
+async fn run_as<F: Future<Output = Response>>(
+    caller: Caller,
+    mut request: Request,
+    handler: impl FnOnce(Request) -> F,
+) -> Response {
+    let Some(token) = caller.0.clone() else { return handler(request).await };
+    let trailers = request.version() >= Version::HTTP_11 && reply::takes_trailers(request.headers());
+    request.extensions_mut().insert(caller);
+    let response = tokio::select! {
+        biased;
+        response = handler(request) => response,
+        () = token.ended() => return Refusal::InvalidToken.into_response(),
+    };
+    bodies::until_revoked(response, token, trailers)
+}
+
+fn remote(request: &Request) -> Option<Remote> {
+    request.extensions().get::<Connection>().map(|connection| connection.remote)
+}
+
+/// Reads `data` as an `Authorization` header, a file of tokens and the address of an API.
+#[cfg(any(fuzzing, test))]
+pub(crate) fn fuzz(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    let _ = (credentials::presented(data), tokens::decode(data), crate::config::address::api_target(&text));
+    let secret = credentials::secret([7; 24]);
+    assert!(!redact(&format!("{text}{secret}{text}")).contains(&secret));
+}

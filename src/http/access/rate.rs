@@ -1,0 +1,37 @@
+//! Sans-IO: a rate limit by the generic cell rate algorithm.
+
+use std::{num::NonZeroU32, time::Duration};
+
+/// The requests of this long may come at once.
+const BURST: Duration = Duration::from_secs(1);
+
+/// The state of one token's rate limit.
+#[derive(Debug, Default)]
+pub(super) struct RateLimiter {
+    /// When the requests so far would have been made at an even pace.
+    paid_until: Duration,
+}
+
+impl RateLimiter {
+    /// Counts a request unless it is over the limit.
+    pub fn admit(&mut self, per_second: NonZeroU32, now: Duration) -> bool {
+        let paid_until = self.paid_until.max(now) + Duration::from_secs(1) / per_second.get();
+        let is_within = paid_until <= now + BURST;
+        if is_within {
+            self.paid_until = paid_until;
+        }
+        is_within
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_passes_and_then_the_rate() {
+        let (mut limiter, rate) = (RateLimiter::default(), NonZeroU32::new(10).unwrap());
+        let mut admitted = |ms| (0..100).filter(|_| limiter.admit(rate, Duration::from_millis(ms))).count();
+        assert_eq!([5_000, 5_099, 5_100, 5_600, 60_000].map(&mut admitted), [10, 0, 1, 5, 10]);
+    }
+}

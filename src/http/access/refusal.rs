@@ -1,0 +1,63 @@
+//! Sans-IO: why a request is refused, and the response. The statuses are the same under every prefix.
+
+use std::num::NonZeroU32;
+
+use axum::{
+    http::{HeaderValue, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+
+use crate::{base::Kind, config::value::size, http::HttpError};
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("{0}")]
+    WebPage(&'static str),
+    #[error(
+        "this API needs a token; create one on the node with 'ipfs-kit auth create', and set IPFS_KIT_API_TOKEN or \
+         send 'Authorization: Bearer TOKEN'"
+    )]
+    NoToken,
+    #[error("the token is wrong, revoked or expired; see 'ipfs-kit auth list' on the node")]
+    InvalidToken,
+    #[error("{path} needs the scope {needed}, which the token '{token}' lacks")]
+    Scope { path: &'static str, needed: String, token: String },
+    #[error("this token may make {0} requests a second; try again in a second")]
+    Rate(NonZeroU32),
+    #[error("the request's body is over the limit of {}; see the setting api.max_body", size(*.0))]
+    TooLarge(u64),
+}
+
+impl Refusal {
+    fn status_and_kind(&self) -> (StatusCode, Kind) {
+        match self {
+            Refusal::WebPage(_) | Refusal::Scope { .. } => (StatusCode::FORBIDDEN, Kind::Denied),
+            Refusal::NoToken | Refusal::InvalidToken => (StatusCode::UNAUTHORIZED, Kind::Denied),
+            Refusal::Rate(_) => (StatusCode::TOO_MANY_REQUESTS, Kind::Busy),
+            Refusal::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, Kind::Invalid),
+        }
+    }
+
+    pub fn error(&self) -> HttpError {
+        let (status, kind) = self.status_and_kind();
+        HttpError::new(kind, format!("{} - {}: {self}", status.as_u16(), status.canonical_reason().unwrap_or_default()))
+    }
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        let mut response = (self.status_and_kind().0, self.error()).into_response();
+        let headers = response.headers_mut();
+        match self {
+            Refusal::NoToken | Refusal::InvalidToken => {
+                // Basic makes a browser ask for the token.
+                for challenge in [r#"Bearer realm="ipfs-kit""#, r#"Basic realm="ipfs-kit""#] {
+                    headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+                }
+            }
+            Refusal::Rate(_) => drop(headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"))),
+            _ => {}
+        }
+        response
+    }
+}

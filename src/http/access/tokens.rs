@@ -1,0 +1,292 @@
+//! The API tokens of a repo: the file with their hashes, and its copy in memory.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    io,
+    num::NonZeroU32,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex, PoisonError, RwLock, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{
+    Scope,
+    credentials::{self, SecretHash},
+    rate::RateLimiter,
+};
+use crate::{
+    base::{self, HasKind, Kind, random, time},
+    store::files,
+};
+
+const FILE: &str = "api-tokens.json";
+const FORMAT: u32 = 1;
+const MAX_TOKENS: usize = 1_000;
+/// Shorter than a secret, so that none becomes a name by mistake.
+const MAX_NAME_BYTES: usize = 48;
+
+/// Why tokens could not be read or changed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TokenError {
+    #[error("a token's name has 1 to {MAX_NAME_BYTES} letters, digits, '-', '_', '.' or '@'")]
+    Name,
+    #[error("a token needs a scope: read, write, tasks or admin")]
+    NoScope,
+    #[error("a token named '{0}' exists; choose another name, or revoke it first")]
+    Exists(String),
+    #[error("there is no token '{0}'; 'ipfs-kit auth list' shows their names")]
+    Unknown(String),
+    #[error("this node has {MAX_TOKENS} tokens; revoke some first")]
+    TooMany,
+    #[error("{} is damaged: {reason}; restore it, or delete it and create new tokens", path.display())]
+    Damaged { path: PathBuf, reason: String },
+    #[error("cannot use {}: {error}", path.display())]
+    File { path: PathBuf, error: io::Error },
+    #[error("the token is refused only until the daemon stops; revoke it again, because of this: {0}")]
+    NotSaved(Box<TokenError>),
+}
+
+impl HasKind for TokenError {
+    fn kind(&self) -> Kind {
+        match self {
+            TokenError::Name | TokenError::NoScope => Kind::Invalid,
+            TokenError::Exists(_) | TokenError::TooMany => Kind::Conflict,
+            TokenError::Unknown(_) => Kind::NotFound,
+            TokenError::Damaged { .. } => Kind::Corrupt,
+            TokenError::File { error, .. } => HasKind::kind(error),
+            TokenError::NotSaved(cause) => cause.kind(),
+        }
+    }
+}
+
+/// A token without its secret.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Grant {
+    pub name: String,
+    pub scopes: BTreeSet<Scope>,
+    pub created_ms: u64,
+    pub expires_ms: Option<u64>,
+    /// Requests a second, in place of `api.rate_limit`.
+    pub rate_limit: Option<NonZeroU32>,
+}
+
+impl Grant {
+    pub fn has_expired(&self) -> bool {
+        self.expires_ms.is_some_and(|end| end <= time::unix_ms())
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct TokenFile {
+    format: u32,
+    tokens: Vec<TokenRow>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct TokenRow {
+    #[serde(flatten)]
+    grant: Grant,
+    sha256: String,
+}
+
+type Grants = Vec<(SecretHash, Grant)>;
+
+pub(super) fn decode(bytes: &[u8]) -> Result<Grants, String> {
+    let file: TokenFile = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+    if file.format != FORMAT {
+        return Err(format!("it has format {}, and this version reads format {FORMAT}", file.format));
+    }
+    let read = |row: TokenRow| Some((HEXLOWER.decode(row.sha256.as_bytes()).ok()?.try_into().ok()?, row.grant));
+    file.tokens.into_iter().map(read).collect::<Option<_>>().ok_or_else(|| "a hash is not 64 hex digits".into())
+}
+
+/// A token in use.
+pub(super) struct Token {
+    pub grant: Grant,
+    limiter: Mutex<RateLimiter>,
+    /// Read for every piece of a response; `revocation` would take a lock.
+    is_revoked: AtomicBool,
+    revocation: CancellationToken,
+}
+
+impl Token {
+    fn new(grant: Grant) -> Arc<Token> {
+        Arc::new(Token {
+            grant,
+            limiter: Mutex::default(),
+            is_revoked: false.into(),
+            revocation: CancellationToken::new(),
+        })
+    }
+
+    pub fn has_any(&self, scopes: &[Scope]) -> bool {
+        self.grant.scopes.iter().any(|scope| *scope == Scope::Admin || scopes.contains(scope))
+    }
+
+    /// Counts a request unless it is over the limit.
+    pub fn admit(&self, per_second: NonZeroU32) -> bool {
+        self.limiter.lock().unwrap_or_else(PoisonError::into_inner).admit(per_second, time::since_boot())
+    }
+
+    pub fn is_valid(&self) -> bool {
+        !self.is_revoked.load(Ordering::Acquire) && !self.grant.has_expired()
+    }
+
+    /// Resolves when it is revoked or expires.
+    pub async fn ended(&self) {
+        let Some(end) = self.grant.expires_ms else { return self.revocation.cancelled().await };
+        let left = Duration::from_millis(end.saturating_sub(time::unix_ms()));
+        let _ = tokio::time::timeout(left, self.revocation.cancelled()).await;
+    }
+}
+
+/// The tokens of a repo. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Tokens(Arc<Store>);
+
+struct Store {
+    path: PathBuf,
+    /// Locked while the file is changed. The repo's lock excludes other processes.
+    writer: Mutex<()>,
+    live: RwLock<HashMap<SecretHash, Arc<Token>>>,
+}
+
+impl Tokens {
+    /// The tokens of `repo`; none if their file cannot be read. All routers of a node share them, so that a revocation
+    /// through one holds for the others.
+    pub fn of(repo: &Path) -> Tokens {
+        static OPEN: Mutex<Vec<Weak<Store>>> = Mutex::new(Vec::new());
+        let (path, mut open) = (repo.join(FILE), OPEN.lock().unwrap_or_else(PoisonError::into_inner));
+        if let Some(store) = open.iter().filter_map(Weak::upgrade).find(|store| store.path == path) {
+            return Tokens(store);
+        }
+        let store = Store { path, writer: Mutex::default(), live: RwLock::default() };
+        let live = store.read().unwrap_or_default().into_iter().map(|(hash, grant)| (hash, Token::new(grant)));
+        let store = Arc::new(Store { live: RwLock::new(live.collect()), ..store });
+        open.retain(|other| other.strong_count() > 0);
+        open.push(Arc::downgrade(&store));
+        Tokens(store)
+    }
+
+    /// Fails if their file cannot be read.
+    pub(super) fn check(&self) -> Result<(), TokenError> {
+        self.0.read().map(drop)
+    }
+
+    pub(super) fn find(&self, hash: &SecretHash) -> Option<Arc<Token>> {
+        self.0.live.read().unwrap_or_else(PoisonError::into_inner).get(hash).cloned()
+    }
+
+    pub(super) fn any_is_valid(&self) -> bool {
+        self.0.live.read().unwrap_or_else(PoisonError::into_inner).values().any(|token| token.is_valid())
+    }
+
+    /// All tokens, the oldest first. Expired ones stay until the next is created.
+    pub async fn list(&self) -> Result<Vec<Grant>, TokenError> {
+        self.with_file(|store| Ok(store.read()?.into_iter().map(|(_, grant)| grant).collect())).await
+    }
+
+    /// Stores a token durably and returns its secret.
+    pub async fn create(&self, grant: Grant) -> Result<String, TokenError> {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
+        if !(1..=MAX_NAME_BYTES).contains(&grant.name.len()) || !grant.name.bytes().all(is_allowed) {
+            return Err(TokenError::Name);
+        }
+        if grant.scopes.is_empty() {
+            return Err(TokenError::NoScope);
+        }
+        self.with_file(|store| store.create(grant)).await
+    }
+
+    /// Revokes the token with this name or secret, and ends its requests.
+    pub async fn revoke(&self, name: String) -> Result<Grant, TokenError> {
+        let revoking = self.with_file(move |store| {
+            let mut requests = Vec::new();
+            Ok((store.revoke(&name, &mut requests), requests))
+        });
+        // Its requests end when the guards are dropped here, so that a token that revokes itself gets its reply.
+        let (revoked, _requests) = revoking.await?;
+        revoked
+    }
+
+    /// Runs `work` to its end, even if the request is dropped.
+    async fn with_file<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Store) -> Result<T, TokenError> + Send + 'static,
+    ) -> Result<T, TokenError> {
+        let store = self.0.clone();
+        let done = base::spawn_blocking(move || {
+            let _writer = store.writer.lock().unwrap_or_else(PoisonError::into_inner);
+            work(&store)
+        });
+        done.await.map_err(|error| self.0.failed(error.into()))?
+    }
+}
+
+impl Store {
+    fn create(&self, grant: Grant) -> Result<String, TokenError> {
+        let mut grants = self.read()?;
+        grants.retain(|(_, other)| !other.has_expired());
+        if grants.iter().any(|(_, other)| other.name == grant.name) {
+            return Err(TokenError::Exists(grant.name));
+        }
+        if grants.len() >= MAX_TOKENS {
+            return Err(TokenError::TooMany);
+        }
+        let secret = credentials::secret(random::bytes());
+        let hash = credentials::hash(secret.as_bytes());
+        grants.push((hash, grant.clone()));
+        self.write(grants)?;
+        let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
+        live.retain(|_, token| token.is_valid());
+        live.insert(hash, Token::new(grant));
+        Ok(secret)
+    }
+
+    /// Memory comes first: a full disk or a damaged file must not keep a leaked token working.
+    fn revoke(&self, name: &str, requests: &mut Vec<DropGuard>) -> Result<Grant, TokenError> {
+        let as_secret = credentials::hash(name.as_bytes());
+        let is_meant = |hash: &SecretHash, grant: &Grant| grant.name == name || *hash == as_secret;
+        let mut revoked = None;
+        let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
+        for (_, token) in live.extract_if(|hash, token| is_meant(hash, &token.grant)) {
+            token.is_revoked.store(true, Ordering::Release);
+            requests.push(token.revocation.clone().drop_guard());
+            revoked = Some(token.grant.clone());
+        }
+        drop(live);
+        let not_saved = |error| TokenError::NotSaved(Box::new(error));
+        let mut grants = self.read().map_err(not_saved)?;
+        if let Some(index) = grants.iter().position(|(hash, grant)| is_meant(hash, grant)) {
+            revoked = Some(grants.remove(index).1);
+            self.write(grants).map_err(not_saved)?;
+        }
+        revoked.ok_or_else(|| TokenError::Unknown(credentials::redact(name).chars().take(MAX_NAME_BYTES).collect()))
+    }
+
+    fn read(&self) -> Result<Grants, TokenError> {
+        match std::fs::read(&self.path) {
+            Ok(bytes) => decode(&bytes).map_err(|reason| TokenError::Damaged { path: self.path.clone(), reason }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            Err(error) => Err(self.failed(error)),
+        }
+    }
+
+    fn write(&self, grants: Grants) -> Result<(), TokenError> {
+        let tokens = grants.into_iter().map(|(hash, grant)| TokenRow { grant, sha256: HEXLOWER.encode(&hash) });
+        let file = TokenFile { format: FORMAT, tokens: tokens.collect() };
+        let bytes = serde_json::to_vec_pretty(&file).expect("plain data becomes JSON");
+        files::write_atomic(&self.path, &bytes).map_err(|error| self.failed(error))
+    }
+
+    fn failed(&self, error: io::Error) -> TokenError {
+        TokenError::File { path: self.path.clone(), error }
+    }
+}

@@ -1,0 +1,81 @@
+//! The connections to one API: over TCP, TLS or a Unix socket.
+
+use std::{path::Path, sync::Arc};
+
+use axum::{extract::Request, response::Response};
+
+use super::ClientError;
+use crate::{
+    base::Kind,
+    config::address::{self, ApiTarget},
+    http::socket::ShortPath,
+    web::{self, ClientOptions, WebError},
+};
+
+/// The connection pool of one API. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Pool {
+    /// HOST:PORT as in a URI, or the path of the socket.
+    pub authority: String,
+    origin: String,
+    socket: Option<Arc<ShortPath>>,
+    client: web::Client,
+}
+
+impl Pool {
+    /// Creates a pool for the API at `url`, without a connection.
+    pub fn new(url: &str) -> Result<Pool, ClientError> {
+        match address::api_target(url)? {
+            ApiTarget::Unix(path) => Pool::of_socket(&path),
+            ApiTarget::Tcp { host, port, tls } => {
+                let authority = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+                let origin = format!("{}://{authority}", if tls { "https" } else { "http" });
+                Pool::build(authority, origin, None, None)
+            }
+        }
+    }
+
+    pub fn of_socket(path: &Path) -> Result<Pool, ClientError> {
+        let socket = ShortPath::of(path).map_err(|error| ClientError::file(path, &error))?;
+        Pool::build(path.display().to_string(), "http://localhost".into(), Some(Arc::new(socket)), None)
+    }
+
+    /// A pool for the same API that also trusts the certificates in a file.
+    pub fn trusting(self, ca_file: &Path) -> Result<Pool, ClientError> {
+        Pool::build(self.authority, self.origin, self.socket, Some(ca_file))
+    }
+
+    fn build(
+        authority: String,
+        origin: String,
+        socket: Option<Arc<ShortPath>>,
+        ca_file: Option<&Path>,
+    ) -> Result<Pool, ClientError> {
+        let unix_socket = socket.as_ref().map(|socket| socket.path.clone());
+        let options = ClientOptions { unix_socket, ca_file: ca_file.map(Path::to_owned), ..ClientOptions::default() };
+        let client = web::Client::new(options).map_err(|error| explain(&authority, error))?;
+        Ok(Pool { authority, origin, socket, client })
+    }
+
+    /// Sends a request whose URI has no host.
+    pub async fn send(&self, mut request: Request) -> Result<Response, ClientError> {
+        let uri = format!("{}{}", self.origin, request.uri()).parse::<axum::http::Uri>();
+        *request.uri_mut() = uri
+            .map_err(|error| ClientError::Unreachable { address: self.authority.clone(), reason: error.to_string() })?;
+        self.client.send(request).await.map_err(|error| explain(&self.authority, error))
+    }
+}
+
+fn explain(authority: &str, error: WebError) -> ClientError {
+    let address = authority.to_owned();
+    match error {
+        WebError::File { path, reason } => {
+            ClientError::File { path: path.display().to_string(), kind: Kind::Invalid, reason }
+        }
+        WebError::Unreachable { reason, .. } if reason.contains("certificate") => {
+            ClientError::Certificate { address, reason }
+        }
+        WebError::Unreachable { reason, .. } => ClientError::Unreachable { address, reason },
+        WebError::Broken { reason } => ClientError::Broken { reason },
+    }
+}

@@ -1,0 +1,207 @@
+//! Sans-IO: the route table as an OpenAPI 3.1 document.
+
+use schemars::{SchemaGenerator, generate::SchemaSettings};
+use serde_json::{Map, Value, json};
+
+use crate::http::{
+    error::ErrorBody,
+    route::{Dialect, Param, ParamType, ReplyBody, RequestBody, Route, table},
+};
+
+const DESCRIPTION: &str = "`/api/v0` is Kubo's RPC API. `/api/v2` has the routes that Kubo lacks. `/api/v1` has the \
+    same routes, and answers 500 where `/api/v2` answers 404, 409, 429, 503 or 504. A token is required when the API \
+    listens beyond loopback or `api.auth` is `required`. The scope `admin` includes all others.";
+
+/// The options of every route under `/api/v0`.
+const KUBO_PARAMS: &[Param] = &[
+    Param::new("timeout", ParamType::Duration, "Time limit of the whole request"),
+    Param::new("offline", ParamType::Flag, "Use only blocks in the repo"),
+    Param::new("cid-base", ParamType::Text, "Multibase of the CIDs in the reply"),
+];
+
+/// Status, name and description of the errors of every route.
+const ERRORS: &[(&str, &str, &str)] = &[
+    ("400", "Invalid", "The request is wrong; a retry will not help"),
+    ("401", "Unauthorized", "The token is missing, wrong, revoked or expired"),
+    ("403", "Denied", "The token lacks the scope, a foreign web page sent the request, or this node may not do it"),
+    ("413", "TooLarge", "The body is over `api.max_body`"),
+    ("429", "Busy", "A limit is reached; retry after `Retry-After` seconds"),
+    ("500", "Failed", "Another failure; `Kind` says which"),
+];
+
+/// The further errors under `/api/v2`.
+const V2_ERRORS: &[(&str, &str, &str)] = &[
+    ("404", "NotFound", "The item does not exist"),
+    ("409", "Conflict", "The request conflicts with the state of the node or the cluster"),
+    ("503", "Offline", "The network, a peer or the leader is unreachable, or the daemon is stopping"),
+    ("504", "Timeout", "The time limit has passed"),
+];
+
+pub(super) fn document() -> Value {
+    let mut schemas = Schemas::new();
+    let (mut paths, mut tags) = (json!({}), Vec::new());
+    for route in table() {
+        for path in route.paths() {
+            paths[&path][route.method.as_str().to_lowercase()] = schemas.operation(route, &path);
+        }
+        let tag = json!({"name": route.group});
+        if !tags.contains(&tag) {
+            tags.push(tag);
+        }
+    }
+    let error = json!({"application/json": {"schema": schemas.replies.subschema_for::<ErrorBody>()}});
+    let errors = ERRORS.iter().chain(V2_ERRORS);
+    let errors: Value =
+        errors.map(|&(_, name, about)| (name, json!({"description": about, "content": error}))).collect();
+    json!({
+        "openapi": "3.1.0",
+        "info": {"title": "ipfs-kit", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION},
+        "tags": tags,
+        "paths": paths,
+        "components": {
+            "schemas": schemas.replies.take_definitions(true),
+            "responses": errors,
+            "securitySchemes": {
+                "bearer": {"type": "http", "scheme": "bearer", "description": "A token of `ipfs-kit auth create`"},
+                "basic": {"type": "http", "scheme": "basic", "description": "Any user, and a token as the password"},
+            },
+        },
+    })
+}
+
+/// A type has two schemas: a key with a default is optional in a request, and present in a reply.
+struct Schemas {
+    /// Inlined, so that their names cannot clash with those of replies.
+    requests: SchemaGenerator,
+    replies: SchemaGenerator,
+}
+
+impl Schemas {
+    fn new() -> Schemas {
+        let settings = SchemaSettings::draft2020_12().with(|s| s.definitions_path = "/components/schemas".into());
+        Schemas {
+            requests: settings.clone().for_deserialize().with(|s| s.inline_subschemas = true).into_generator(),
+            replies: settings.for_serialize().into_generator(),
+        }
+    }
+
+    fn operation(&mut self, route: &Route, path: &str) -> Value {
+        let dialect = Dialect::of(path);
+        let is_new = |common: &&Param| route.params.iter().all(|own| own.name != common.name);
+        let common = KUBO_PARAMS.iter().filter(|_| dialect == Dialect::Kubo).filter(is_new);
+        let schemes = route.scopes.iter().flat_map(|scope| [json!({"bearer": [scope]}), json!({"basic": [scope]})]);
+        let name = path.strip_prefix("/api").filter(|rest| rest.starts_with("/v")).unwrap_or(path);
+        let mut operation = json!({
+            "operationId": route.method.as_str().to_lowercase() + name.replace(['/', '-', '.'], "_").as_str(),
+            "tags": [route.group],
+            "summary": route.summary,
+            "description": route.notes.join(" "),
+            "parameters": route.params.iter().chain(common).map(parameter).collect::<Value>(),
+            "security": schemes.chain(route.is_liveness.then(|| json!({}))).collect::<Value>(),
+            "responses": self.responses(route, dialect),
+            "x-endless": route.is_endless,
+        });
+        if let Some(body) = route.body {
+            operation["requestBody"] = json!({"required": true, "content": self.request(body)});
+        }
+        operation
+    }
+
+    fn request(&mut self, body: RequestBody) -> Value {
+        let file = json!({"type": "string", "format": "binary"});
+        match body {
+            RequestBody::Json(schema) => json!({"application/json": {"schema": schema(&mut self.requests)}}),
+            RequestBody::Bytes => json!({"application/octet-stream": {"schema": file}}),
+            RequestBody::Files => json!({"multipart/form-data": {"schema": {
+                "type": "object",
+                "properties": {"file": {"type": "array", "items": file}},
+                "required": ["file"],
+            }}}),
+        }
+    }
+
+    fn responses(&mut self, route: &Route, dialect: Dialect) -> Value {
+        let errors = ERRORS.iter().chain(V2_ERRORS.iter().filter(|_| dialect == Dialect::V2));
+        let reference = |name| json!({"$ref": format!("#/components/responses/{name}")});
+        let mut responses: Value = errors.map(|&(status, name, _)| (status, reference(name))).collect();
+        let (mut content, mut descriptions) = (Map::new(), Vec::new());
+        for reply in &route.replies {
+            let (media_type, schema, about) = match *reply {
+                ReplyBody::Json(schema) => ("application/json", Some(schema), "JSON"),
+                ReplyBody::Lines(schema) => (dialect.lines_type(), Some(schema), "JSON lines, each of this schema"),
+                ReplyBody::Events(schema) => ("text/event-stream", Some(schema), "Events with data of this schema"),
+                ReplyBody::Bytes(media_type) => (media_type, None, "Bytes"),
+                ReplyBody::WebSocket => {
+                    responses["101"] = json!({"description": "The connection becomes a WebSocket"});
+                    continue;
+                }
+            };
+            descriptions.push(about);
+            let media = content.entry(media_type).or_insert_with(|| json!({}));
+            if let Some(schema) = schema {
+                add_alternative(&mut media["schema"], schema(&mut self.replies).into());
+            }
+            if route.is_liveness {
+                let alive =
+                    json!({"type": "object", "properties": {"status": {"const": "ok"}}, "required": ["status"]});
+                add_alternative(&mut media["schema"], alive);
+            }
+        }
+        descriptions.dedup();
+        if route.replies.is_empty() {
+            responses["200"] = json!({"description": "Done; the body is empty"});
+        } else if !content.is_empty() {
+            responses["200"] = json!({"description": descriptions.join(", or "), "content": content});
+        }
+        responses
+    }
+}
+
+fn add_alternative(schema: &mut Value, other: Value) {
+    *schema = match schema.take() {
+        Value::Null => other,
+        first => json!({"anyOf": [first, other]}),
+    };
+}
+
+fn parameter(param: &Param) -> Value {
+    let schema = match param.kind {
+        ParamType::Text => json!({"type": "string"}),
+        ParamType::Texts => json!({"type": "array", "items": {"type": "string"}}),
+        ParamType::Flag => json!({"type": "boolean"}),
+        ParamType::Number => json!({"type": "integer", "minimum": 0}),
+        ParamType::Integer => json!({"type": "integer"}),
+        ParamType::Duration => json!({"type": "string", "examples": ["30s"]}),
+        ParamType::Choice(values) => json!({"type": "string", "enum": values}),
+    };
+    json!({"name": param.name, "in": "query", "description": param.about, "required": param.is_required, "schema": schema})
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn references_resolve_and_operation_ids_are_unique() {
+        let document = document();
+        let text = document.to_string();
+        let values = |key: &'static str| text.split(key).skip(1).map(|rest| rest.split('"').next().unwrap());
+        assert!(values("\"$ref\":\"#").count() > table().len());
+        for pointer in values("\"$ref\":\"#") {
+            assert!(document.pointer(pointer).is_some(), "{pointer}");
+        }
+        let ids: BTreeSet<_> = values("\"operationId\":\"").collect();
+        assert_eq!(ids.len(), table().iter().flat_map(Route::paths).count());
+    }
+
+    #[test]
+    fn schemas_follow_the_handlers_types() {
+        let document = document();
+        let ban = &document["paths"]["/api/v2/peers/ban"]["post"];
+        assert_eq!(ban["requestBody"]["content"]["application/json"]["schema"]["required"], json!(["peer"]));
+        let reply = &ban["responses"]["200"]["content"]["application/json"]["schema"];
+        assert_eq!(reply["$ref"], "#/components/schemas/BanReply");
+    }
+}

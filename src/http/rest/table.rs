@@ -1,0 +1,160 @@
+//! The rows of the route table that Kubo does not have.
+
+use serde_json::Value;
+
+use super::{cluster, cluster_config, content, doctor, jobs, members, operations, peers, repo, tasks, waits};
+use crate::{
+    content::repo_transfer::ImportEvent,
+    http::route::{
+        Group, Route,
+        Scope::{Admin, Read, Tasks},
+    },
+};
+
+/// Titles and rows, in the order of the reference page.
+pub(in crate::http) const GROUPS: &[Group] = &[
+    ("Node", node),
+    ("API tokens", super::auth::rows),
+    ("Cluster", cluster),
+    ("Members", members),
+    ("Cluster pins", super::cluster_pins::rows),
+    ("Cluster settings", cluster_settings),
+    ("Tasks", tasks),
+    ("Metadata", super::metadata::rows),
+    ("Operations", monitoring),
+    ("Operations", crate::http::openapi::rows),
+];
+
+fn node() -> Vec<Route> {
+    vec![
+        Route::get("/api/v1/stat", Read, "Show the type and size of a block", content::stat)
+            .arg("A CID or path")
+            .text("cid-base", "Multibase of the CID in the reply")
+            .flag("offline", "Use only blocks in the repo")
+            .duration("timeout", "Time limit for each missing block")
+            .note("As `stat`."),
+        Route::get("/api/v1/waits", Read, "List the blocks that the node waits for", waits::waits)
+            .text(waits::REQUEST, "Only the waits of requests with this name")
+            .note("The longest wait first, 100 at most; `peers` counts the connected peers."),
+        Route::get("/api/v1/doctor", Read, "Check how well the node is connected", doctor::doctor).note("As `doctor`."),
+        Route::get("/api/v1/swarm/resources", Read, "Show connections, streams and their limits", peers::resources)
+            .note("As `swarm resources`."),
+        Route::get("/api/v1/peers/scores", Read, "List all observed peers, the best first", peers::scores),
+        Route::post("/api/v1/peers/ban", Admin, "Ban a peer", peers::ban),
+        Route::post("/api/v1/peers/unban", Admin, "End a ban", peers::unban).note("`seconds` is ignored."),
+        Route::post("/api/v1/repo/export", Admin, "Export the repo", repo::export)
+            .note("Every block, the pins and the root of the files tree, as frames.")
+            .bytes("text/plain"),
+        Route::post("/api/v1/repo/import", Admin, "Import another repo", repo::import)
+            .note(r#"`from` is `{"export": FOLDER}`, `{"kubo_folder": FOLDER}` or `{"kubo_api": URL}`."#)
+            .lines::<ImportEvent>(),
+    ]
+}
+
+fn cluster() -> Vec<Route> {
+    vec![
+        Route::post("/api/v1/cluster/init", Admin, "Create a cluster with this node as its master", cluster::init),
+        Route::get("/api/v1/cluster/status", Read, "Show the cluster", cluster::status).note("As `cluster status`."),
+        Route::get("/api/v1/cluster/peers", Read, "List masters and workers", cluster::peers)
+            .note("As `members` of `cluster status`."),
+        Route::get("/api/v1/cluster/resources", Read, "Show load, memory and disk space", cluster::resources)
+            .note("Of masters and workers, as `cluster resources`."),
+        Route::get("/api/v1/cluster/alerts", Read, "List open alerts", cluster::alerts).note("As `cluster alerts`."),
+        Route::get("/api/v1/cluster/alerts/events", Read, "Follow alerts", cluster::alert_events)
+            .note("`opened` (at first for all open ones) and `closed` have an alert, `no-leader` among them.")
+            .note("`checked` follows each check, about once a second; its `open` counts the alerts.")
+            .lines::<Value>()
+            .endless(),
+        Route::get("/api/v1/cluster/backup", Admin, "Download a backup, with the cluster's key", members::backup)
+            .bytes("text/plain"),
+    ]
+}
+
+fn members() -> Vec<Route> {
+    vec![
+        Route::post("/api/v1/cluster/token", Admin, "Create a join token", cluster::token),
+        Route::get("/api/v1/cluster/tokens", Admin, "List the join tokens that have not expired", cluster::tokens)
+            .note("As `cluster token list`.")
+            .unaudited(),
+        Route::post("/api/v1/cluster/token/revoke", Admin, "Revoke a join token", cluster::revoke_token),
+        Route::post("/api/v1/cluster/drain", Admin, "Drain a member", members::drain),
+        Route::post("/api/v1/cluster/undrain", Admin, "End the draining of a member", members::undrain),
+        Route::post("/api/v1/cluster/remove", Admin, "Remove a member", members::remove)
+            .note("A leecher that does not answer needs `force` too."),
+        Route::post("/api/v1/cluster/set-role", Admin, "Change a member's role", members::set_role)
+            .note("Replies once the member is admitted in its new role."),
+        Route::post("/api/v1/cluster/transfer-leader", Admin, "Transfer the leadership", members::transfer_leader),
+        Route::post("/api/v1/cluster/leave", Admin, "Leave the cluster", members::leave),
+    ]
+}
+
+fn cluster_settings() -> Vec<Route> {
+    vec![
+        Route::get("/api/v1/cluster/config", Admin, "Show the cluster's settings", cluster_config::settings)
+            .note("As `cluster config show`.")
+            .unaudited(),
+        Route::post("/api/v1/cluster/config", Admin, "Change a setting", cluster_config::set)
+            .note(r#"`value` is a text as on the command line, such as `"30m"`."#)
+            .note("Replies give durations of members' settings in milliseconds; append `ms` to send them back."),
+        Route::get("/api/v1/cluster/config/history", Admin, "List the latest changes", cluster_config::history)
+            .note("As `cluster config history`.")
+            .unaudited(),
+        Route::post("/api/v1/cluster/config/rollback", Admin, "Restore a revision", cluster_config::rollback),
+        Route::post("/api/v1/cluster/config/propose", Admin, "Propose a value", cluster_config::propose)
+            .note("As `cluster config propose`."),
+        Route::post("/api/v1/cluster/config/vote", Admin, "Vote on a proposal", cluster_config::vote),
+    ]
+}
+
+fn tasks() -> Vec<Route> {
+    // A token that submits tasks can follow them.
+    let of_task = |route: Route| route.or(Tasks).text("id", "The task's ID").required();
+    vec![
+        Route::post("/api/v1/tasks", Tasks, "Submit a task", tasks::submit)
+            .note("Replies once a master has accepted it; with `wait_ms` at its end, or as it is by then.")
+            .note("`timeout_ms` is a minute by default, and also sets the deadline, which is 1 to 24 hours.")
+            .note("`priority` is 0 to 255.")
+            .note("With `direct`, a kind that no member runs gives an error that names the known kinds."),
+        Route::post("/api/v1/tasks/run", Tasks, "Run a task on this node, without a cluster", tasks::run)
+            .note("Uses `kind`, `input` and `params` only. Replies at its end; the result is kept for ten minutes."),
+        Route::post("/api/v1/jobs", Tasks, "Run a job, which ends with the request", jobs::run)
+            .note("`progress` comes twice a second: `stage` from 1, its input `over`, `tasks`, `ended`,")
+            .note("`seconds_left`, and `waiting` (why a task waits, or null). `done` has the keys of `job run`.")
+            .lines::<jobs::JobEvent>(),
+        Route::get("/api/v1/tasks", Read, "List tasks", tasks::list)
+            .or(Tasks)
+            .text("state", "A state, or `all`; by default those that have not ended. `running` includes `assigned`")
+            .text("after", "`next` of the previous page")
+            .note("A page has tasks of one state, in the order of acceptance. The last is empty and has no `next`."),
+        of_task(Route::get("/api/v1/tasks/status", Read, "Show a task as the masters have it", tasks::status))
+            .number("after", "A `changed_index`")
+            .number("wait_ms", "How long to wait for a change since `after`")
+            .note("Without a leader the state may be an older one. `waiting` says why the task is not done."),
+        of_task(Route::get("/api/v1/tasks/wait", Read, "Wait for a task's end", tasks::wait))
+            .duration("timeout", "Time limit; a minute by default")
+            .note("`kind`, `input` and `attempts` are null."),
+        of_task(Route::get("/api/v1/tasks/result", Read, "Read an ended task's result, if a file", tasks::result))
+            .duration("timeout", "Time limit; a minute by default")
+            .bytes("text/plain"),
+        of_task(Route::get("/api/v1/tasks/output", Read, "Read what the last attempt has printed", tasks::output))
+            .number("offset", "`next` of the previous reply")
+            .text("attempt", "`attempt` of the previous reply")
+            .number("wait_ms", "How long to wait for more")
+            .note("After a gap, the reply's `offset` is greater than the request's. `printed` counts all bytes."),
+        of_task(Route::get("/api/v1/tasks/explain", Read, "Explain why a task runs where it does", tasks::explain))
+            .note("As `task explain`."),
+        Route::post("/api/v1/tasks/cancel", Tasks, "Cancel a task", tasks::cancel),
+        Route::post("/api/v1/tasks/retry", Tasks, "Submit the work of an ended task as a new task", tasks::retry)
+            .duration("timeout", "A longer deadline than it had"),
+    ]
+}
+
+fn monitoring() -> Vec<Route> {
+    vec![
+        Route::get("/health", Read, "Check that the node serves", operations::health)
+            .note(r#"A caller without this scope, or without a token, gets 200 and `{"status":"ok"}` only."#)
+            .liveness(),
+        Route::get("/metrics", Read, "Read the metrics, as OpenMetrics text", operations::metrics)
+            .bytes("application/openmetrics-text"),
+    ]
+}
