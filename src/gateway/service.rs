@@ -126,6 +126,7 @@ impl Gateway {
             _ if !matches!(request.method, Method::GET | Method::HEAD) => Err(GatewayError::Method),
             Route::Content(path, mount) => reply::content(self, request, url, &path, &mount).await,
             Route::Redirect(status, location) => Ok(reply::redirect(status, &location)),
+            Route::Other if url.path == "/" => Ok(reply::front_page()),
             Route::Other | Route::Unlisted(_) => Err(GatewayError::NoRoute),
         }
     }

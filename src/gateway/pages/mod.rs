@@ -111,6 +111,18 @@ fn layout(title: &str, content: &Markup) -> Markup {
     }
 }
 
+/// For those who open the URL that the daemon prints.
+pub fn front() -> Markup {
+    let content = html! {
+        h1 { "IPFS gateway" }
+        dl.card {
+            dt.path { "/ipfs/CID" } dd { "A file or folder, by the CID that " code { "ipfs-kit add" } " prints" }
+            dt.path { "/ipns/NAME" } dd { "The current content of a published name, or of a domain with a DNSLink" }
+        }
+    };
+    layout("IPFS gateway", &content)
+}
+
 /// Says what was requested, what was tried, and what may help.
 pub fn error(status: StatusCode, url: Url<'_>, error: &GatewayError) -> Markup {
     let advice = match error {

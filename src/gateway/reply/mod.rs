@@ -193,6 +193,10 @@ pub fn no_body() -> Body {
     Body::from_stream(stream::empty::<Result<Bytes>>())
 }
 
+pub fn front_page() -> Response {
+    Head::new(StatusCode::OK).with_page(pages::front())
+}
+
 pub fn redirect(status: StatusCode, location: &str) -> Response {
     let mut head = Head::new(status);
     head.set_url(header::LOCATION, location);

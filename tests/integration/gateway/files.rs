@@ -63,9 +63,9 @@ fn a_name_follows_its_publisher() {
 fn names_stay_text_in_pages_and_headers() {
     let (gateway, name) = (Gateway::start(""), "\"><img src=x>'&?#%41\\\r\nSet-Cookie: ä");
     let root = gateway.add(&[(format!("{name}/{name}.txt"), "<html>")], &[]);
-    let folder = gateway.get(entry_links(&gateway.ipfs(&root, "/"))[0], &[]).header("location").to_owned();
+    let folder = gateway.get(&entry_links(&gateway.ipfs(&root, "/"))[0], &[]).header("location").to_owned();
     let listing = gateway.get(&folder, &[]);
-    let file = entry_links(&listing)[1];
+    let file = &entry_links(&listing)[1];
     let error = gateway.get(&format!("{file}x"), &["Accept: text/html"]);
     for page in [&listing, &error] {
         assert!(page.text().contains("&lt;img") && !page.text().contains("<img"), "{}", page.text());
@@ -99,6 +99,10 @@ fn the_pages_of_a_listing_have_every_entry_once() {
     }
 }
 
-fn entry_links(page: &Answer) -> Vec<&str> {
-    page.text().split("\"><a href=\"").skip(1).map(|rest| rest.split('"').next().unwrap()).collect()
+fn entry_links(page: &Answer) -> Vec<String> {
+    page.text()
+        .split("\"><a href=\"")
+        .skip(1)
+        .map(|rest| rest.split('"').next().unwrap().replace("&amp;", "&"))
+        .collect()
 }

@@ -24,6 +24,7 @@ fn only_a_chosen_port_has_to_be_free() {
 fn only_known_hosts_are_served_and_never_the_api() {
     let gateway = Gateway::start("hosts: [files.test]");
     gateway.get("/ipfs/bafkqaaa", &["Host: files.test"]).expect(200, "access-control-allow-origin: *");
+    gateway.get("/", &[]).expect(200, "/ipfs/CID");
     gateway.get("/ipfs/bafkqaaa", &["Host: other.test"]).expect(421, "gateway.hosts");
     Answer::read(gateway.send("POST /api/v0/id", &[])).expect(405, "allow: GET");
     assert_eq!(
