@@ -168,6 +168,15 @@ async fn the_filter_sees_every_spelling_of_an_address() {
 }
 
 #[tokio::test]
+async fn http2_works_without_tls() {
+    use hyper_util::{client::legacy, rt::TokioExecutor};
+    let client = legacy::Client::builder(TokioExecutor::new()).http2_only(true).build_http::<Body>();
+    let url = Site::start(ServerOptions::default()).await.url("http://127.0.0.1");
+    let seen = text(Body::new(client.get(url.parse().unwrap()).await.unwrap())).await.unwrap();
+    assert!(seen.starts_with("HTTP/2.0") && seen.contains("tls: false"), "{seen}");
+}
+
+#[tokio::test]
 async fn a_unix_socket_names_the_user() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("socket");

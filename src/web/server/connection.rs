@@ -3,12 +3,12 @@
 use std::{
     convert::Infallible,
     future::ready,
-    pin::pin,
+    pin::Pin,
     sync::{Arc, Mutex, PoisonError, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 use hyper::{
     Method, StatusCode, Version,
     body::Incoming,
@@ -82,29 +82,52 @@ pub(super) fn spawn(stream: Stream, slot: Slot, protocol: Arc<Protocol>, handler
 impl Served {
     async fn run(self: &Arc<Self>, socket: Socket) -> Result<(), BoxError> {
         let options = &self.protocol.options;
-        let io: Box<dyn Io> = match &options.tls {
-            Some(tls) => Box::new(Box::pin(tls.0.accept(socket)).await?),
-            None => Box::new(socket),
+        let (is_http2, io): (_, Box<dyn Io>) = match &options.tls {
+            Some(tls) => {
+                let stream = Box::new(Box::pin(tls.0.accept(socket)).await?);
+                (stream.get_ref().1.alpn_protocol() == Some(b"h2"), stream)
+            }
+            None => tokio::select! {
+                biased;
+                is_http2 = socket.begins_http2() => (is_http2?, Box::new(socket)),
+                () = self.closing.cancelled() => return Ok(()),
+            },
         };
-        self.serve(io, options.tunnels).await?;
+        self.serve(io, is_http2, options.tunnels).await?;
         let tunnel = self.tunnel.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(tunnel) = tunnel {
             let io = Box::new(TokioIo::new(tunnel.await?));
-            self.serve(io, false).await?;
+            self.serve(io, false, false).await?;
         }
         Ok(())
     }
 
-    async fn serve(self: &Arc<Self>, io: Box<dyn Io>, tunnels: bool) -> Result<(), BoxError> {
-        let served = self.clone();
+    fn serve(self: &Arc<Self>, io: Box<dyn Io>, is_http2: bool, tunnels: bool) -> BoxFuture<'_, hyper::Result<()>> {
+        let (served, io) = (self.clone(), TokioIo::new(io));
         let service = service_fn(move |request| served.clone().respond(request, tunnels));
-        let mut http = pin!(self.protocol.http.serve_connection_with_upgrades(TokioIo::new(io), service));
-        tokio::select! {
-            biased;
-            ended = &mut http => return ended,
-            () = self.closing.cancelled() => http.as_mut().graceful_shutdown(),
+        if is_http2 {
+            let http = Box::pin(self.protocol.http2.serve_connection(io, service));
+            self.drive(http, |http| http.graceful_shutdown())
+        } else {
+            let http = Box::pin(self.protocol.http1.serve_connection(io, service).with_upgrades());
+            self.drive(http, |http| http.graceful_shutdown())
         }
-        http.await
+    }
+
+    /// Runs hyper's connection to its end, and tells it when to `close`.
+    fn drive<C: Future<Output: Send> + Send + 'static>(
+        &self,
+        mut http: Pin<Box<C>>,
+        close: fn(Pin<&mut C>),
+    ) -> BoxFuture<'_, C::Output> {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                ended = &mut http => return ended,
+                () = self.closing.cancelled() => close(http.as_mut()),
+            }
+            http.await
+        })
     }
 
     fn respond(

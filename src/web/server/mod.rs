@@ -21,7 +21,8 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use hyper_util::{rt::TokioExecutor, server::conn::auto};
+use hyper::server::conn::{http1, http2};
+use hyper_util::rt::TokioExecutor;
 use rustix::{
     io::Errno,
     process::{Resource, getrlimit},
@@ -153,22 +154,23 @@ pub(crate) struct Server {
 
 struct Protocol {
     options: ServerOptions,
-    http: auto::Builder<TokioExecutor>,
+    http1: http1::Builder,
+    http2: http2::Builder<TokioExecutor>,
 }
 
 impl Server {
     pub(crate) fn new(listener: impl Into<Listener>, options: ServerOptions) -> Server {
         let listener: Listener = listener.into();
         listener.raise_backlog();
-        let mut http = auto::Builder::new(TokioExecutor::new());
-        http.http1().max_buf_size(options.buffer_bytes).header_read_timeout(None);
-        http.http2()
+        let (mut http1, mut http2) = (http1::Builder::new(), http2::Builder::new(TokioExecutor::new()));
+        http1.max_buf_size(options.buffer_bytes).header_read_timeout(None);
+        http2
             .max_concurrent_streams(MAX_STREAMS)
             .max_send_buf_size(options.buffer_bytes)
             .max_header_list_size(options.buffer_bytes as u32);
         let descriptors = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |limit| limit as usize / 3 * 2);
         let table = Arc::new(Table::new(options.max_connections.min(descriptors)));
-        Server { listener: Arc::new(listener.into()), table, protocol: Arc::new(Protocol { options, http }) }
+        Server { listener: Arc::new(listener.into()), table, protocol: Arc::new(Protocol { options, http1, http2 }) }
     }
 
     /// Serves with one acceptor until `tasks` are stopped.

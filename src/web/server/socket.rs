@@ -81,6 +81,16 @@ impl Socket {
         Socket { stream, slot, resets: false }
     }
 
+    /// Whether a TCP client begins with the preface of HTTP/2. It only peeks: if hyper gets the first bytes apart from the
+    /// rest, as from hyper-util's detection, it doubles its buffer for the life of the connection.
+    pub(super) async fn begins_http2(&self) -> io::Result<bool> {
+        let mut method = [0; 4];
+        if let Either::Left(stream) = &self.stream {
+            stream.peek(&mut method).await?;
+        }
+        Ok(&method == b"PRI ")
+    }
+
     /// Called before each write, so that the kernel also resets the connection when this process is killed.
     fn apply_reset(&mut self) {
         let wanted = self.slot.activity.reset_on_close.load(Relaxed);
