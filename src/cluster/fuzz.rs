@@ -1,28 +1,16 @@
 //! Entry points of fuzz targets: CBOR messages from any peer, join tokens, and a member's files.
 
-use serde::{Serialize, de::DeserializeOwned};
-
 use super::{
-    member_file::MemberFile,
-    model::{Certificate, ClusterKey, Receipt, SignedSpec, Token},
+    link::session::{ToLeader, ToWorker},
+    local::member_file::MemberFile,
+    model::{Certificate, ClusterKey, Receipt, SignedSpec, Token, check_round_trip},
     raft::{fuzz_identity, fuzz_record},
-    session::wire::{ToLeader, ToWorker},
     state::command::Entry,
 };
 use crate::base::cbor;
 
 /// Most bytes decoded here; each type of message has a lower limit of its own.
 const LIMIT: usize = 128 * 1024;
-
-/// Decodes a value, and checks that encoding and decoding it again gives the same value.
-pub(super) fn check_round_trip<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(
-    bytes: &[u8],
-) -> Option<T> {
-    let value: T = cbor::from_slice(bytes, LIMIT).ok()?;
-    let again: T = cbor::from_slice(&cbor::to_vec(&value), LIMIT * 2).expect("what was written is read");
-    assert_eq!(again, value);
-    Some(value)
-}
 
 /// Decodes every type of message; unsigned certificates, specs and receipts must not verify.
 pub fn messages(data: &[u8]) {
@@ -44,10 +32,10 @@ pub fn messages(data: &[u8]) {
         5 => drop(check_round_trip::<ToWorker>(bytes)),
         _ => drop(check_round_trip::<Entry>(bytes)),
     }
-    check_round_trip::<super::rpc_pipeline::Opening>(bytes);
-    check_round_trip::<super::relay::Opening>(bytes);
-    let _ = cbor::from_slice::<(u64, super::rpc::RpcRequest)>(bytes, LIMIT);
-    let _ = cbor::from_slice::<(u64, super::rpc::RpcResponse)>(bytes, LIMIT);
+    check_round_trip::<super::link::pipeline::Opening>(bytes);
+    check_round_trip::<super::membership::relay::Opening>(bytes);
+    let _ = cbor::from_slice::<(u64, super::link::RpcRequest)>(bytes, LIMIT);
+    let _ = cbor::from_slice::<(u64, super::link::RpcResponse)>(bytes, LIMIT);
 }
 
 /// Decodes the membership file, the log's identity file, and the log's votes and entries.

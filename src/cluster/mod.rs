@@ -2,11 +2,29 @@
 //!
 //! The layers above use [`Cluster`] and implement [`DataPlane`], through which tasks run and content is found.
 //! Invariants: a peer is a member only with a certificate of this cluster ([`model`]); durable state goes through the
-//! Raft log ([`raft`], [`state`]), heartbeats, leases and workers' addresses never do. Start with [`model`] and
-//! [`state`], then `leader` for the leader's side and [`session`] for the worker's.
+//! Raft log ([`raft`], [`state`]), heartbeats, leases and workers' addresses never do. The folders are layers,
+//! which `docs/internals/cluster.md` lists. Start with [`model`] and [`state`], then `service`.
+
+mod api;
+mod compat;
+#[cfg(any(fuzzing, test))]
+pub(crate) mod fuzz;
+mod health;
+mod link;
+mod local;
+mod membership;
+pub mod model;
+mod pins;
+pub mod raft;
+mod service;
+pub mod settings;
+pub mod state;
+pub mod tasks;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{HashMap, VecDeque},
     path::Path,
     sync::{Arc, Mutex, PoisonError, atomic::Ordering},
     time::Duration,
@@ -14,77 +32,37 @@ use std::{
 
 use tokio::sync::{OwnedMutexGuard, oneshot, watch};
 
-use crate::base::{Cid, Multiaddr, Role, Tasks, random};
+use crate::base::{Multiaddr, Role, Tasks};
+use link::Link;
+use local::{
+    Dependencies,
+    clock::Clock,
+    lock,
+    member_file::{self, MemberFile, NextRole},
+    member_values::MemberValues,
+    metrics::ClusterMetrics,
+};
+use membership::{discovery, join, manage};
+use model::SignedSpec;
+use service::Services;
 
-mod alert_events;
-mod calls;
-pub(crate) mod changes;
-mod clock;
-mod connections;
-mod ctx;
-mod discovery;
-mod elections;
-pub mod error;
-#[cfg(any(fuzzing, test))]
-pub(crate) mod fuzz;
-mod introduction;
-mod join;
-mod leader;
-mod leechers;
-mod log_value;
-mod manage;
-mod meeting;
-mod member_file;
-mod metrics;
-pub mod model;
-pub mod options;
-mod own_addresses;
-mod peer_limits;
-pub mod plan;
-pub mod raft;
-mod recovery;
-mod relay;
-pub mod replication;
-mod resources;
-mod roll_call;
-pub mod rpc;
-mod rpc_pipeline;
-mod rpc_server;
-mod service;
-pub mod session;
-pub mod settings;
-pub mod state;
-pub mod tasks;
-pub mod tokens;
-pub mod view;
-
-#[cfg(test)]
-pub(crate) mod tests;
-
-pub use alert_events::AlertEvent;
+pub(crate) use api::changes;
+pub use compat::{plan, replication, rpc, session};
 pub use error::ClusterError;
-pub use join::JOIN_LIMIT;
+pub use health::alert_events::AlertEvent;
+pub use local::options;
+pub use membership::{join::JOIN_LIMIT, recovery::Recovery, tokens};
+pub use model::alerts::{Alert, problems};
 pub use model::{
     Certificate, ClusterId, Fence, Outcome, PinRecord, Receipt, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState,
     Token, task::FailedAttempt, token::TOKEN_MS,
 };
+pub use model::{cluster_error as error, view};
 pub use options::{Assignment, BoxFuture, ClusterOptions, CopyError, DataPlane, NoData, SUSPENDED, TaskOutcome};
-pub use plan::alerts::{Alert, problems};
 pub use raft::Timing;
-pub use recovery::Recovery;
 pub use tasks::reports::{MemberFit, TaskExplanation, TaskOutput};
 pub use view::{ClusterStatus, MeStatus, MemberStatus, Membership, Submitted, Via};
 
-use clock::Clock;
-use ctx::Ctx;
-use member_file::{MemberFile, NextRole};
-use metrics::ClusterMetrics;
-use model::SignedSpec;
-use service::Dependencies;
-use settings::members::MemberValues;
-
-/// Timeout of requests to the cluster for which the caller gives none.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most published specs kept for [`Cluster::wait_outcome`], which publishes them again.
 const MAX_PUBLISHED: usize = 4_096;
 
@@ -98,7 +76,7 @@ struct Inner {
     parts: Dependencies,
     /// Held while founding or joining, and after a removal, so that only one membership begins.
     beginning: Arc<tokio::sync::Mutex<()>>,
-    ctx: Mutex<Option<Arc<Ctx>>>,
+    services: Mutex<Option<Arc<Services>>>,
     /// Why a node that belongs to a cluster has no membership now.
     absence: Mutex<Option<String>>,
     role: watch::Sender<Option<Role>>,
@@ -147,7 +125,7 @@ impl Cluster {
             inner: Arc::new(Inner {
                 parts,
                 beginning: Arc::default(),
-                ctx: Mutex::default(),
+                services: Mutex::default(),
                 absence: Mutex::default(),
                 role: watch::Sender::new(None),
                 published: Mutex::default(),
@@ -157,7 +135,7 @@ impl Cluster {
             let Dependencies { net, clock, .. } = &cluster.inner.parts;
             match join::check_certificate(net, clock, &file).await {
                 Ok(()) if file.next.as_ref().is_some_and(|next| next.removed) => cluster.resume_switch(file),
-                Ok(()) => drop(cluster.begin(file).await?),
+                Ok(()) => cluster.begin(file).await?,
                 // The members would refuse it; without this membership it can join again.
                 Err(error) => {
                     tracing::warn!(%error, "this node is no longer a member of its cluster");
@@ -168,33 +146,34 @@ impl Cluster {
         Ok(cluster)
     }
 
-    async fn begin(&self, file: MemberFile) -> Result<Arc<Ctx>, ClusterError> {
+    async fn begin(&self, file: MemberFile) -> Result<(), ClusterError> {
         let switching = file.next.is_some();
-        let ctx = service::start(&self.inner.parts, file).await?;
+        let services = service::start(&self.inner.parts, file).await?;
+        let link = &services.link;
         if switching {
-            ctx.switching.cancel();
+            link.switching.cancel();
         }
-        let (member, cluster) = (ctx.clone(), Arc::downgrade(&self.inner));
+        let (member, cluster) = (services.clone(), Arc::downgrade(&self.inner));
         self.inner.parts.tasks.spawn("membership end", async move {
             tokio::select! {
-                () = member.removed.cancelled() => {}
-                () = member.switching.cancelled() => member.leave_to_switch().await,
+                () = member.link.removed.cancelled() => {}
+                () = member.link.switching.cancelled() => member.link.leave_to_switch().await,
             }
             if let Some(inner) = cluster.upgrade() {
                 Cluster { inner }.ended(member).await;
             }
         });
-        *self.inner.ctx.lock().unwrap_or_else(PoisonError::into_inner) = Some(ctx.clone());
-        *ctx::lock(&self.inner.absence) = None;
-        self.inner.role.send_replace(Some(ctx.role));
-        Ok(ctx)
+        *lock(&self.inner.services) = Some(services.clone());
+        *lock(&self.inner.absence) = None;
+        self.inner.role.send_replace(Some(link.role));
+        Ok(())
     }
 
     /// As [`Cluster::begin`], even if the caller goes: services that were started halfway would run without a membership.
     async fn begin_detached(&self, file: MemberFile, guard: OwnedMutexGuard<()>) -> Result<(), ClusterError> {
         let (cluster, (done, begun)) = (self.clone(), oneshot::channel());
         self.inner.parts.tasks.spawn("membership start", async move {
-            let result = cluster.begin(file).await.map(drop);
+            let result = cluster.begin(file).await;
             drop((guard, cluster));
             let _ = done.send(result);
         });
@@ -203,30 +182,31 @@ impl Cluster {
 
     /// After a removal by a master, or the end of a role that this node gives up for another. Boxed, because the next
     /// membership may end in the same way.
-    fn ended(self, ctx: Arc<Ctx>) -> BoxFuture<'static, ()> {
+    fn ended(self, services: Arc<Services>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            if ctx.leaving.load(Ordering::Relaxed) {
+            let link = services.link.clone();
+            if services.leaving.load(Ordering::Relaxed) {
                 return;
             }
-            if let Some(next) = ctx.next_role() {
+            if let Some(next) = link.next_role() {
                 let next = NextRole { removed: true, ..next };
-                if let Err(error) = ctx.set_next_role(Some(next.clone())) {
+                if let Err(error) = link.set_next_role(Some(next.clone())) {
                     tracing::error!(%error, "the switch of roles cannot be saved in this repo");
                 }
-                let masters = ctx.masters();
-                self.close(&ctx).await;
+                let masters = link.masters();
+                self.close(&link).await;
                 if next.role == Role::Leecher {
-                    ctx.data.membership_ended().await;
+                    self.data().membership_ended().await;
                 }
-                drop(ctx);
+                drop((link, services));
                 return self.join_again(masters, next).await;
             }
             // A join has to wait until the files are deleted.
             let _guard = self.inner.beginning.lock().await;
             self.explain_absence(format!("it was removed; {HOW_TO_REJOIN}"));
-            self.end(&ctx).await;
+            self.end(&link).await;
             tracing::warn!(
-                cluster = %ctx.cluster,
+                cluster = %link.cluster,
                 "this node was removed from the cluster, by hand or because it was away for long while the cluster was full; \
                  to be a member again, join with a new token"
             );
@@ -245,47 +225,56 @@ impl Cluster {
     }
 
     /// Ends the membership and deletes its files, so that this node can join or found a cluster again.
-    async fn end(&self, ctx: &Ctx) {
-        self.close(ctx).await;
-        ctx.data.membership_ended().await;
-        if let Err(error) = ctx.forget() {
+    async fn end(&self, link: &Link) {
+        self.close(link).await;
+        self.data().membership_ended().await;
+        if let Err(error) = link.forget() {
             tracing::error!(%error, "the files of the ended membership cannot be removed from this repo");
         }
+        self.inner.parts.member_values.send_replace(MemberValues::default());
     }
 
     /// Stops the membership's services.
-    async fn close(&self, ctx: &Ctx) {
-        if let (Some(side), Some(node)) = (&ctx.master, ctx.node) {
+    async fn close(&self, link: &Link) {
+        if let (Some(side), Some(node)) = (&link.master, link.node) {
             manage::give_up_vote(side, node).await;
             side.raft.shutdown().await;
-            if let Err(error) = member_file::mark_log_ended(ctx.repo.dir()) {
+            if let Err(error) = member_file::mark_log_ended(link.repo.dir()) {
                 tracing::error!(%error, "this repo cannot be a master's again");
             }
         }
-        ctx.tasks.stop();
-        *self.inner.ctx.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        link.tasks.stop();
+        *lock(&self.inner.services) = None;
         self.inner.role.send_replace(None);
     }
 
-    fn ctx(&self) -> Result<Arc<Ctx>, ClusterError> {
-        let ctx = self.inner.ctx.lock().unwrap_or_else(PoisonError::into_inner);
-        let absence = || ctx::lock(&self.inner.absence).clone();
-        ctx.clone().ok_or_else(|| absence().map_or(ClusterError::NotMember, |why| ClusterError::Absent { why }))
+    fn data(&self) -> &dyn DataPlane {
+        &*self.inner.parts.data
+    }
+
+    fn link(&self) -> Result<Arc<Link>, ClusterError> {
+        Ok(self.services()?.link.clone())
+    }
+
+    fn services(&self) -> Result<Arc<Services>, ClusterError> {
+        let services = lock(&self.inner.services);
+        let absence = || lock(&self.inner.absence).clone();
+        services.clone().ok_or_else(|| absence().map_or(ClusterError::NotMember, |why| ClusterError::Absent { why }))
     }
 
     /// Fails without a membership.
     pub(crate) fn check_member(&self) -> Result<(), ClusterError> {
-        self.ctx().map(drop)
+        self.link().map(drop)
     }
 
     /// Until the next membership begins, errors give this reason instead of the advice to found a cluster.
     pub(crate) fn explain_absence(&self, why: String) {
-        *ctx::lock(&self.inner.absence) = Some(why);
+        *lock(&self.inner.absence) = Some(why);
     }
 
     fn check_not_member(&self) -> Result<(), ClusterError> {
-        match self.ctx() {
-            Ok(ctx) => Err(ClusterError::AlreadyMember { cluster: ctx.cluster, role: ctx.role }),
+        match self.link() {
+            Ok(link) => Err(ClusterError::AlreadyMember { cluster: link.cluster, role: link.role }),
             Err(_) => Ok(()),
         }
     }
@@ -349,8 +338,8 @@ impl Cluster {
 
     /// This node's membership, if it is in a cluster.
     pub fn membership(&self) -> Option<Membership> {
-        let ctx = self.ctx().ok()?;
-        Some(Membership { cluster: ctx.cluster, role: ctx.role, certificate: ctx.certificate() })
+        let link = self.link().ok()?;
+        Some(Membership { cluster: link.cluster, role: link.role, certificate: link.certificate() })
     }
 
     /// The role in the membership file of the repo at `dir`, readable before the node starts; `None` without a
@@ -409,176 +398,10 @@ impl Cluster {
 
     /// The Raft node, on masters only; for benchmarks and tools.
     pub fn raft(&self) -> Option<raft::Raft> {
-        self.ctx().ok()?.master.as_ref().map(|side| side.raft.clone())
-    }
-
-    /// The cluster's current status; workers and leechers ask a master.
-    ///
-    /// # Errors
-    /// [`ClusterError::NotMember`], [`ClusterError::NoLeader`] when no master can be reached.
-    pub async fn status(&self) -> Result<ClusterStatus, ClusterError> {
-        let ctx = self.ctx()?;
-        let me = MeStatus { peer: ctx.peer, role: ctx.role, node: ctx.node };
-        match ctx.call_any_master(rpc::RpcRequest::Status, REQUEST_TIMEOUT).await? {
-            rpc::RpcResponse::Status(rpc::StatusResponse { leader, term, committed, applied, members }) => {
-                Ok(ClusterStatus { cluster: ctx.cluster, leader, term, committed, applied, me, members })
-            }
-            _ => Err(rpc::unexpected(ctx.peer)),
-        }
-    }
-
-    /// The cluster's feature level: the formats that all its masters can read, see [`state::FEATURE_LEVEL`].
-    ///
-    /// # Errors
-    /// As [`Cluster::status`].
-    pub async fn feature_level(&self) -> Result<u32, ClusterError> {
-        let ctx = self.ctx()?;
-        match ctx.call_any_master(rpc::RpcRequest::Level, REQUEST_TIMEOUT).await? {
-            rpc::RpcResponse::Level(level) => Ok(level),
-            _ => Err(rpc::unexpected(ctx.peer)),
-        }
-    }
-
-    /// The open alerts, the oldest first, as the leader knows them; waits for an election in progress.
-    ///
-    /// # Errors
-    /// As [`Cluster::status`].
-    pub async fn alerts(&self) -> Result<Vec<Alert>, ClusterError> {
-        let ctx = self.ctx()?;
-        match ctx.wait_for_leader(rpc::RpcRequest::Alerts, REQUEST_TIMEOUT).await? {
-            rpc::RpcResponse::Alerts(alerts) => Ok(alerts),
-            _ => Err(rpc::unexpected(ctx.peer)),
-        }
-    }
-
-    /// As [`Cluster::alerts`], without waiting for an election; none if the leader does not answer.
-    pub(crate) async fn alerts_at_once(&self) -> Vec<Alert> {
-        let Ok(ctx) = self.ctx() else { return Vec::new() };
-        match ctx.call_leader(rpc::RpcRequest::Alerts, REQUEST_TIMEOUT).await {
-            Ok(rpc::RpcResponse::Alerts(alerts)) => alerts,
-            _ => Vec::new(),
-        }
-    }
-
-    /// Warnings for the operator, one sentence each: wrong clocks of this node and of masters.
-    ///
-    /// # Errors
-    /// [`ClusterError::NotMember`].
-    pub fn warnings(&self) -> Result<Vec<String>, ClusterError> {
-        let ctx = self.ctx()?;
-        Ok(clock::warnings(&ctx))
-    }
-
-    /// Creates a join token for roles up to `role`, valid for `ttl`; on masters only.
-    ///
-    /// # Errors
-    /// [`ClusterError::NeedsMaster`] on other members; it names the masters.
-    pub async fn token_create(&self, role: Role, ttl: Duration) -> Result<Token, ClusterError> {
-        let ctx = self.ctx()?;
-        let side = ctx.master("make join tokens")?;
-        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let token = Token::create(&side.key, random::bytes(), role, ctx.clock.now_ms().saturating_add(ttl_ms));
-        if let Err(error) = tokens::record(&ctx, &token).await {
-            tracing::warn!(%error, "the new join token is listed once there is a leader; it can be revoked by its text");
-            ctx.tasks.spawn("token record", tokens::record_later(ctx.clone(), token.clone()));
-        }
-        Ok(token)
-    }
-
-    /// Submits a task; returns once the receipt of its acceptance is verified. The task's deadline is `timeout` from
-    /// now, but at least an hour and at most 24 hours.
-    ///
-    /// # Errors
-    /// [`ClusterError::Spec`] for a malformed spec, [`ClusterError::Timeout`] without a receipt,
-    /// [`ClusterError::Refused`] when a master refuses the task.
-    pub async fn submit(
-        &self,
-        kind: &str,
-        input: Option<Cid>,
-        params: BTreeMap<String, String>,
-        via: Via,
-        timeout: Duration,
-    ) -> Result<Submitted, ClusterError> {
-        self.submit_with_priority(0, kind, input, params, via, timeout).await
-    }
-
-    /// As [`Cluster::submit`]; each step of the priority brings the task ten turns forward in the queue.
-    ///
-    /// # Errors
-    /// As [`Cluster::submit`].
-    pub async fn submit_with_priority(
-        &self,
-        priority: u8,
-        kind: &str,
-        input: Option<Cid>,
-        params: BTreeMap<String, String>,
-        via: Via,
-        timeout: Duration,
-    ) -> Result<Submitted, ClusterError> {
-        let signed = self.sign_task(priority, kind, input, params, timeout).await?;
-        match via {
-            Via::Direct => tasks::submit::send(&self.ctx()?, signed, timeout).await,
-            Via::Gossip => self.submit_signed(signed, via, timeout).await,
-        }
-    }
-
-    /// Submits a signed spec. Submitting the same spec again is the same task.
-    ///
-    /// # Errors
-    /// As [`Cluster::submit`].
-    pub async fn submit_signed(
-        &self,
-        signed: SignedSpec,
-        via: Via,
-        timeout: Duration,
-    ) -> Result<Submitted, ClusterError> {
-        let ctx = self.ctx()?;
-        match via {
-            Via::Direct => tasks::submit::direct(&ctx, signed, timeout).await,
-            Via::Gossip => {
-                let submitted = tasks::submit::by_gossip(&ctx, &signed, timeout).await?;
-                let mut published = self.inner.published.lock().unwrap_or_else(PoisonError::into_inner);
-                published.insert(submitted.id, signed);
-                Ok(submitted)
-            }
-        }
-    }
-
-    /// Waits for a task's outcome; returns the verified outcome receipt.
-    ///
-    /// # Errors
-    /// [`ClusterError::Timeout`], and [`ClusterError::Refused`] of kind not found when no master knows the task.
-    pub async fn wait_outcome(&self, task: TaskId, timeout: Duration) -> Result<Receipt, ClusterError> {
-        let ctx = self.ctx()?;
-        let published = self.inner.published.lock().unwrap_or_else(PoisonError::into_inner).specs.get(&task).cloned();
-        let outcome = tasks::submit::outcome(&ctx, task, published, timeout).await;
-        if outcome.is_ok() {
-            let mut published = self.inner.published.lock().unwrap_or_else(PoisonError::into_inner);
-            published.specs.remove(&task);
-        }
-        outcome
-    }
-
-    /// A task's record, as a master has it.
-    ///
-    /// # Errors
-    /// [`ClusterError::NoTask`], [`ClusterError::NoLeader`] when no master can be reached.
-    pub async fn task(&self, task: TaskId) -> Result<TaskRecord, ClusterError> {
-        tasks::submit::record(&self.ctx()?, task, REQUEST_TIMEOUT).await
-    }
-
-    /// Why a task is pending and which command helps, as a sentence; `None` when nothing blocks it or no leader
-    /// answers.
-    ///
-    /// # Errors
-    /// [`ClusterError::NotMember`].
-    pub async fn task_waits(&self, task: TaskId) -> Result<Option<String>, ClusterError> {
-        Ok(tasks::submit::waits(&self.ctx()?, task).await)
+        self.link().ok()?.master.as_ref().map(|side| side.raft.clone())
     }
 }
 
 const HOW_TO_REJOIN: &str = "run `ipfs-kit cluster token create` on a master, and here `daemon --join ADDR --token T`";
 /// The time limit of a search for masters by a joining node.
 const SEARCH_LIMIT: Duration = Duration::from_secs(3);
-/// The minimum time from a task's submission to its deadline.
-const MIN_TASK_LIFETIME: Duration = Duration::from_secs(3600);

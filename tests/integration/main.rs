@@ -6,6 +6,7 @@ mod access;
 mod architecture;
 mod backup;
 mod cli;
+mod cluster_layers;
 mod common;
 mod config;
 mod copy_rate;

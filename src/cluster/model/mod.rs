@@ -4,18 +4,27 @@
 //! Signatures cover a tag of the type and the CBOR of the parsed value, so that none is valid for another type. Start
 //! with [`cert`].
 
+pub mod alerts;
 pub mod cert;
+pub mod clocks;
+pub mod cluster_error;
 pub mod error;
 pub mod id;
 pub mod member;
 pub mod needs;
 pub mod pin;
 pub mod receipt;
+pub mod reports;
+pub mod resources;
+pub(crate) mod setting;
 pub mod spec;
 pub mod task;
+pub(crate) mod timing;
 pub mod token;
+pub mod view;
 
 pub use cert::{Certificate, ClusterKey, Subject};
+pub(crate) use cluster_error::{ClusterError, refused, storage};
 pub use error::{CertError, IdError, SpecError, TokenError};
 pub use id::{ClusterId, TaskId};
 pub use member::{MasterInfo, Member, MemberInfo, MemberState};
@@ -25,3 +34,15 @@ pub use receipt::{Receipt, ReceiptBody};
 pub use spec::{SignedSpec, TaskSpec};
 pub use task::{Fence, Outcome, TaskRecord, TaskState};
 pub use token::Token;
+
+/// Decodes a value, and checks that encoding and decoding it again gives the same value.
+#[cfg(any(fuzzing, test))]
+pub(super) fn check_round_trip<T: serde::Serialize + serde::de::DeserializeOwned + PartialEq + std::fmt::Debug>(
+    bytes: &[u8],
+) -> Option<T> {
+    use crate::base::cbor;
+    let value: T = cbor::from_slice(bytes, 128 * 1024).ok()?;
+    let again: T = cbor::from_slice(&cbor::to_vec(&value), 256 * 1024).expect("what was written is read");
+    assert_eq!(again, value);
+    Some(value)
+}

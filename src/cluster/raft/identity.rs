@@ -8,10 +8,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    base::{Kind, NodeId, cbor},
-    cluster::error::ClusterError,
-};
+use crate::base::{Kind, NodeId, cbor};
+use crate::cluster::model::ClusterError;
 
 const FILE: &str = "identity";
 const MAX_BYTES: usize = 1024;
@@ -72,5 +70,5 @@ fn write(dir: &Path, identity: &Identity) -> io::Result<()> {
 /// Fuzzes the decoder of the identity file.
 #[cfg(any(fuzzing, test))]
 pub(crate) fn fuzz(file: &[u8]) {
-    crate::cluster::fuzz::check_round_trip::<Identity>(file);
+    crate::cluster::model::check_round_trip::<Identity>(file);
 }

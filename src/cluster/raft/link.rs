@@ -5,11 +5,12 @@ use std::time::Duration;
 use futures::{AsyncRead, AsyncWrite, future::BoxFuture};
 use tokio::sync::mpsc;
 
-use crate::{
-    base::{PeerId, Tasks},
-    cluster::model::MasterInfo,
-    net::{Class, Peers, Streams},
-};
+use crate::base::{PeerId, Tasks};
+use crate::cluster::model::MasterInfo;
+use crate::net::{Class, Peers, Streams};
+
+#[allow(deprecated)]
+pub use super::compat::{InboundLink, Lane};
 
 /// The protocol of votes, appends and leader transfer.
 pub const RAFT_PROTOCOL: &str = "/ipfs-kit/raft/1.0.0";
@@ -155,11 +156,3 @@ impl Link for NetLink {
         self.accept_from(RESUMABLE_SNAPSHOT_PROTOCOL, Class::Bulk)
     }
 }
-
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `StreamKind`")]
-pub type Lane = StreamKind;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `InboundStream`")]
-pub type InboundLink = InboundStream;

@@ -6,6 +6,7 @@
 //! certificate, never by their own view of the membership. Start reading at [`options`], then `proposer.rs`. `log.rs`,
 //! `state_machine.rs` and `network.rs` implement openraft's traits.
 
+mod compat;
 mod error;
 mod heartbeats;
 mod identity;
@@ -19,19 +20,6 @@ mod proposer;
 mod recovery;
 mod server;
 mod state_machine;
-#[cfg(any(fuzzing, test))]
-pub(crate) use {identity::fuzz as fuzz_identity, snapshot::fuzz as fuzz_snapshot, types::fuzz as fuzz_record};
-mod snapshot;
-mod snapshot_messages;
-mod start;
-mod status;
-mod stored;
-mod succession;
-#[cfg(test)]
-mod tests;
-mod transfer;
-mod types;
-mod wire;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,6 +38,30 @@ use tokio::{
     time::timeout,
 };
 
+use super::{
+    local::clock::Clock,
+    model::{ClusterError, MasterInfo},
+    state::{Command, Event, KvTables, Reply, Request, StateReader},
+};
+use crate::base::{Multiaddr, NodeId, PeerId, Tasks};
+use proposer::{LogClock, Proposer};
+use state_machine::StateMachine;
+use types::{MasterNode, TypeConfig};
+
+#[cfg(any(fuzzing, test))]
+pub(crate) use {identity::fuzz as fuzz_identity, snapshot::fuzz as fuzz_snapshot, types::fuzz as fuzz_record};
+mod snapshot;
+mod snapshot_messages;
+mod start;
+mod status;
+mod stored;
+mod succession;
+#[cfg(test)]
+mod tests;
+mod transfer;
+mod types;
+mod wire;
+
 pub use error::ProposeError;
 pub(crate) use identity::check as check_identity;
 pub use link::{Link, NetLink};
@@ -58,18 +70,7 @@ pub(crate) use recovery::{NewEpoch, renew};
 pub(crate) use snapshot::check as check_snapshot;
 pub(crate) use start::discard_ended;
 
-use super::{
-    clock::Clock,
-    error::ClusterError,
-    model::MasterInfo,
-    state::{Event, KvTables, Reply, Request, StateReader},
-};
-use crate::base::{Multiaddr, NodeId, PeerId, Tasks};
-
-use proposer::{LogClock, Proposer};
-use state_machine::StateMachine;
 pub(crate) use status::{RaftGroup, RaftPeer};
-use types::{MasterNode, TypeConfig};
 
 type OpenRaft = openraft::Raft<TypeConfig, StateMachine>;
 
@@ -167,15 +168,6 @@ impl Raft {
     /// Watches the leader's peer id alone.
     pub(in crate::cluster) fn watch_leader(&self) -> watch::Receiver<Option<PeerId>> {
         self.inner.leader.clone()
-    }
-
-    /// Whether this master leads and a majority has answered it within the leader's lease. Otherwise proposals fail at once.
-    pub(in crate::cluster) fn has_majority(&self) -> bool {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let lease = Duration::from_millis(self.inner.timing.election_max_ms);
-        metrics.membership_config.voter_ids().eq([self.inner.node.0])
-            || metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < lease)
     }
 
     /// The last index that is applied here. The one in [`Raft::status`] may be behind the events.
@@ -348,5 +340,30 @@ impl Raft {
         if let Err(e) = self.inner.machine.sync().await {
             tracing::warn!(%e, "the cluster's state was not synced");
         }
+    }
+
+    /// Whether this master leads and a majority has answered it within the leader's lease. Otherwise proposals fail at once.
+    pub(in crate::cluster) fn has_majority(&self) -> bool {
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let lease = Duration::from_millis(self.inner.timing.election_max_ms);
+        metrics.membership_config.voter_ids().eq([self.inner.node.0])
+            || metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < lease)
+    }
+
+    /// Paces a leader's duty: waits for `interval`, and longer while proposals would fail for lack of a majority.
+    pub(super) async fn next_turn(&self, interval: std::time::Duration) {
+        tokio::time::sleep(interval).await;
+        while !self.has_majority() {
+            tokio::time::sleep(interval).await;
+        }
+    }
+
+    /// Proposes idempotent commands, if there are any.
+    pub(super) async fn propose_all(&self, commands: Vec<Command>) -> Result<Vec<Reply>, ProposeError> {
+        if commands.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.propose(commands.into_iter().map(Request::once).collect()).await
     }
 }

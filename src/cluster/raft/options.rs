@@ -2,38 +2,11 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
-use crate::{
-    base::{NodeId, PeerId, Role, time},
-    cluster::model::{Certificate, ClusterId, MasterInfo},
-};
-
 use super::link::Link;
+use crate::base::{NodeId, PeerId, Role, time};
+use crate::cluster::model::{Certificate, ClusterId, MasterInfo};
 
-/// Raft's timers, in milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Timing {
-    /// The interval of the leader's heartbeats.
-    pub heartbeat_ms: u64,
-    /// The shortest election timeout.
-    pub election_min_ms: u64,
-    /// The longest election timeout.
-    pub election_max_ms: u64,
-}
-
-impl Timing {
-    /// For masters on a local network.
-    pub const LAN: Timing = Timing { heartbeat_ms: 100, election_min_ms: 400, election_max_ms: 800 };
-    /// For masters in different regions.
-    pub const WAN: Timing = Timing { heartbeat_ms: 500, election_min_ms: 2_000, election_max_ms: 4_000 };
-}
-
-impl Default for Timing {
-    fn default() -> Self {
-        Timing::LAN
-    }
-}
+pub use crate::cluster::model::timing::Timing;
 
 /// When snapshots are built and how many log entries are kept behind them. There are limits in bytes too: a snapshot
 /// after 64 MiB of entries; 128 MiB of the log are kept, or 512 MiB while a follower lags. A state of many megabytes is

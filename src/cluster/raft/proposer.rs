@@ -14,22 +14,17 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{
-    base::{Kind, NodeId, Tasks, cbor, time::now},
-    cluster::{
-        clock::Clock,
-        state::{
-            Command, Entry, Reply, Request,
-            command::{MAX_ENTRY_BYTES, MAX_ENTRY_REQUESTS},
-        },
-    },
-};
-
 use super::{
     error::ProposeError,
     state_machine::StateMachine,
     status,
     types::{LoggedEntry, TypeConfig},
+};
+use crate::base::{Kind, NodeId, Tasks, cbor, time::now};
+use crate::cluster::local::clock::Clock;
+use crate::cluster::state::{
+    Command, Entry, Reply, Request,
+    command::{MAX_ENTRY_BYTES, MAX_ENTRY_REQUESTS},
 };
 
 /// The time of new log entries.

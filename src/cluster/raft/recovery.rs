@@ -12,16 +12,6 @@ use std::{
 use openraft::{LogId, Membership, RaftLogReader, StoredMembership, storage::RaftLogStorage};
 use tokio::sync::broadcast;
 
-use crate::{
-    base::{NodeId, random},
-    cluster::{
-        error::{ClusterError, storage},
-        model::{MasterInfo, MemberInfo},
-        state::{KvTables, Overlay, begin_epoch},
-    },
-    store::{Durability, Repo},
-};
-
 use super::{
     identity,
     log::LogStore,
@@ -29,6 +19,10 @@ use super::{
     state_machine::{Applied, StateMachine},
     types::{CommittedLeaderId, MasterNode, VoteOf},
 };
+use crate::base::{NodeId, random};
+use crate::cluster::model::{ClusterError, MasterInfo, MemberInfo, storage};
+use crate::cluster::state::{KvTables, Overlay, begin_epoch};
+use crate::store::{Durability, Repo};
 
 pub(crate) use crate::cluster::state::NewEpoch;
 

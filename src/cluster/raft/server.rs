@@ -2,19 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{AsyncReadExt, AsyncWriteExt, Stream, StreamExt, io::ReadHalf, io::WriteHalf, stream};
+use futures::{
+    AsyncReadExt, AsyncWriteExt, Stream, StreamExt,
+    io::{ReadHalf, WriteHalf},
+    stream,
+};
 use openraft::raft::AppendEntriesRequest;
 use tokio::{
     sync::{Semaphore, mpsc},
     time::timeout,
-};
-
-use crate::{
-    base::{NodeId, PeerId, Tasks, frame},
-    cluster::{
-        peer_limits::{PeerLimits, Permit},
-        state::{KvTables, StateReader},
-    },
 };
 
 use super::{
@@ -26,6 +22,9 @@ use super::{
     types::{TypeConfig, decode_entry},
     wire::{AppendRequest, Hello, MAX_FRAME_BYTES, MAX_HELLO_BYTES, RaftRequest, RaftResponse},
 };
+use crate::base::{NodeId, PeerId, Tasks, frame};
+use crate::cluster::local::peer_limits::{PeerLimits, Permit};
+use crate::cluster::state::{KvTables, StateReader};
 
 type OpenRaft = openraft::Raft<TypeConfig, StateMachine>;
 

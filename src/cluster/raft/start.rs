@@ -5,18 +5,6 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use openraft::{Config, RaftState, SnapshotPolicy as RaftSnapshotPolicy};
 use tokio::sync::{broadcast, watch};
 
-use crate::{
-    base::{HasKind, Kind, NodeId, Tasks},
-    cluster::{
-        clock::Clock,
-        error::ClusterError,
-        member_file,
-        model::ClusterId,
-        state::{FEATURE_LEVEL, StateError},
-    },
-    store::{Kv, Recovered, Repo, StoreError, Wal},
-};
-
 use super::{
     Inner, OpenRaft, Raft, heartbeats, identity,
     link::Link,
@@ -31,6 +19,11 @@ use super::{
     succession::{Pulse, Succession},
     types::TypeConfig,
 };
+use crate::base::{HasKind, Kind, NodeId, Tasks};
+use crate::cluster::local::{clock::Clock, member_file};
+use crate::cluster::model::{ClusterError, ClusterId};
+use crate::cluster::state::{FEATURE_LEVEL, StateError};
+use crate::store::{Kv, Recovered, Repo, StoreError, Wal};
 
 /// Events kept for slow listeners.
 const EVENTS: usize = 4_096;

@@ -6,15 +6,10 @@ use bytes::Bytes;
 use openraft::{EntryPayload, LogId, Membership, type_config::alias};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{
-    base::{Multiaddr, NodeId, PeerId},
-    cluster::{
-        model::MasterInfo,
-        state::{Reply, command::MAX_ENTRY_BYTES},
-    },
-};
-
 use super::stored::{self, Stored};
+use crate::base::{Multiaddr, NodeId, PeerId};
+use crate::cluster::model::MasterInfo;
+use crate::cluster::state::{Reply, command::MAX_ENTRY_BYTES};
 
 openraft::declare_raft_types!(
     /// The types of this crate in openraft's traits.
@@ -158,7 +153,7 @@ pub(crate) fn raw(node: NodeId) -> u64 {
 /// Fuzzes the codec of log entries: encoding a decoded entry gives the same bytes.
 #[cfg(any(fuzzing, test))]
 pub(crate) fn fuzz(record: &[u8]) {
-    crate::cluster::fuzz::check_round_trip::<stored::OwnVote>(record);
+    crate::cluster::model::check_round_trip::<stored::OwnVote>(record);
     if let Ok(entry) = decode_entry(Bytes::copy_from_slice(record)) {
         let again = encode_entry(&entry);
         let same = decode_entry(again.clone()).expect("what was written is read");

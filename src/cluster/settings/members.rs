@@ -1,29 +1,18 @@
 //! Cluster-wide values for node settings. Masters read them from the log, other members poll the leader. All cache the
 //! values in their repo, so that they apply at the next start before a master is reached.
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
-use crate::base::{HasKind, Kind, Role};
+use super::{KEY, KEYS, feed::ValueFeed, read};
+use crate::base::{HasKind, Role};
+use crate::cluster::link::{RpcRequest, RpcResponse};
+use crate::cluster::model::ClusterError;
+use crate::cluster::raft::State;
+use crate::cluster::state::{Event, StateError};
 
-use super::{
-    super::{
-        ctx::{Ctx, MasterSide},
-        error::ClusterError,
-        member_file,
-        raft::State,
-        rpc::{RpcRequest, RpcResponse},
-        state::{Event, StateError},
-    },
-    KEY, KEYS, read,
-};
+pub use crate::cluster::local::member_values::MemberValues;
 
 /// How long the leader's answer may wait for a change, in milliseconds.
 const WAIT_MS: u32 = 20_000;
@@ -35,55 +24,14 @@ const LEECHER_PAUSE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
 /// The pause after an error.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// The largest file, in bytes.
-const MAX_BYTES: u64 = 64 * 1024;
-
-/// The values that the cluster sets for settings of its members.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct MemberValues {
-    /// The revision of the cluster's settings.
-    pub revision: u64,
-    /// The values as numbers, each with the revision that set it, by the names of their settings.
-    pub values: BTreeMap<String, (u64, u64)>,
-}
-
-impl MemberValues {
-    /// The file in which a member keeps them.
-    pub fn path(repo: &Path) -> PathBuf {
-        repo.join("cluster/settings.json")
-    }
-
-    /// Reads the values that the member with this repo knows; none without a file.
-    ///
-    /// # Errors
-    /// [`ClusterError::Membership`] for a damaged file, [`ClusterError::Storage`] for one that cannot be read.
-    pub fn load(repo: &Path) -> Result<Self, ClusterError> {
-        let path = Self::path(repo);
-        let Some(bytes) = member_file::read(&path, MAX_BYTES)? else { return Ok(Self::default()) };
-        serde_json::from_slice(&bytes).map_err(|e| member_file::damaged(&path, e))
-    }
-
-    pub(in super::super) fn save(&self, repo: &Path) -> Result<(), ClusterError> {
-        let text =
-            serde_json::to_vec(self).map_err(|e| ClusterError::Storage { kind: Kind::Bug, message: e.to_string() })?;
-        member_file::write(&Self::path(repo), &text)
-    }
-
-    fn of(state: &State) -> Result<Self, StateError> {
-        let document = read(state)?;
-        let of_members = document.values.into_iter().filter(|(name, _)| !KEYS.iter().any(|key| key.name == name));
-        Ok(MemberValues { revision: document.revision, values: of_members.collect() })
-    }
-}
 
 /// Follows the log on a master.
-pub async fn follow_log(ctx: Arc<Ctx>) {
-    let Some(side) = &ctx.master else { return };
+pub async fn follow_log(feed: Arc<ValueFeed>) {
+    let Some(side) = &feed.link.master else { return };
     let mut events = side.raft.events();
     loop {
-        match MemberValues::of(side.raft.state()) {
-            Ok(values) => drop(side.member_values.send_replace(Some(values))),
+        match values(side.raft.state()) {
+            Ok(values) => drop(feed.logged.send_replace(Some(values))),
             Err(e) => return tracing::error!(kind = ?e.kind(), "the cluster's settings cannot be read: {e}"),
         }
         if !changed(&mut events).await {
@@ -106,31 +54,31 @@ async fn changed(events: &mut Receiver<(u64, Event)>) -> bool {
 
 /// The leader's answer to a member that knows the revision `known`: the values once it differs, or after `wait_ms`,
 /// because a restored cluster counts its revisions again.
-pub async fn answer(side: &MasterSide, known: Option<u64>, wait_ms: u32) -> Result<RpcResponse, ClusterError> {
-    let mut values = side.member_values.subscribe();
+pub async fn answer(feed: &ValueFeed, known: Option<u64>, wait_ms: u32) -> Result<RpcResponse, ClusterError> {
+    let mut values = feed.logged.subscribe();
     let new = values.wait_for(|values| values.as_ref().is_some_and(|values| Some(values.revision) != known));
-    let mut leads = side.raft.watch_leads();
+    let mut leads = feed.link.master("serve settings")?.raft.watch_leads();
     let new = tokio::select! {
         biased;
         new = new => new.map_err(|_| ClusterError::Stopped)?.clone(),
         lost = leads.wait_for(|leads| !leads) => lost.map(|_| None).map_err(|_| ClusterError::Stopped)?,
-        () = tokio::time::sleep(Duration::from_millis(u64::from(wait_ms.min(WAIT_MS)))) => side.member_values.borrow().clone(),
+        () = tokio::time::sleep(Duration::from_millis(u64::from(wait_ms.min(WAIT_MS)))) => feed.logged.borrow().clone(),
     };
     Ok(new.map_or(RpcResponse::Done, |values| RpcResponse::MemberValues(Box::new(values))))
 }
 
 /// Keeps this member's values those of the cluster.
-pub async fn follow(ctx: Arc<Ctx>) {
-    let leecher = ctx.role == Role::Leecher;
+pub async fn follow(feed: Arc<ValueFeed>) {
+    let leecher = feed.link.role == Role::Leecher;
     let mut known = None;
     loop {
         let wait_ms = if leecher { 0 } else { WAIT_MS };
         let request = RpcRequest::MemberValues { known, wait_ms };
-        let asked = ctx.call_leader(request, Duration::from_millis(wait_ms.into()) + CALL_LIMIT).await;
+        let asked = feed.link.call_leader(request, Duration::from_millis(wait_ms.into()) + CALL_LIMIT).await;
         let pause = match asked {
             Ok(RpcResponse::MemberValues(values)) => {
                 known = Some(values.revision);
-                ctx.set_member_values(*values);
+                adopt(&feed, *values);
                 Duration::ZERO
             }
             Ok(_) => PAUSE,
@@ -143,9 +91,27 @@ pub async fn follow(ctx: Arc<Ctx>) {
     }
 }
 
+fn values(state: &State) -> Result<MemberValues, StateError> {
+    let document = read(state)?;
+    let of_members = document.values.into_iter().filter(|(name, _)| !KEYS.iter().any(|key| key.name == name));
+    Ok(MemberValues { revision: document.revision, values: of_members.collect() })
+}
+
+fn adopt(feed: &ValueFeed, values: MemberValues) {
+    if *feed.adopted.borrow() != values {
+        feed.link.while_member(|| {
+            if let Err(e) = values.save(feed.link.repo.dir()) {
+                tracing::warn!("the cluster's settings cannot be saved, so that the next start may not know them: {e}");
+            }
+            feed.adopted.send_replace(values);
+        });
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::local::member_file;
 
     #[test]
     fn values_are_kept_in_the_repo() {

@@ -1,48 +1,37 @@
 //! Settings of the whole cluster, kept in its log and in force on all masters at once. [`document`] has their changes and votes,
 //! [`members`] distributes the cluster-wide values for node settings to all members.
 
-pub mod document;
+pub(super) mod feed;
 pub mod members;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
+use super::{
+    link::{Link, REQUEST_TIMEOUT},
+    local::options::DataPlane,
+    model::{ClusterError, refused, storage},
+    raft::State,
+    state::{
+        StateError,
+        group::Copies,
+        rows::Table as _,
+        settings::{Author, Change, Document, History, Proposal, Settings, Values},
+    },
+};
 use crate::base::{
-    HasKind, Kind, NodeId, Role,
+    Kind, NodeId, Role,
     units::{read_duration, read_size},
 };
 
-use super::{Cluster, ClusterError, ctx::Ctx, log_value, plan::placement::Copies, raft::State, state::StateError};
+pub use super::{
+    model::setting::{Allowed, ClusterKey},
+    state::settings as document,
+};
 
-use document::{Author, Change, Document, Proposal, Values, VoteResult};
-
-/// Time limit of a change.
-const CHANGE_LIMIT: Duration = Duration::from_secs(10);
-/// The key of the [`Document`] in the log.
-pub(super) const KEY: &str = "settings";
-
-/// The allowed values of a setting.
-#[derive(Clone, Copy, Debug)]
-pub enum Allowed {
-    /// A whole number from the first to the second.
-    Range(u64, u64),
-    /// The texts that this function reads as numbers: it gets the setting's name and a text, and its error says what is allowed.
-    Read(fn(&str, &str) -> Result<u64, String>),
-}
-
-/// A setting of the cluster, or one of its members' that it can set for all; the values are whole numbers.
-#[derive(Clone, Debug)]
-pub struct ClusterKey {
-    /// Its name.
-    pub name: &'static str,
-    /// Its value unless it is set.
-    pub default: u64,
-    /// Its allowed values.
-    pub allowed: Allowed,
-    /// Whether a majority of the masters has to agree to a change.
-    pub guarded: bool,
-    /// Its description.
-    pub about: &'static str,
-}
+/// The key of the events that changes of settings cause.
+pub(crate) const KEY: &str = Settings::NAME;
+/// The most changes that the history keeps.
+const MAX_HISTORY: u64 = 10_000;
 
 const MIN: &str = "pins.min_copies";
 const TARGET: &str = "pins.target_copies";
@@ -116,13 +105,9 @@ fn bytes(name: &str, text: &str) -> Result<u64, String> {
     size.ok_or_else(|| format!("{name} is a size from 0 to 1TiB, such as 50MiB, not '{text}'"))
 }
 
-fn refused(kind: Kind, message: impl Into<String>) -> ClusterError {
-    ClusterError::Refused { kind, message: message.into() }
-}
-
 /// Finds a setting of the cluster, or one of its members'.
-fn key(ctx: &Ctx, name: &str) -> Result<&'static ClusterKey, ClusterError> {
-    let (own, of_members) = (KEYS.iter(), ctx.data.member_keys().iter());
+pub(crate) fn key(data: &dyn DataPlane, name: &str) -> Result<&'static ClusterKey, ClusterError> {
+    let (own, of_members) = (KEYS.iter(), data.member_keys().iter());
     own.chain(of_members).find(|key| key.name == name).ok_or_else(|| {
         let known: Vec<&str> = KEYS.iter().map(|key| key.name).collect();
         let why = format!(
@@ -135,7 +120,7 @@ fn key(ctx: &Ctx, name: &str) -> Result<&'static ClusterKey, ClusterError> {
 }
 
 /// Reads a value; `None` for `default`.
-fn number(key: &ClusterKey, text: &str) -> Result<Option<u64>, ClusterError> {
+pub(crate) fn number(key: &ClusterKey, text: &str) -> Result<Option<u64>, ClusterError> {
     if text == "default" {
         return Ok(None);
     }
@@ -170,7 +155,7 @@ fn copies_in(document: &Document) -> Copies {
 }
 
 /// Checks what settings demand of each other.
-fn check(document: &Document) -> Result<(), ClusterError> {
+pub(crate) fn check(document: &Document) -> Result<(), ClusterError> {
     let Copies { min, target, max } = copies_in(document);
     if min > target || target > max {
         let why = format!(
@@ -182,9 +167,7 @@ fn check(document: &Document) -> Result<(), ClusterError> {
 }
 
 fn read(state: &State) -> Result<Document, StateError> {
-    let record = state.setting(KEY)?;
-    let damaged = |e: serde_json::Error| StateError::Damaged { table: KEY, reason: e.to_string() };
-    Document::read(record.as_ref().map(|record| &record.value[..])).map_err(damaged)
+    Ok(state.row::<Settings>("")?.unwrap_or_default())
 }
 
 /// How many copies there are of each pin, and after how many milliseconds those of a lost member are made elsewhere.
@@ -224,7 +207,7 @@ pub struct ClusterSetting {
 }
 
 impl ClusterSetting {
-    fn of(key: &'static ClusterKey, document: &Document) -> Self {
+    pub(crate) fn of(key: &'static ClusterKey, document: &Document) -> Self {
         let revision = document.values.get(key.name).map(|(_, revision)| *revision);
         let ClusterKey { name, default, guarded, about, .. } = *key;
         ClusterSetting { name, value: document.value(name).unwrap_or(default), revision, guarded, about }
@@ -244,136 +227,18 @@ pub struct ClusterSettings {
     pub proposals: Vec<Proposal>,
 }
 
-impl Cluster {
-    /// The settings of the cluster with their latest changes.
-    ///
-    /// # Errors
-    /// [`ClusterError::NoLeader`] when the leader cannot be reached.
-    pub async fn all_settings(&self) -> Result<ClusterSettings, ClusterError> {
-        let ctx = self.ctx()?;
-        let rows = log_value::read(&ctx, CHANGE_LIMIT).await?;
-        let text = rows.iter().find(|(name, ..)| name == KEY).map(|(_, value, _)| value.as_str());
-        let mut document = parse(text)?;
-        document.expire_proposals(ctx.clock.now_ms());
-        let of_members = ctx.data.member_keys().iter().filter(|key| document.values.contains_key(key.name));
-        let settings = KEYS.iter().chain(of_members).map(|key| ClusterSetting::of(key, &document)).collect();
-        let Document { revision, changes, proposals, .. } = document;
-        Ok(ClusterSettings { revision, settings, changes, proposals })
-    }
-
-    /// The settings of the cluster.
-    ///
-    /// # Errors
-    /// As [`Cluster::all_settings`].
-    pub async fn settings(&self) -> Result<Vec<ClusterSetting>, ClusterError> {
-        Ok(self.all_settings().await?.settings)
-    }
-
-    /// Changes the document of the settings in the log; `edit` gets the masters too.
-    async fn edit_settings<T>(
-        &self,
-        edit: impl Fn(&mut Document, &BTreeSet<NodeId>, Author) -> Result<T, ClusterError>,
-    ) -> Result<T, ClusterError> {
-        let ctx = self.ctx()?;
-        let side = ctx.master("change the cluster's settings")?;
-        ctx.catch_up(side, CHANGE_LIMIT).await?;
-        let members = side.raft.state().members();
-        let members = members.map_err(|e| ClusterError::Storage { kind: e.kind(), message: e.to_string() })?;
-        let masters = members.iter().filter(|member| member.role == Role::Master).map(|member| member.node).collect();
-        let node = ctx.node.ok_or(ClusterError::NotMember)?;
-        log_value::change(&ctx, KEY, CHANGE_LIMIT, |old| {
-            let before = parse(old)?;
-            let mut document = before.clone();
-            document.expire_proposals(ctx.clock.now_ms());
-            let done = edit(&mut document, &masters, Author { node, time_ms: ctx.clock.now_ms() })?;
-            check(&document)?;
-            Ok((done, (document != before).then(|| document.text())))
-        })
-        .await
-    }
-
-    /// Changes a setting of the cluster, or one of its members' for all that do not set it themselves; `default` leaves it to
-    /// them again. Returns once the change is in the log. On masters only.
-    ///
-    /// # Errors
-    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for an unknown setting, a value that is not allowed, and a
-    /// guarded setting while there are several masters.
-    pub async fn set_setting(&self, name: &str, value: &str) -> Result<ClusterSetting, ClusterError> {
-        let ctx = self.ctx()?;
-        let key = key(&ctx, name)?;
-        let number = number(key, value)?;
-        self.edit_settings(|document, masters, author| {
-            set(&ctx, document, [(name.to_owned(), number)].into(), masters, author)?;
-            Ok(ClusterSetting::of(key, document))
-        })
-        .await
-    }
-
-    /// Returns all settings to their values at an earlier revision; returns the new revision. On masters only.
-    ///
-    /// # Errors
-    /// As [`Cluster::set_setting`], and [`ClusterError::Refused`] when that revision is not known any more.
-    pub async fn roll_back_settings(&self, revision: u64) -> Result<u64, ClusterError> {
-        let ctx = self.ctx()?;
-        self.edit_settings(|document, masters, author| {
-            let unknown = || {
-                format!(
-                    "revision {revision} cannot be restored; 'ipfs-kit cluster config history' lists those that can"
-                )
-            };
-            let values = document.values_at(revision).ok_or_else(|| refused(Kind::NotFound, unknown()))?;
-            set(&ctx, document, values, masters, author)?;
-            Ok(document.revision)
-        })
-        .await
-    }
-
-    /// Proposes a value for a setting, with this master's vote. It holds as soon as a majority of the masters agrees, which may be
-    /// at once.
-    ///
-    /// # Errors
-    /// As [`Cluster::set_setting`], and [`ClusterError::Refused`] when there are too many proposals.
-    pub async fn propose_setting(&self, name: &str, value: &str) -> Result<(Proposal, VoteResult), ClusterError> {
-        let key = key(&*self.ctx()?, name)?;
-        let number = number(key, value)?;
-        self.edit_settings(|document, masters, author| {
-            // Otherwise the deciding vote would fail.
-            let mut accepted = document.clone();
-            accepted.set([(name.to_owned(), number)].into(), author);
-            check(&accepted)?;
-            let many = || refused(Kind::Busy, "too many proposals are open; vote on them first");
-            let id = document.propose(name, number, author).ok_or_else(many)?;
-            document.settle(id, masters, author).ok_or_else(|| unknown_proposal(id))
-        })
-        .await
-    }
-
-    /// Gives this master's vote on a proposal.
-    ///
-    /// # Errors
-    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] when there is no such proposal.
-    pub async fn vote_on_setting(&self, id: u64, agree: bool) -> Result<(Proposal, VoteResult), ClusterError> {
-        self.edit_settings(|document, masters, author| {
-            let proposal = document.proposals.iter_mut().find(|proposal| proposal.id == id);
-            proposal.ok_or_else(|| unknown_proposal(id))?.votes.insert(author.node, agree);
-            document.settle(id, masters, author).ok_or_else(|| unknown_proposal(id))
-        })
-        .await
-    }
-}
-
 /// Changes settings by the will of one master.
-fn set(
-    ctx: &Ctx,
+pub(crate) fn set(
+    data: &dyn DataPlane,
     document: &mut Document,
     values: Values,
     masters: &BTreeSet<NodeId>,
     author: Author,
 ) -> Result<(), ClusterError> {
-    let guarded = |name: &String| key(ctx, name).is_ok_and(|key| key.guarded);
+    let guarded = |name: &String| key(data, name).is_ok_and(|key| key.guarded);
     let changes = values.iter().find(|(name, value)| guarded(name) && document.value(name) != **value);
     if let (Some((name, value)), true) = (changes, masters.len() > 1) {
-        let value = spelling(key(ctx, name)?, *value);
+        let value = spelling(key(data, name)?, *value);
         let why = format!(
             "a majority of the masters has to agree to a change of {name}: ipfs-kit cluster config propose {name} {value}"
         );
@@ -383,12 +248,39 @@ fn set(
     Ok(())
 }
 
-fn unknown_proposal(id: u64) -> ClusterError {
+pub(crate) fn unknown_proposal(id: u64) -> ClusterError {
     let why = format!("there is no open proposal {id}; 'ipfs-kit cluster config show' lists them");
     refused(Kind::NotFound, why)
 }
 
-fn parse(text: Option<&str>) -> Result<Document, ClusterError> {
-    let damaged = |e: serde_json::Error| ClusterError::Storage { kind: Kind::Corrupt, message: e.to_string() };
-    Document::read(text).map_err(damaged)
+/// The settings with their history, from the leader.
+pub(super) async fn fetch(link: &Link) -> Result<Document, ClusterError> {
+    let mut document = link.row::<Settings>("", REQUEST_TIMEOUT).await?.unwrap_or_default();
+    let history = link.rows::<History>(REQUEST_TIMEOUT).await?.into_values();
+    document.changes = history.filter(|change| change.revision <= document.revision).collect();
+    document.expire_proposals(link.clock.now_ms());
+    Ok(document)
+}
+
+/// Changes the settings and their history in one step; `edit` gets the masters too.
+pub(super) async fn change<T>(
+    link: &Link,
+    edit: impl Fn(&mut Document, &BTreeSet<NodeId>, Author) -> Result<T, ClusterError>,
+) -> Result<T, ClusterError> {
+    let side = link.master("change the cluster's settings")?;
+    link.catch_up(REQUEST_TIMEOUT).await?;
+    let members = side.raft.state().members().map_err(storage)?;
+    let masters = members.iter().filter(|member| member.role == Role::Master).map(|member| member.node).collect();
+    let node = link.node.ok_or(ClusterError::NotMember)?;
+    link.update::<Settings, _>("", REQUEST_TIMEOUT, |row, writes| {
+        let document = row.get_or_insert_default();
+        document.expire_proposals(link.clock.now_ms());
+        let done = edit(document, &masters, Author { node, time_ms: link.clock.now_ms() })?;
+        for change in document.changes.drain(..) {
+            writes.push(History::write(&History::key(change.revision), Some(&change)));
+            writes.push(History::write(&History::key(change.revision.saturating_sub(MAX_HISTORY)), None));
+        }
+        check(document).map(|()| done)
+    })
+    .await
 }

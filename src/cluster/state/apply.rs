@@ -1,9 +1,7 @@
 //! Sans-IO: applying one log entry to the state.
 
-use crate::base::Kind;
-
 use super::{
-    MAX_SETTINGS,
+    MAX_SETTINGS, ROWS_LEVEL,
     command::{Command, Entry, Event, MAX_ENTRY_REQUESTS, MAX_NOOP_BYTES, MAX_TEXT_BYTES, Reply, Request},
     dedup,
     error::StateError,
@@ -11,6 +9,7 @@ use super::{
     records::{self, META, META_KEY, Meta, SETTINGS, SettingRecord},
     view::{Overlay, StateRead},
 };
+use crate::base::Kind;
 
 /// The result of applying an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -86,6 +85,10 @@ impl EntryContext<'_, '_> {
             Command::Lost { node } => self.set_lost(*node, true),
             Command::Back { node } => self.set_lost(*node, false),
             Command::Remove { node } => self.remove(*node),
+            Command::Write { writes, now_ms } => self.write(writes, *now_ms),
+            Command::SetSetting { key, .. } if self.level >= ROWS_LEVEL && super::legacy::holds_rows(key) => {
+                Ok(Reply::refused(Kind::Conflict, format!("'{key}' has become a table; read it again")))
+            }
             Command::SetSetting { key, value, expect } => self.set_setting(key, value, *expect),
             Command::Submit { task, spec } => self.submit(task, spec),
             Command::Assign { task, node, attempt } => self.assign(task, *node, *attempt),

@@ -3,12 +3,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{
-    base::{Cid, Kind, NodeId, PeerId, Role, cbor},
-    cluster::model::{ClusterId, Fence, MemberInfo, Outcome, TaskId, TaskSpec, TaskState},
-};
-
 use super::{error::StateError, level::FEATURE_LEVEL, records::PinId};
+use crate::base::{Cid, Kind, NodeId, PeerId, Role, cbor};
+use crate::cluster::model::{ClusterId, Fence, MemberInfo, Outcome, TaskId, TaskSpec, TaskState};
 
 /// Largest encoded [`Entry`], in bytes.
 pub const MAX_ENTRY_BYTES: usize = 256 * 1024;
@@ -252,6 +249,13 @@ pub enum Command {
         authors: Vec<PeerId>,
         /// Whether tasks with a result are deleted too, with its pin.
         results: bool,
+    },
+    /// Changes rows of typed tables, all or none, and deletes some expired ones; from feature level 5 on.
+    Write {
+        /// The changes, with their conditions.
+        writes: Vec<super::rows::Write>,
+        /// The cluster's time at the proposer, in milliseconds since 1970.
+        now_ms: u64,
     },
     /// A command of a newer version. The leader refuses to log it; a node that reads one from the log stops, because
     /// its state would diverge.

@@ -4,22 +4,23 @@
 //! master supports the next one; it never falls. Code that writes a new format, or applies a command in a new way, must
 //! check the level first.
 
-use crate::base::Kind;
-
 use super::{
     apply::EntryContext,
     command::{Command, Reply},
     error::StateError,
 };
+use crate::base::Kind;
 
 /// The highest feature level this build supports.
-pub const FEATURE_LEVEL: u32 = 4;
+pub const FEATURE_LEVEL: u32 = 5;
 /// From this level on a task's row lists its failed attempts.
 pub(super) const FAILURES_LEVEL: u32 = 2;
 /// From this level on the log may hold [`Command::Return`] and [`Command::Supersede`].
 const RETURN_LEVEL: u32 = 3;
 /// From this level on transient tasks are indexed for [`Command::Prune`], and the task records have a reserve.
 pub(super) const PRUNE_LEVEL: u32 = 4;
+/// From this level on there are typed tables and [`Command::Write`].
+pub(crate) const ROWS_LEVEL: u32 = 5;
 
 impl Command {
     /// The lowest feature level at which the command may be logged.
@@ -27,6 +28,7 @@ impl Command {
         match self {
             Command::Return { .. } | Command::Supersede { .. } => RETURN_LEVEL,
             Command::Prune { .. } => PRUNE_LEVEL,
+            Command::Write { .. } => ROWS_LEVEL,
             _ => 0,
         }
     }
@@ -47,6 +49,9 @@ impl EntryContext<'_, '_> {
         if level > FEATURE_LEVEL {
             let reason = format!("it raises the feature level to {level}, this version supports {FEATURE_LEVEL}");
             return Err(StateError::Newer { index: self.index, reason });
+        }
+        if level == ROWS_LEVEL {
+            self.convert_strings()?;
         }
         self.level = level;
         Ok(self.done())

@@ -4,16 +4,21 @@
 //! nothing reads a clock or draws a random number; node numbers and fences are log indexes and so unique; a completion
 //! and the pin of its result are one step. Start with [`command`], then [`apply`](mod@apply).
 
+pub(crate) mod admission;
 pub mod apply;
 pub mod command;
 mod dedup;
 mod error;
+pub mod group;
+pub(crate) mod legacy;
 mod level;
 mod members;
 mod pins;
 mod pruning;
 pub mod reader;
 pub mod records;
+pub(crate) mod rows;
+pub mod settings;
 pub mod tables;
 mod task_cache;
 mod tasks;
@@ -21,10 +26,13 @@ mod tasks;
 mod tests;
 pub mod view;
 
+use crate::base::NodeId;
+
 pub use apply::{Applied, apply};
 pub use command::{Command, Entry, Event, PinChange, Reply, Request};
 pub use error::StateError;
 pub use level::FEATURE_LEVEL;
+pub(crate) use level::ROWS_LEVEL;
 pub(crate) use members::{NewEpoch, begin_epoch};
 pub(crate) use pruning::PRUNE_ABOVE;
 pub use reader::StateReader;
@@ -32,8 +40,6 @@ pub use records::{Meta, PinId, STATE_TABLES, SettingRecord};
 pub use tables::KvTables;
 pub(crate) use task_cache::TaskCache;
 pub use view::{Change, Overlay, Row, StateRead};
-
-use crate::base::NodeId;
 
 /// The node number of the founder of every cluster.
 pub const FOUNDER: NodeId = NodeId(1 << 48);

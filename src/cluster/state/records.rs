@@ -2,14 +2,11 @@
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::{
-    base::{Multiaddr, NodeId, cbor},
-    cluster::model::{ClusterId, Fence, Member, TaskRecord, task::FailedAttempt},
-};
-
 use super::{error::StateError, level::FEATURE_LEVEL};
+use crate::base::{Multiaddr, NodeId, cbor};
+use crate::cluster::model::{ClusterId, Fence, Member, TaskRecord, task::FailedAttempt};
 
-/// The table of single records.
+/// The table of single records, and of the rows of typed tables.
 pub const META: &str = "meta";
 /// Members by number, tombstones of removed members included.
 pub const MEMBERS: &str = "members";

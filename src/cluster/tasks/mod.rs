@@ -1,23 +1,25 @@
-//! Task submission: specs and receipts travel by gossipsub or by RPC to a master.
+//! Tasks: specs and receipts travel by gossipsub or by RPC to a master, and the leader assigns them over sessions.
 //!
 //! A spec is published again and again until a receipt arrives that verifies against the cluster id; only the log
-//! decides whether a task is accepted. Start with [`submit`], the submitter's side; [`control`] lists, follows and cancels
-//! tasks, [`server`] is the masters' side of both, and [`intake`] validates messages of both topics.
+//! decides whether a task is accepted. Start with [`submit`], the submitter's side; `server` is the masters' side, [`intake`]
+//! validates messages of both topics, `leader` schedules by the rules of [`plan`], and [`session`] runs tasks on workers.
 
 pub mod bucket;
-mod control;
+mod compat;
+mod handles;
 pub mod intake;
 pub(in crate::cluster) mod kinds;
+pub(super) mod leader;
+pub mod plan;
 pub mod receipt_cache;
 pub mod receipt_waiters;
-pub mod reports;
 pub(in crate::cluster) mod server;
+pub mod session;
 pub(in crate::cluster) mod signals;
 pub mod submit;
 pub mod topics;
 
-// Names of 0.1.0.
+pub use super::model::reports;
 #[doc(hidden)]
-pub use receipt_cache as book;
-#[doc(hidden)]
-pub use receipt_waiters as desk;
+pub use compat::{book, desk};
+pub(super) use handles::{Submitter, TaskServer, Worker};

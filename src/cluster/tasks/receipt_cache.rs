@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use crate::cluster::model::{Receipt, ReceiptBody, SignedSpec, TaskId};
 
+#[allow(deprecated)]
+pub use super::compat::{ReceiptBook, Receipts, Unaccepted};
+
 /// Most tasks with cached receipts.
 const MAX_TASKS: usize = 4_096;
 /// How long a master keeps a spec that it has not seen accepted, in milliseconds.
@@ -89,17 +92,6 @@ impl UnacceptedSpecs {
         self.specs.values().map(|(_, spec)| spec.clone()).collect()
     }
 }
-
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ReceiptCache`")]
-pub type ReceiptBook = ReceiptCache;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TaskReceipts`")]
-pub type Receipts = TaskReceipts;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `UnacceptedSpecs`")]
-pub type Unaccepted = UnacceptedSpecs;
 
 #[cfg(test)]
 mod tests {

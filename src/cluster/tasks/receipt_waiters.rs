@@ -1,13 +1,16 @@
 //! Lets submitters wait for the receipts of their tasks.
 
-use std::sync::{Mutex, PoisonError};
-
-use crate::cluster::model::{Receipt, TaskId};
+use std::sync::Mutex;
 
 use super::{
     receipt_cache::{ReceiptCache, TaskReceipts},
     signals::TaskSignals,
 };
+use crate::cluster::local::lock;
+use crate::cluster::model::{Receipt, TaskId};
+
+#[allow(deprecated)]
+pub use super::compat::ReceiptDesk;
 
 /// A [`ReceiptCache`] that submitters can wait on.
 #[derive(Default)]
@@ -20,7 +23,7 @@ impl ReceiptWaiters {
     /// Stores a verified receipt and wakes the waiters.
     pub fn note(&self, receipt: Receipt) {
         let task = receipt.body.task();
-        let new = self.cache.lock().unwrap_or_else(PoisonError::into_inner).note(receipt);
+        let new = lock(&self.cache).note(receipt);
         if new {
             self.changes.wake(&task);
         }
@@ -28,7 +31,7 @@ impl ReceiptWaiters {
 
     /// The receipts of a task that have arrived.
     pub fn get(&self, task: &TaskId) -> TaskReceipts {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner).get(task)
+        lock(&self.cache).get(task)
     }
 
     /// Waits until `pick` returns a value for a task's receipts.
@@ -42,8 +45,3 @@ impl ReceiptWaiters {
         }
     }
 }
-
-// Names of 0.1.0.
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ReceiptWaiters`")]
-pub type ReceiptDesk = ReceiptWaiters;

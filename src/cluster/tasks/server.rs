@@ -2,22 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::sync::{broadcast::error::RecvError, oneshot};
+use tokio::sync::broadcast::error::RecvError;
 
-use crate::{
-    base::{Kind, Role, cbor, time},
-    cluster::{
-        ctx::{Ctx, MasterSide},
-        error::{ClusterError, storage},
-        leader::LeaderMsg,
-        model::{Certificate, Fence, ReceiptBody, SignedSpec, TaskId, TaskRecord, TaskSpec, TaskState},
-        rpc::{RpcRequest, RpcResponse, unexpected},
-        rpc_server::{LOG_LIMIT, status_limit},
-        state::{Command, Event, Reply},
-    },
+use super::{TaskServer, leader::LeaderMsg};
+use crate::base::{Kind, Role, cbor, time};
+use crate::cluster::link::{LOG_LIMIT, Response, RpcRequest, RpcResponse, server::status_limit, unexpected};
+use crate::cluster::local::options::DataPlane;
+use crate::cluster::model::{
+    Certificate, ClusterError, Fence, ReceiptBody, SignedSpec, TaskId, TaskRecord, TaskSpec, TaskState, refused,
+    reports::TaskOutput, storage,
 };
-
-use super::reports::TaskOutput;
+use crate::cluster::state::{Command, Event, Reply};
 
 /// How long a read waits for the leader to confirm that a task does not exist. Callers try another master after 3 s.
 const LEADER_LIMIT: Duration = Duration::from_millis(2_500);
@@ -31,40 +26,37 @@ const PAGE: usize = 256;
 const PAGE_BYTES: usize = 128 * 1024;
 
 /// Accepts a task; answers with the signed receipt.
-pub async fn submit(ctx: &Arc<Ctx>, from: &Certificate, signed: SignedSpec) -> Result<RpcResponse, ClusterError> {
+pub async fn submit(server: &TaskServer, from: &Certificate, signed: SignedSpec) -> Response {
     // This node has signed or verified the specs that it submits itself.
-    let task = if from.peer == ctx.peer { signed.spec.id() } else { signed.verify(&ctx.cluster, ctx.log_ms())? };
-    match ctx.propose_one(Command::Submit { task, spec: signed.spec }, LOG_LIMIT).await? {
+    let task = if from.peer == server.link.peer {
+        signed.spec.id()
+    } else {
+        signed.verify(&server.link.cluster, server.link.log_ms())?
+    };
+    match server.link.propose_one(Command::Submit { task, spec: signed.spec }, LOG_LIMIT).await? {
         Reply::Task { id, index, .. } => {
             let body = ReceiptBody::Accepted { task: id, log_index: index };
-            Ok(RpcResponse::Receipt(Box::new(body.sign(ctx.certificate(), ctx.repo.keypair())?)))
+            Ok(RpcResponse::Receipt(Box::new(body.sign(server.link.certificate(), server.link.repo.keypair())?)))
         }
         other => Err(ClusterError::Raft { reason: format!("a submission was answered with {other:?}") }),
     }
 }
 
 /// Accepts a task of the caller; answers with its record at its end, or as it is after `wait_ms`.
-pub async fn run(
-    ctx: &Arc<Ctx>,
-    side: &MasterSide,
-    from: &Certificate,
-    spec: TaskSpec,
-    wait_ms: u32,
-) -> Result<RpcResponse, ClusterError> {
+pub async fn run(server: &TaskServer, from: &Certificate, spec: TaskSpec, wait_ms: u32) -> Response {
     if spec.author != from.peer {
-        let message = format!("a task of {} needs its signature", spec.author);
-        return Err(ClusterError::Refused { kind: Kind::Denied, message });
+        return Err(refused(Kind::Denied, format!("a task of {} needs its signature", spec.author)));
     }
-    spec.check(&ctx.cluster, ctx.log_ms())?;
+    spec.check(&server.link.cluster, server.link.log_ms())?;
     let task = spec.id();
-    let mut end = side.task_ends.subscribe(task);
-    let reply = ctx.propose_one(Command::Submit { task, spec }, LOG_LIMIT).await?;
+    let mut end = server.task_ends.subscribe(task);
+    let reply = server.link.propose_one(Command::Submit { task, spec }, LOG_LIMIT).await?;
     let waiting = async {
         if matches!(reply, Reply::Task { duplicate: false, .. }) {
             end.woken().await;
         }
         loop {
-            match side.raft.state().task(&task).map_err(storage)? {
+            match server.raft.state().task(&task).map_err(storage)? {
                 Some(record) if record.state.is_final() => return Ok(Some(record)),
                 _ => end.woken().await,
             }
@@ -72,29 +64,29 @@ pub async fn run(
     };
     let known = match tokio::time::timeout(Duration::from_millis(u64::from(wait_ms)), waiting).await {
         Ok(ended) => ended,
-        Err(_) => Box::pin(record(ctx, side, task)).await,
+        Err(_) => Box::pin(record(server, task)).await,
     };
     Ok(RpcResponse::Task(known?.map(Box::new)))
 }
 
 /// A task's record. A follower's state may be stale, so only the leader, after a read barrier, reports that a task does
 /// not exist or has not ended.
-pub async fn record(ctx: &Arc<Ctx>, side: &MasterSide, task: TaskId) -> Result<Option<TaskRecord>, ClusterError> {
-    let own = || side.raft.state().task(&task).map_err(storage);
+pub async fn record(server: &TaskServer, task: TaskId) -> Result<Option<TaskRecord>, ClusterError> {
+    let own = || server.raft.state().task(&task).map_err(storage);
     let sure = async {
         loop {
             let record = own()?;
             if record.as_ref().is_some_and(|r| r.state.is_final()) {
                 return Ok(record);
             }
-            let raft = side.raft.watch().borrow().clone();
+            let raft = server.raft.watch().borrow().clone();
             if raft.is_leader {
-                if side.raft.read_barrier().await.is_ok() {
+                if server.raft.read_barrier().await.is_ok() {
                     return own();
                 }
-            } else if let Some(leader) = raft.leader_info.filter(|leader| leader.peer != ctx.peer)
+            } else if let Some(leader) = raft.leader_info.filter(|leader| leader.peer != server.link.peer)
                 && let Ok(RpcResponse::Task(record)) =
-                    ctx.call(leader.peer, RpcRequest::Task(task), status_limit(ctx)).await
+                    server.link.call(leader.peer, RpcRequest::Task(task), status_limit(&server.link)).await
             {
                 return Ok(record.map(|record| *record));
             }
@@ -114,36 +106,29 @@ pub async fn record(ctx: &Arc<Ctx>, side: &MasterSide, task: TaskId) -> Result<O
 }
 
 /// Why a task is pending, which only the leader's task knows.
-pub async fn waits(ctx: &Arc<Ctx>, side: &MasterSide, task: TaskId) -> Result<RpcResponse, ClusterError> {
-    let raft = side.raft.watch().borrow().clone();
+pub async fn waits(server: &TaskServer, task: TaskId) -> Response {
+    let raft = server.raft.watch().borrow().clone();
     if raft.is_leader {
-        let (answer, reply) = oneshot::channel();
-        side.leader_task.send(LeaderMsg::PendingReason { task, answer }).await.map_err(|_| ClusterError::Stopped)?;
-        if let Ok(waits) = reply.await {
+        if let Ok(waits) = server.ask(|answer| LeaderMsg::PendingReason { task, answer }).await {
             return Ok(RpcResponse::Waits(waits));
         }
-    } else if let Some(leader) = raft.leader_info.filter(|leader| leader.peer != ctx.peer) {
-        return ctx.call(leader.peer, RpcRequest::Waits(task), status_limit(ctx)).await;
+    } else if let Some(leader) = raft.leader_info.filter(|leader| leader.peer != server.link.peer) {
+        return server.link.call(leader.peer, RpcRequest::Waits(task), status_limit(&server.link)).await;
     }
     Ok(RpcResponse::Waits(Some("the masters are electing a leader; a majority of them must run".into())))
 }
 
-pub async fn outcome(
-    ctx: &Arc<Ctx>,
-    side: &MasterSide,
-    task: TaskId,
-    wait_ms: u32,
-) -> Result<RpcResponse, ClusterError> {
+pub async fn outcome(server: &TaskServer, task: TaskId, wait_ms: u32) -> Response {
     let limit = Duration::from_millis(u64::from(wait_ms));
-    let mut changes = side.task_changes.subscribe(task);
+    let mut changes = server.task_changes.subscribe(task);
     let waiting = async {
         loop {
-            match side.raft.state().task(&task).map_err(storage)? {
+            match server.raft.state().task(&task).map_err(storage)? {
                 Some(record) if record.state.is_final() => return Ok(record),
                 Some(_) => {}
                 // A follower may be about to apply the submission.
                 None if tokio::time::timeout(APPLY_WAIT.min(limit / 2), changes.woken()).await.is_ok() => continue,
-                None => match record(ctx, side, task).await? {
+                None => match record(server, task).await? {
                     Some(record) if record.state.is_final() => return Ok(record),
                     // The leader has it, so this master will apply it soon.
                     Some(_) => {}
@@ -155,7 +140,7 @@ pub async fn outcome(
     };
     match tokio::time::timeout(limit, waiting).await {
         Ok(record) => {
-            let receipt = ReceiptBody::of(&record?).sign(ctx.certificate(), ctx.repo.keypair())?;
+            let receipt = ReceiptBody::of(&record?).sign(server.link.certificate(), server.link.repo.keypair())?;
             Ok(RpcResponse::Receipt(Box::new(receipt)))
         }
         Err(_) => Err(ClusterError::Timeout { what: format!("the end of task {task}"), limit }),
@@ -163,16 +148,15 @@ pub async fn outcome(
 }
 
 /// Signals the changes of tasks to the calls that wait for them, until the node stops.
-pub async fn follow_log(ctx: Arc<Ctx>) {
-    let Some(side) = &ctx.master else { return };
-    let mut events = side.raft.events();
-    let signals = [&side.task_changes, &side.task_ends];
+pub async fn follow_log(server: Arc<TaskServer>) {
+    let mut events = server.raft.events();
+    let signals = [&server.task_changes, &server.task_ends];
     // Calls may have begun before the subscription.
     signals.iter().for_each(|signals| signals.wake_all());
     loop {
         match events.recv().await.map(|(_, event)| event) {
             Ok(Event::TaskSubmitted { id } | Event::TaskAssigned { id, .. } | Event::TaskRequeued { id, .. }) => {
-                side.task_changes.wake(&id);
+                server.task_changes.wake(&id);
             }
             Ok(Event::TaskEnded { id, .. }) => signals.iter().for_each(|signals| signals.wake(&id)),
             Ok(Event::Reloaded) | Err(RecvError::Lagged(_)) => signals.iter().for_each(|signals| signals.wake_all()),
@@ -183,15 +167,9 @@ pub async fn follow_log(ctx: Arc<Ctx>) {
 }
 
 /// A task's record, as soon as it has changed after the log index `after`, or as it is after `wait_ms`.
-pub async fn changed(
-    ctx: &Arc<Ctx>,
-    side: &MasterSide,
-    task: TaskId,
-    after: u64,
-    wait_ms: u32,
-) -> Result<TaskRecord, ClusterError> {
-    let mut changes = side.task_changes.subscribe(task);
-    let mut known = record(ctx, side, task).await?.ok_or(ClusterError::NoTask { task })?;
+pub async fn changed(server: &TaskServer, task: TaskId, after: u64, wait_ms: u32) -> Result<TaskRecord, ClusterError> {
+    let mut changes = server.task_changes.subscribe(task);
+    let mut known = record(server, task).await?.ok_or(ClusterError::NoTask { task })?;
     let limit = tokio::time::sleep(Duration::from_millis(u64::from(wait_ms)));
     tokio::pin!(limit);
     while known.changed_index <= after {
@@ -200,7 +178,7 @@ pub async fn changed(
             () = &mut limit => break,
         }
         // The leader, which was asked above, may be ahead of this master.
-        let now = side.raft.state().task(&task).map_err(storage)?;
+        let now = server.raft.state().task(&task).map_err(storage)?;
         if let Some(now) = now.filter(|now| now.changed_index > known.changed_index) {
             known = now;
         }
@@ -209,9 +187,9 @@ pub async fn changed(
 }
 
 /// A page of the tasks in one state, in the order of their acceptance.
-pub fn page(side: &MasterSide, state: TaskState, after: Option<(u64, TaskId)>) -> Result<RpcResponse, ClusterError> {
+pub fn page(server: &TaskServer, state: TaskState, after: Option<(u64, TaskId)>) -> Response {
     let (mut page, mut bytes) = (Vec::new(), 0);
-    for record in side.raft.state().tasks_in(state, after, PAGE).map_err(storage)? {
+    for record in server.raft.state().tasks_in(state, after, PAGE).map_err(storage)? {
         bytes += cbor::to_vec(&record).len();
         page.push(record);
         if bytes >= PAGE_BYTES {
@@ -222,43 +200,30 @@ pub fn page(side: &MasterSide, state: TaskState, after: Option<(u64, TaskId)>) -
 }
 
 /// Cancels a task for its author or a master.
-pub async fn cancel(
-    ctx: &Arc<Ctx>,
-    side: &MasterSide,
-    from: &Certificate,
-    task: TaskId,
-) -> Result<RpcResponse, ClusterError> {
-    let refused = |kind, message| Err(ClusterError::Refused { kind, message });
-    let known = record(ctx, side, task).await?.ok_or(ClusterError::NoTask { task })?;
+pub async fn cancel(server: &TaskServer, from: &Certificate, task: TaskId) -> Response {
+    let known = record(server, task).await?.ok_or(ClusterError::NoTask { task })?;
     if known.spec.author != from.peer && from.role != Role::Master {
         let author = known.spec.author;
-        return refused(
-            Kind::Denied,
-            format!("only the node that submitted the task, {author}, and masters can cancel it"),
-        );
+        let why = format!("only the node that submitted the task, {author}, and masters can cancel it");
+        return Err(refused(Kind::Denied, why));
     }
-    match ctx.propose_one(Command::Cancel { task }, LOG_LIMIT).await? {
+    match server.link.propose_one(Command::Cancel { task }, LOG_LIMIT).await? {
         Reply::Completed { state: state @ TaskState::Cancelled, index, .. } => {
             Ok(RpcResponse::Task(Some(Box::new(TaskRecord { state, changed_index: index, ..known }))))
         }
         Reply::Completed { state, .. } => {
-            refused(Kind::Conflict, format!("task {task} has ended already: it is {state}"))
+            Err(refused(Kind::Conflict, format!("task {task} has ended already: it is {state}")))
         }
         other => Err(ClusterError::Raft { reason: format!("a cancellation was answered with {other:?}") }),
     }
 }
 
 /// Why a task runs where it does, or why nowhere; on the leader.
-pub async fn explain(side: &MasterSide, task: TaskId) -> Result<RpcResponse, ClusterError> {
-    let (answer, reply) = oneshot::channel();
-    side.leader_task.send(LeaderMsg::Explain { task, answer }).await.map_err(|_| ClusterError::Stopped)?;
-    let lost = |_| ClusterError::NoLeader { reason: "the masters are electing a leader".into() };
-    if let Some(found) = reply.await.map_err(lost)?.map_err(storage)? {
+pub async fn explain(server: &TaskServer, task: TaskId) -> Response {
+    if let Some(found) = server.ask(|answer| LeaderMsg::Explain { task, answer }).await?.map_err(storage)? {
         return Ok(RpcResponse::Explanation(Box::new(found)));
     }
-    let (answer, reply) = oneshot::channel();
-    side.leader_task.send(LeaderMsg::PendingReason { task, answer }).await.map_err(|_| ClusterError::Stopped)?;
-    Err(match reply.await.map_err(lost)? {
+    Err(match server.ask(|answer| LeaderMsg::PendingReason { task, answer }).await? {
         Some(why) => {
             ClusterError::Refused { kind: Kind::NotFound, message: format!("task {task} is not accepted: {why}") }
         }
@@ -268,29 +233,22 @@ pub async fn explain(side: &MasterSide, task: TaskId) -> Result<RpcResponse, Clu
 
 /// The log of a task's last attempt, from the member that runs or ran it. `offset` counts from the start of
 /// the attempt `fence`, and is 0 for any other.
-pub async fn output(
-    ctx: &Arc<Ctx>,
-    side: &MasterSide,
-    task: TaskId,
-    fence: Option<Fence>,
-    offset: u64,
-    wait_ms: u32,
-) -> Result<RpcResponse, ClusterError> {
-    let mut known = record(ctx, side, task).await?.ok_or(ClusterError::NoTask { task })?;
+pub async fn output(server: &TaskServer, task: TaskId, fence: Option<Fence>, offset: u64, wait_ms: u32) -> Response {
+    let mut known = record(server, task).await?.ok_or(ClusterError::NoTask { task })?;
     if known.fence.is_none() && !known.state.is_final() {
-        known = changed(ctx, side, task, known.changed_index, wait_ms).await?;
+        known = changed(server, task, known.changed_index, wait_ms).await?;
     }
     let running = !known.state.is_final();
     let (Some(last), Some(worker)) = (known.fence, known.worker) else {
         return Ok(RpcResponse::Output(Box::new(TaskOutput { running, ..TaskOutput::default() })));
     };
     let offset = if fence.is_none_or(|fence| fence == last) { offset } else { 0 };
-    let read = if worker == ctx.peer {
-        own_output(ctx, task, last, offset, wait_ms).await
+    let read = if worker == server.link.peer {
+        own_output(&*server.data, task, last, offset, wait_ms).await
     } else {
         let (began, wait) = (time::now(), Duration::from_millis(u64::from(wait_ms)));
         let request = RpcRequest::Output { task, fence: Some(last), offset, wait_ms };
-        match ctx.call_member(worker, request, WORKER_LIMIT + wait).await {
+        match server.link.call_member(worker, request, WORKER_LIMIT + wait).await {
             Ok(read) => read,
             Err(error @ ClusterError::Outdated { .. }) => return Err(error),
             // A caller that waits continues until the worker is back, or until the next attempt.
@@ -311,17 +269,15 @@ pub async fn output(
 }
 
 /// The log of an attempt of this node.
-pub async fn own_output(ctx: &Ctx, task: TaskId, fence: Fence, offset: u64, wait_ms: u32) -> RpcResponse {
+pub async fn own_output(data: &dyn DataPlane, task: TaskId, fence: Fence, offset: u64, wait_ms: u32) -> RpcResponse {
     let wait = Duration::from_millis(u64::from(wait_ms));
-    RpcResponse::Output(Box::new(ctx.data.output(task, fence, offset, wait).await))
+    RpcResponse::Output(Box::new(data.output(task, fence, offset, wait).await))
 }
 
 /// Has the attempts of a member that stops run elsewhere, on the leader.
-pub async fn stopping(side: &MasterSide, from: &Certificate) -> Result<RpcResponse, ClusterError> {
+pub async fn stopping(server: &TaskServer, from: &Certificate) -> Response {
     if let Some(node) = from.node {
-        let (answer, done) = oneshot::channel();
-        side.leader_task.send(LeaderMsg::Stopping { node, answer }).await.map_err(|_| ClusterError::Stopped)?;
-        done.await.map_err(|_| ClusterError::NoLeader { reason: "the leader has changed".into() })?;
+        server.ask(|answer| LeaderMsg::Stopping { node, answer }).await?;
     }
     Ok(RpcResponse::Done)
 }

@@ -2,12 +2,12 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
 };
 
 use tokio::sync::watch;
 
-use crate::cluster::model::TaskId;
+use crate::cluster::{local::lock, model::TaskId};
 
 /// A channel for each task that has subscribers.
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub struct Subscription<'a> {
 
 impl TaskSignals {
     fn lock(&self) -> MutexGuard<'_, HashMap<TaskId, watch::Sender<()>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     pub fn subscribe(&self, task: TaskId) -> Subscription<'_> {

@@ -2,25 +2,21 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::{
-    base::{Cid, Kind, backoff::Backoff, random, time},
-    cluster::{
-        calls::LAST_ATTEMPT,
-        ctx::Ctx,
-        error::ClusterError,
-        leader::LeaderMsg,
-        model::{
-            Receipt, SignedSpec, TaskId, TaskRecord, TaskSpec,
-            spec::{IN_JOB, MAX_LIFE_MS},
-        },
-        rpc::{RpcRequest, RpcResponse, unexpected},
-        rpc_server,
-        view::Submitted,
-    },
-    net::NetError,
+use super::{
+    Submitter,
+    leader::LeaderMsg,
+    topics::{Payload, tasks_topic},
 };
-
-use super::topics::{Payload, tasks_topic};
+use crate::base::{Cid, Kind, backoff::Backoff, random, time};
+use crate::cluster::link::{
+    Link, Response, RpcRequest, RpcResponse, calls::LAST_ATTEMPT, server::MAX_WAIT_MS, unexpected,
+};
+use crate::cluster::model::{
+    ClusterError, Receipt, SignedSpec, TaskId, TaskRecord, TaskSpec,
+    spec::{IN_JOB, MAX_LIFE_MS},
+    view::Submitted,
+};
+use crate::net::NetError;
 
 /// The backoff between publications of the same spec.
 const REPEAT: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(15) };
@@ -35,32 +31,32 @@ const OUTCOME_WAIT_MS: u32 = 5_000;
 
 /// Creates and signs a spec with this node as its author.
 pub fn sign(
-    ctx: &Ctx,
+    link: &Link,
     kind: &str,
     input: Option<Cid>,
     params: BTreeMap<String, String>,
     life: Duration,
 ) -> Result<SignedSpec, ClusterError> {
-    sign_with_priority(ctx, 0, kind, input, params, life)
+    sign_with_priority(link, 0, kind, input, params, life)
 }
 
 /// As [`sign`], with a priority.
 pub fn sign_with_priority(
-    ctx: &Ctx,
+    link: &Link,
     priority: u8,
     kind: &str,
     input: Option<Cid>,
     params: BTreeMap<String, String>,
     life: Duration,
 ) -> Result<SignedSpec, ClusterError> {
-    let spec = spec(ctx, priority, kind, input, params, life);
-    let spec = if spec.params.contains_key(IN_JOB) { spec.transient(ctx.log_ms()) } else { spec };
-    Ok(spec.sign(ctx.certificate(), ctx.repo.keypair())?)
+    let spec = spec(link, priority, kind, input, params, life);
+    let spec = if spec.params.contains_key(IN_JOB) { spec.transient(link.log_ms()) } else { spec };
+    Ok(spec.sign(link.certificate(), link.repo.keypair())?)
 }
 
 /// Creates a spec with this node as its author.
-pub(super) fn spec(
-    ctx: &Ctx,
+pub(crate) fn spec(
+    link: &Link,
     priority: u8,
     kind: &str,
     input: Option<Cid>,
@@ -69,28 +65,28 @@ pub(super) fn spec(
 ) -> TaskSpec {
     let life_ms = u64::try_from(life.as_millis()).unwrap_or(u64::MAX).min(MAX_LIFE_MS);
     TaskSpec {
-        cluster: ctx.cluster,
-        author: ctx.peer,
+        cluster: link.cluster,
+        author: link.peer,
         nonce: random::bytes(),
         kind: kind.into(),
         input,
         params,
-        not_after_ms: ctx.log_ms().saturating_add(life_ms),
+        not_after_ms: link.log_ms().saturating_add(life_ms),
         priority,
     }
 }
 
 /// Publishes a spec. A master also hands it to its own leader task, because gossipsub does not deliver to the sender.
 /// False if no peer received it.
-pub async fn publish(ctx: &Ctx, signed: &SignedSpec) -> Result<bool, ClusterError> {
+pub async fn publish(author: &Submitter, signed: &SignedSpec) -> Result<bool, ClusterError> {
     let mut received = false;
-    if let Some(side) = &ctx.master {
+    if let Some(side) = &author.server {
         let msg = LeaderMsg::Spec { task: signed.spec.id(), signed: Box::new(signed.clone()) };
         side.leader_task.send(msg).await.map_err(|_| ClusterError::Stopped)?;
         received = true;
     }
     for payload in Payload::pack(vec![signed.clone()], random::u64) {
-        match ctx.net.gossip().publish(&tasks_topic(&ctx.cluster), payload).await {
+        match author.link.net.gossip().publish(&tasks_topic(&author.link.cluster), payload).await {
             Ok(()) => received = true,
             Err(NetError::NoPeers { .. } | NetError::Busy { .. }) => {}
             Err(e) => return Err(e.into()),
@@ -101,12 +97,16 @@ pub async fn publish(ctx: &Ctx, signed: &SignedSpec) -> Result<bool, ClusterErro
 
 /// Submits by gossip: publishes the spec until the accepted receipt arrives. Calls a master only shortly before `limit`, to
 /// learn why none has arrived.
-pub async fn by_gossip(ctx: &Arc<Ctx>, signed: &SignedSpec, limit: Duration) -> Result<Submitted, ClusterError> {
-    let id = signed.verify(&ctx.cluster, ctx.log_ms())?;
+pub async fn by_gossip(
+    author: &Arc<Submitter>,
+    signed: &SignedSpec,
+    limit: Duration,
+) -> Result<Submitted, ClusterError> {
+    let id = signed.verify(&author.link.cluster, author.link.log_ms())?;
     let repeating = async {
         let mut sent = 0;
         loop {
-            let wait = if publish(ctx, signed).await? {
+            let wait = if publish(author, signed).await? {
                 sent += 1;
                 REPEAT.wait(sent, random::fraction() / 4.0)
             } else {
@@ -118,7 +118,7 @@ pub async fn by_gossip(ctx: &Arc<Ctx>, signed: &SignedSpec, limit: Duration) -> 
     let timing_out = async {
         let (deadline, asking) = (tokio::time::sleep(limit), WAITS_LIMIT.min(limit / 2));
         tokio::time::sleep(limit - asking).await;
-        let why = tokio::time::timeout(asking, Box::pin(waits(ctx, id))).await.ok().flatten();
+        let why = tokio::time::timeout(asking, Box::pin(waits(&author.link, id))).await.ok().flatten();
         deadline.await;
         let what = match why {
             Some(why) => format!("{why}. The accepted receipt of task {id}"),
@@ -127,19 +127,19 @@ pub async fn by_gossip(ctx: &Arc<Ctx>, signed: &SignedSpec, limit: Duration) -> 
         ClusterError::Timeout { what, limit }
     };
     tokio::select! {
-        accepted = ctx.receipts.wait(&id, |r| r.accepted) => Ok(Submitted { id, accepted }),
+        accepted = author.receipts.wait(&id, |r| r.accepted) => Ok(Submitted { id, accepted }),
         failed = repeating => failed,
-        ended = membership_ended(ctx) => Err(ended),
+        ended = membership_ended(&author.link) => Err(ended),
         timed_out = timing_out => Err(timed_out),
     }
 }
 
 /// Waits until this membership has ended, after which no receipt arrives; returns the reason as an error.
-async fn membership_ended(ctx: &Ctx) -> ClusterError {
-    ctx.tasks.stopped().await;
-    let (kind, message) = match ctx.next_role() {
+async fn membership_ended(link: &Link) -> ClusterError {
+    link.tasks.stopped().await;
+    let (kind, message) = match link.next_role() {
         Some(next) => (Kind::Offline, format!("this node is becoming a {}; try again when it is one", next.role)),
-        None if ctx.removed.is_cancelled() => {
+        None if link.removed.is_cancelled() => {
             (Kind::Denied, "this node is no longer a member of the cluster; join with a new token".to_owned())
         }
         None => return ClusterError::Stopped,
@@ -148,22 +148,22 @@ async fn membership_ended(ctx: &Ctx) -> ClusterError {
 }
 
 /// Submits by RPC to a master.
-pub async fn direct(ctx: &Arc<Ctx>, signed: SignedSpec, limit: Duration) -> Result<Submitted, ClusterError> {
-    signed.verify(&ctx.cluster, ctx.log_ms())?;
-    send(ctx, signed, limit).await
+pub async fn direct(author: &Arc<Submitter>, signed: SignedSpec, limit: Duration) -> Result<Submitted, ClusterError> {
+    signed.verify(&author.link.cluster, author.link.log_ms())?;
+    send(author, signed, limit).await
 }
 
 /// As [`direct`], for a spec that this node has just signed or verified. Workers and leechers wait for capacity until `limit`.
 pub(in crate::cluster) async fn send(
-    ctx: &Arc<Ctx>,
+    author: &Arc<Submitter>,
     signed: SignedSpec,
     limit: Duration,
 ) -> Result<Submitted, ClusterError> {
     let (began, mut refusals) = (time::timer_now(), 0);
     loop {
         let called = time::timer_now();
-        let error = match offer(ctx, &signed, limit.saturating_sub(called - began)).await {
-            Err(error @ ClusterError::Refused { kind: Kind::Busy, .. }) if ctx.master.is_none() => error,
+        let error = match offer(author, &signed, limit.saturating_sub(called - began)).await {
+            Err(error @ ClusterError::Refused { kind: Kind::Busy, .. }) if author.link.master.is_none() => error,
             ended => return ended.map_err(|error| with_task(error, &signed.spec, limit)),
         };
         refusals += 1;
@@ -187,22 +187,27 @@ fn with_task(error: ClusterError, spec: &TaskSpec, limit: Duration) -> ClusterEr
 }
 
 /// As [`send`], without waiting for capacity.
-pub(super) async fn offer(ctx: &Arc<Ctx>, signed: &SignedSpec, limit: Duration) -> Result<Submitted, ClusterError> {
+pub(crate) async fn offer(
+    author: &Arc<Submitter>,
+    signed: &SignedSpec,
+    limit: Duration,
+) -> Result<Submitted, ClusterError> {
     let id = signed.spec.id();
-    let RpcResponse::Receipt(receipt) = ask(ctx, RpcRequest::Submit(Box::new(signed.clone())), limit).await? else {
-        return Err(unexpected(ctx.peer));
+    let RpcResponse::Receipt(receipt) = ask(&author.link, RpcRequest::Submit(Box::new(signed.clone())), limit).await?
+    else {
+        return Err(unexpected(author.link.peer));
     };
-    check(ctx, &receipt)?;
+    check(&author.link, &receipt)?;
     if receipt.body.task() != id {
         return Err(unexpected(receipt.certificate.peer));
     }
-    ctx.receipts.note((*receipt).clone());
+    author.receipts.note((*receipt).clone());
     Ok(Submitted { id, accepted: *receipt })
 }
 
 /// Submits a spec of this node by RPC; returns the task's record at its end, or as it is after `wait_ms`.
-pub(super) async fn run(
-    ctx: &Arc<Ctx>,
+pub(crate) async fn run(
+    author: &Arc<Submitter>,
     spec: TaskSpec,
     limit: Duration,
     wait_ms: u32,
@@ -210,30 +215,30 @@ pub(super) async fn run(
     spec.check_shape()?;
     let wait = Duration::from_millis(u64::from(wait_ms));
     let request = RpcRequest::Run { spec: Box::new(spec.clone()), wait_ms };
-    let response = match ctx.master {
+    let response = match author.link.master {
         Some(_) => {
             let limit = limit.saturating_add(wait);
-            Some(Box::pin(ask(ctx, request, limit)).await.map_err(|error| with_task(error, &spec, limit))?)
+            Some(Box::pin(ask(&author.link, request, limit)).await.map_err(|error| with_task(error, &spec, limit))?)
         }
-        None => ctx.try_pipelined(request, limit).await,
+        None => author.link.try_pipelined(request, limit).await,
     };
     if let Some(RpcResponse::Task(Some(record))) = response {
         return Ok(*record);
     }
     // Every master knows these calls, and the same spec is the same task.
     Box::pin(async {
-        let task = send(ctx, spec.sign(ctx.certificate(), ctx.repo.keypair())?, limit).await?.id;
+        let task = send(author, spec.sign(author.link.certificate(), author.link.repo.keypair())?, limit).await?.id;
         // The record tells whether it has ended.
-        let _ = outcome(ctx, task, None, wait).await;
-        record(ctx, task, limit).await
+        let _ = outcome(author, task, None, wait).await;
+        record(&author.link, task, limit).await
     })
     .await
 }
 
 /// Verifies the receipt of a call. A master answers its own calls, so it has signed the receipt itself.
-fn check(ctx: &Ctx, receipt: &Receipt) -> Result<(), ClusterError> {
-    if ctx.master.is_none() {
-        receipt.verify(&ctx.cluster, ctx.clock.now_ms())?;
+fn check(link: &Link, receipt: &Receipt) -> Result<(), ClusterError> {
+    if link.master.is_none() {
+        receipt.verify(&link.cluster, link.clock.now_ms())?;
     }
     Ok(())
 }
@@ -241,34 +246,34 @@ fn check(ctx: &Ctx, receipt: &Receipt) -> Result<(), ClusterError> {
 /// Waits for a task's outcome receipt. A spec `published` by this node is published again, which makes the leader
 /// repeat its receipts; for any other task a master is asked.
 pub async fn outcome(
-    ctx: &Arc<Ctx>,
+    author: &Arc<Submitter>,
     task: TaskId,
     published: Option<SignedSpec>,
     limit: Duration,
 ) -> Result<Receipt, ClusterError> {
     let repeating = async {
         // Without the accepted receipt, the cache has dropped the task: its outcome has most likely arrived long ago.
-        let mut round = if ctx.receipts.get(&task).accepted.is_some() { 2 } else { 0 };
-        let alive = |s: &SignedSpec| s.spec.not_after_ms > ctx.log_ms() + 1_000;
+        let mut round = if author.receipts.get(&task).accepted.is_some() { 2 } else { 0 };
+        let alive = |s: &SignedSpec| s.spec.not_after_ms > author.link.log_ms() + 1_000;
         if let Some(signed) = published {
             // No receipt arrives after this membership, but a master still answers, or says why not.
-            while alive(&signed) && !ctx.tasks.is_stopped() {
+            while alive(&signed) && !author.link.tasks.is_stopped() {
                 tokio::time::sleep(REPEAT.wait(round, random::fraction() / 4.0)).await;
-                publish(ctx, &signed).await?;
+                publish(author, &signed).await?;
                 round += 1;
             }
         }
         loop {
-            let question = RpcRequest::Outcome { task, wait_ms: OUTCOME_WAIT_MS.min(rpc_server::MAX_WAIT_MS) };
-            match ask(ctx, question, limit).await {
+            let question = RpcRequest::Outcome { task, wait_ms: OUTCOME_WAIT_MS.min(MAX_WAIT_MS) };
+            match ask(&author.link, question, limit).await {
                 Ok(RpcResponse::Receipt(receipt)) => {
-                    check(ctx, &receipt)?;
+                    check(&author.link, &receipt)?;
                     if receipt.body.task() == task {
-                        ctx.receipts.note(*receipt);
+                        author.receipts.note(*receipt);
                     }
                     tokio::task::yield_now().await;
                 }
-                Ok(_) => return Err(unexpected(ctx.peer)),
+                Ok(_) => return Err(unexpected(author.link.peer)),
                 Err(ClusterError::Refused { kind: Kind::Timeout, .. } | ClusterError::Timeout { .. }) => {}
                 Err(e) => return Err(e),
             }
@@ -277,7 +282,7 @@ pub async fn outcome(
     tokio::select! {
         // A receipt that has arrived is not asked for again.
         biased;
-        outcome = ctx.receipts.wait(&task, |r| r.outcome) => Ok(outcome),
+        outcome = author.receipts.wait(&task, |r| r.outcome) => Ok(outcome),
         failed = repeating => failed,
         () = tokio::time::sleep(limit) => {
             Err(ClusterError::Timeout { what: format!("the end of task {task}"), limit })
@@ -285,16 +290,16 @@ pub async fn outcome(
     }
 }
 
-/// As [`Ctx::call_any_master`], but repeats the request until `limit` while there is no leader.
-async fn ask(ctx: &Arc<Ctx>, question: RpcRequest, limit: Duration) -> Result<RpcResponse, ClusterError> {
+/// As [`Link::call_any_master`], but repeats the request until `limit` while there is no leader.
+async fn ask(link: &Arc<Link>, question: RpcRequest, limit: Duration) -> Response {
     // Other members repeat their calls anyway, and know the last error.
-    if ctx.master.is_none() {
-        return ctx.call_any_master(question, limit).await;
+    if link.master.is_none() {
+        return link.call_any_master(question, limit).await;
     }
     let mut leaderless = "no master has answered".to_owned();
     let asking = async {
         loop {
-            match ctx.call_any_master(question.clone(), limit).await {
+            match link.call_any_master(question.clone(), limit).await {
                 Err(ClusterError::NoLeader { reason }) => leaderless = reason,
                 answer => return answer,
             }
@@ -308,18 +313,18 @@ async fn ask(ctx: &Arc<Ctx>, question: RpcRequest, limit: Duration) -> Result<Rp
 }
 
 /// Why a task is pending, as the leader explains it; `None` if nothing blocks the task or no leader answers.
-pub async fn waits(ctx: &Arc<Ctx>, task: TaskId) -> Option<String> {
-    match ctx.call_any_master(RpcRequest::Waits(task), WAITS_LIMIT).await {
+pub async fn waits(link: &Arc<Link>, task: TaskId) -> Option<String> {
+    match link.call_any_master(RpcRequest::Waits(task), WAITS_LIMIT).await {
         Ok(RpcResponse::Waits(waits)) => waits,
         Ok(_) | Err(_) => None,
     }
 }
 
 /// A task's record, as a master has it.
-pub async fn record(ctx: &Arc<Ctx>, task: TaskId, limit: Duration) -> Result<TaskRecord, ClusterError> {
-    match ask(ctx, RpcRequest::Task(task), limit).await? {
+pub async fn record(link: &Arc<Link>, task: TaskId, limit: Duration) -> Result<TaskRecord, ClusterError> {
+    match ask(link, RpcRequest::Task(task), limit).await? {
         RpcResponse::Task(Some(record)) => Ok(*record),
         RpcResponse::Task(None) => Err(ClusterError::NoTask { task }),
-        _ => Err(unexpected(ctx.peer)),
+        _ => Err(unexpected(link.peer)),
     }
 }

@@ -32,8 +32,7 @@ async fn completed(node: &Node, task: TaskId) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_with_a_wrong_clock_expires_no_task_and_accepts_new_ones() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
     let worker = Node::joined(&first, Role::Worker).await;
@@ -61,9 +60,7 @@ async fn a_leader_with_a_wrong_clock_expires_no_task_and_accepts_new_ones() {
     // A restarted worker presents its certificate to that leader.
     let worker = Node::start_in(worker.stop().await).await;
     completed(&worker, submit(&worker).await.unwrap().id).await;
-    for node in masters.into_iter().chain([worker]) {
-        node.stop().await;
-    }
+    stop_all(masters.into_iter().chain([worker])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -88,16 +85,13 @@ async fn a_cluster_restarted_after_days_uses_the_current_time() {
         let longest = Duration::from_secs(24 * 3600);
         nodes[0].cluster.submit("noop", None, BTreeMap::new(), Via::Direct, longest).await.unwrap();
         assert!(log_is_now(&nodes[0]));
-        for node in nodes {
-            node.stop().await;
-        }
+        stop_all(nodes).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_reads_the_other_masters_clocks_before_its_first_entry() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
     until(&second, "three voters", |s| voters(s) == 3).await;
@@ -105,7 +99,7 @@ async fn a_leader_reads_the_other_masters_clocks_before_its_first_entry() {
     second.stop().await;
     let fast = wrong(5 * HOUR, dir).await;
     until(&right, "a leader", |s| s.leader.is_some()).await;
-    let node = fast.cluster.inner.ctx.lock().unwrap().as_ref().unwrap().node.unwrap();
+    let node = fast.cluster.link().unwrap().node.unwrap();
     if !leads(&fast) {
         right.cluster.raft().unwrap().transfer_leader(node).await.unwrap();
     }
@@ -114,9 +108,7 @@ async fn a_leader_reads_the_other_masters_clocks_before_its_first_entry() {
     let submitted = right.cluster.submit("rendering", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
     assert_eq!(right.cluster.task(submitted.id).await.unwrap().state, TaskState::Pending);
     assert!(log_is_now(&fast) && log_is_now(&right));
-    for node in [fast, right] {
-        node.stop().await;
-    }
+    stop_all([fast, right]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -129,20 +121,17 @@ async fn a_log_that_is_hours_ahead_still_accepts_tasks() {
     let warned = |node: &Node| node.cluster.warnings().unwrap().iter().any(|w| w.contains("the log's time is"));
     assert!(warned(&master));
     for node in [&master, &worker] {
-        let told = async || (node.cluster.ctx().unwrap().log_ms() > time::unix_ms() + 4 * HOUR as u64).then_some(());
+        let told = async || (node.cluster.link().unwrap().log_ms() > time::unix_ms() + 4 * HOUR as u64).then_some(());
         poll("the log's time is known", told).await;
         let task = node.cluster.submit("noop", None, BTreeMap::new(), Via::Gossip, TIMEOUT).await.unwrap().id;
         completed(node, task).await;
     }
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn joining_with_a_wrong_clock_reports_its_offset() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let node = Node::start().await;
     let clock = |by_ms| node.cluster.inner.parts.clock.wall().set_wrong(by_ms);
     let hour = Duration::from_secs(3600);
@@ -177,49 +166,41 @@ async fn joining_with_a_wrong_clock_reports_its_offset() {
         }
         member.stop().await;
     }
-    for node in [node, master] {
-        node.stop().await;
-    }
+    stop_all([node, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_restarted_with_a_wrong_clock_keeps_its_membership() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let worker = Node::joined(&master, Role::Worker).await;
     let worker = wrong(40 * DAY, worker.stop().await).await;
     assert!(worker.cluster.membership().is_some());
     let task = worker.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap().id;
     completed(&worker, task).await;
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_worker_leaves_the_cluster_and_can_join_again() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let worker = Node::joined(&master, Role::Worker).await;
-    let ctx = master.cluster.ctx().unwrap();
-    let node = worker.cluster.ctx().unwrap().node.unwrap();
-    ctx.propose_one(Command::Remove { node }, TIMEOUT).await.unwrap();
+    let link = master.cluster.link().unwrap();
+    let node = worker.cluster.link().unwrap().node.unwrap();
+    link.propose_one(Command::Remove { node }, TIMEOUT).await.unwrap();
     poll("it knows", async || worker.cluster.membership().is_none().then_some(())).await;
     assert_eq!(Cluster::role_on_disk(worker.repo.dir()).unwrap(), None);
 
     let token = master.cluster.token_create(Role::Worker, TIMEOUT).await.unwrap();
     worker.cluster.join(master.addrs(), &token, Role::Worker).await.unwrap();
-    assert_ne!(worker.cluster.ctx().unwrap().node, Some(node));
+    assert_ne!(worker.cluster.link().unwrap().node, Some(node));
     let task = worker.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap().id;
     completed(&worker, task).await;
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_releases_old_outputs_by_the_time_of_the_cluster() {
-    use crate::cluster::session::outbox::{Outbox, PendingOutcome};
+    use crate::cluster::tasks::session::outbox::{Outbox, PendingOutcome};
     let (master, worker) = (wrong(3 * DAY, new_dir()).await, wrong(3 * DAY, new_dir()).await);
     master.cluster.init().await.unwrap();
     let mut outbox = Outbox::open(worker.repo.state().clone()).unwrap();
@@ -230,7 +211,5 @@ async fn a_worker_releases_old_outputs_by_the_time_of_the_cluster() {
     drop(outbox);
     let worker = worker.join(&master, Role::Worker).await;
     poll("the output is released", async || (worker.data.refused.load(Ordering::SeqCst) == 1).then_some(())).await;
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }

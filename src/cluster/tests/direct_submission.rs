@@ -3,9 +3,9 @@
 use futures::{StreamExt, stream};
 
 use super::*;
-use crate::cluster::{
+use crate::cluster::tasks::{
+    receipt_cache::TaskReceipts,
     session::outbox::{Outbox, PendingOutcome},
-    tasks::receipt_cache::TaskReceipts,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,15 +37,13 @@ async fn a_task_for_a_free_worker_takes_two_log_entries_by_gossip_and_by_rpc() {
         }
     }
     // Only gossiped tasks have receipts on the topic; their outcomes came last.
-    let heard = &leecher.cluster.ctx().unwrap().receipts;
+    let heard = &leecher.cluster.services().unwrap().submitter.receipts;
     for id in &asked[1..] {
         assert_eq!(heard.get(id), TaskReceipts::default());
     }
     assert!(heard.get(&asked[0]).outcome.is_some(), "it was answered");
     assert_eq!(worker.data.runs.load(Ordering::SeqCst), 6);
-    for node in [leecher, worker, third, second, first] {
-        node.stop().await;
-    }
+    stop_all([leecher, worker, third, second, first]).await;
 }
 
 /// More holder queries than a session's queue holds: they are sent as the worker answers, and the session survives.
@@ -69,15 +67,12 @@ async fn a_joining_worker_runs_many_pending_tasks_with_inputs() {
         master.cluster.wait_outcome(id, TIMEOUT).await.unwrap();
     }
     assert_eq!(worker.data.runs.load(Ordering::SeqCst), MANY);
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_is_assigned_no_more_tasks_than_its_capacity() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let worker = Node::joined(&master, Role::Worker).await;
     let warm = master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
     master.cluster.wait_outcome(warm.id, TIMEOUT).await.unwrap();
@@ -98,15 +93,12 @@ async fn a_worker_is_assigned_no_more_tasks_than_its_capacity() {
         assert_eq!(master.cluster.task(id).await.unwrap().attempts, 1);
     }
     assert_eq!(worker.data.runs.load(Ordering::SeqCst), 21);
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_unpins_an_output_whose_task_record_is_gone() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let worker = Node::joined(&master, Role::Worker).await;
     // An outcome whose task has no record any more.
     let output = Outcome::Success { result: Some("bafkqaaa".parse().unwrap()), bytes: 0 };
@@ -116,16 +108,13 @@ async fn a_worker_unpins_an_output_whose_task_record_is_gone() {
     poll("it is dropped", async || (worker.data.refused.load(Ordering::SeqCst) > 0).then_some(())).await;
     let gone = async || Outbox::open(worker.repo.state().clone()).unwrap().due_for_resend(u64::MAX).unwrap().is_empty();
     poll("it is not reported again", async || gone().await.then_some(())).await;
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn tasks_for_an_offline_worker_do_not_block_others() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     // The only worker that runs this kind goes offline.
     let away = Node::with_kinds(&["rendering"]).await.join(&master, Role::Worker).await;
     away.stop().await;
@@ -136,7 +125,5 @@ async fn tasks_for_an_offline_worker_do_not_block_others() {
     waiting.for_each(async |submitted| drop(submitted.unwrap())).await;
     let task = submit("noop").await.unwrap().id;
     master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }

@@ -82,7 +82,7 @@ async fn start(fails: bool, stall_limit: Duration) -> (Node, Node, Arc<FailingKv
     let admission =
         join::join(&worker.net, &Clock::default(), master.addrs(), &token, request).await.unwrap().admission;
     let file = MemberFile::new(admission.certificate, admission.masters);
-    let ctx = Ctx::new(&worker.cluster.inner.parts, worker.tasks.child(), file, None);
+    let link = Link::new(&worker.cluster.inner.parts, worker.tasks.child(), file, None);
     let disk = Arc::new(FailingKv {
         kv: worker.repo.state().clone(),
         fails: AtomicBool::new(fails),
@@ -90,7 +90,14 @@ async fn start(fails: bool, stall_limit: Duration) -> (Node, Node, Arc<FailingKv
         commits: AtomicUsize::default(),
         failed: AtomicUsize::default(),
     });
-    worker.tasks.spawn("worker", session::client::run_on(ctx, disk.clone(), stall_limit));
+    worker.tasks.spawn(
+        "worker",
+        session::client::run_on(
+            Services::new(&worker.cluster.inner.parts, link, tokio::sync::mpsc::channel(1).0).worker.clone(),
+            disk.clone(),
+            stall_limit,
+        ),
+    );
     (master, worker, disk)
 }
 
@@ -116,9 +123,7 @@ async fn a_worker_recovers_from_temporary_disk_errors() {
     // The leader's verdict on the outcome is stored in the end.
     let kept = async || session::outbox::Outbox::open(disk.kv.clone()).unwrap().is_empty().then_some(());
     poll("no outcome is left to report", kept).await;
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -156,9 +161,7 @@ async fn a_worker_keeps_its_session_while_its_disk_stalls() {
     assert!(saved() >= 7, "outcomes stay until the data plane has applied their verdicts");
     worker.data.settles.send_replace(true);
     poll("no outcome is left to report", async || (saved() == 0).then_some(())).await;
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -180,7 +183,5 @@ async fn tasks_of_a_worker_whose_disk_hangs_run_elsewhere_until_it_recovers() {
     worker.data.gate.send_replace(true);
     master.cluster.wait_outcome(submit("echo").await, TIMEOUT).await.unwrap();
     assert_eq!(worker.data.runs.load(Ordering::SeqCst), 2);
-    for node in [other, worker, master] {
-        node.stop().await;
-    }
+    stop_all([other, worker, master]).await;
 }

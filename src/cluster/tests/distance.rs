@@ -70,9 +70,7 @@ async fn a_master_on_another_continent_names_the_leader() {
         link.send_modify(|link| link.delay = delay);
         until(&far, "a leader", |status| status.leader == Some(near.net.local_peer())).await;
     }
-    for node in [far, near] {
-        node.stop().await;
-    }
+    stop_all([far, near]).await;
 }
 
 /// One group after another would take minutes.
@@ -90,9 +88,7 @@ async fn a_worker_on_another_continent_reads_the_pins_of_all_groups() {
     let early = poll("some are copied", async || Some(copied()).filter(|copies| *copies >= 100)).await;
     assert!(early < 900, "copies are made while further groups are read");
     poll("all are copied", async || (copied() == 1_000).then_some(())).await;
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -119,9 +115,7 @@ async fn large_tasks_are_listed_over_a_slow_link() {
         listed.extend(page.iter().map(|record| (record.accepted_index, record.id)));
     }
     assert_eq!(listed.into_iter().map(|(_, id)| id).collect::<Vec<_>>(), submitted);
-    for node in [leecher, master] {
-        node.stop().await;
-    }
+    stop_all([leecher, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -141,9 +135,7 @@ async fn a_heartbeat_counts_although_its_response_comes_after_the_interval() {
     for _ in 0..10 {
         until(&first, "a confirmed leader", |status| status.leader == Some(first.net.local_peer())).await;
     }
-    for node in others.into_iter().chain([first]) {
-        node.stop().await;
-    }
+    stop_all(others.into_iter().chain([first])).await;
 }
 
 /// Bulk data on a slow link delays calls in this way.
@@ -160,7 +152,5 @@ async fn a_master_whose_calls_take_seconds_is_alive() {
     link.send_modify(|link| link.delay = Duration::from_millis(1_600));
     until(&near, "the silence before the first late heartbeat", is("suspect")).await;
     until(&near, "a late heartbeat", is("alive")).await;
-    for node in [far, near] {
-        node.stop().await;
-    }
+    stop_all([far, near]).await;
 }

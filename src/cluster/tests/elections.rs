@@ -3,15 +3,10 @@
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::{
-    base::cid::Hash,
-    cluster::{
-        replication::Pool,
-        rpc::{RpcRequest, RpcResponse},
-        rpc_pipeline,
-    },
-    net::{Inbound, Stream},
-};
+use crate::base::cid::Hash;
+use crate::cluster::link::{RpcRequest, RpcResponse, pipeline};
+use crate::cluster::state::group::Pool;
+use crate::net::{Inbound, Stream};
 
 /// Three masters. The first leads until it hands over, also on a busy machine.
 async fn masters() -> [Node; 3] {
@@ -48,11 +43,11 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
     let [first, second, third] = &masters;
     let _unanswered = silence(first);
     let (former, hour, task) = (first.net.local_peer(), Duration::from_secs(3_600), TaskId([1; 32]));
-    let contexts = [&leecher, third].map(|node| node.cluster.ctx().unwrap());
+    let contexts = [&leecher, third].map(|node| node.cluster.link().unwrap());
     contexts[0].set_leader(Some(former));
     {
-        let calls = contexts.iter().flat_map(|ctx| {
-            [RpcRequest::Status, RpcRequest::Outcome { task, wait_ms: 0 }].map(|ask| ctx.call(former, ask, hour))
+        let calls = contexts.iter().flat_map(|link| {
+            [RpcRequest::Status, RpcRequest::Outcome { task, wait_ms: 0 }].map(|ask| link.call(former, ask, hour))
         });
         let calls = futures::future::join_all(calls);
         let both = async { tokio::join!(calls, hand_over(first, second)).0 };
@@ -67,25 +62,23 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
             assert_eq!(leader, Some(second.net.local_peer()));
         }
     }
-    let (ctx, order) = (&contexts[0], [second, third, first].map(|master| master.net.local_peer()));
-    assert_eq!(ctx.candidates(None), order);
-    *ctx.former_leader.lock().unwrap() = Some(order[1]);
-    assert_eq!(ctx.candidates(None), [order[0], order[2], order[1]]);
+    let (link, order) = (&contexts[0], [second, third, first].map(|master| master.net.local_peer()));
+    assert_eq!(link.candidates(None), order);
+    *link.former_leader.lock().unwrap() = Some(order[1]);
+    assert_eq!(link.candidates(None), [order[0], order[2], order[1]]);
     // Only masters are believed, and only about masters.
-    let forged = ctx.call_member(order[1], RpcRequest::Elected(former), TIMEOUT).await;
+    let forged = link.call_member(order[1], RpcRequest::Elected(former), TIMEOUT).await;
     assert_eq!(forged.unwrap_err().kind(), Kind::Denied);
-    ctx.note_election(PeerId::random(), former);
-    ctx.note_election(former, PeerId::random());
-    assert_eq!(ctx.leader(), Some(order[0]));
+    link.note_election(PeerId::random(), former);
+    link.note_election(former, PeerId::random());
+    assert_eq!(link.leader(), Some(order[0]));
     drop(contexts);
-    for node in [leecher].into_iter().chain(masters) {
-        node.stop().await;
-    }
+    stop_all([leecher].into_iter().chain(masters)).await;
 }
 
 /// Takes the calls to a master away from it, so that they stay unanswered.
 fn silence(master: &Node) -> mpsc::Receiver<Inbound> {
-    master.net.streams().accept(&[rpc::PROTOCOL, rpc::PROTOCOL_1_1, rpc_pipeline::PROTOCOL], Class::Control, 64)
+    master.net.streams().accept(&[rpc::PROTOCOL, rpc::PROTOCOL_1_1, pipeline::PROTOCOL], Class::Control, 64)
 }
 
 async fn call_from(member: &Node, calls: &mut mpsc::Receiver<Inbound>) -> Stream {
@@ -114,9 +107,9 @@ async fn request_from(member: &Node, calls: &mut mpsc::Receiver<Inbound>, name: 
 async fn an_election_changes_the_master_that_is_called_next() {
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
-    let ctx = leecher.cluster.ctx().unwrap();
-    ctx.set_leader(Some(masters[0].net.local_peer()));
-    let order = ctx.candidates(None);
+    let link = leecher.cluster.link().unwrap();
+    link.set_leader(Some(masters[0].net.local_peer()));
+    let order = link.candidates(None);
     let [first, next, last] = [0, 1, 2].map(|n| masters.iter().find(|m| m.net.local_peer() == order[n]).unwrap());
     let (mut at_first, mut at_next) = (silence(first), silence(next));
     let electing = async {
@@ -125,25 +118,23 @@ async fn an_election_changes_the_master_that_is_called_next() {
         request_from(&leecher, &mut at_next, "level").await
     };
     tokio::select! {
-        answer = ctx.call_any_master(RpcRequest::Level, TIMEOUT) => assert!(matches!(answer, Ok(RpcResponse::Level(_)))),
+        answer = link.call_any_master(RpcRequest::Level, TIMEOUT) => assert!(matches!(answer, Ok(RpcResponse::Level(_)))),
         _ = electing => panic!("another master is called before the new leader"),
     }
-    drop(ctx);
-    for node in [leecher].into_iter().chain(masters) {
-        node.stop().await;
-    }
+    drop(link);
+    stop_all([leecher].into_iter().chain(masters)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_redirect_is_followed_at_once_even_to_a_leader_whose_connection_broke() {
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
-    let (ctx, [first, second, third]) = (leecher.cluster.ctx().unwrap(), &masters);
+    let (link, [first, second, third]) = (leecher.cluster.link().unwrap(), &masters);
     let (mut at_leader, mut at_third) = (silence(first), silence(third));
     // The orders are second, third, first, and then first, second, third.
     for (leader, former, breaks) in [(second, first, false), (first, third, true)] {
-        ctx.set_leader(Some(leader.net.local_peer()));
-        *ctx.former_leader.lock().unwrap() = Some(former.net.local_peer());
+        link.set_leader(Some(leader.net.local_peer()));
+        *link.former_leader.lock().unwrap() = Some(former.net.local_peer());
         let serving = async {
             if breaks {
                 drop(request_from(&leecher, &mut at_leader, "alerts").await);
@@ -153,36 +144,32 @@ async fn a_redirect_is_followed_at_once_even_to_a_leader_whose_connection_broke(
             stream
         };
         tokio::select! {
-            (answer, _) = async { tokio::join!(ctx.call_any_master(RpcRequest::Alerts, TIMEOUT), serving) } => {
+            (answer, _) = async { tokio::join!(link.call_any_master(RpcRequest::Alerts, TIMEOUT), serving) } => {
                 assert!(matches!(answer, Ok(RpcResponse::Done)), "{answer:?}");
             }
             _ = request_from(&leecher, &mut at_third, "alerts") => panic!("a follower is called after a redirect; breaks: {breaks}"),
         }
     }
-    drop(ctx);
-    for node in [leecher].into_iter().chain(masters) {
-        node.stop().await;
-    }
+    drop(link);
+    stop_all([leecher].into_iter().chain(masters)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_reports_an_election_during_its_call_to_the_leader_as_such() {
     let masters = masters().await;
     let [first, second, third] = &masters;
-    let (ctx, _unanswered) = (third.cluster.ctx().unwrap(), silence(first));
-    let (answer, ()) = tokio::join!(biased; ctx.call_leader(RpcRequest::Alerts, TIMEOUT), hand_over(first, second));
+    let (link, _unanswered) = (third.cluster.link().unwrap(), silence(first));
+    let (answer, ()) = tokio::join!(biased; link.call_leader(RpcRequest::Alerts, TIMEOUT), hand_over(first, second));
     assert!(matches!(answer, Err(ClusterError::NoLeader { .. })), "{answer:?}");
-    drop(ctx);
-    for node in masters {
-        node.stop().await;
-    }
+    drop(link);
+    stop_all(masters).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
     let masters = masters().await;
     let worker = member(&masters, Role::Worker).await;
-    let (ctx, [first, second, third]) = (worker.cluster.ctx().unwrap(), &masters);
+    let (link, [first, second, third]) = (worker.cluster.link().unwrap(), &masters);
     let (mut at_third, cid) = (silence(third), Cid::new_v1(0x55, Hash::Sha2_256.digest(b"pin").unwrap()));
     let change = async |add, pool| match add {
         true => worker.cluster.pin_add_to(pool, vec![cid]).await.unwrap(),
@@ -194,7 +181,7 @@ async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
         let taking = async { request_from(&worker, &mut at_third, "change_pins").await.0 };
         let mut taking = std::pin::pin!(futures::future::maybe_done(taking));
         let late = loop {
-            ctx.set_leader(Some(third.net.local_peer()));
+            link.set_leader(Some(third.net.local_peer()));
             tokio::select! {
                 () = change(add, pool) => {}
                 never = async { taking.as_mut().await; std::future::pending().await } => never,
@@ -204,14 +191,12 @@ async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
             }
         };
         change(!add, pool).await;
-        assert!(matches!(ctx.call(second.net.local_peer(), late, TIMEOUT).await, Ok(RpcResponse::Done)));
+        assert!(matches!(link.call(second.net.local_peer(), late, TIMEOUT).await, Ok(RpcResponse::Done)));
         let pinned = first.cluster.pin_status(cid).await.unwrap().is_some();
         assert_eq!(pinned, !add, "a late change with add: {add}, in {pool:?}");
     }
-    drop(ctx);
-    for node in [worker].into_iter().chain(masters) {
-        node.stop().await;
-    }
+    drop(link);
+    stop_all([worker].into_iter().chain(masters)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -222,36 +207,32 @@ async fn a_member_without_a_connection_to_the_new_leader_is_told_by_a_follower()
     second.net.peers().block(leecher.net.local_peer());
     let cut = async || (!second.net.peers().is_connected(&leecher.net.local_peer())).then_some(());
     poll("the connection is closed", cut).await;
-    let mut elections = leecher.cluster.ctx().unwrap().elections();
+    let mut elections = leecher.cluster.link().unwrap().elections();
     hand_over(first, second).await;
     let told = tokio::time::timeout(TIMEOUT, elections.successor(first.net.local_peer())).await;
     assert_eq!(told, Ok(second.net.local_peer()));
-    for node in [leecher].into_iter().chain(masters) {
-        node.stop().await;
-    }
+    stop_all([leecher].into_iter().chain(masters)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_has_missed_an_election_asks_for_the_leader_when_its_call_is_overdue() {
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
-    let (ctx, [first, _, third]) = (leecher.cluster.ctx().unwrap(), &masters);
+    let (link, [first, _, third]) = (leecher.cluster.link().unwrap(), &masters);
     // The leecher takes the third master for the leader, and nothing is announced any more.
     let (former, hour, _unanswered) = (third.net.local_peer(), Duration::from_secs(3_600), silence(third));
-    let response = tokio::time::timeout(TIMEOUT, ctx.call(former, RpcRequest::Status, hour)).await;
+    let response = tokio::time::timeout(TIMEOUT, link.call(former, RpcRequest::Status, hour)).await;
     let Ok(Ok(RpcResponse::Elsewhere { leader, .. })) = response else { panic!("{response:?}") };
     assert_eq!(leader, Some(first.net.local_peer()));
-    drop(ctx);
-    for node in [leecher].into_iter().chain(masters) {
-        node.stop().await;
-    }
+    drop(link);
+    stop_all([leecher].into_iter().chain(masters)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_overdue_call_to_a_master_that_is_alive_goes_on() {
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
-    let (ctx, third) = (leecher.cluster.ctx().unwrap(), &masters[2]);
+    let (link, third) = (leecher.cluster.link().unwrap(), &masters[2]);
     let mut calls = silence(third);
     let mut attempt = async || {
         let serving = async {
@@ -266,17 +247,15 @@ async fn an_overdue_call_to_a_master_that_is_alive_goes_on() {
             std::future::pending().await
         };
         tokio::select! {
-            response = ctx.call(third.net.local_peer(), RpcRequest::Alerts, TIMEOUT) => response.ok(),
+            response = link.call(third.net.local_peer(), RpcRequest::Alerts, TIMEOUT) => response.ok(),
             never = serving => never,
         }
     };
     // On a busy machine the answer to an inquiry may come too late.
     poll("the call is answered", async || attempt().await.filter(|response| matches!(response, RpcResponse::Done)))
         .await;
-    drop(ctx);
-    for node in [leecher].into_iter().chain(masters) {
-        node.stop().await;
-    }
+    drop(link);
+    stop_all([leecher].into_iter().chain(masters)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -295,14 +274,12 @@ async fn a_worker_leaves_its_session_with_the_former_leader() {
         }
     };
     let change = async {
-        let welcomed = async || (worker.cluster.ctx().unwrap().leader() == Some(first.net.local_peer())).then_some(());
+        let welcomed = async || (worker.cluster.link().unwrap().leader() == Some(first.net.local_peer())).then_some(());
         poll("the session is open", welcomed).await;
         hand_over(first, second).await;
     };
     tokio::time::timeout(TIMEOUT, async { tokio::join!(session, change) }).await.expect("the session ends");
-    for node in [worker].into_iter().chain(masters) {
-        node.stop().await;
-    }
+    stop_all([worker].into_iter().chain(masters)).await;
 }
 
 /// A follower that is cut off still names the former leader, which is down, or is cut off too and acknowledges nothing.
@@ -334,24 +311,20 @@ async fn masters_that_are_cut_off_do_not_keep_a_worker_from_the_leader() {
         tokio::time::timeout(TIMEOUT, reaching).await.expect("the worker turns to the third master");
         worker.stop().await;
     }
-    for node in masters {
-        node.stop().await;
-    }
+    stop_all(masters).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_leader_accepts_the_specs_that_it_has_received_as_a_follower() {
     let masters = masters().await;
     let [first, second, _] = &masters;
-    let ctx = second.cluster.ctx().unwrap();
-    let signed = Box::new(tasks::submit::sign(&ctx, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap());
-    let (side, task) = (ctx.master.as_ref().unwrap(), signed.spec.id());
+    let link = second.cluster.link().unwrap();
+    let signed = Box::new(tasks::submit::sign(&link, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap());
+    let (side, task) = (link.master.as_ref().unwrap(), signed.spec.id());
     // The spec is not published again.
-    side.leader_task.send(leader::LeaderMsg::Spec { task, signed }).await.unwrap();
+    second.services().tasks.leader_task.send(tasks::leader::LeaderMsg::Spec { task, signed }).await.unwrap();
     hand_over(first, second).await;
     poll("the task is accepted", async || side.raft.state().task(&task).unwrap()).await;
-    drop(ctx);
-    for node in masters {
-        node.stop().await;
-    }
+    drop(link);
+    stop_all(masters).await;
 }

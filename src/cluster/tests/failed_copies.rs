@@ -4,12 +4,12 @@ use super::{
     replication::{cid, copied, holds},
     *,
 };
-use crate::cluster::replication::{PinStatus, Pool, group::Group, wire::MAX_FAILED};
+use crate::cluster::link::pin_messages::{MAX_FAILED, PinStatus};
+use crate::cluster::state::group::{Group, Pool};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_removal_of_a_pin_ends_its_running_copy() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let running = async |copies: usize| {
         poll("running copies", async || (Arc::strong_count(&master.data.endless) == copies + 1).then_some(())).await;
     };
@@ -25,8 +25,7 @@ async fn the_removal_of_a_pin_ends_its_running_copy() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_new_pin_counts_as_copied_beside_more_failed_ones_than_a_report_lists() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let id = |cid: &Cid| Pool::default().pin_id(cid);
     // The last ones by id are not listed.
     let mut failed: Vec<Cid> = (0..MAX_FAILED as u32 + 100).map(unavailable).collect();
@@ -54,8 +53,7 @@ async fn a_new_pin_counts_as_copied_beside_more_failed_ones_than_a_report_lists(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn new_workers_take_the_pins_that_full_ones_have_no_space_for() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     master.data.full.store(true, Ordering::SeqCst);
     let mut workers = Vec::new();
     let pins: Vec<Cid> = (0..40).map(cid).collect();
@@ -73,7 +71,5 @@ async fn new_workers_take_the_pins_that_full_ones_have_no_space_for() {
     let new = [Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await];
     copied(&master, &pins, "two copies", |status| status.complete() == 2).await;
     assert!(pins.iter().all(|pin| holds(&new[0], pin) && holds(&new[1], pin)));
-    for node in workers.into_iter().chain(new).chain([master]) {
-        node.stop().await;
-    }
+    stop_all(workers.into_iter().chain(new).chain([master])).await;
 }

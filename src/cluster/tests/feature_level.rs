@@ -23,8 +23,7 @@ async fn join_as_first_release(node: &Node, master: &Node, role: Role) -> Result
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_level_rises_by_itself_and_older_masters_are_told_to_upgrade() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     for node in [&first, &second] {
         let raft = node.cluster.raft().unwrap();
@@ -40,7 +39,5 @@ async fn the_level_rises_by_itself_and_older_masters_are_told_to_upgrade() {
     // Workers do not read the log.
     let admitted = join_as_first_release(&old, &first, Role::Worker).await.unwrap();
     assert!(matches!(admitted, rpc::RpcResponse::Admitted(_)), "{admitted:?}");
-    for node in [old, second, first] {
-        node.stop().await;
-    }
+    stop_all([old, second, first]).await;
 }

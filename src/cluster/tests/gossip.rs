@@ -3,14 +3,10 @@
 use serde::Serialize;
 
 use super::*;
-use crate::{
-    base::cbor,
-    cluster::{
-        metrics::{MessageVerdict, TASKS},
-        model::{SignedSpec, Subject},
-        tasks::topics::{Payload, tasks_topic},
-    },
-};
+use crate::base::cbor;
+use crate::cluster::local::metrics::{MessageVerdict, TASKS};
+use crate::cluster::model::{SignedSpec, Subject};
+use crate::cluster::tasks::topics::{Payload, tasks_topic};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
@@ -25,8 +21,8 @@ async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
     assert!(status.members[0].voter && status.members[0].role == Role::Master);
     assert!(matches!(leecher.cluster.token_create(Role::Worker, TIMEOUT).await, Err(ClusterError::NeedsMaster { .. })));
 
-    let ctx = leecher.cluster.ctx().unwrap();
-    let signed = tasks::submit::sign(&ctx, "noop", None, BTreeMap::new(), TIMEOUT).unwrap();
+    let link = leecher.cluster.link().unwrap();
+    let signed = tasks::submit::sign(&link, "noop", None, BTreeMap::new(), TIMEOUT).unwrap();
     // The leecher uses the topic only and sends no request to a master.
     let asked = |kinds: &[&'static str]| kinds.iter().map(|kind| master.cluster.inner.parts.metrics.calls(kind)).sum();
     let kinds = ["join", "submit", "propose", "status", "task", "outcome"];
@@ -58,16 +54,13 @@ async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
     assert!(matches!(leecher.cluster.task(TaskId([7; 32])).await, Err(ClusterError::NoTask { .. })));
     let direct = worker.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
     worker.cluster.wait_outcome(direct.id, TIMEOUT).await.unwrap();
-    for node in [leecher, worker, master] {
-        node.stop().await;
-    }
+    stop_all([leecher, worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn tasks_and_receipts_arrive_after_gossip_was_cut_for_a_minute() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let leecher = Node::joined(&master, Role::Leecher).await;
     let submit =
         async || leecher.cluster.submit("noop", None, BTreeMap::new(), Via::Gossip, 4 * TIMEOUT).await.unwrap();
@@ -85,22 +78,26 @@ async fn tasks_and_receipts_arrive_after_gossip_was_cut_for_a_minute() {
         assert!(matches!(body, ReceiptBody::Outcome { state: TaskState::Completed, .. }), "{body:?}");
     }
     assert_eq!(master.data.runs.load(Ordering::SeqCst), 2);
-    for node in [leecher, master] {
-        node.stop().await;
-    }
+    stop_all([leecher, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wait_for_a_task_without_cached_receipts_publishes_it_at_once() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
-    let ctx = master.cluster.ctx().unwrap();
-    let signed = tasks::submit::sign(&ctx, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap();
+    let master = Node::founder().await;
+    let link = master.cluster.link().unwrap();
+    let signed = tasks::submit::sign(&link, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap();
     let task = signed.spec.id();
     // The wait is over before the usual repetition, after about two seconds.
-    let _ = tasks::submit::outcome(&ctx, task, Some(signed), Duration::from_millis(1_500)).await;
-    poll("the outcome is published", async || ctx.receipts.get(&task).outcome).await;
-    drop(ctx);
+    let _ = tasks::submit::outcome(
+        &master.cluster.services().unwrap().submitter,
+        task,
+        Some(signed),
+        Duration::from_millis(1_500),
+    )
+    .await;
+    poll("the outcome is published", async || master.cluster.services().unwrap().submitter.receipts.get(&task).outcome)
+        .await;
+    drop(link);
     master.stop().await;
 }
 
@@ -110,24 +107,23 @@ async fn a_spec_past_its_deadline_gets_its_receipts_again_but_is_not_accepted() 
     let topic = tasks_topic(&master.cluster.init().await.unwrap().cluster);
     master.data.gate.send_replace(false);
     let leecher = Node::joined(&master, Role::Leecher).await;
-    let ctx = leecher.cluster.ctx().unwrap();
-    let sign = |life| tasks::submit::sign(&ctx, "noop", None, BTreeMap::new(), life).unwrap();
+    let link = leecher.cluster.link().unwrap();
+    let sign = |life| tasks::submit::sign(&link, "noop", None, BTreeMap::new(), life).unwrap();
     let (late, known, fresh) = (sign(Duration::from_secs(1)), sign(Duration::from_secs(3)), sign(TIMEOUT));
     // A direct submission has no receipts on the topic.
     let task = master.cluster.submit_signed(known.clone(), Via::Direct, TIMEOUT).await.unwrap().id;
     master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
     let specs = vec![late.clone(), known, fresh.clone()];
     let outcome = poll("the outcome is repeated", async || {
-        ctx.net.gossip().publish(&topic, Payload::pack(specs.clone(), random::u64).remove(0)).await.ok()?;
-        ctx.receipts.get(&fresh.spec.id()).accepted.and(ctx.receipts.get(&task).outcome)
+        link.net.gossip().publish(&topic, Payload::pack(specs.clone(), random::u64).remove(0)).await.ok()?;
+        let receipts = &leecher.cluster.services().unwrap().submitter.receipts;
+        receipts.get(&fresh.spec.id()).accepted.and(receipts.get(&task).outcome)
     });
     let outcome = outcome.await.body;
     assert!(matches!(outcome, ReceiptBody::Outcome { state: TaskState::TimedOut, .. }), "{outcome:?}");
     assert!(matches!(master.cluster.task(late.spec.id()).await, Err(ClusterError::NoTask { .. })));
-    drop(ctx);
-    for node in [leecher, master] {
-        node.stop().await;
-    }
+    drop(link);
+    stop_all([leecher, master]).await;
 }
 
 /// A peer in no cluster, with a DHT protocol of its own so that it discovers no other peer.
@@ -163,18 +159,18 @@ async fn forged_and_expired_specs_are_not_forwarded() {
         poll("the next peer subscribes to the topic", knows).await;
     }
 
-    let ctx = leecher.cluster.ctx().unwrap();
-    let honest = || tasks::submit::sign(&ctx, "noop", None, BTreeMap::new(), TIMEOUT).unwrap();
+    let link = leecher.cluster.link().unwrap();
+    let honest = || tasks::submit::sign(&link, "noop", None, BTreeMap::new(), TIMEOUT).unwrap();
     let own = || TaskSpec { author: net.local_peer(), ..honest().spec };
     let foreign_key = ClusterKey::from_seed(random::bytes());
     let subject = Subject { peer_key: keypair.public(), node: None, role: Role::Leecher, epoch: 1 };
     let foreign = own().sign(foreign_key.certify(subject, time::unix_ms()), &keypair).unwrap();
-    let borrowed = own().sign(ctx.certificate(), &keypair).unwrap();
-    let signed_by_another = honest().spec.sign(ctx.certificate(), &keypair).unwrap();
+    let borrowed = own().sign(link.certificate(), &keypair).unwrap();
+    let signed_by_another = honest().spec.sign(link.certificate(), &keypair).unwrap();
     let mut altered = honest();
     altered.spec.priority = 9;
     let past = TaskSpec { not_after_ms: time::unix_ms() - 2 * state::TASK_KEPT_MS, ..honest().spec };
-    let expired = past.sign(ctx.certificate(), ctx.repo.keypair()).unwrap();
+    let expired = past.sign(link.certificate(), link.repo.keypair()).unwrap();
     let pack = |specs: Vec<SignedSpec>| Payload::pack(specs, random::u64).remove(0);
     let bare = UncertifiedSpec { spec: own(), signature: vec![7; 64] };
     let bad = [
@@ -207,24 +203,21 @@ async fn forged_and_expired_specs_are_not_forwarded() {
     assert!(!net.peers().is_connected(&master.net.local_peer()));
 
     // An RPC to the master is refused as well.
-    for (certificate, kind) in [(None, Kind::Denied), (Some(ctx.certificate()), Kind::Timeout)] {
+    for (certificate, kind) in [(None, Kind::Denied), (Some(link.certificate()), Kind::Timeout)] {
         let call = rpc::Call { certificate, ask: rpc::RpcRequest::Submit(Box::new(expired.clone())) };
         let error = rpc::call(&leecher.net, master.net.local_peer(), &call, TIMEOUT).await.unwrap_err();
         assert_eq!(error.kind(), kind, "{error}");
     }
     assert_eq!(state.tasks(None, None, 10).unwrap().len(), 1);
     assert!(tasks.shutdown(Duration::from_secs(20)).await);
-    for node in [leecher, master] {
-        node.stop().await;
-    }
+    stop_all([leecher, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn specs_of_a_removed_member_are_not_accepted() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let (removed, leecher) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Leecher).await);
-    let signed = tasks::submit::sign(&removed.cluster.ctx().unwrap(), "noop", None, BTreeMap::new(), TIMEOUT).unwrap();
+    let signed = tasks::submit::sign(&removed.cluster.link().unwrap(), "noop", None, BTreeMap::new(), TIMEOUT).unwrap();
     let id = signed.spec.id();
     master.cluster.remove(&removed.net.local_peer().to_string(), false).await.unwrap();
     let own = async || leecher.cluster.submit("noop", None, BTreeMap::new(), Via::Gossip, TIMEOUT).await.unwrap();
@@ -236,7 +229,5 @@ async fn specs_of_a_removed_member_are_not_accepted() {
         _ = async { (own().await, own().await) } => {}
     }
     assert!(matches!(master.cluster.task(id).await, Err(ClusterError::NoTask { .. })));
-    for node in [leecher, removed, master] {
-        node.stop().await;
-    }
+    stop_all([leecher, removed, master]).await;
 }

@@ -3,11 +3,9 @@
 use futures::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
-use crate::{
-    base::PeerId,
-    cluster::rpc::{RpcRequest, RpcResponse},
-    net::Direction,
-};
+use crate::base::PeerId;
+use crate::cluster::link::{RpcRequest, RpcResponse};
+use crate::net::Direction;
 
 const ECHO: &str = "/test/echo";
 
@@ -18,8 +16,7 @@ async fn hidden(master: &Node, role: Role) -> Node {
 }
 
 async fn founded() -> Node {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     master
 }
 
@@ -37,9 +34,7 @@ async fn a_member_that_cannot_be_dialled_is_asked_to_dial() {
     let (worker, leecher) = (Node::joined(&master, Role::Worker).await, hidden(&master, Role::Leecher).await);
     let (address, direction) = reach(&worker, &leecher).await;
     assert!(crate::net::is_loopback(&address) && direction == Direction::Inbound, "{address}");
-    for node in [leecher, worker, master] {
-        node.stop().await;
-    }
+    stop_all([leecher, worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,9 +64,7 @@ async fn members_without_a_direct_way_are_relayed_beyond_the_limits_of_public_re
     let peer = worker.net.local_peer();
     worker.stop().await;
     poll("the end of the connection", async || (!leecher.net.peers().is_connected(&peer)).then_some(())).await;
-    for node in [leecher, master] {
-        node.stop().await;
-    }
+    stop_all([leecher, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,7 +72,7 @@ async fn non_members_and_removed_members_are_neither_introduced_nor_relayed() {
     let (master, non_member) = (founded().await, founded().await);
     let (worker, removed) = (hidden(&master, Role::Worker).await, hidden(&master, Role::Leecher).await);
     let (member, former, other) =
-        (worker.cluster.ctx().unwrap(), removed.cluster.ctx().unwrap(), non_member.cluster.ctx());
+        (worker.cluster.link().unwrap(), removed.cluster.link().unwrap(), non_member.cluster.link());
     let (at, wanted) = (master.net.local_peer(), worker.net.local_peer());
     non_member.net.peers().connect(master.addrs()[0].clone()).await.unwrap();
     master.cluster.remove_leecher(removed.net.local_peer(), true).await.unwrap();
@@ -90,14 +83,12 @@ async fn non_members_and_removed_members_are_neither_introduced_nor_relayed() {
     for caller in [&former, &other.unwrap()] {
         let request = RpcRequest::Introduce { peer: wanted, addrs: Vec::new() };
         assert_eq!(caller.call_member(at, request, TIMEOUT).await.unwrap_err().kind(), Kind::Denied);
-        assert_eq!(relay::connect(caller, at, wanted, true).await.unwrap_err().kind(), Kind::Denied);
+        assert_eq!(membership::relay::connect(caller, at, wanted, true).await.unwrap_err().kind(), Kind::Denied);
     }
     // Only a master can make a member dial.
     let request = RpcRequest::Meet { peer: PeerId::random(), addrs: Vec::new() };
     let response: Result<RpcResponse, _> = member.call(at, request, TIMEOUT).await;
     assert_eq!(response.unwrap_err().kind(), Kind::Denied);
     drop((member, former));
-    for node in [removed, worker, non_member, master] {
-        node.stop().await;
-    }
+    stop_all([removed, worker, non_member, master]).await;
 }

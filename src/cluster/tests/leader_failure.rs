@@ -76,9 +76,7 @@ async fn a_leader_failure_neither_loses_nor_duplicates_tasks() {
         (hash(&masters[0]) == hash(&masters[1])).then_some(())
     };
     poll("the survivors agree", hashes).await;
-    for node in masters.into_iter().chain([worker, leecher]) {
-        node.stop().await;
-    }
+    stop_all(masters.into_iter().chain([worker, leecher])).await;
 }
 
 /// One of three masters is left, the leader or a follower: there is no leader until a second one is back.
@@ -86,8 +84,7 @@ async fn a_leader_failure_neither_loses_nor_duplicates_tasks() {
 #[ignore = "slow; .ci/run slow runs it"]
 async fn without_a_majority_the_status_has_no_leader() {
     for leader_stays in [true, false] {
-        let first = Node::start().await;
-        first.cluster.init().await.unwrap();
+        let first = Node::founder().await;
         let second = Node::joined(&first, Role::Master).await;
         let third = Node::joined(&second, Role::Master).await;
         until(&second, "three voters", |s| voters(s) == 3 && s.leader.is_some()).await;
@@ -106,16 +103,13 @@ async fn without_a_majority_the_status_has_no_leader() {
         let back = Node::start_in(dirs.remove(0)).await;
         until(&left, "a leader", |s| s.leader.is_some()).await;
         until(&back, "a leader at the one that is back", |s| s.leader.is_some()).await;
-        for node in [back, left] {
-            node.stop().await;
-        }
+        stop_all([back, left]).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&second, Role::Master).await;
     until(&second, "three voters", |s| voters(s) == 3).await;
@@ -142,15 +136,12 @@ async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
         submitted.unwrap();
         assert!(took < Duration::from_millis(2_900), "{took:?}, of which the election took {elected:?}");
     }
-    for node in others.into_iter().chain(leading) {
-        node.stop().await;
-    }
+    stop_all(others.into_iter().chain(leading)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_wait_while_the_leader_is_replaced() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let others = [Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await];
     until(&first, "three voters", |s| voters(s) == 3).await;
     let mut masters: Vec<Node> = others.into_iter().chain([first]).collect();
@@ -161,15 +152,12 @@ async fn commands_wait_while_the_leader_is_replaced() {
     let (cluster, cid) = (&masters[0].cluster, "bafkqaaa".parse().unwrap());
     let (setting, resources) = (cluster.set_setting("pins.max_copies", "5"), cluster.resources());
     tokio::try_join!(setting, resources, cluster.alerts(), cluster.pin_status(cid), cluster.retry_pins()).unwrap();
-    for node in masters.into_iter().chain([dying]) {
-        node.stop().await;
-    }
+    stop_all(masters.into_iter().chain([dying])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn masters_survive_the_first_as_soon_as_the_status_counts_three_voters() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
     // Raft lists them from the joint configuration on, which still needs the vote of the first.
@@ -177,7 +165,5 @@ async fn masters_survive_the_first_as_soon_as_the_status_counts_three_voters() {
     assert_eq!(voters(&first.cluster.status().await.unwrap()), 3);
     first.tasks.stop();
     until(&second, "another leader", |s| s.leader.is_some_and(|leader| leader != first.net.local_peer())).await;
-    for node in [third, second, first] {
-        node.stop().await;
-    }
+    stop_all([third, second, first]).await;
 }

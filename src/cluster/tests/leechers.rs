@@ -1,6 +1,7 @@
 //! Leechers, which the log does not list, are removed and get other roles.
 
 use super::*;
+use crate::cluster::link::Handler;
 
 async fn submit(node: &Node, via: Via, limit: Duration) -> Result<(), ClusterError> {
     let submitted = node.cluster.submit("noop", None, BTreeMap::new(), via, limit).await?;
@@ -28,15 +29,12 @@ async fn a_running_leecher_becomes_a_worker() {
     let tokens = master.cluster.tokens().await.unwrap();
     let error = master.cluster.set_role(&non_member.net.local_peer().to_string(), Role::Master).await.unwrap_err();
     assert_eq!((error.kind(), master.cluster.tokens().await.unwrap()), (Kind::NotFound, tokens));
-    for node in [non_member, leecher, master] {
-        node.stop().await;
-    }
+    stop_all([non_member, leecher, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_leecher_is_told_so_and_can_join_again() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     let (leecher, other) = (Node::joined(&first, Role::Leecher).await, Node::joined(&first, Role::Leecher).await);
     submit(&leecher, Via::Direct, TIMEOUT).await.unwrap();
@@ -58,15 +56,12 @@ async fn a_removed_leecher_is_told_so_and_can_join_again() {
     for via in [Via::Direct, Via::Gossip] {
         submit(&leecher, via, TIMEOUT).await.unwrap();
     }
-    for node in [other, leecher, second, first] {
-        node.stop().await;
-    }
+    stop_all([other, leecher, second, first]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_published_tasks_of_a_removed_leecher_are_dropped() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let (removed, other) = (Node::joined(&master, Role::Leecher).await, Node::joined(&master, Role::Leecher).await);
     let specs = [&removed, &other].map(|node| {
         let membership = node.cluster.membership().unwrap();
@@ -90,50 +85,54 @@ async fn the_published_tasks_of_a_removed_leecher_are_dropped() {
 
     // The leader takes them in this order.
     let [dropped, taken] = specs.each_ref().map(|signed| signed.spec.id());
-    let leader = master.cluster.ctx().unwrap().master.as_ref().unwrap().leader_task.clone();
+    let leader = master.services().tasks.leader_task.clone();
     for signed in specs {
         assert!(
-            leader.send(leader::LeaderMsg::Spec { task: signed.spec.id(), signed: Box::new(signed) }).await.is_ok()
+            leader
+                .send(tasks::leader::LeaderMsg::Spec { task: signed.spec.id(), signed: Box::new(signed) })
+                .await
+                .is_ok()
         );
     }
     poll("the other one's task is accepted", async || master.cluster.task(taken).await.ok()).await;
     assert_eq!(master.cluster.task(dropped).await.unwrap_err().kind(), Kind::NotFound);
-    for node in [other, master] {
-        node.stop().await;
-    }
+    stop_all([other, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_leader_only_a_certificate_from_before_the_removal_is_denied() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let others = [Node::joined(&master, Role::Master).await, Node::joined(&master, Role::Master).await];
     until(&master, "three voters", |status| voters(status) == 3).await;
-    let (ctx, key) = (master.cluster.ctx().unwrap(), libp2p::identity::Keypair::generate_ed25519().public());
-    let side = ctx.master.as_ref().unwrap();
+    let (link, key) = (master.cluster.link().unwrap(), libp2p::identity::Keypair::generate_ed25519().public());
+    let side = link.master.as_ref().unwrap();
     master.cluster.remove_leecher(key.to_peer_id(), true).await.unwrap();
-    let applied = async || crate::cluster::leechers::removed_at(side.raft.state(), &key.to_peer_id()).unwrap();
+    let applied =
+        async || crate::cluster::membership::leechers::removed_at(side.raft.state(), &key.to_peer_id()).unwrap();
     let removed_ms = poll("the removal is applied", applied).await;
-    for node in others {
-        node.stop().await;
-    }
+    stop_all(others).await;
     poll("no majority answers", async || side.raft.read_barrier().await.err()).await;
 
     // A later certificate may be that of a new join, which only the leader knows of.
     for (issued_ms, denied) in [(removed_ms - model::spec::CLOCK_SKEW_MS - 1, true), (removed_ms, false)] {
         let subject = Subject { peer_key: key.clone(), node: None, role: Role::Leecher, epoch: 1 };
         let shown = side.key.certify(subject, issued_ms);
-        let error = rpc_server::answer(&ctx, &shown, state::FEATURE_LEVEL, rpc::RpcRequest::Status).await.unwrap_err();
+        let error = master
+            .cluster
+            .services()
+            .unwrap()
+            .answer(&shown, state::FEATURE_LEVEL, rpc::RpcRequest::Status)
+            .await
+            .unwrap_err();
         assert_eq!(error.is_member_removed(), denied, "{error}");
     }
-    drop(ctx);
+    drop(link);
     master.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_does_not_believe_another_peer_that_it_was_removed() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let tasks = Tasks::new();
     let (peer, _) = gossip::unauthenticated_peer(&tasks).await;
     let mut inbound = peer.streams().accept(&[rpc::PROTOCOL], Class::Control, 1);
@@ -149,7 +148,7 @@ async fn a_master_does_not_believe_another_peer_that_it_was_removed() {
     };
     let (removal, _stream) = tokio::join!(master.cluster.remove_leecher(peer.local_peer(), false), claiming);
     assert_eq!(removal.unwrap_err().kind(), Kind::NotFound);
-    assert!(!master.cluster.ctx().unwrap().removed.is_cancelled());
+    assert!(!master.cluster.link().unwrap().removed.is_cancelled());
     assert!(tasks.shutdown(Duration::from_secs(20)).await);
     master.stop().await;
 }

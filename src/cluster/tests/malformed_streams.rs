@@ -1,12 +1,13 @@
 //! Peers that send malformed frames, or nothing at all.
 
-use futures::{AsyncReadExt, AsyncWriteExt, StreamExt, stream, stream::FuturesUnordered};
+use futures::{
+    AsyncReadExt, AsyncWriteExt, StreamExt,
+    stream::{self, FuturesUnordered},
+};
 
 use super::{gossip::unauthenticated_peer, *};
-use crate::{
-    base::{HasKind, Kind, cbor, frame},
-    cluster::raft::link::{RAFT_PROTOCOL, RESUMABLE_SNAPSHOT_PROTOCOL, SNAPSHOT_PROTOCOL},
-};
+use crate::base::{HasKind, Kind, cbor, frame};
+use crate::cluster::raft::link::{RAFT_PROTOCOL, RESUMABLE_SNAPSHOT_PROTOCOL, SNAPSHOT_PROTOCOL};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_malformed_frame_ends_only_its_stream() {
@@ -51,9 +52,7 @@ async fn a_malformed_frame_ends_only_its_stream() {
     let after = worker.cluster.status().await.unwrap();
     assert_eq!((after.leader, after.term, after.members.len()), (before.leader, before.term, before.members.len()));
     assert!(tasks.shutdown(Duration::from_secs(20)).await);
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 /// A crash ends a stream anywhere. Callers repeat offline errors, and show invalid ones as the user's mistake.
@@ -119,9 +118,7 @@ async fn an_interrupted_join_is_repeated_with_the_same_member_or_with_a_master_f
     }
     assert_eq!(master.cluster.status().await.unwrap().members.len(), 3);
     assert!(tasks.shutdown(Duration::from_secs(20)).await);
-    for node in [second, first, master] {
-        node.stop().await;
-    }
+    stop_all([second, first, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -139,8 +136,8 @@ async fn silent_streams_and_long_polls_do_not_block_other_requests() {
     leecher.cluster.status().await.unwrap();
     drop(silent);
 
-    let ctx = leecher.cluster.ctx().unwrap();
-    let wait = |_| ctx.call_any_master(rpc::RpcRequest::Outcome { task, wait_ms: rpc_server::MAX_WAIT_MS }, TIMEOUT);
+    let link = leecher.cluster.link().unwrap();
+    let wait = |_| link.call_any_master(rpc::RpcRequest::Outcome { task, wait_ms: link::server::MAX_WAIT_MS }, TIMEOUT);
     let mut waits: FuturesUnordered<_> = (0..MANY).map(wait).collect();
     let calls = || master.cluster.inner.parts.metrics.calls("outcome");
     let status = async {
@@ -153,7 +150,5 @@ async fn silent_streams_and_long_polls_do_not_block_other_requests() {
     }
     drop(waits);
     assert!(tasks.shutdown(Duration::from_secs(20)).await);
-    for node in [leecher, master] {
-        node.stop().await;
-    }
+    stop_all([leecher, master]).await;
 }

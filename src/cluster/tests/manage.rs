@@ -17,9 +17,7 @@ async fn a_node_joins_without_an_address_by_way_of_a_peer_that_both_know() {
     assert_eq!(joins.cluster.membership().unwrap().cluster, token.cluster);
     let error = alone.cluster.join(Vec::new(), &token, Role::Worker).await.unwrap_err();
     assert!(error.to_string().contains("--join"), "{error}");
-    for node in [joins, alone, between, foreign, master] {
-        node.stop().await;
-    }
+    stop_all([joins, alone, between, foreign, master]).await;
 }
 
 async fn noop(node: &Node) {
@@ -36,8 +34,7 @@ fn member<'a>(status: &'a ClusterStatus, node: &Node) -> Option<&'a MemberStatus
 }
 
 async fn three() -> [Node; 3] {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
     until(&first, "three voters", |s| voters(s) == 3).await;
@@ -72,9 +69,7 @@ async fn the_leader_passes_the_leadership_on_and_leaves() {
     let founded = third.cluster.init().await.unwrap();
     assert!(founded.cluster != cluster && founded.members.len() == 1);
     noop(&third).await;
-    for node in [third, second, first] {
-        node.stop().await;
-    }
+    stop_all([third, second, first]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -90,15 +85,12 @@ async fn the_leadership_does_not_pass_to_a_master_that_is_drained_or_removed() {
     // It votes until the leader's next look at the voters.
     first.cluster.remove(&peer(&third), false).await.unwrap();
     assert_eq!(first.cluster.transfer_leader(None).await.unwrap(), second.net.local_peer());
-    for node in [third, second, first] {
-        node.stop().await;
-    }
+    stop_all([third, second, first]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_stops_hands_over_first() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
     // The change of the voters has only begun: until its end they need the vote of the first.
@@ -115,15 +107,12 @@ async fn a_leader_that_stops_hands_over_first() {
     );
     first.stop().await;
     noop(&second).await;
-    for node in [third, second] {
-        node.stop().await;
-    }
+    stop_all([third, second]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_voter_leaves_after_another_master_has_taken_its_vote() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let error = first.cluster.leave(false).await.unwrap_err();
     assert!(error.kind() == Kind::Conflict && error.to_string().contains("only master"), "{error}");
     let second = Node::joined(&first, Role::Master).await;
@@ -135,9 +124,7 @@ async fn the_only_voter_leaves_after_another_master_has_taken_its_vote() {
     assert_eq!(voters(&status), 1);
     noop(&second).await;
     second.cluster.leave(true).await.unwrap();
-    for node in [second, first] {
-        node.stop().await;
-    }
+    stop_all([second, first]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -166,15 +153,12 @@ async fn members_are_drained_and_removed_by_a_master_and_told_so() {
     let third = third.join(&first, Role::Master).await;
     until(&first, "three voters again", |s| voters(s) == 3).await;
     noop(&third).await;
-    for node in [worker, third, second, first] {
-        node.stop().await;
-    }
+    stop_all([worker, third, second, first]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_member_switches_its_role() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let second = Node::joined(&first, Role::Worker).await;
     let third = Node::joined(&first, Role::Worker).await;
     for node in [&second, &third] {
@@ -193,15 +177,12 @@ async fn a_running_member_switches_its_role() {
     others[0].cluster.set_role(&peer(leader), Role::Leecher).await.unwrap();
     poll("it is a leecher", async || (leader.cluster.membership()?.role == Role::Leecher).then_some(())).await;
     noop(leader).await;
-    for node in [third, second, first] {
-        node.stop().await;
-    }
+    stop_all([third, second, first]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drained_worker_finishes_its_task_and_gets_no_other() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let worker = Node::joined(&master, Role::Worker).await;
     poll("it runs tasks", async || {
         noop(&master).await;
@@ -218,15 +199,12 @@ async fn a_drained_worker_finishes_its_task_and_gets_no_other() {
     let done = master.cluster.task(task).await.unwrap();
     assert_eq!((done.state, done.attempts, done.worker), (TaskState::Completed, 1, Some(worker.net.local_peer())));
     assert_eq!(worker.data.runs.load(Ordering::SeqCst), 2);
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_switch_of_roles_goes_on_after_a_restart() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     for removed in [false, true] {
         let worker = Node::joined(&first, Role::Worker).await;
         let name = peer(&worker);
@@ -259,9 +237,7 @@ async fn a_master_switches_roles_that_has_missed_its_own_removal() {
     first.cluster.remove(&name, true).await.unwrap();
     let third = Node::start_in(dir).await;
     poll("it is a worker", async || (third.cluster.membership()?.role == Role::Worker).then_some(())).await;
-    for node in [third, second, first] {
-        node.stop().await;
-    }
+    stop_all([third, second, first]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -269,8 +245,7 @@ async fn a_master_switches_roles_that_has_missed_its_own_removal() {
 async fn members_hear_of_alerts_that_open_and_close_and_of_a_missing_leader() {
     use futures::StreamExt;
 
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let leecher = Node::joined(&master, Role::Leecher).await;
     let mut events = Box::pin(leecher.cluster.alert_events().unwrap());
     assert_eq!(events.next().await, Some(AlertEvent::Checked(0)));

@@ -20,6 +20,7 @@ mod recovery;
 mod refusals;
 mod replication;
 mod settings;
+mod tables;
 mod task_control;
 mod task_kinds;
 mod task_order;
@@ -36,15 +37,13 @@ use std::{
 };
 
 use super::{
+    link::session::{MAX_FRAME_BYTES, PROTOCOL, ToLeader, ToWorker, Verdict},
     model::{Certificate, ClusterKey, Subject, TaskState, TokenError},
-    session::wire::{MAX_FRAME_BYTES, PROTOCOL, ToLeader, ToWorker, Verdict},
     *,
 };
-use crate::{
-    base::{HasKind, Kind, PeerId, frame, random, time},
-    net::{Class, MemoryDhtStore, Net, NetOptions},
-    store::{Repo, StoreOptions},
-};
+use crate::base::{Cid, HasKind, Kind, PeerId, frame, random, time};
+use crate::net::{Class, MemoryDhtStore, Net, NetOptions};
+use crate::store::{Repo, StoreOptions};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -226,6 +225,13 @@ impl Node {
         Node::start_in(Arc::new(tempfile::tempdir().unwrap())).await
     }
 
+    /// Starts the first master of a new cluster.
+    async fn founder() -> Node {
+        let node = Node::start().await;
+        node.cluster.init().await.unwrap();
+        node
+    }
+
     /// Starts a node that runs these task kinds.
     pub(super) async fn with_kinds(kinds: &[&str]) -> Node {
         let data = CountingDataPlane {
@@ -263,6 +269,11 @@ impl Node {
         Node { _dir: dir, repo, net, tasks, cluster, data }
     }
 
+    /// A master's features.
+    pub(super) fn services(&self) -> Arc<health::Monitor> {
+        self.cluster.services().unwrap().master.clone().unwrap()
+    }
+
     fn addrs(&self) -> Vec<Multiaddr> {
         self.net.peers().listen_addrs()
     }
@@ -281,6 +292,12 @@ impl Node {
         let token = master.cluster.token_create(role, Duration::from_secs(60)).await.unwrap();
         self.cluster.join(master.addrs(), &token, role).await.unwrap();
         self
+    }
+}
+
+async fn stop_all(nodes: impl IntoIterator<Item = Node>) {
+    for node in nodes {
+        node.stop().await;
     }
 }
 
@@ -350,15 +367,12 @@ async fn bad_tokens_and_addresses_are_refused_with_reasons() {
     assert!(node.cluster.membership().is_none());
     assert!(matches!(node.cluster.status().await, Err(ClusterError::NotMember)));
     node.cluster.join(master.addrs(), &worker, Role::Leecher).await.unwrap();
-    for node in [node, plain, master] {
-        node.stop().await;
-    }
+    stop_all([node, plain, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_masters_vote_and_a_restarted_one_is_found_at_its_new_address() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&second, Role::Master).await;
     until(&first, "three voters", |s| voters(s) == 3).await;
@@ -375,15 +389,12 @@ async fn three_masters_vote_and_a_restarted_one_is_found_at_its_new_address() {
     let knows = |s: &ClusterStatus| s.members.iter().any(|m| m.peer == peer && m.addresses == new);
     until(&first, "the new address", knows).await;
     until(&worker, "the new address at a worker", knows).await;
-    for node in [worker, third, second, first] {
-        node.stop().await;
-    }
+    stop_all([worker, third, second, first]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn raft_timers_default_to_a_local_network() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let lan = Timing { heartbeat_ms: 100, election_min_ms: 400, election_max_ms: 800 };
     assert_eq!(first.cluster.raft().unwrap().timing(), lan);
     first.stop().await;
@@ -401,16 +412,13 @@ async fn raft_timers_are_set_by_the_founder_and_adopted_by_joining_masters() {
     for node in [&first, &second, &third] {
         assert_eq!(node.cluster.raft().unwrap().timing(), Timing::WAN);
     }
-    for node in [third, second, first] {
-        node.stop().await;
-    }
+    stop_all([third, second, first]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_silent_worker_loses_its_task_and_its_late_outcome_is_stale() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     // A member with a valid certificate that takes the assignment and then stays silent.
     let token = master.cluster.token_create(Role::Worker, TIMEOUT).await.unwrap();
     let silent = Node::start().await;
@@ -463,9 +471,7 @@ async fn a_silent_worker_loses_its_task_and_its_late_outcome_is_stale() {
         }
     }
     assert_eq!(master.cluster.task(task).await.unwrap(), record);
-    for node in [silent, worker, master] {
-        node.stop().await;
-    }
+    stop_all([silent, worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -492,7 +498,12 @@ async fn a_member_with_an_expired_certificate_can_join_again() {
     assert_eq!(worker.cluster.membership().unwrap().cluster, cluster);
     let submitted = master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
     master.cluster.wait_outcome(submitted.id, TIMEOUT).await.unwrap();
-    for node in [worker, master] {
-        node.stop().await;
+    stop_all([worker, master]).await;
+}
+
+impl Cluster {
+    /// Sets this node's clock ahead, or behind if negative.
+    pub(crate) fn set_clock_wrong(&self, by_ms: i64) {
+        self.inner.parts.clock.wall().set_wrong(by_ms);
     }
 }

@@ -1,10 +1,10 @@
 //! A worker releases the outputs of deleted tasks.
 
 use super::*;
-use crate::cluster::session::{
+use crate::cluster::link::session::{ToLeader, Verdict};
+use crate::cluster::tasks::session::{
     outbox::{Outbox, PendingOutcome},
     runner::Runner,
-    wire::{ToLeader, Verdict},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -22,7 +22,7 @@ async fn prefetched_tasks_wait_for_a_slot_and_are_returned_by_a_stalled_worker()
     stalled.data.stall_after.store(300, Ordering::SeqCst);
     let stalled = stalled.join(&master, Role::Worker).await;
     poll("it has stalled", async || (count(TaskState::Completed) == 300).then_some(())).await;
-    assert!(stalled.cluster.ctx().unwrap().metrics.attempts() <= 8, "those that wait for a slot do not run");
+    assert!(stalled.cluster.link().unwrap().metrics.attempts() <= 8, "those that wait for a slot do not run");
     poll("a prefetched task is not said to run", async || {
         let task = state.tasks(Some(TaskState::Assigned), None, MANY).unwrap().pop()?.id;
         master.cluster.explain_task(task).await.unwrap().reason.contains("may wait for a slot").then_some(())
@@ -34,7 +34,5 @@ async fn prefetched_tasks_wait_for_a_slot_and_are_returned_by_a_stalled_worker()
     assert_eq!(runs, [308, MANY - 308], "eight run at once, and each task once");
     let attempts = ids.iter().map(|id| state.task(id).unwrap().unwrap().attempts).max();
     assert_eq!(attempts, Some(2), "some were prefetched and returned, none twice");
-    for node in [other, stalled, master] {
-        node.stop().await;
-    }
+    stop_all([other, stalled, master]).await;
 }

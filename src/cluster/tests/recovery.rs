@@ -1,6 +1,7 @@
 //! A cluster continues after the majority of its masters, or all of them, were lost for good.
 
 use super::*;
+use crate::cluster::membership::admission;
 
 async fn noop(node: &Node) -> TaskRecord {
     let submitted = node.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
@@ -47,15 +48,12 @@ async fn one_of_three_masters_goes_on_and_the_others_are_no_members_any_more() {
     until(&third, "three voters", |s| voters(s) == 3).await;
     assert_eq!([&first, &second, &third].map(|master| master.cluster.raft().unwrap().timing()), [Timing::WAN; 3]);
     noop(&second).await;
-    for node in [worker, third, second, first] {
-        node.stop().await;
-    }
+    stop_all([worker, third, second, first]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_master_is_made_from_a_backup() {
-    let lost = Node::start().await;
-    lost.cluster.init().await.unwrap();
+    let lost = Node::founder().await;
     let worker = Node::joined(&lost, Role::Worker).await;
     let before = noop(&worker).await;
     let pin = Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(b"pinned").unwrap());
@@ -92,9 +90,7 @@ async fn a_new_master_is_made_from_a_backup() {
         master.cluster.pin_status(pin).await.ok()?.filter(|status| status.complete() == 1)
     })
     .await;
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 /// A new master, made from a backup.
@@ -121,9 +117,7 @@ async fn a_worker_that_a_restored_backup_does_not_know_is_no_member_and_joins_ag
     poll("it is no member", async || worker.cluster.membership().is_none().then_some(())).await;
     let worker = worker.join(&master, Role::Worker).await;
     noop(&worker).await;
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -145,17 +139,14 @@ async fn a_member_takes_the_settings_of_a_restored_cluster_whose_revision_it_kno
     master.cluster.set_setting("network.upload", "2000000").await.unwrap();
     worker.cluster.meet(master.addrs()).await.unwrap();
     upload(2_000_000).await;
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one() {
     use super::replication::{cid, copied, holds};
-    let lost = Node::start().await;
-    lost.cluster.init().await.unwrap();
+    let lost = Node::founder().await;
     lost.cluster.set_setting("pins.target_copies", "1").await.unwrap();
     let (former, worker) = (Node::joined(&lost, Role::Worker).await, Node::joined(&lost, Role::Worker).await);
     let pins: Vec<Cid> = (0..20).map(cid).collect();
@@ -194,9 +185,7 @@ async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one
     let master = restored(&backup).await;
     follow(&master).await;
     assert_eq!(pins.iter().filter(|pin| holds(&worker, pin)).count(), pins.len());
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -243,15 +232,13 @@ async fn a_worker_of_an_earlier_restoration_of_the_same_backup_is_no_member() {
     until(&second, "it leads", |status| status.leader.is_some()).await;
 
     // Both restorations have the same epoch, so their members may have the same ids.
-    let (ctx, own) = (second.cluster.ctx().unwrap(), worker.cluster.ctx().unwrap().certificate());
-    let colliding = Certificate { node: ctx.node, ..own };
-    assert!(rpc_server::refuse_removed(&ctx, &colliding).await.is_err());
-    drop(ctx);
+    let (link, own) = (second.cluster.link().unwrap(), worker.cluster.link().unwrap().certificate());
+    let colliding = Certificate { node: link.node, ..own };
+    assert!(admission::refuse_removed(&link, &colliding).await.is_err());
+    drop(link);
     let _ = worker.cluster.meet(second.addrs()).await;
     poll("it is no member", async || worker.cluster.membership().is_none().then_some(())).await;
-    for node in [worker, second] {
-        node.stop().await;
-    }
+    stop_all([worker, second]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -270,9 +257,7 @@ async fn a_worker_of_a_later_epoch_than_the_restored_one_can_leave() {
     let master = restored(&backups[0]).await;
     worker.cluster.meet(master.addrs()).await.unwrap();
     worker.cluster.leave(true).await.unwrap();
-    for node in [worker.join(&master, Role::Worker).await, master] {
-        node.stop().await;
-    }
+    stop_all([worker.join(&master, Role::Worker).await, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -306,8 +291,6 @@ async fn a_peer_without_a_certificate_does_not_become_a_members_master() {
     });
     let error = worker.cluster.meet(other.addrs()).await.unwrap_err();
     assert!(matches!(error, ClusterError::Protocol { .. }), "{error}");
-    assert_eq!(worker.cluster.ctx().unwrap().masters()[0].peer, master.net.local_peer());
-    for node in [worker, other, master] {
-        node.stop().await;
-    }
+    assert_eq!(worker.cluster.link().unwrap().masters()[0].peer, master.net.local_peer());
+    stop_all([worker, other, master]).await;
 }

@@ -4,8 +4,7 @@ use super::*;
 
 /// A master, and a leecher that has as many unfinished tasks as it may.
 async fn at_quota() -> (Node, Node) {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     master.data.gate.send_replace(false);
     master.cluster.set_setting("tasks.per_author", "1").await.unwrap();
     let leecher = Node::joined(&master, Role::Leecher).await;
@@ -24,31 +23,27 @@ async fn a_submission_by_gossip_names_the_quota_that_refuses_it() {
         error.to_string().contains("tasks.per_author").then_some(())
     })
     .await;
-    for node in [leecher, master] {
-        node.stop().await;
-    }
+    stop_all([leecher, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn explain_names_the_quota_that_has_refused_a_published_task() {
     let (master, leecher) = at_quota().await;
-    let signed = tasks::submit::sign(&leecher.cluster.ctx().unwrap(), "noop", None, [].into(), TIMEOUT).unwrap();
+    let signed = tasks::submit::sign(&leecher.cluster.link().unwrap(), "noop", None, [].into(), TIMEOUT).unwrap();
     poll("the reason", async || {
         leecher.cluster.submit_signed(signed.clone(), Via::Gossip, Duration::from_secs(1)).await.unwrap_err();
         let error = master.cluster.explain_task(signed.spec.id()).await.unwrap_err();
         error.to_string().contains("tasks.per_author").then_some(())
     })
     .await;
-    for node in [leecher, master] {
-        node.stop().await;
-    }
+    stop_all([leecher, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_submission_without_an_answer_names_its_task_and_no_earlier_refusal() {
     let (master, leecher) = at_quota().await;
-    let signed = tasks::submit::sign(&leecher.cluster.ctx().unwrap(), "noop", None, [].into(), TIMEOUT).unwrap();
+    let signed = tasks::submit::sign(&leecher.cluster.link().unwrap(), "noop", None, [].into(), TIMEOUT).unwrap();
     let (task, calls) = (signed.spec.id(), || master.cluster.inner.parts.metrics.calls("submit"));
     let before = calls();
     let cut = async {
@@ -58,21 +53,16 @@ async fn a_submission_without_an_answer_names_its_task_and_no_earlier_refusal() 
     let (sent, ()) = tokio::join!(leecher.cluster.submit_signed(signed, Via::Direct, Duration::from_secs(6)), cut);
     let error = sent.unwrap_err();
     assert!(error.kind() == Kind::Offline && error.to_string().contains(&format!("task status {task}")), "{error}");
-    for node in [leecher, master] {
-        node.stop().await;
-    }
+    stop_all([leecher, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_master_without_a_majority_names_the_task_that_it_was_to_wait_for() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let others = [Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await];
     until(&first, "three voters", |status| voters(status) == 3).await;
-    for node in others {
-        node.stop().await;
-    }
+    stop_all(others).await;
     let soon = Duration::from_secs(1);
     let error = first.cluster.submit_and_wait(0, "noop", None, [].into(), soon, soon).await.unwrap_err();
     assert!(error.to_string().contains("task status"), "{error}");

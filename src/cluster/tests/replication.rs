@@ -3,11 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::cluster::replication::{
-    PinStatus, Pool, ReplicaStatus,
-    group::MAX_POOLS,
-    wire::{HeldGroups, ReplicaReport},
-};
+use crate::cluster::link::pin_messages::{HeldGroups, PinStatus, ReplicaReport, ReplicaStatus};
+use crate::cluster::state::group::{MAX_POOLS, Pool};
 
 pub(super) fn cid(n: u8) -> Cid {
     Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(&[n]).unwrap())
@@ -33,8 +30,7 @@ pub(super) fn holds(node: &Node, pin: &Cid) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn pins_keep_their_copies_when_workers_come_and_go() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let pins: Vec<Cid> = (0..40).map(cid).collect();
     master.cluster.pin_add(pins.clone()).await.unwrap();
     // Without a worker the master holds them.
@@ -83,16 +79,13 @@ async fn pins_keep_their_copies_when_workers_come_and_go() {
         workers.iter().all(|worker| !holds(worker, &pins[3]) && holds(worker, &pins[30])).then_some(())
     })
     .await;
-    for node in workers.into_iter().chain([gone, leecher, master]) {
-        node.stop().await;
-    }
+    stop_all(workers.into_iter().chain([gone, leecher, master])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn failed_copies_name_their_reason_and_lost_workers_are_replaced() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let error = master.cluster.set_setting("pins.target_copies", "9").await.unwrap_err();
     assert!(error.to_string().contains("ascending order"), "{error}");
     assert!(master.cluster.set_setting("placement.00", "1").await.unwrap_err().to_string().contains("pins.min_copies"));
@@ -122,9 +115,7 @@ async fn failed_copies_name_their_reason_and_lost_workers_are_replaced() {
     lost.stop().await;
     let replaced = |status: &PinStatus| status.complete() == 2 && status.replicas.iter().all(|r| r.peer != peer);
     copied(&master, &[pin], "a new copy", replaced).await;
-    for node in workers.into_iter().chain([master]) {
-        node.stop().await;
-    }
+    stop_all(workers.into_iter().chain([master])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -148,38 +139,32 @@ async fn a_lost_worker_stays_a_holder_until_another_has_its_copy() {
     let new = Node::joined(&master, Role::Worker).await;
     let replaced = |status: &PinStatus| status.complete() == 2 && status.replicas.len() == 2;
     copied(&master, &[pin], "a new copy", replaced).await;
-    for node in [new, stays, master] {
-        node.stop().await;
-    }
+    stop_all([new, stays, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recovering_pins_finds_copies_that_lost_blocks_unnoticed() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let worker = Node::joined(&master, Role::Worker).await;
     master.cluster.pin_add(vec![cid(1)]).await.unwrap();
     poll("the worker has a copy", async || holds(&worker, &cid(1)).then_some(())).await;
     *worker.data.incomplete.lock().unwrap() = worker.data.copies.lock().unwrap().clone();
     master.cluster.retry_pins().await.unwrap();
     poll("it is copied again", async || worker.data.incomplete.lock().unwrap().is_empty().then_some(())).await;
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovery_between_two_reports_ends_the_wait_of_the_second() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     master.cluster.retry_pins().await.unwrap();
-    let (ctx, wait) = (master.cluster.ctx().unwrap(), Duration::from_secs(20));
-    let groups = ctx.master.as_ref().unwrap().progress.groups.borrow().of(ctx.node.unwrap()).groups;
+    let (link, wait) = (master.cluster.link().unwrap(), Duration::from_secs(20));
+    let groups = master.services().pins.progress.groups.borrow().of(link.node.unwrap()).groups;
     let report = Box::new(ReplicaReport { groups, ..ReplicaReport::default() });
     let answer =
-        ctx.call_leader(rpc::RpcRequest::Replicas { report, wait_ms: wait.as_millis() as u32 }, wait / 2).await;
+        link.call_leader(rpc::RpcRequest::Replicas { report, wait_ms: wait.as_millis() as u32 }, wait / 2).await;
     assert!(matches!(answer, Ok(rpc::RpcResponse::Replicas(HeldGroups { retries: 1, .. }))), "{answer:?}");
-    drop(ctx);
+    drop(link);
     master.stop().await;
 }
 
@@ -238,15 +223,12 @@ async fn the_only_copy_stays_until_another_member_has_one() {
     .await;
     second.cluster.leave(true).await.unwrap();
     assert_eq!(second.data.left.load(Ordering::SeqCst), 1);
-    for node in [first, second, master] {
-        node.stop().await;
-    }
+    stop_all([first, second, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_copy_of_a_member_that_was_just_removed_does_not_count() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let workers = [Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await];
     master.cluster.pin_add(vec![cid(1)]).await.unwrap();
     copied(&master, &[cid(1)], "two copies", |status| status.complete() == 2).await;
@@ -255,26 +237,22 @@ async fn the_copy_of_a_member_that_was_just_removed_does_not_count() {
     master.cluster.remove(&first, false).await.unwrap();
     let error = master.cluster.remove(&second, false).await.unwrap_err();
     assert!(error.to_string().contains("the only copy"), "{error}");
-    for node in workers.into_iter().chain([master]) {
-        node.stop().await;
-    }
+    stop_all(workers.into_iter().chain([master])).await;
 }
 
 /// After a switch of roles only its report tells of its copies, and a new leader has none.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_member_is_not_removed_before_it_has_reported_its_copies() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     master.cluster.pin_add(vec![cid(1)]).await.unwrap();
     copied(&master, &[cid(1)], "a copy", |status| status.complete() == 1).await;
-    let (ctx, peer) = (master.cluster.ctx().unwrap(), PeerId::random());
+    let (link, peer) = (master.cluster.link().unwrap(), PeerId::random());
     let member = model::MemberInfo { peer, storage_id: [1; 16], role: Role::Worker, addrs: Vec::new() };
-    let admitted = ctx.propose_one(state::Command::Admit { member, token_id: [0; 16] }, TIMEOUT).await;
+    let admitted = link.propose_one(state::Command::Admit { member, token_id: [0; 16] }, TIMEOUT).await;
     let Ok(state::Reply::Admitted { node, .. }) = admitted else { panic!("{admitted:?}") };
-    let check =
-        || crate::cluster::replication::server::check_copies_elsewhere(&ctx, ctx.master.as_ref().unwrap(), node);
+    let check = || crate::cluster::pins::server::check_copies_elsewhere(&master.services().pins, node);
     poll("it is refused", async || check().err().filter(|error| error.to_string().contains("has not reported"))).await;
-    drop(ctx);
+    drop(link);
     master.stop().await;
 }
 
@@ -292,20 +270,17 @@ async fn a_former_worker_keeps_its_copy_while_new_numbers_lack_their_minimum() {
         status.target == 2 && status.complete() == 1 && status.replicas.len() == 2
     })
     .await;
-    let ctx = master.cluster.ctx().unwrap();
-    let ending = crate::cluster::replication::superseded::end_of_move(ctx.master.as_ref().unwrap(), &pin).unwrap();
+    let link = master.cluster.link().unwrap();
+    let ending = crate::cluster::pins::superseded::end_of_move(&master.services().pins, &pin).unwrap();
     assert_eq!(ending, Some(Vec::new()));
     assert!(workers.iter().all(|worker| holds(worker, &pin)));
-    drop(ctx);
-    for node in workers.into_iter().chain([master]) {
-        node.stop().await;
-    }
+    drop(link);
+    stop_all(workers.into_iter().chain([master])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_holders_that_leave_at_once_one_stays() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let workers = [Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await];
     master.cluster.pin_add(vec![cid(1)]).await.unwrap();
     copied(&master, &[cid(1)], "two copies", |status| status.complete() == 2).await;
@@ -313,16 +288,13 @@ async fn of_two_holders_that_leave_at_once_one_stays() {
     let left = futures::future::join_all(workers.iter().map(|worker| worker.cluster.leave(false))).await;
     let refusals: Vec<String> = left.into_iter().filter_map(|left| Some(left.err()?.to_string())).collect();
     assert!(matches!(&refusals[..], [refusal] if refusal.contains("the only copy")), "{refusals:?}");
-    for node in workers.into_iter().chain([master]) {
-        node.stop().await;
-    }
+    stop_all(workers.into_iter().chain([master])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_holder_that_cannot_copy_gets_a_substitute() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let mut workers = Vec::new();
     for _ in 0..3 {
         workers.push(Node::joined(&master, Role::Worker).await);
@@ -333,16 +305,13 @@ async fn a_holder_that_cannot_copy_gets_a_substitute() {
     master.cluster.pin_add(pins.clone()).await.unwrap();
     copied(&master, &pins, "two copies", |status| status.complete() == 2).await;
     assert!(pins.iter().all(|pin| holds(&workers[1], pin) && holds(&workers[2], pin)));
-    for node in workers.into_iter().chain([master]) {
-        node.stop().await;
-    }
+    stop_all(workers.into_iter().chain([master])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let mut workers = Vec::new();
     for _ in 0..3 {
         workers.push(Node::joined(&master, Role::Worker).await);
@@ -380,7 +349,7 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
     have(&three, 2).await;
 
     // Pools are few, and one without pins is forgotten.
-    let progress = master.cluster.ctx().unwrap().master.as_ref().unwrap().progress.clone();
+    let progress = master.services().pins.progress.clone();
     let pools =
         async |count| poll("pools", async || (progress.groups.borrow().pools().len() == count).then_some(())).await;
     pools(1).await;
@@ -395,9 +364,7 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
     pools(0).await;
     poll("no copy", async || workers.iter().all(|worker| worker.data.copies.lock().unwrap().is_empty()).then_some(()))
         .await;
-    for node in workers.into_iter().chain([master]) {
-        node.stop().await;
-    }
+    stop_all(workers.into_iter().chain([master])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -410,16 +377,14 @@ async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
     let calls = || master.cluster.inner.parts.metrics.calls("replicas");
     let before = calls();
     // As between a master's start and its first reading of the state.
-    master.cluster.ctx().unwrap().master.as_ref().unwrap().progress.groups.send_replace(Default::default());
+    master.services().pins.progress.groups.send_replace(Default::default());
     poll("the worker has asked twice", async || {
         master.cluster.retry_pins().await.unwrap();
         (calls() > before + 1).then_some(())
     })
     .await;
     assert!(holds(&worker, &pin));
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -433,9 +398,7 @@ async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
     let other = Node::joined(&master, Role::Worker).await;
     master.cluster.drain(&drained.net.local_peer().to_string(), true).await.unwrap();
     copied(&master, &pins, "only the other tries", |status| fails_at(status, &other)).await;
-    for node in [drained, other, master] {
-        node.stop().await;
-    }
+    stop_all([drained, other, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -461,9 +424,7 @@ async fn a_pin_that_only_a_lost_worker_has_does_not_keep_a_drained_one_a_holder(
     let expected = BTreeSet::from([lost_peer, one.net.local_peer(), two.net.local_peer()]);
     let moved = |status: &PinStatus| status.replicas.iter().map(|copy| copy.peer).collect::<BTreeSet<_>>() == expected;
     copied(&master, &pins, "the drained one has gone", moved).await;
-    for node in [drained, one, two, master] {
-        node.stop().await;
-    }
+    stop_all([drained, one, two, master]).await;
 }
 
 /// The DHT knows neither the results of jobs nor the files inside a folder, and not all members are connected.
@@ -486,9 +447,7 @@ async fn a_member_that_copies_content_is_told_which_member_has_it() {
     leader.cluster.submit("echo", Some(cid(0)), BTreeMap::new(), Via::Gossip, TIMEOUT).await.unwrap();
     poll("all are copied", async || expected.keys().all(|cid| holds(&copier, cid)).then_some(())).await;
     assert_eq!(*copier.data.hints.lock().unwrap(), expected);
-    for node in [copier, maker, follower, leader] {
-        node.stop().await;
-    }
+    stop_all([copier, maker, follower, leader]).await;
 }
 
 /// A master that adds a pin rarely has its content.
@@ -504,7 +463,5 @@ async fn a_later_copy_is_fetched_from_a_holder_instead_of_the_member_that_added_
     let copier = Node::joined(&master, Role::Worker).await;
     poll("a second copy", async || holds(&copier, &pin).then_some(())).await;
     assert_eq!(*copier.data.hints.lock().unwrap(), [(pin, peer)].into());
-    for node in [copier, holder, master] {
-        node.stop().await;
-    }
+    stop_all([copier, holder, master]).await;
 }

@@ -1,12 +1,11 @@
 //! Masters change the cluster's settings together, revoke join tokens, and tell of problems.
 
 use super::*;
-use crate::cluster::settings::document::VoteResult;
+use crate::cluster::state::settings::VoteResult;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn settings_are_changed_voted_on_and_rolled_back() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     // The only master is a majority.
     assert_eq!(first.cluster.set_setting("pins.min_copies", "2").await.unwrap().value, 2);
     let second = Node::joined(&first, Role::Master).await;
@@ -48,15 +47,12 @@ async fn settings_are_changed_voted_on_and_rolled_back() {
     assert_eq!(second.cluster.roll_back_settings(5).await.unwrap(), 7);
     assert_eq!(value("pins.repair_delay").await, (7, 7));
     assert_eq!(first.cluster.roll_back_settings(99).await.unwrap_err().kind(), Kind::NotFound);
-    for node in [first, second, third] {
-        node.stop().await;
-    }
+    stop_all([first, second, third]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn revoked_tokens_admit_no_more() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let token = master.cluster.token_create(Role::Worker, TIMEOUT).await.unwrap();
     let (kept, worker, late) = (Node::joined(&master, Role::Worker).await, Node::start().await, Node::start().await);
     worker.cluster.join(master.addrs(), &token, Role::Worker).await.unwrap();
@@ -75,16 +71,13 @@ async fn revoked_tokens_admit_no_more() {
     master.cluster.token_revoke(&unlisted.to_string()).await.unwrap();
     assert_eq!(late.cluster.join(master.addrs(), &unlisted, Role::Leecher).await.unwrap_err().kind(), Kind::Denied);
     assert!(matches!(worker.cluster.tokens().await, Err(ClusterError::NeedsMaster { .. })));
-    for node in [kept, worker, late, master] {
-        node.stop().await;
-    }
+    stop_all([kept, worker, late, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_proposal_ends_after_a_week() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     let (proposal, _) = first.cluster.propose_setting("pins.min_copies", "2").await.unwrap();
     assert_eq!(second.cluster.all_settings().await.unwrap().proposals.len(), 1);
@@ -92,20 +85,15 @@ async fn a_proposal_ends_after_a_week() {
     poll("it is not listed", async || second.cluster.all_settings().await.ok()?.proposals.is_empty().then_some(()))
         .await;
     assert_eq!(second.cluster.vote_on_setting(proposal.id, true).await.unwrap_err().kind(), Kind::NotFound);
-    for node in [second, first] {
-        node.stop().await;
-    }
+    stop_all([second, first]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_has_just_joined_changes_no_guarded_setting_alone() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     assert_eq!(second.cluster.set_setting("pins.min_copies", "2").await.unwrap_err().kind(), Kind::Denied);
-    for node in [second, first] {
-        node.stop().await;
-    }
+    stop_all([second, first]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -120,16 +108,13 @@ async fn a_master_that_has_just_joined_knows_the_pins_and_the_revoked_tokens() {
     let (page, joined) =
         tokio::join!(second.cluster.pins(None), late.cluster.join(second.addrs(), &token, Role::Worker));
     assert_eq!((page.unwrap().pins.len(), joined.map_err(|error| error.kind())), (1, Err(Kind::Denied)));
-    for node in [late, second, first] {
-        node.stop().await;
-    }
+    stop_all([late, second, first]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn alerts_stay_open_while_the_leader_changes() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     first.cluster.set_setting("pins.max_copies", "4").await.unwrap();
     first.cluster.set_setting("pins.target_copies", "4").await.unwrap();
     first.cluster.set_setting("pins.min_copies", "4").await.unwrap();
@@ -142,7 +127,5 @@ async fn alerts_stay_open_while_the_leader_changes() {
         first.cluster.transfer_leader(None).await.unwrap();
         assert!(is_open().await);
     }
-    for node in others.into_iter().chain([first]) {
-        node.stop().await;
-    }
+    stop_all(others.into_iter().chain([first])).await;
 }

@@ -57,9 +57,7 @@ async fn members_follow_tasks_and_only_their_authors_and_masters_cancel_them() {
     let again = other.cluster.retry_task(running, TIMEOUT).await.unwrap().id;
     other.cluster.wait_outcome(again, TIMEOUT).await.unwrap();
     assert_eq!(other.cluster.cancel_task(again).await.unwrap_err().kind(), Kind::Conflict);
-    for node in [author, other, worker, master] {
-        node.stop().await;
-    }
+    stop_all([author, other, worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -84,9 +82,7 @@ async fn a_worker_that_is_about_to_stop_returns_its_tasks() {
     let failures = master.cluster.explain_task(task).await.unwrap().failures;
     let failures: Vec<_> = failures.iter().map(|failure| (failure.worker, &failure.error[..])).collect();
     assert_eq!(failures, [(stopping.net.local_peer(), "its worker was stopped")]);
-    for node in [stopping, other, master] {
-        node.stop().await;
-    }
+    stop_all([stopping, other, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -102,7 +98,7 @@ async fn a_worker_that_is_about_to_stop_keeps_the_last_attempt_of_a_task() {
         poll("it is assigned", async || (record().attempts == attempt).then_some(())).await;
         if attempt < state::MAX_ATTEMPTS {
             let expire = state::Command::Expire { leases: vec![(task, record().fence.unwrap())], tasks: Vec::new() };
-            master.cluster.ctx().unwrap().propose_one(expire, TIMEOUT).await.unwrap();
+            master.cluster.link().unwrap().propose_one(expire, TIMEOUT).await.unwrap();
         }
     }
     let runs = async || master.cluster.task_output(task, record().fence, 0, Duration::ZERO).await.ok();
@@ -110,9 +106,7 @@ async fn a_worker_that_is_about_to_stop_keeps_the_last_attempt_of_a_task() {
 
     stopping.cluster.hand_over().await;
     assert_eq!(record().state, TaskState::Assigned, "returning it would fail the task");
-    for node in [stopping, master] {
-        node.stop().await;
-    }
+    stop_all([stopping, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -138,7 +132,5 @@ async fn the_output_of_a_task_is_followed_past_the_loss_of_its_worker() {
     next.stop().await;
     let error = read(None, 0).await.unwrap_err();
     assert!(error.to_string().contains(&format!("only {peer} has what the task printed")), "{error}");
-    for node in [reader, master] {
-        node.stop().await;
-    }
+    stop_all([reader, master]).await;
 }

@@ -8,8 +8,7 @@ async fn submit(node: &Node, kind: &str, via: Via) -> Result<Submitted, ClusterE
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unknown_kind_is_refused_with_a_list_of_known_kinds() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     // The leader knows the master's own kinds once it has run a task there.
     master.cluster.wait_outcome(submit(&master, "noop", Via::Direct).await.unwrap().id, TIMEOUT).await.unwrap();
     // Without any worker only a kind that looks like a misspelling is refused.
@@ -42,15 +41,12 @@ async fn an_unknown_kind_is_refused_with_a_list_of_known_kinds() {
     let back = CountingDataPlane { kinds: vec!["own".into()], ..CountingDataPlane::default() };
     let worker = Node::start_with(Clock::default(), dir, back).await;
     leecher.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
-    for node in [leecher, worker, master] {
-        node.stop().await;
-    }
+    stop_all([leecher, worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_custom_kind_waits_for_the_first_worker_that_runs_it() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let tasks = [submit(&master, "rendering", Via::Direct).await, submit(&master, "rendering", Via::Gossip).await];
     let tasks = tasks.map(|submitted| submitted.unwrap().id);
     for task in tasks {
@@ -73,7 +69,5 @@ async fn a_custom_kind_waits_for_the_first_worker_that_runs_it() {
     assert!(poll("what the last waits for", reason).await.contains("no worker has a free slot"));
     worker.data.gate.send_replace(true);
     master.cluster.wait_outcome(last.unwrap(), TIMEOUT).await.unwrap();
-    for node in [worker, master] {
-        node.stop().await;
-    }
+    stop_all([worker, master]).await;
 }

@@ -15,8 +15,7 @@ async fn submit(node: &Node, priority: u8, count: usize) -> Vec<TaskId> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn authors_take_turns_and_priority_brings_tasks_forward() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let (worker, leecher) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Leecher).await);
     until(&master, "the worker is there", |status| status.members.iter().any(|m| m.role == Role::Worker)).await;
     // The worker has eight slots and ends none.
@@ -36,15 +35,12 @@ async fn authors_take_turns_and_priority_brings_tasks_forward() {
     let last = few.iter().map(place).max().unwrap();
     assert!(last < 40, "the leecher's last task was number {last} of 65");
     assert!(place(&urgent[0]) < 40, "the urgent task was number {} of 65", place(&urgent[0]));
-    for node in [leecher, worker, master] {
-        node.stop().await;
-    }
+    stop_all([leecher, worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_author_with_too_many_tasks_waits_and_others_do_not() {
-    let master = Node::start().await;
-    master.cluster.init().await.unwrap();
+    let master = Node::founder().await;
     let (worker, leecher) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Leecher).await);
     until(&master, "the worker is there", |status| status.members.iter().any(|m| m.role == Role::Worker)).await;
     worker.data.gate.send_replace(false);
@@ -63,7 +59,5 @@ async fn an_author_with_too_many_tasks_waits_and_others_do_not() {
     .await;
     worker.data.gate.send_replace(true);
     poll("there is capacity again", async || one().await.ok()).await;
-    for node in [leecher, worker, master] {
-        node.stop().await;
-    }
+    stop_all([leecher, worker, master]).await;
 }

@@ -44,8 +44,7 @@ async fn a_master_runs_tasks_that_no_worker_can() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_finishes_its_tasks_after_a_leadership_transfer() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&second, Role::Master).await;
     until(&first, "three voters", |s| voters(s) == 3 && s.leader.is_some()).await;
@@ -74,16 +73,13 @@ async fn a_master_finishes_its_tasks_after_a_leadership_transfer() {
     assert_eq!(runner(&masters[0], submitted.id).await, runs.net.local_peer());
     let record = masters[0].cluster.task(submitted.id).await.unwrap();
     assert_eq!((record.attempts, record.state), (1, TaskState::Completed));
-    for node in masters {
-        node.stop().await;
-    }
+    stop_all(masters).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn without_a_leader_a_master_reports_no_task_as_unknown() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     // The second of two masters is a learner.
     let second = Node::joined(&first, Role::Master).await;
     until(&second, "a leader", |s| s.leader.is_some()).await;
@@ -93,8 +89,8 @@ async fn without_a_leader_a_master_reports_no_task_as_unknown() {
     let first = first.stop().await;
 
     let second = Node::start_in(dir).await;
-    let ctx = second.cluster.ctx().unwrap();
-    let error = tasks::submit::record(&ctx, task, Duration::from_secs(3)).await.unwrap_err();
+    let link = second.cluster.link().unwrap();
+    let error = tasks::submit::record(&link, task, Duration::from_secs(3)).await.unwrap_err();
     assert!(matches!(error, ClusterError::NoLeader { .. }), "{error}");
     let error = second.cluster.wait_outcome(task, Duration::from_secs(3)).await.unwrap_err();
     assert!(matches!(error, ClusterError::NoLeader { .. } | ClusterError::Timeout { .. }), "{error}");
@@ -108,7 +104,5 @@ async fn without_a_leader_a_master_reports_no_task_as_unknown() {
         assert!(matches!(node.cluster.task(unknown).await, Err(ClusterError::NoTask { .. })));
         assert!(matches!(node.cluster.wait_outcome(unknown, TIMEOUT).await, Err(ClusterError::NoTask { .. })));
     }
-    for node in [second, first] {
-        node.stop().await;
-    }
+    stop_all([second, first]).await;
 }

@@ -5,8 +5,7 @@ use crate::cluster::state::Command;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn masters_without_the_log_are_not_promoted() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let token = first.cluster.token_create(Role::Master, TIMEOUT).await.unwrap();
     // Two admitted masters that send heartbeats, but run no Raft.
     let mut silent = Vec::new();
@@ -53,8 +52,7 @@ async fn masters_without_the_log_are_not_promoted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_voter_is_replaced_and_an_unfinished_change_completed() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let mut masters = vec![first];
     for _ in 0..3 {
         masters.push(Node::joined(&masters[0], Role::Master).await);
@@ -75,8 +73,8 @@ async fn a_removed_voter_is_replaced_and_an_unfinished_change_completed() {
     let (_, status) = settled(3, 1).await;
     let spare = status.learners[0].0;
     let removed = status.voters.iter().map(|(node, _)| *node).find(|node| *node != status.node).unwrap();
-    let ctx = masters[0].cluster.ctx().unwrap();
-    ctx.propose_one(Command::Remove { node: removed }, TIMEOUT).await.unwrap();
+    let link = masters[0].cluster.link().unwrap();
+    link.propose_one(Command::Remove { node: removed }, TIMEOUT).await.unwrap();
     let (raft, status) = settled(3, 0).await;
     let voters: Vec<_> = status.voters.iter().map(|(node, _)| *node).collect();
     assert!(voters.contains(&spare) && !voters.contains(&removed), "{voters:?}");
@@ -85,31 +83,25 @@ async fn a_removed_voter_is_replaced_and_an_unfinished_change_completed() {
     let others = voters.iter().copied().filter(|node| *node != spare);
     raft.change_halfway(others).await;
     settled(3, 0).await;
-    for node in masters {
-        node.stop().await;
-    }
+    stop_all(masters).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn five_masters_join_at_once_and_one_of_six_stands_by() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let others = futures::future::join_all((0..5).map(|_| Node::joined(&first, Role::Master))).await;
     for master in &others {
         until(master, "six masters, five voters", |s| s.members.len() == 6 && voters(s) == 5).await;
         master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT).await.unwrap();
     }
-    for node in others.into_iter().chain([first]) {
-        node.stop().await;
-    }
+    stop_all(others.into_iter().chain([first])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_standby_master_takes_the_vote_of_a_dead_one() {
-    let first = Node::start().await;
-    first.cluster.init().await.unwrap();
+    let first = Node::founder().await;
     let (second, dead) = (Node::joined(&first, Role::Master).await, Node::joined(&first, Role::Master).await);
     until(&first, "three voters", |status| voters(status) == 3).await;
     let standby = Node::joined(&first, Role::Master).await;
@@ -122,7 +114,5 @@ async fn a_standby_master_takes_the_vote_of_a_dead_one() {
         votes(peer) && !votes(dead_peer)
     });
     tokio::time::timeout(grace + TIMEOUT, replaced).await.unwrap().unwrap();
-    for node in [standby, second, first] {
-        node.stop().await;
-    }
+    stop_all([standby, second, first]).await;
 }

@@ -20,21 +20,15 @@ use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use openraft::{EntryPayload, Membership, async_runtime::WatchReceiver};
 
-use crate::{
-    base::{Keypair, NodeId, PeerId, Role, Tasks},
-    cluster::{
-        error::ClusterError,
-        model::{ClusterKey, MasterInfo, Subject},
-    },
-    store::{
-        Wal,
-        kv::{RedbKv, WriteBehind},
-    },
-};
-
 use super::{
     CertifiedMasters, Raft, SnapshotPolicy, Timing,
     start::{RaftFiles, StartOptions, start_on},
+};
+use crate::base::{Keypair, NodeId, PeerId, Role, Tasks};
+use crate::cluster::model::{ClusterError, ClusterKey, MasterInfo, Subject};
+use crate::store::{
+    Wal,
+    kv::{RedbKv, WriteBehind},
 };
 
 /// Time limit of every wait.

@@ -4,6 +4,7 @@ mod formats;
 mod histories;
 mod pruning;
 mod task_cache;
+mod typed_tables;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -12,13 +13,11 @@ use super::{
     records::{REPLIES, REPLY_TIMES},
     *,
 };
-use crate::{
-    base::{Block, Cid, Codec, Hash, Keypair, Kind, NodeId, PeerId, Role},
-    cluster::model::{
-        ClusterId, ClusterKey, Fence, MemberInfo, MemberState, Outcome, TaskId, TaskSpec, TaskState, spec::MAX_LIFE_MS,
-    },
-    store::{Batch, Durability, Kv, kv::MemoryKv},
+use crate::base::{Block, Cid, Codec, Hash, Keypair, Kind, NodeId, PeerId, Role};
+use crate::cluster::model::{
+    ClusterId, ClusterKey, Fence, MemberInfo, MemberState, Outcome, TaskId, TaskSpec, TaskState, spec::MAX_LIFE_MS,
 };
+use crate::store::{Batch, Durability, Kv, kv::MemoryKv};
 
 const START_MS: u64 = 1_800_000_000_000;
 

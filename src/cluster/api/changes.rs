@@ -1,0 +1,80 @@
+//! What the layers above need to report the cluster's events: the changes that a master applies, and who may hear them.
+
+use futures::{Stream, StreamExt, future};
+use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError::Lagged};
+
+use crate::base::{Cid, NodeId, PeerId};
+use crate::cluster::membership::admission;
+use crate::cluster::raft::State;
+use crate::cluster::state::{Event, PinId, group::Group};
+use crate::cluster::{Certificate, Cluster, ClusterError, TaskId, TaskRecord, TaskState};
+
+/// A change of the replicated state.
+pub(crate) enum Change {
+    /// A member was admitted, changed or removed.
+    Members,
+    /// A task has entered `state`. Its `record` may be ahead of that, or deleted.
+    Task { id: TaskId, state: TaskState, worker: Option<PeerId>, record: Option<Box<TaskRecord>> },
+    /// A pin has changed; `pinned` is the state when the change is read.
+    Pin { cid: Cid, pinned: bool },
+    /// Changes were skipped, by a slow reader or a snapshot.
+    Missed,
+}
+
+fn change(applied: &State, event: Event) -> Option<Change> {
+    let task = |id, state, node: Option<NodeId>| {
+        let worker = node.and_then(|node| applied.member(node).ok()?).map(|member| member.peer);
+        Some(Change::Task { id, state, worker, record: applied.task(&id).ok().flatten().map(Box::new) })
+    };
+    match event {
+        Event::MemberChanged { .. } | Event::MemberRemoved { .. } => Some(Change::Members),
+        Event::TaskSubmitted { id } => task(id, TaskState::Pending, None),
+        Event::TaskAssigned { id, node, .. } => task(id, TaskState::Assigned, Some(node)),
+        Event::TaskRequeued { id, node, .. } => task(id, TaskState::Pending, Some(node)),
+        Event::TaskEnded { id, state, attempt } => task(id, state, attempt.map(|(node, _)| node)),
+        Event::PinChanged { id, cid } => pin(applied, id, cid),
+        Event::SettingChanged { .. } => None,
+        Event::Reloaded => Some(Change::Missed),
+    }
+}
+
+/// Neither the result of a task nor the end of a move between pools is a change to users.
+fn pin(applied: &State, id: PinId, cid: Cid) -> Option<Change> {
+    let is_of_a_user = |id: &PinId| Group::of(id).pool.pin_id(&cid) == *id;
+    let ids = is_of_a_user(&id).then(|| applied.pin_ids_of(&cid))?.ok()?;
+    let pinned = ids.contains(&id);
+    (pinned || !ids.iter().any(is_of_a_user)).then_some(Change::Pin { cid, pinned })
+}
+
+impl Cluster {
+    /// On a master, the changes from now on.
+    pub(crate) fn changes(&self) -> Option<impl Stream<Item = Change> + Send + use<>> {
+        let raft = self.raft()?;
+        Some(BroadcastStream::new(raft.events()).filter_map(move |event| {
+            future::ready(match event {
+                Ok((_, event)) => change(raft.state(), event),
+                Err(Lagged(_)) => Some(Change::Missed),
+            })
+        }))
+    }
+
+    /// The known masters, the leader first.
+    pub(crate) fn master_peers(&self) -> Vec<PeerId> {
+        let Ok(link) = self.link() else { return Vec::new() };
+        let (mut peers, leader) = (Vec::from_iter(link.masters().iter().map(|master| master.peer)), link.leader());
+        peers.sort_by_key(|peer| Some(*peer) != leader);
+        peers
+    }
+
+    /// Checks that `peer` is a member by this certificate; only masters know of removals.
+    pub(crate) async fn verify_member(&self, peer: PeerId, certificate: &Certificate) -> Result<(), ClusterError> {
+        let link = self.link()?;
+        certificate.verify_shown_by(peer, &link.cluster, link.clock.now_ms())?;
+        admission::refuse_removed(&link, certificate).await
+    }
+
+    /// Whether this node is a master without other masters or workers.
+    pub(crate) fn is_only_member(&self) -> bool {
+        self.raft().is_some_and(|raft| raft.state().members().is_ok_and(|members| members.len() == 1))
+    }
+}

@@ -1,0 +1,90 @@
+//! The cluster's status, alerts and resources.
+
+use futures::Stream;
+
+use crate::cluster::health::alert_events::{self, AlertEvent, CALL_LIMIT};
+use crate::cluster::link::{REQUEST_TIMEOUT, RpcRequest, RpcResponse, clock, payload, rpc::StatusResponse, unexpected};
+use crate::cluster::model::{
+    resources::MemberResources,
+    view::{ClusterStatus, MeStatus},
+};
+use crate::cluster::{Alert, Cluster, ClusterError};
+
+impl Cluster {
+    /// The cluster's current status; workers and leechers ask a master.
+    ///
+    /// # Errors
+    /// [`ClusterError::NotMember`], [`ClusterError::NoLeader`] when no master can be reached.
+    pub async fn status(&self) -> Result<ClusterStatus, ClusterError> {
+        let link = self.link()?;
+        let me = MeStatus { peer: link.peer, role: link.role, node: link.node };
+        match link.call_any_master(RpcRequest::Status, REQUEST_TIMEOUT).await? {
+            RpcResponse::Status(StatusResponse { leader, term, committed, applied, members }) => {
+                Ok(ClusterStatus { cluster: link.cluster, leader, term, committed, applied, me, members })
+            }
+            _ => Err(unexpected(link.peer)),
+        }
+    }
+
+    /// The cluster's feature level: the formats that all its masters can read, see [`state::FEATURE_LEVEL`].
+    ///
+    /// # Errors
+    /// As [`Cluster::status`].
+    pub async fn feature_level(&self) -> Result<u32, ClusterError> {
+        let link = self.link()?;
+        payload!(link, Level, link.call_any_master(RpcRequest::Level, REQUEST_TIMEOUT).await?)
+    }
+
+    /// The open alerts, the oldest first, as the leader knows them; waits for an election in progress.
+    ///
+    /// # Errors
+    /// As [`Cluster::status`].
+    pub async fn alerts(&self) -> Result<Vec<Alert>, ClusterError> {
+        let link = self.link()?;
+        payload!(link, Alerts, link.wait_for_leader(RpcRequest::Alerts, REQUEST_TIMEOUT).await?)
+    }
+
+    /// As [`Cluster::alerts`], without waiting for an election; none if the leader does not answer.
+    pub(crate) async fn alerts_at_once(&self) -> Vec<Alert> {
+        let Ok(link) = self.link() else { return Vec::new() };
+        match link.call_leader(RpcRequest::Alerts, REQUEST_TIMEOUT).await {
+            Ok(RpcResponse::Alerts(alerts)) => alerts,
+            _ => Vec::new(),
+        }
+    }
+
+    /// Warnings for the operator, one sentence each: wrong clocks of this node and of masters.
+    ///
+    /// # Errors
+    /// [`ClusterError::NotMember`].
+    pub fn warnings(&self) -> Result<Vec<String>, ClusterError> {
+        let link = self.link()?;
+        Ok(clock::warnings(&link))
+    }
+
+    /// The free resources of masters and workers, by their last reports to the leader.
+    ///
+    /// # Errors
+    /// [`ClusterError::NoLeader`] when the leader cannot be reached.
+    pub async fn resources(&self) -> Result<Vec<MemberResources>, ClusterError> {
+        let link = self.link()?;
+        payload!(link, Resources, link.wait_for_leader(RpcRequest::Resources, REQUEST_TIMEOUT).await?)
+    }
+
+    /// On a master, sets the metric of the alert `no-leader`. It has to ask: a follower knows its last leader only.
+    pub(crate) async fn measure_leader(&self) {
+        let Some(link) = self.link().ok().filter(|link| link.master.is_some()) else { return };
+        let status = link.call_any_master(RpcRequest::Status, CALL_LIMIT).await;
+        link.metrics.no_leader(!matches!(status, Ok(RpcResponse::Status(status)) if status.leader.is_some()));
+    }
+
+    /// The alerts as they open and close, checked once a second; without a leader `no-leader` opens and the others stay.
+    /// The stream ends with this node's membership.
+    ///
+    /// # Errors
+    /// [`ClusterError::NotMember`].
+    pub fn alert_events(&self) -> Result<impl Stream<Item = AlertEvent> + Send + use<>, ClusterError> {
+        let link = self.link()?;
+        Ok(alert_events::watch(link))
+    }
+}

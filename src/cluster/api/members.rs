@@ -1,0 +1,251 @@
+//! Drains and removes members, changes their roles and passes the leadership on.
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use tokio::sync::oneshot;
+
+use crate::base::{HasKind, Kind, PeerId, Role};
+use crate::cluster::link::LOG_LIMIT;
+use crate::cluster::local::member_file::{self, NextRole};
+use crate::cluster::membership::{
+    leechers::{self, answers, set_removed},
+    manage::{
+        HAND_OVER_LIMIT, SWITCH_LIMIT, SWITCH_PAUSE, ask_to_switch, check_copies_elsewhere, check_other_master, find,
+        is_only_master, leave, no_hand_over, no_switch, remove, transfer_leader,
+    },
+};
+use crate::cluster::model::{ClusterId, MasterInfo, Member, MemberState, refused};
+use crate::cluster::state::Command;
+use crate::cluster::{Cluster, ClusterError};
+
+/// Time limit for returning the tasks of a node that stops.
+const RETURN_LIMIT: Duration = Duration::from_millis(600);
+/// Time limit for a change of the voters to end before a leader stops.
+const SETTLE_LIMIT: Duration = Duration::from_secs(3);
+/// Time limit for another master to take the leadership from one that stops.
+const STOP_LIMIT: Duration = Duration::from_secs(1);
+/// Lifetime of the token for a switch of roles. A node that is off for longer has to join with a new one.
+const SWITCH_TOKEN: Duration = Duration::from_secs(3600);
+
+impl Cluster {
+    /// Ends the membership of the member with this peer id or node id. Its tasks run elsewhere, and its number is never
+    /// used again. On masters only. For leechers see [`Cluster::remove_leecher`].
+    ///
+    /// # Errors
+    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for unknown members, for the only master and, without
+    /// `force`, for a member that is not lost and has the only copy of a pin.
+    pub async fn remove(&self, member: &str, force: bool) -> Result<Member, ClusterError> {
+        let link = self.link()?;
+        let member = find(&link, link.master("remove members")?, member).await?;
+        if Some(member.node) == link.node {
+            check_other_master(link.master("remove members")?, member.node)?;
+            self.leave(force).await?;
+        } else {
+            if !force {
+                check_copies_elsewhere(&link, member.node).await?;
+            }
+            remove(&link, member.node).await?;
+        }
+        Ok(Member { state: MemberState::Removed, ..member })
+    }
+
+    /// Stops (`true`) or resumes assigning tasks to a member. A drained master also gives up its vote as soon as another
+    /// master can take it. On masters only.
+    ///
+    /// # Errors
+    /// As [`Cluster::remove`].
+    pub async fn drain(&self, member: &str, draining: bool) -> Result<Member, ClusterError> {
+        let link = self.link()?;
+        let member = find(&link, link.master("drain members")?, member).await?;
+        let node = member.node;
+        let command = if draining { Command::Drain { node } } else { Command::Undrain { node } };
+        link.propose_one(command, LOG_LIMIT).await?;
+        let state = match (member.state, draining) {
+            (MemberState::Lost, _) => MemberState::Lost,
+            (_, true) => MemberState::Draining,
+            (_, false) => MemberState::Alive,
+        };
+        Ok(Member { state, ..member })
+    }
+
+    /// Passes the leadership to the master with this peer id or node id, or to the voter that answers first; returns the
+    /// new leader. On masters only.
+    ///
+    /// # Errors
+    /// [`ClusterError::Refused`] when that master does not vote or answer, or no other does; [`ClusterError::Timeout`].
+    pub async fn transfer_leader(&self, to: Option<&str>) -> Result<PeerId, ClusterError> {
+        let link = self.link()?;
+        let side = link.master("transfer the leadership")?;
+        let to = match to {
+            Some(name) => match find(&link, side, name).await? {
+                Member { node, role: Role::Master, .. } => Some(node),
+                Member { role, .. } => {
+                    let why =
+                        format!("{name} is a {role}, and only masters lead; 'ipfs-kit cluster set-role' makes it one");
+                    return Err(refused(Kind::Conflict, why));
+                }
+            },
+            None => None,
+        };
+        let before = side.raft.status().leader;
+        transfer_leader(&link, to).await?;
+        let mut status = side.raft.watch();
+        let led =
+            status.wait_for(|s| s.leader_info.is_some() && to.map_or(s.leader != before, |to| s.leader == Some(to)));
+        let led = tokio::time::timeout(HAND_OVER_LIMIT, led).await.map_err(|_| no_hand_over("lead"))?;
+        let leader = led.map_err(|_| ClusterError::Stopped)?.leader_info.as_ref().map(|info| info.peer);
+        leader.ok_or(ClusterError::Stopped)
+    }
+
+    /// Returns this node's tasks to the leader and passes the leadership on, before the node stops; otherwise the others
+    /// would wait for its leases and heartbeats. It takes no task afterwards.
+    pub async fn hand_over(&self) {
+        let Ok(services) = self.services() else { return };
+        let link = services.link.clone();
+        services.worker.stopping.cancel();
+        if link.role != Role::Leecher
+            && tokio::time::timeout(RETURN_LIMIT, services.worker.tasks_returned.cancelled()).await.is_err()
+        {
+            tracing::debug!("this node's tasks were not returned in time; they wait for their leases");
+        }
+        let Some(side) = &link.master else { return };
+        let status = side.raft.status();
+        if !status.is_leader || status.voters.len() < 2 {
+            return;
+        }
+        if !matches!(tokio::time::timeout(SETTLE_LIMIT, side.raft.settled()).await, Ok(Ok(()))) {
+            tracing::warn!(
+                "a change of the voting masters is not complete; the others may need this one to elect a leader"
+            );
+        }
+        match tokio::time::timeout(STOP_LIMIT, transfer_leader(&link, None)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::debug!(%error, "no other master takes the leadership"),
+            Err(_) => tracing::debug!("no other master takes the leadership in time"),
+        }
+    }
+
+    /// Ends this node's own membership; its copies become its own pins.
+    ///
+    /// # Errors
+    /// [`ClusterError::Refused`] without `force` for the only master, with which the cluster ends, and for a member with
+    /// the only copy of a pin; [`ClusterError::NoLeader`].
+    pub async fn leave(&self, force: bool) -> Result<ClusterId, ClusterError> {
+        let (cluster, (done, left)) = (self.clone(), oneshot::channel());
+        // It must end here too once it has ended in the log, even if the caller goes.
+        self.inner.parts.tasks.spawn("leave", async move {
+            let _ = done.send(cluster.leave_now(force).await);
+        });
+        left.await.map_err(|_| ClusterError::Stopped)?
+    }
+
+    async fn leave_now(&self, force: bool) -> Result<ClusterId, ClusterError> {
+        let services = self.services()?;
+        let link = services.link.clone();
+        let ends = match &link.master {
+            Some(side) => force && is_only_master(side, link.node)?,
+            None => false,
+        };
+        if let (false, Some(node)) = (force, link.node) {
+            link.master.iter().try_for_each(|side| check_other_master(side, node))?;
+            check_copies_elsewhere(&link, node).await?;
+        }
+        services.leaving.store(true, Ordering::Relaxed);
+        if !ends && let Err(error) = leave(&link).await {
+            services.leaving.store(false, Ordering::Relaxed);
+            return Err(error);
+        }
+        self.end(&link).await;
+        Ok(link.cluster)
+    }
+
+    /// Gives a member another role while it runs: it is removed and admitted again under a new number, with its content.
+    /// On masters only; a leecher has to be reachable from this one.
+    ///
+    /// # Errors
+    /// [`ClusterError::Refused`] for unknown members, for the only master, and for a future leecher with the only copy
+    /// of a pin; errors of the member's node.
+    pub async fn set_role(&self, member: &str, role: Role) -> Result<Member, ClusterError> {
+        let link = self.link()?;
+        let side = link.master("change roles")?;
+        let member = match (find(&link, side, member).await, member.parse()) {
+            (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
+                if !leechers::answers(&link, peer).await {
+                    return Err(refused(Kind::NotFound, format!("{unknown}, and no leecher of that name answers")));
+                }
+                if role == Role::Leecher {
+                    return Err(refused(Kind::Conflict, format!("{peer} is a leecher already")));
+                }
+                let token = self.token_create(role, SWITCH_TOKEN).await?;
+                return ask_to_switch(&link, peer, role, token, None).await;
+            }
+            (found, _) => found?,
+        };
+        if member.role == role {
+            return Ok(member);
+        }
+        if role == Role::Leecher {
+            check_other_master(side, member.node)?;
+            check_copies_elsewhere(&link, member.node).await?;
+        }
+        let token = self.token_create(role, SWITCH_TOKEN).await?;
+        if member.peer == link.peer {
+            link.switch_role(NextRole { role, token, removed: false }).await?;
+            // The new membership begins when nothing holds the old one any more.
+            drop(link);
+            let mut roles = self.watch_role();
+            let switched = tokio::time::timeout(SWITCH_LIMIT, roles.wait_for(|now| *now == Some(role))).await;
+            switched.map_err(|_| no_switch(member.peer, role))?.map_err(|_| ClusterError::Stopped)?;
+            let node = self.membership().and_then(|now| now.certificate.node);
+            return Ok(Member { role, node: node.unwrap_or(member.node), state: MemberState::Alive, ..member });
+        }
+        let peer = member.peer;
+        // Leechers are not in the log.
+        let unlisted = (role == Role::Leecher).then_some(Member { role, state: MemberState::Alive, ..member });
+        ask_to_switch(&link, peer, role, token, unlisted).await
+    }
+
+    /// Completes a switch of roles after this node's old membership has ended: joins with the token until that expires.
+    pub(crate) async fn join_again(&self, masters: Vec<MasterInfo>, next: NextRole) {
+        let (repo, own) = (&self.inner.parts.repo, self.inner.parts.net.local_peer());
+        let addrs: Vec<_> = masters.into_iter().filter(|master| master.peer != own).flat_map(|m| m.addrs).collect();
+        loop {
+            match self.join(addrs.clone(), &next.token, next.role).await {
+                Ok(()) => return tracing::info!(role = %next.role, "this node has switched its role"),
+                Err(ClusterError::AlreadyMember { .. } | ClusterError::Stopped) => return,
+                Err(error) if error.kind() == Kind::Offline => {
+                    tracing::debug!(%error, "no master admits this node yet")
+                }
+                Err(error) => {
+                    tracing::error!(%error, role = %next.role, "this node could not switch its role; join with a new token");
+                    if let Err(error) = member_file::remove(repo.dir()) {
+                        tracing::error!(%error, "the files of the ended membership cannot be removed from this repo");
+                    }
+                    return;
+                }
+            }
+            tokio::time::sleep(SWITCH_PAUSE).await;
+        }
+    }
+
+    /// Ends the membership of a leecher: masters refuse its calls and its new tasks until it joins again. On masters only.
+    ///
+    /// # Errors
+    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for a master or worker and, without `force`, for a peer
+    /// that does not answer as a member, as one whose ID is mistyped.
+    pub async fn remove_leecher(&self, peer: PeerId, force: bool) -> Result<(), ClusterError> {
+        let link = self.link()?;
+        link.master("remove members")?;
+        if link.is_member(&peer) {
+            return Err(ClusterError::Refused { kind: Kind::Conflict, message: format!("{peer} is no leecher") });
+        }
+        if !force && !answers(&link, peer).await {
+            let message = format!(
+                "no master or worker is called {peer} ('ipfs-kit cluster peers' lists them), and no leecher of that name \
+                 answers; if it is one, add --force"
+            );
+            return Err(ClusterError::Refused { kind: Kind::NotFound, message });
+        }
+        set_removed(&link, &peer, true).await
+    }
+}

@@ -1,0 +1,133 @@
+//! Adds, removes and lists the cluster's pins.
+
+use std::time::Duration;
+
+use crate::base::{Cid, random};
+use crate::cluster::link::{
+    REQUEST_TIMEOUT, RpcRequest, RpcResponse, payload,
+    pin_messages::{CopiesRequest, CopiesResponse, PinState, PinStatus, PinsPage},
+    unexpected,
+};
+use crate::cluster::pins::server;
+use crate::cluster::state::{PinId, command::MAX_PIN_CHANGES, group::Pool};
+use crate::cluster::{Cluster, ClusterError};
+
+/// Timeout of a question that a command can do without.
+const WARNING_LIMIT: Duration = Duration::from_secs(3);
+
+impl Cluster {
+    /// Pins DAGs in the cluster: members copy them until each has its target of copies. Returns when the pins are in the
+    /// log. Leechers may not pin.
+    ///
+    /// # Errors
+    /// [`ClusterError::Refused`] for leechers and for a full cluster; [`ClusterError::NoLeader`].
+    pub async fn pin_add(&self, cids: Vec<Cid>) -> Result<(), ClusterError> {
+        self.pin_add_to(Pool::default(), cids).await
+    }
+
+    /// As [`Cluster::pin_add`], with the numbers of copies of `pool`. A CID that is pinned with other numbers keeps its
+    /// copies until the new ones are complete.
+    ///
+    /// # Errors
+    /// As [`Cluster::pin_add`], and [`ClusterError::Refused`] when [`group::MAX_POOLS`] other pools are in use.
+    pub async fn pin_add_to(&self, pool: Pool, cids: Vec<Cid>) -> Result<(), ClusterError> {
+        self.change_pins(cids, true, pool).await
+    }
+
+    /// Removes pins from the cluster; unknown ones are no error. Members drop their copies.
+    ///
+    /// # Errors
+    /// As [`Cluster::pin_add`].
+    pub async fn pin_remove(&self, cids: Vec<Cid>) -> Result<(), ClusterError> {
+        self.change_pins(cids, false, Pool::default()).await
+    }
+
+    async fn change_pins(&self, cids: Vec<Cid>, add: bool, pool: Pool) -> Result<(), ClusterError> {
+        let link = self.link()?;
+        for part in cids.chunks(MAX_PIN_CHANGES) {
+            // An id costs two rows, and a master calls no other master that could keep an addition for later.
+            let id = if add && link.master.is_some() { server::NO_ID } else { random::bytes() };
+            let request = RpcRequest::ChangePins { cids: part.to_vec(), add, pool, id };
+            if !matches!(link.call_any_master(request, REQUEST_TIMEOUT).await?, RpcResponse::Done) {
+                return Err(unexpected(link.peer));
+            }
+        }
+        Ok(())
+    }
+
+    /// A page of the cluster's pins, in the order of their ids; `after` is the end of the page before.
+    ///
+    /// # Errors
+    /// [`ClusterError::NoLeader`] when no master can be reached.
+    pub async fn pins(&self, after: Option<PinId>) -> Result<PinsPage, ClusterError> {
+        let link = self.link()?;
+        payload!(
+            link,
+            Pins,
+            link.call_any_master(RpcRequest::Pins { group: None, since: 0, after }, REQUEST_TIMEOUT).await?
+        )
+    }
+
+    /// As [`Cluster::pins`], for the pins in `state`: their CIDs, and the end of the page if more may follow.
+    ///
+    /// # Errors
+    /// [`ClusterError::NoLeader`]; [`ClusterError::Outdated`] when the leader runs an earlier release.
+    pub async fn pins_in(
+        &self,
+        state: PinState,
+        after: Option<PinId>,
+    ) -> Result<(Vec<Cid>, Option<PinId>), ClusterError> {
+        let (link, request) = (self.link()?, CopiesRequest::List { state, leaving: None, after });
+        match link.wait_for_leader(RpcRequest::Copies(request), REQUEST_TIMEOUT).await? {
+            RpcResponse::Copies(CopiesResponse::List { pins, next }) => {
+                Ok((pins.into_iter().map(|(cid, _)| cid).collect(), next))
+            }
+            _ => Err(unexpected(link.peer)),
+        }
+    }
+
+    /// A warning if pins fall below their target without the member of this peer id or node id; `None` is this node.
+    pub(crate) async fn removal_warning(&self, member: Option<&str>) -> Option<String> {
+        let link = self.link().ok()?;
+        let node = match member {
+            None => link.node?,
+            Some(name) => {
+                let members = self.raft()?.state().members().ok()?;
+                members.iter().find(|m| m.peer.to_string() == name || m.node.to_string() == name)?.node
+            }
+        };
+        let request = CopiesRequest::List { state: PinState::UnderReplicated, leaving: Some(node), after: None };
+        let response = link.call_leader(RpcRequest::Copies(request), WARNING_LIMIT).await.ok()?;
+        let RpcResponse::Copies(CopiesResponse::List { pins, next }) = response else { return None };
+        let (some, without) =
+            (if next.is_some() { "at least " } else { "" }, pins.iter().filter(|(_, copies)| *copies == 0));
+        let counts = crate::cluster::model::alerts::lacking_copies(pins.len() as u64, without.count() as u64)?;
+        Some(format!(
+            "without this member {some}{counts}; keep its repo until 'ipfs-kit cluster pin ls --state under-replicated' lists none"
+        ))
+    }
+
+    /// Where the copies of a pin are, and why one is missing; `None` when the cluster has no such pin.
+    ///
+    /// # Errors
+    /// [`ClusterError::NoLeader`].
+    pub async fn pin_status(&self, cid: Cid) -> Result<Option<PinStatus>, ClusterError> {
+        let link = self.link()?;
+        match link.wait_for_leader(RpcRequest::PinStatus(cid), REQUEST_TIMEOUT).await? {
+            RpcResponse::PinStatus(status) => Ok(status.map(|status| *status)),
+            _ => Err(unexpected(link.peer)),
+        }
+    }
+
+    /// Has all members try failed copies again now.
+    ///
+    /// # Errors
+    /// [`ClusterError::NoLeader`].
+    pub async fn retry_pins(&self) -> Result<(), ClusterError> {
+        let link = self.link()?;
+        match link.wait_for_leader(RpcRequest::RetryPins, REQUEST_TIMEOUT).await? {
+            RpcResponse::Done => Ok(()),
+            _ => Err(unexpected(link.peer)),
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Backups, recovery from the loss of the majority, and finding a restored master.
+
+use std::{path::Path, time::Duration};
+
+use crate::base::Multiaddr;
+use crate::cluster::Cluster;
+use crate::cluster::link::connections;
+use crate::cluster::membership::{
+    meeting::{self, look_for_leader},
+    recovery::{Recovery, backup, recover_timed, restore},
+};
+use crate::cluster::model::ClusterError;
+use crate::cluster::raft::Timing;
+use crate::store::Repo;
+
+/// How often a member without a leader tries its join addresses.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+
+impl Cluster {
+    /// Makes the master whose repo this is the only one of its cluster, after the majority of the masters was lost for good.
+    /// Changes that only the lost masters had are gone. No node may have the repo open.
+    ///
+    /// # Errors
+    /// [`ClusterError::NotMember`]; [`ClusterError::Refused`] for the repo of another role; errors of the disk.
+    pub async fn recover(repo: &Repo) -> Result<Recovery, ClusterError> {
+        recover_timed(repo, None).await
+    }
+
+    /// As [`Cluster::recover`], with other timers for this master and all that join it.
+    ///
+    /// # Errors
+    /// As [`Cluster::recover`].
+    pub async fn recover_with(repo: &Repo, timing: Timing) -> Result<Recovery, ClusterError> {
+        recover_timed(repo, Some(timing)).await
+    }
+
+    /// Writes the cluster's state and key into a new file, from which [`Cluster::restore`] makes a master. On masters only.
+    /// The file has every change that was acknowledged before, and admits its holder as a master.
+    ///
+    /// # Errors
+    /// [`ClusterError::NeedsMaster`]; [`ClusterError::NoLeader`]; errors of the disk.
+    pub async fn backup(&self, to: &Path) -> Result<u64, ClusterError> {
+        backup(&*self.link()?, to).await
+    }
+
+    /// Makes the node whose repo this is the only master of the cluster in a backup. No node may have the repo open.
+    ///
+    /// # Errors
+    /// [`ClusterError::AlreadyMember`]; [`ClusterError::Refused`] for a damaged backup; errors of the disk.
+    pub async fn restore(repo: &Repo, backup: &Path) -> Result<Recovery, ClusterError> {
+        restore(repo, backup).await
+    }
+
+    /// Tells this member of the masters that the member at one of these addresses knows: after a recovery all earlier ones may
+    /// be gone. Does nothing on masters.
+    ///
+    /// # Errors
+    /// The last error when no address leads to a member of this cluster.
+    pub async fn meet(&self, addrs: Vec<Multiaddr>) -> Result<(), ClusterError> {
+        let link = self.link()?;
+        meeting::meet(&link, addrs).await
+    }
+
+    /// Asks the masters whether this node was removed, and if so waits for its membership to end.
+    pub(crate) async fn was_removed(&self) -> bool {
+        let Ok(link) = self.link() else { return true };
+        connections::call_all_masters(&link).await;
+        // A switch of roles begins with a removal too.
+        if !link.removed.is_cancelled() || link.next_role().is_some() {
+            return false;
+        }
+        drop(link);
+        self.watch_role().wait_for(Option::is_none).await.is_ok()
+    }
+
+    /// Tries these addresses whenever this member has no leader: a restored master is known at no other.
+    pub(crate) async fn retry_addresses(self, addrs: Vec<Multiaddr>) {
+        if addrs.is_empty() {
+            return;
+        }
+        loop {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            let Ok(link) = self.link() else { continue };
+            if link.leader().is_some_and(|leader| leader == link.peer || link.net.peers().is_connected(&leader)) {
+                continue;
+            }
+            tokio::select! {
+                () = look_for_leader(&link, &addrs) => {}
+                () = link.tasks.stopped() => {}
+            }
+        }
+    }
+}

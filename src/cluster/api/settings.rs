@@ -1,0 +1,104 @@
+//! Reads and changes the cluster's settings.
+
+use crate::base::Kind;
+use crate::cluster::model::refused;
+use crate::cluster::settings::{
+    ClusterSetting, ClusterSettings, KEYS, change, check, fetch, key, number, set, unknown_proposal,
+};
+use crate::cluster::state::settings::{Document, Proposal, VoteResult};
+use crate::cluster::{Cluster, ClusterError};
+
+impl Cluster {
+    /// The settings of the cluster with their latest changes.
+    ///
+    /// # Errors
+    /// [`ClusterError::NoLeader`] when the leader cannot be reached.
+    pub async fn all_settings(&self) -> Result<ClusterSettings, ClusterError> {
+        let document = fetch(&*self.link()?).await?;
+        let of_members = self.data().member_keys().iter().filter(|key| document.values.contains_key(key.name));
+        let settings = KEYS.iter().chain(of_members).map(|key| ClusterSetting::of(key, &document)).collect();
+        let Document { revision, changes, proposals, .. } = document;
+        Ok(ClusterSettings { revision, settings, changes, proposals })
+    }
+
+    /// The settings of the cluster.
+    ///
+    /// # Errors
+    /// As [`Cluster::all_settings`].
+    pub async fn settings(&self) -> Result<Vec<ClusterSetting>, ClusterError> {
+        Ok(self.all_settings().await?.settings)
+    }
+
+    /// Changes a setting of the cluster, or one of its members' for all that do not set it themselves; `default` leaves it to
+    /// them again. Returns once the change is in the log. On masters only.
+    ///
+    /// # Errors
+    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for an unknown setting, a value that is not allowed, and a
+    /// guarded setting while there are several masters.
+    pub async fn set_setting(&self, name: &str, value: &str) -> Result<ClusterSetting, ClusterError> {
+        let key = key(self.data(), name)?;
+        let number = number(key, value)?;
+        change(&*self.link()?, |document, masters, author| {
+            set(self.data(), document, [(name.to_owned(), number)].into(), masters, author)?;
+            Ok(ClusterSetting::of(key, document))
+        })
+        .await
+    }
+
+    /// Returns all settings to their values at an earlier revision; returns the new revision. On masters only.
+    ///
+    /// # Errors
+    /// As [`Cluster::set_setting`], and [`ClusterError::Refused`] when that revision is not known any more.
+    pub async fn roll_back_settings(&self, revision: u64) -> Result<u64, ClusterError> {
+        let link = self.link()?;
+        link.master("change the cluster's settings")?;
+        let known = fetch(&link).await?;
+        change(&link, |document, masters, author| {
+            let unknown = || {
+                format!(
+                    "revision {revision} cannot be restored; 'ipfs-kit cluster config history' lists those that can"
+                )
+            };
+            let mut then = known.clone();
+            then.set(known.values_at(revision).ok_or_else(|| refused(Kind::NotFound, unknown()))?, author);
+            let values =
+                document.values.keys().chain(then.values.keys()).map(|key| (key.clone(), then.value(key))).collect();
+            set(self.data(), document, values, masters, author)?;
+            Ok(document.revision)
+        })
+        .await
+    }
+
+    /// Proposes a value for a setting, with this master's vote. It holds as soon as a majority of the masters agrees, which may be
+    /// at once.
+    ///
+    /// # Errors
+    /// As [`Cluster::set_setting`], and [`ClusterError::Refused`] when there are too many proposals.
+    pub async fn propose_setting(&self, name: &str, value: &str) -> Result<(Proposal, VoteResult), ClusterError> {
+        let key = key(self.data(), name)?;
+        let number = number(key, value)?;
+        change(&*self.link()?, |document, masters, author| {
+            // Otherwise the deciding vote would fail.
+            let mut accepted = document.clone();
+            accepted.set([(name.to_owned(), number)].into(), author);
+            check(&accepted)?;
+            let many = || refused(Kind::Busy, "too many proposals are open; vote on them first");
+            let id = document.propose(name, number, author).ok_or_else(many)?;
+            document.settle(id, masters, author).ok_or_else(|| unknown_proposal(id))
+        })
+        .await
+    }
+
+    /// Gives this master's vote on a proposal.
+    ///
+    /// # Errors
+    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] when there is no such proposal.
+    pub async fn vote_on_setting(&self, id: u64, agree: bool) -> Result<(Proposal, VoteResult), ClusterError> {
+        change(&*self.link()?, |document, masters, author| {
+            let proposal = document.proposals.iter_mut().find(|proposal| proposal.id == id);
+            proposal.ok_or_else(|| unknown_proposal(id))?.votes.insert(author.node, agree);
+            document.settle(id, masters, author).ok_or_else(|| unknown_proposal(id))
+        })
+        .await
+    }
+}

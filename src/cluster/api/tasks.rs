@@ -1,0 +1,238 @@
+//! Runs and lists tasks, cancels and repeats them, follows their changes and output, and explains where they run.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::base::{Cid, Kind};
+use crate::cluster::link::{REQUEST_TIMEOUT, RpcRequest, RpcResponse, payload, server::MAX_WAIT_MS, unexpected};
+use crate::cluster::local::lock;
+use crate::cluster::model::{
+    Fence, Receipt, SignedSpec, TaskId, TaskRecord, TaskState, refused,
+    reports::{TaskExplanation, TaskOutput},
+    spec::IN_JOB,
+    view::Via,
+};
+use crate::cluster::tasks::submit;
+use crate::cluster::{Cluster, ClusterError, Submitted};
+
+fn wait_ms(wait: Duration) -> u32 {
+    u32::try_from(wait.as_millis()).unwrap_or(u32::MAX).min(MAX_WAIT_MS)
+}
+
+/// The minimum time from a task's submission to its deadline.
+const MIN_TASK_LIFETIME: Duration = Duration::from_secs(3600);
+
+impl Cluster {
+    /// Submits a task; returns once the receipt of its acceptance is verified. The task's deadline is `timeout` from
+    /// now, but at least an hour and at most 24 hours.
+    ///
+    /// # Errors
+    /// [`ClusterError::Spec`] for a malformed spec, [`ClusterError::Timeout`] without a receipt,
+    /// [`ClusterError::Refused`] when a master refuses the task.
+    pub async fn submit(
+        &self,
+        kind: &str,
+        input: Option<Cid>,
+        params: BTreeMap<String, String>,
+        via: Via,
+        timeout: Duration,
+    ) -> Result<Submitted, ClusterError> {
+        self.submit_with_priority(0, kind, input, params, via, timeout).await
+    }
+
+    /// As [`Cluster::submit`]; each step of the priority brings the task ten turns forward in the queue.
+    ///
+    /// # Errors
+    /// As [`Cluster::submit`].
+    pub async fn submit_with_priority(
+        &self,
+        priority: u8,
+        kind: &str,
+        input: Option<Cid>,
+        params: BTreeMap<String, String>,
+        via: Via,
+        timeout: Duration,
+    ) -> Result<Submitted, ClusterError> {
+        let signed = self.sign_task(priority, kind, input, params, timeout).await?;
+        match via {
+            Via::Direct => submit::send(&self.services()?.submitter, signed, timeout).await,
+            Via::Gossip => self.submit_signed(signed, via, timeout).await,
+        }
+    }
+
+    /// Submits a signed spec. Submitting the same spec again is the same task.
+    ///
+    /// # Errors
+    /// As [`Cluster::submit`].
+    pub async fn submit_signed(
+        &self,
+        signed: SignedSpec,
+        via: Via,
+        timeout: Duration,
+    ) -> Result<Submitted, ClusterError> {
+        match via {
+            Via::Direct => submit::direct(&self.services()?.submitter, signed, timeout).await,
+            Via::Gossip => {
+                let submitted = submit::by_gossip(&self.services()?.submitter, &signed, timeout).await?;
+                let mut published = lock(&self.inner.published);
+                published.insert(submitted.id, signed);
+                Ok(submitted)
+            }
+        }
+    }
+
+    /// Waits for a task's outcome; returns the verified outcome receipt.
+    ///
+    /// # Errors
+    /// [`ClusterError::Timeout`], and [`ClusterError::Refused`] of kind not found when no master knows the task.
+    pub async fn wait_outcome(&self, task: TaskId, timeout: Duration) -> Result<Receipt, ClusterError> {
+        let published = lock(&self.inner.published).specs.get(&task).cloned();
+        let outcome = submit::outcome(&self.services()?.submitter, task, published, timeout).await;
+        if outcome.is_ok() {
+            let mut published = lock(&self.inner.published);
+            published.specs.remove(&task);
+        }
+        outcome
+    }
+
+    /// A task's record, as a master has it.
+    ///
+    /// # Errors
+    /// [`ClusterError::NoTask`], [`ClusterError::NoLeader`] when no master can be reached.
+    pub async fn task(&self, task: TaskId) -> Result<TaskRecord, ClusterError> {
+        submit::record(&self.link()?, task, REQUEST_TIMEOUT).await
+    }
+
+    /// Why a task is pending and which command helps, as a sentence; `None` when nothing blocks it or no leader
+    /// answers.
+    ///
+    /// # Errors
+    /// [`ClusterError::NotMember`].
+    pub async fn task_waits(&self, task: TaskId) -> Result<Option<String>, ClusterError> {
+        Ok(submit::waits(&self.link()?, task).await)
+    }
+
+    /// Submits a task to a master and returns its record as soon as it has ended, or as it is after `wait` (20 s at most).
+    /// The fastest way to run a short task: one call, and no receipts to sign. `timeout` is that of [`Cluster::submit`].
+    /// The task is [transient](crate::cluster::TaskSpec::transient_since).
+    ///
+    /// # Errors
+    /// As [`Cluster::submit`].
+    pub async fn submit_and_wait(
+        &self,
+        priority: u8,
+        kind: &str,
+        input: Option<Cid>,
+        params: BTreeMap<String, String>,
+        timeout: Duration,
+        wait: Duration,
+    ) -> Result<TaskRecord, ClusterError> {
+        let link = self.link()?;
+        link.clock.settled().await;
+        let spec = submit::spec(&link, priority, kind, input, params, timeout.max(MIN_TASK_LIFETIME));
+        submit::run(&self.services()?.submitter, spec.transient(link.log_ms()), timeout, wait_ms(wait)).await
+    }
+
+    /// Signs a task of this node whose deadline is `life` from now, but at least an hour.
+    pub(crate) async fn sign_task(
+        &self,
+        priority: u8,
+        kind: &str,
+        input: Option<Cid>,
+        params: BTreeMap<String, String>,
+        life: Duration,
+    ) -> Result<SignedSpec, ClusterError> {
+        let link = self.link()?;
+        link.clock.settled().await;
+        submit::sign_with_priority(&link, priority, kind, input, params, life.max(MIN_TASK_LIFETIME))
+    }
+
+    /// Submits a task of [`Cluster::sign_task`] to a master, without waiting for capacity.
+    pub(crate) async fn offer_task(&self, signed: &SignedSpec) -> Result<Submitted, ClusterError> {
+        let link = self.link()?;
+        signed.spec.check(&link.cluster, link.log_ms())?;
+        submit::offer(&self.services()?.submitter, signed, REQUEST_TIMEOUT).await
+    }
+
+    /// A page of the tasks in one state, in the order of their acceptance; `after` has the `accepted_index` and the id of
+    /// the last one of the page before. The last page is empty.
+    ///
+    /// # Errors
+    /// [`ClusterError::NoLeader`] when no master can be reached.
+    pub async fn tasks(&self, state: TaskState, after: Option<(u64, TaskId)>) -> Result<Vec<TaskRecord>, ClusterError> {
+        let link = self.link()?;
+        payload!(link, Tasks, link.call_any_master(RpcRequest::Tasks { state, after }, REQUEST_TIMEOUT).await?)
+    }
+
+    /// Ends a task that has not ended. Only the node that submitted it and masters may.
+    ///
+    /// # Errors
+    /// [`ClusterError::Refused`] for other members, and for a task that has ended; [`ClusterError::NoTask`].
+    pub async fn cancel_task(&self, task: TaskId) -> Result<TaskRecord, ClusterError> {
+        let link = self.link()?;
+        match link.call_any_master(RpcRequest::Cancel(task), REQUEST_TIMEOUT).await? {
+            RpcResponse::Task(Some(record)) => Ok(*record),
+            _ => Err(unexpected(link.peer)),
+        }
+    }
+
+    /// Submits the work of an ended task again, as a new task of this node. It has as long as the old one had, or
+    /// `timeout` if that is longer.
+    ///
+    /// # Errors
+    /// [`ClusterError::Refused`] for a task that has not ended; those of [`Cluster::task`] and [`Cluster::submit`].
+    pub async fn retry_task(&self, task: TaskId, timeout: Duration) -> Result<Submitted, ClusterError> {
+        let TaskRecord { mut spec, state, accepted_ms, .. } = self.task(task).await?;
+        if !state.is_final() {
+            return Err(refused(Kind::Conflict, format!("task {task} has not ended: it is {state}; cancel it first")));
+        }
+        // No job waits for the new task.
+        spec.params.remove(IN_JOB);
+        let life = timeout.max(Duration::from_millis(spec.not_after_ms.saturating_sub(accepted_ms)));
+        let signed = self.sign_task(spec.priority, &spec.kind, spec.input, spec.params, life).await?;
+        submit::send(&self.services()?.submitter, signed, timeout).await
+    }
+
+    /// A task's record, as soon as it has changed after the log index `after`, or as it is after `wait`, 20 s at most.
+    ///
+    /// # Errors
+    /// As [`Cluster::task`].
+    pub async fn task_change(&self, task: TaskId, after: u64, wait: Duration) -> Result<TaskRecord, ClusterError> {
+        let (link, wait_ms) = (self.link()?, wait_ms(wait));
+        match link.call_any_master(RpcRequest::TaskChange { task, after, wait_ms }, REQUEST_TIMEOUT + wait).await? {
+            RpcResponse::Task(Some(record)) => Ok(*record),
+            _ => Err(unexpected(link.peer)),
+        }
+    }
+
+    /// Why a task runs where it does, or why nowhere.
+    ///
+    /// # Errors
+    /// As [`Cluster::task`].
+    pub async fn explain_task(&self, task: TaskId) -> Result<TaskExplanation, ClusterError> {
+        let link = self.link()?;
+        match link.wait_for_leader(RpcRequest::Explain(task), REQUEST_TIMEOUT).await? {
+            RpcResponse::Explanation(explanation) => Ok(*explanation),
+            _ => Err(unexpected(link.peer)),
+        }
+    }
+
+    /// The log of a task's last attempt from `offset` on. Waits up to `wait` for more, 20 s at most. When
+    /// `attempt` is no longer the last one, the output of the last one begins.
+    ///
+    /// # Errors
+    /// As [`Cluster::task`], and those of the connection to the member that ran it.
+    pub async fn task_output(
+        &self,
+        task: TaskId,
+        attempt: Option<Fence>,
+        offset: u64,
+        wait: Duration,
+    ) -> Result<TaskOutput, ClusterError> {
+        let (link, wait_ms) = (self.link()?, wait_ms(wait));
+        let request = RpcRequest::Output { task, fence: attempt, offset, wait_ms };
+        match link.call_any_master(request, REQUEST_TIMEOUT + wait).await? {
+            RpcResponse::Output(output) => Ok(*output),
+            _ => Err(unexpected(link.peer)),
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Creates, lists and revokes join tokens.
+
+use std::time::Duration;
+
+use crate::base::{Role, random};
+use crate::cluster::link::REQUEST_TIMEOUT;
+use crate::cluster::membership::tokens::{self, TokenRecord};
+use crate::cluster::model::Token;
+use crate::cluster::state::admission::Tokens;
+use crate::cluster::{Cluster, ClusterError};
+
+impl Cluster {
+    /// Creates a join token for roles up to `role`, valid for `ttl`; on masters only.
+    ///
+    /// # Errors
+    /// [`ClusterError::NeedsMaster`] on other members; it names the masters.
+    pub async fn token_create(&self, role: Role, ttl: Duration) -> Result<Token, ClusterError> {
+        let link = self.link()?;
+        let side = link.master("make join tokens")?;
+        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        let token = Token::create(&side.key, random::bytes(), role, link.clock.now_ms().saturating_add(ttl_ms));
+        if let Err(error) = tokens::record(&link, &token).await {
+            tracing::warn!(%error, "the new join token is listed once there is a leader; it can be revoked by its text");
+            link.tasks.spawn("token record", tokens::record_later(link.clone(), token.clone()));
+        }
+        Ok(token)
+    }
+
+    /// The join tokens that have not expired, the oldest first.
+    ///
+    /// # Errors
+    /// [`ClusterError::NoLeader`] when the leader cannot be reached.
+    pub async fn tokens(&self) -> Result<Vec<TokenRecord>, ClusterError> {
+        let link = self.link()?;
+        link.master("list join tokens")?;
+        let mut out = Vec::from_iter(link.rows::<Tokens>(REQUEST_TIMEOUT).await?.into_values());
+        out.retain(|record| record.expires_ms > link.clock.now_ms());
+        out.sort_by_key(|record| record.created_ms);
+        Ok(out)
+    }
+
+    /// Revokes a join token; nodes that joined with it stay. `token` is the token or its id.
+    ///
+    /// # Errors
+    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for an id that no unexpired token has.
+    pub async fn token_revoke(&self, token: &str) -> Result<TokenRecord, ClusterError> {
+        tokens::revoke(&*self.link()?, token).await
+    }
+}

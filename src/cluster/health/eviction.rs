@@ -1,0 +1,187 @@
+//! Eviction: removes workers that were lost long ago when the cluster nearly has its maximum of members.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::{
+    Monitor,
+    eviction_plan::{EvictionPlan, FREE_SLOTS},
+};
+use crate::base::{HasKind, NodeId, time};
+use crate::cluster::local::boot_ms;
+use crate::cluster::membership::{detector::MemberHealth, leader::MAX_CHANGES};
+use crate::cluster::model::MemberState;
+use crate::cluster::raft::State;
+use crate::cluster::state::{Command, MAX_MEMBERS, StateError};
+use crate::cluster::tasks::leader::LeaderMsg;
+
+/// The interval between checks.
+const CHECK: Duration = Duration::from_secs(10);
+/// Pins read at once.
+const PAGE: usize = 1_000;
+
+/// The workers that can be evicted, longest lost first. Reads every pin; there may be millions.
+fn evictable(state: &State, masters: &BTreeSet<NodeId>, now_ms: u64) -> Result<Vec<NodeId>, StateError> {
+    let mut plan = EvictionPlan::new(&state.members()?, masters, now_ms);
+    let mut after = None;
+    while !plan.is_empty() {
+        let page = state.pins(after.as_ref(), PAGE)?;
+        page.iter().for_each(|(_, pin)| plan.pinned(pin));
+        match page.last() {
+            Some((id, _)) if page.len() == PAGE => after = Some(*id),
+            _ => break,
+        }
+    }
+    Ok(plan.evictable())
+}
+
+impl Monitor {
+    /// Keeps [`FREE_SLOTS`] free, on the leader.
+    pub async fn keep_slots_free(&self) {
+        loop {
+            let began = time::now();
+            if let Err(e) = self.free_slots(MAX_MEMBERS).await {
+                tracing::error!(kind = ?e.kind(), "lost workers that could be evicted cannot be read: {e}");
+            }
+            // Reading millions of pins takes a while: at most a tenth of the time goes into it.
+            self.raft.next_turn(CHECK.max(10 * began.elapsed())).await;
+        }
+    }
+
+    /// How many members have to go, if there may be `most`.
+    fn excess_members(&self, most: u64) -> usize {
+        (self.raft.state().meta().map_or(0, |meta| meta.members) + FREE_SLOTS).saturating_sub(most) as usize
+    }
+
+    async fn free_slots(&self, most: u64) -> Result<(), StateError> {
+        let (status, state, now_ms) = (self.raft.status(), self.raft.state().clone(), self.raft.now_ms());
+        let masters = status.voters.iter().chain(&status.learners).map(|(node, _)| *node).collect();
+        if self.excess_members(most) > 0
+            && let Ok(nodes) = crate::base::spawn_blocking(move || evictable(&state, &masters, now_ms)).await
+        {
+            self.evict(nodes?, most).await;
+        }
+        Ok(())
+    }
+
+    /// The holders of the groups of pins that no member is known to have completely.
+    fn needed_holders(&self) -> BTreeSet<NodeId> {
+        let (complete, groups) = (self.pins.progress.complete(boot_ms()), self.pins.progress.groups.borrow());
+        groups.all().filter(|group| complete.of(*group).is_empty()).flat_map(|group| groups.holders(group)).collect()
+    }
+
+    /// Removes as many of `nodes` as needed, if they are still lost, run nothing and have no only copy.
+    async fn evict(&self, nodes: Vec<NodeId>, most: u64) {
+        let mut nodes = self.tasks.ask(|answer| LeaderMsg::Idle(nodes, answer)).await.unwrap_or_default();
+        let needed = self.needed_holders();
+        nodes.retain(|node| {
+            let lost = matches!(self.raft.state().member(*node), Ok(Some(m)) if m.state == MemberState::Lost);
+            lost && self.members.health(*node, boot_ms()) == MemberHealth::Lost && !needed.contains(node)
+        });
+        nodes.truncate(self.excess_members(most).min(MAX_CHANGES));
+        if nodes.is_empty() {
+            return;
+        }
+        tracing::warn!(
+            removed = nodes.len(),
+            "the cluster is nearly full; the workers that were lost longest are removed and have to join again"
+        );
+        if let Err(e) = self.raft.propose_all(nodes.into_iter().map(|node| Command::Remove { node }).collect()).await {
+            tracing::debug!("no lost worker was removed: {e}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::BTreeMap, time::Duration};
+
+    use super::*;
+    use crate::{
+        base::{Block, Codec, Hash, PeerId, Role},
+        cluster::{
+            Via,
+            model::MemberInfo,
+            state::{
+                PinChange, PinId, Reply,
+                group::{self, Group},
+            },
+            tests::{Node, poll},
+        },
+    };
+
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn workers_lost_long_ago_are_evicted_unless_they_are_needed() {
+        let master = Node::start().await;
+        master.cluster.init().await.unwrap();
+        let link = master.cluster.link().unwrap();
+        let propose = async |command| link.propose_one(command, TIMEOUT).await.unwrap();
+        let mut nodes = Vec::new();
+        for n in 1..=5 {
+            let member =
+                MemberInfo { peer: PeerId::random(), storage_id: [n; 16], role: Role::Worker, addrs: Vec::new() };
+            match propose(Command::Admit { member, token_id: [0; 16] }).await {
+                Reply::Admitted { node, .. } => nodes.push(node),
+                other => panic!("{other:?}"),
+            }
+        }
+        let [holds, runs, first, second, _here] = nodes[..] else { unreachable!() };
+        let cid = *Block::new(Codec::Raw, Hash::Sha2_256, vec![1]).unwrap().cid();
+        let pin = PinChange::Put { id: PinId([1; 32]), cid, holders: vec![holds] };
+        propose(Command::PinBatch { changes: vec![pin] }).await;
+        let day = Duration::from_secs(24 * 3600);
+        let task = master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, day).await.unwrap().id;
+        propose(Command::Assign { task, node: runs, attempt: 1 }).await;
+        for node in [holds, runs, first, second] {
+            propose(Command::Lost { node }).await;
+        }
+
+        let state = master.cluster.raft().unwrap().state().clone();
+        let removed = || nodes.iter().copied().filter(|node| state.is_removed(*node).unwrap()).collect::<Vec<_>>();
+        poll("the leader knows", async || master.services().members.is_silent(second).then_some(())).await;
+        let look = async |most| master.services().free_slots(most).await.unwrap();
+        // Six members, and one slot too few; but no member was lost for long.
+        look(5 + FREE_SLOTS).await;
+        assert_eq!(removed(), []);
+        link.clock.wall().set_wrong(2 * 3_600_000);
+        look(6 + FREE_SLOTS).await;
+        assert_eq!(removed(), [], "below the limit");
+        look(5 + FREE_SLOTS).await;
+        assert_eq!(removed(), [first]);
+        look(FREE_SLOTS).await;
+        assert_eq!(removed(), [first, second], "the others are needed");
+        master.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_lost_holder_of_pins_that_no_other_member_has_is_not_evicted() {
+        let master = Node::start().await;
+        master.cluster.init().await.unwrap();
+        let link = master.cluster.link().unwrap();
+        let propose = async |command| link.propose_one(command, TIMEOUT).await.unwrap();
+        let mut nodes = Vec::new();
+        for n in 1..=2 {
+            let member =
+                MemberInfo { peer: PeerId::random(), storage_id: [n; 16], role: Role::Worker, addrs: Vec::new() };
+            let Reply::Admitted { node, .. } = propose(Command::Admit { member, token_id: [0; 16] }).await else {
+                panic!("it is not admitted")
+            };
+            propose(Command::Lost { node }).await;
+            nodes.push(node);
+        }
+        let group = Group::of(&PinId([0; 32]));
+        let value = group::to_text(&[(group, vec![nodes[0]])].into());
+        propose(Command::SetSetting { key: group::key(0), value, expect: None }).await;
+        let groups = master.services().pins.progress.groups();
+        poll("the holder is known", async || groups.borrow().holders(group).pop()).await;
+
+        let leader = master.services();
+        poll("the leader knows", async || leader.members.is_silent(nodes[1]).then_some(())).await;
+        leader.evict(nodes.clone(), FREE_SLOTS).await;
+        let removed: Vec<_> = nodes.iter().map(|node| leader.raft.state().is_removed(*node).unwrap()).collect();
+        assert_eq!(removed, [false, true]);
+        drop(leader);
+        master.stop().await;
+    }
+}

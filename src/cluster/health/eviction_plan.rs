@@ -1,0 +1,96 @@
+//! Sans-IO: which lost workers are removed when the cluster nearly has its maximum of members.
+
+use std::collections::BTreeSet;
+
+use crate::base::{NodeId, Role};
+use crate::cluster::model::{Member, MemberState, PinRecord};
+
+/// Member slots that the leader keeps free for joining nodes.
+pub const FREE_SLOTS: u64 = 100;
+/// A worker must have been lost this long to be evicted, in milliseconds.
+pub const LOST_MS: u64 = 3_600_000;
+
+/// Lost workers, and which of them hold the only copies of pinned content.
+#[derive(Clone, Debug, Default)]
+pub struct EvictionPlan {
+    /// Longest lost first.
+    lost: Vec<NodeId>,
+    present: BTreeSet<NodeId>,
+    needed: BTreeSet<NodeId>,
+}
+
+impl EvictionPlan {
+    /// Finds the lost workers among `members` at `now_ms`, the log's time. Nodes in `masters`, the Raft membership,
+    /// stay.
+    pub fn new(members: &[Member], masters: &BTreeSet<NodeId>, now_ms: u64) -> Self {
+        let (lost, present): (Vec<&Member>, Vec<_>) = members.iter().partition(|m| m.state == MemberState::Lost);
+        let long = |m: &&Member| {
+            m.role == Role::Worker && !masters.contains(&m.node) && now_ms.saturating_sub(m.since_ms) >= LOST_MS
+        };
+        let mut lost: Vec<&Member> = lost.into_iter().filter(long).collect();
+        lost.sort_by_key(|m| (m.since_ms, m.node));
+        EvictionPlan {
+            lost: lost.into_iter().map(|m| m.node).collect(),
+            present: present.into_iter().map(|m| m.node).collect(),
+            needed: BTreeSet::new(),
+        }
+    }
+
+    /// Whether no worker can be evicted.
+    pub fn is_empty(&self) -> bool {
+        self.lost.is_empty()
+    }
+
+    /// Takes a pin into account: its lost holders stay when no present member holds it.
+    pub fn pinned(&mut self, pin: &PinRecord) {
+        if !pin.holders.iter().any(|node| self.present.contains(node)) {
+            self.needed.extend(&pin.holders);
+        }
+    }
+
+    /// The workers that can be evicted.
+    pub fn evictable(&self) -> Vec<NodeId> {
+        self.lost.iter().filter(|node| !self.needed.contains(node)).copied().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{Block, Codec, Hash, PeerId};
+
+    const T: u64 = 100 * LOST_MS;
+
+    fn member(n: u64, role: Role, state: MemberState, since_ms: u64) -> Member {
+        Member { node: NodeId(n), peer: PeerId::random(), storage_id: [0; 16], role, state, since_ms }
+    }
+
+    fn pin(holders: &[u64]) -> PinRecord {
+        let cid = *Block::new(Codec::Raw, Hash::Sha2_256, vec![1]).unwrap().cid();
+        PinRecord { cid, holders: holders.iter().copied().map(NodeId).collect(), task: None, index: 1, time_ms: 1 }
+    }
+
+    #[test]
+    fn only_workers_lost_for_long_are_evicted_longest_lost_first() {
+        use MemberState::{Alive, Draining, Lost};
+        let members = [
+            member(1, Role::Master, Lost, 0),
+            member(2, Role::Worker, Alive, 0),
+            member(3, Role::Worker, Lost, T - LOST_MS),
+            member(4, Role::Worker, Lost, 5),
+            member(5, Role::Worker, Lost, T - LOST_MS + 1),
+            member(6, Role::Worker, Draining, 0),
+            member(7, Role::Worker, Lost, 3),
+            member(8, Role::Worker, Lost, 4),
+            member(9, Role::Worker, Lost, 4),
+        ];
+        let mut plan = EvictionPlan::new(&members, &BTreeSet::from([NodeId(9)]), T);
+        assert_eq!(plan.evictable(), [7, 8, 4, 3].map(NodeId), "9 is in the Raft membership");
+        // A copy at a present member is enough; the only copies stay, even if two lost workers hold them.
+        plan.pinned(&pin(&[8, 6]));
+        plan.pinned(&pin(&[7]));
+        plan.pinned(&pin(&[4, 5]));
+        assert_eq!(plan.evictable(), [8, 3].map(NodeId));
+        assert!(EvictionPlan::new(&members[..2], &BTreeSet::new(), T).is_empty());
+    }
+}

@@ -1,0 +1,24 @@
+//! The cluster's [`status`] and [`alerts`], read from the features, and the [`eviction`] of members that none of them needs.
+
+pub mod alert_events;
+mod alerts;
+mod eviction;
+pub mod eviction_plan;
+pub mod status;
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::{link::Link, membership::Members, model::alerts::Alert, pins::PinTracker, raft::Raft, tasks::TaskServer};
+
+/// Watches the cluster, on a master.
+pub struct Monitor {
+    pub link: Arc<Link>,
+    pub raft: Raft,
+    pub members: Arc<Members>,
+    pub pins: Arc<PinTracker>,
+    pub tasks: Arc<TaskServer>,
+    /// The open alerts, known on the leader from its first check on.
+    pub alerts: watch::Sender<Option<Vec<Alert>>>,
+}

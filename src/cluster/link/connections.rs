@@ -1,0 +1,312 @@
+//! Connections of a member to the masters: dials them, refreshes their addresses and the member's certificate. Masters
+//! send heartbeats with their current addresses to the leader.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::sync::oneshot;
+
+use super::{Link, Response, RpcRequest, RpcResponse};
+use crate::base::{NodeId, PeerId, backoff::Backoff, random};
+use crate::cluster::local::{boot_ms, lock};
+use crate::cluster::model::{ClusterError, MasterInfo};
+
+/// How often connections are checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Between attempts to dial the same master.
+const REDIAL: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(15) };
+/// The interval of a master's heartbeats.
+const HEARTBEAT: Duration = Duration::from_secs(1);
+const HEARTBEAT_LIMIT: Duration = Duration::from_millis(2_500);
+/// A heartbeat that takes longer comes after its sender counts as lost.
+const LATE_HEARTBEAT: Duration = Duration::from_secs(10);
+/// How often other members refresh the masters' addresses and their certificate while all masters are connected.
+const REFRESH_MS: u64 = 600_000;
+/// The same while a master is unreachable: it may have a new address, or never return.
+const REFRESH_BACKOFF: Backoff = Backoff { base: Duration::from_secs(3), max: Duration::from_millis(REFRESH_MS) };
+/// The shortest interval between updates of the masters' addresses from the log.
+const UPDATE_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+struct Dial {
+    failures: u32,
+    next_ms: u64,
+    under_way: bool,
+}
+
+/// Dials every master that is not connected.
+pub async fn dial_masters(link: Arc<Link>) {
+    let dials: Arc<Mutex<HashMap<PeerId, Dial>>> = Arc::default();
+    let mut changed = link.watch_masters();
+    let mut look = tokio::time::interval(CHECK_INTERVAL);
+    loop {
+        tokio::select! {
+            _ = look.tick() => {}
+            change = changed.changed() => {
+                if change.is_err() {
+                    return;
+                }
+                // New addresses are tried at once.
+                let mut dials = lock(&dials);
+                dials.values_mut().for_each(|d| (d.failures, d.next_ms) = (0, 0));
+            }
+        }
+        let (now, masters) = (boot_ms(), link.masters());
+        lock(&dials).retain(|peer, _| masters.iter().any(|m| m.peer == *peer));
+        for MasterInfo { peer, .. } in masters {
+            if peer == link.peer || link.net.peers().is_connected(&peer) {
+                continue;
+            }
+            {
+                let mut dials = lock(&dials);
+                let dial = dials.entry(peer).or_default();
+                if dial.under_way || dial.next_ms > now {
+                    continue;
+                }
+                dial.under_way = true;
+            }
+            let (own, dials) = (link.clone(), dials.clone());
+            link.tasks.spawn("dial master", async move {
+                let reached = own.net.peers().connect_peer(peer, Vec::new()).await;
+                let mut dials = lock(&dials);
+                let dial = dials.entry(peer).or_default();
+                dial.under_way = false;
+                dial.failures = if reached.is_ok() { 0 } else { dial.failures.saturating_add(1) };
+                let wait = REDIAL.wait(dial.failures, random::fraction());
+                dial.next_ms = boot_ms() + wait.as_millis() as u64;
+            });
+        }
+    }
+}
+
+pub(crate) fn hello(link: &Link) -> RpcRequest {
+    RpcRequest::Hello { addrs: link.own_addrs(), storage_id: link.repo.storage_id() }
+}
+
+/// Schedules the next refresh of the masters' addresses.
+#[derive(Debug, Default)]
+struct Refresh {
+    last_ms: u64,
+    next_ms: u64,
+    /// The unreachable masters, and the number of refreshes since that list changed.
+    away: Vec<PeerId>,
+    asked: u32,
+}
+
+impl Refresh {
+    /// Whether a refresh is due while the masters `away` are unreachable.
+    fn due(&mut self, away: Vec<PeerId>, now_ms: u64) -> bool {
+        if self.away != away {
+            (self.away, self.asked) = (away, 0);
+            if !self.away.is_empty() {
+                self.next_ms = self.next_ms.min(self.last_ms + REFRESH_BACKOFF.base.as_millis() as u64);
+            }
+        }
+        now_ms >= self.next_ms
+    }
+
+    /// Schedules the next refresh after a successful one.
+    fn done(&mut self, now_ms: u64, jitter: f64) {
+        self.asked = self.asked.saturating_add(1);
+        let wait = if self.away.is_empty() { REFRESH_BACKOFF.max } else { REFRESH_BACKOFF.wait(self.asked, jitter) };
+        (self.last_ms, self.next_ms) = (now_ms, now_ms + wait.as_millis() as u64);
+    }
+}
+
+/// Refreshes the masters' addresses and the member's certificate, on workers and leechers.
+pub async fn refresh(link: Arc<Link>) {
+    let mut look = tokio::time::interval(CHECK_INTERVAL);
+    let mut refresh = Refresh::default();
+    loop {
+        look.tick().await;
+        let masters = link.masters().into_iter().map(|m| m.peer);
+        if !refresh.due(masters.filter(|peer| !link.net.peers().is_connected(peer)).collect(), boot_ms()) {
+            continue;
+        }
+        // Connected masters only: `dial_masters` dials the others.
+        for peer in link.candidates(None).into_iter().filter(|p| link.net.peers().is_connected(p)) {
+            match link.call(peer, hello(&link), HEARTBEAT_LIMIT).await {
+                Ok(RpcResponse::Hello { leader, masters, certificate }) => {
+                    link.update_masters(masters);
+                    link.set_leader(leader);
+                    if let Some(Err(e)) = certificate.map(|c| link.renew(*c)) {
+                        tracing::warn!("the renewed certificate cannot be used: {e}");
+                    }
+                    refresh.done(boot_ms(), random::fraction());
+                    break;
+                }
+                Ok(_) => {}
+                Err(e) => tracing::debug!(%peer, "a heartbeat failed: {e}"),
+            }
+        }
+    }
+}
+
+/// Greets the known masters until one accepts it. A refusal may end the membership, see [`Link::note_removal`].
+pub async fn call_all_masters(link: &Link) {
+    let calls = link.candidates(None).into_iter().map(|peer| link.call(peer, hello(link), HEARTBEAT_LIMIT));
+    calls.collect::<FuturesUnordered<_>>().any(|response| std::future::ready(response.is_ok())).await;
+}
+
+/// Unreachable masters: consecutive failures, and when the next heartbeat may be sent.
+#[derive(Debug, Default)]
+struct Unreachable {
+    peers: HashMap<PeerId, (u32, u64)>,
+}
+
+impl Unreachable {
+    fn may_try(&self, peer: &PeerId, now_ms: u64) -> bool {
+        self.peers.get(peer).is_none_or(|(_, next_ms)| *next_ms <= now_ms)
+    }
+
+    fn tried(&mut self, peer: PeerId, reached: bool, now_ms: u64, jitter: f64) {
+        if reached {
+            self.peers.remove(&peer);
+            return;
+        }
+        let (failures, next_ms) = self.peers.entry(peer).or_default();
+        *failures = failures.saturating_add(1);
+        *next_ms = now_ms + REDIAL.wait(*failures, jitter).as_millis() as u64;
+    }
+
+    /// Sends a heartbeat to a master, unless it is backing off after a failure. One that takes too long continues beside
+    /// the next ones: behind bulk data on a slow link, every call takes seconds.
+    async fn send_heartbeat(&mut self, link: &Arc<Link>, peer: PeerId) -> Option<Response> {
+        // A new connection ends the backoff.
+        if !link.net.peers().is_connected(&peer) && !self.may_try(&peer, boot_ms()) {
+            return None;
+        }
+        let (own, (respond, response)) = (link.clone(), oneshot::channel());
+        link.tasks.spawn("heartbeat", async move {
+            let _ = respond.send(own.call(peer, hello(&own), LATE_HEARTBEAT).await);
+        });
+        let answer = match tokio::time::timeout(HEARTBEAT_LIMIT, response).await {
+            Ok(answer) => answer.ok()?,
+            Err(_) => Err(ClusterError::Timeout { what: format!("an answer of {peer}"), limit: HEARTBEAT_LIMIT }),
+        };
+        let reached = !matches!(answer, Err(ClusterError::Net(_) | ClusterError::Timeout { .. }));
+        self.tried(peer, reached, boot_ms(), random::fraction());
+        Some(answer)
+    }
+}
+
+/// Sends heartbeats with this master's addresses to the leader.
+pub async fn heartbeats(link: Arc<Link>) {
+    let Some(side) = &link.master else { return };
+    let status = side.raft.watch();
+    let mut beat = tokio::time::interval(HEARTBEAT);
+    beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let (mut leader_hint, mut unreachable, mut removed): (Option<PeerId>, Unreachable, bool) = Default::default();
+    loop {
+        beat.tick().await;
+        link.masters().iter().for_each(|master| link.learn_own_addr(&master.peer));
+        // A master whose Raft has stopped must not count as alive.
+        if status.borrow().is_leader || status.borrow().stopped.is_some() {
+            continue;
+        }
+        let candidates = link.candidates(None);
+        // Removed masters need no backoff.
+        unreachable.peers.retain(|peer, _| candidates.contains(peer));
+        let mut next = leader_hint.take().into_iter().chain(candidates).collect::<Vec<_>>();
+        next.dedup();
+        for peer in next {
+            let Some(answer) = unreachable.send_heartbeat(&link, peer).await else { continue };
+            match answer {
+                Ok(RpcResponse::Hello { .. }) => {
+                    leader_hint = Some(peer);
+                    break;
+                }
+                // A redirect to the leader, which is the first candidate of the next round.
+                Ok(RpcResponse::Elsewhere { leader: Some(leader), masters }) if leader != link.peer => {
+                    // Later this node's own log has the address.
+                    if let Some(info) = masters.into_iter().find(|m| m.peer == leader) {
+                        link.net.peers().add_address(leader, info.addrs);
+                    }
+                    if let Some(Ok(RpcResponse::Hello { .. })) = unreachable.send_heartbeat(&link, leader).await {
+                        leader_hint = Some(leader);
+                        break;
+                    }
+                }
+                Ok(_) => {}
+                // A switch of roles begins with a removal too.
+                Err(e) if e.is_member_removed() && !removed && !link.switching.is_cancelled() => {
+                    removed = true;
+                    tracing::error!("{e}; to be a master again, join with a new token");
+                }
+                Err(e) => tracing::debug!(%peer, "a heartbeat failed: {e}"),
+            }
+        }
+    }
+}
+
+/// Copies the masters' addresses from the log into the membership file, on masters.
+pub async fn save_addresses(link: Arc<Link>) {
+    let Some(side) = &link.master else { return };
+    let mut status = side.raft.watch();
+    loop {
+        let group: Vec<(NodeId, MasterInfo)> = {
+            let status = status.borrow_and_update();
+            status.voters.iter().chain(&status.learners).cloned().collect()
+        };
+        // A removed master may stay in the Raft membership for a while.
+        let removed = |node: &NodeId| side.raft.state().is_removed(*node).unwrap_or(false);
+        link.update_masters(group.into_iter().filter(|(node, _)| !removed(node)).map(|(_, info)| info).collect());
+        // The status changes with every entry.
+        tokio::time::sleep(UPDATE_PAUSE).await;
+        if status.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    /// How often `ask` returns true when it is called every second of the hour `hour`.
+    fn in_hour(hour: u64, mut ask: impl FnMut(u64) -> bool) -> usize {
+        (0..HOUR_MS).step_by(1_000).filter(|now| ask(hour * HOUR_MS + now)).count()
+    }
+
+    #[test]
+    fn refreshes_for_an_unreachable_master_become_rare() {
+        let (mut refresh, gone, other) = (Refresh::default(), PeerId::random(), PeerId::random());
+        let mut asked = |hour: u64, away: &[PeerId]| {
+            in_hour(hour, |now| {
+                let due = refresh.due(away.to_vec(), now);
+                if due {
+                    refresh.done(now, 0.0);
+                }
+                due
+            })
+        };
+        assert_eq!(asked(1, &[]), 6);
+        let while_gone = asked(2, &[gone]);
+        assert!((8..=16).contains(&while_gone), "{while_gone} times in an hour");
+        assert!(asked(3, &[gone]) <= 7);
+        // Another unreachable master resets the backoff; without any, the interval is the normal one.
+        assert!(asked(4, &[gone, other]) > 8);
+        assert!(asked(5, &[]) <= 7);
+    }
+
+    #[test]
+    fn heartbeats_to_an_unreachable_master_back_off() {
+        let (mut unreachable, peer) = (Unreachable::default(), PeerId::random());
+        let sent = in_hour(0, |now| {
+            let may = unreachable.may_try(&peer, now);
+            if may {
+                unreachable.tried(peer, false, now, 0.0);
+            }
+            may
+        });
+        assert!((200..=250).contains(&sent), "{sent} times in an hour");
+        unreachable.tried(peer, true, 0, 0.0);
+        assert!(unreachable.may_try(&peer, 0));
+    }
+}

@@ -1,0 +1,127 @@
+//! Tells members of a new leader, so that they stop waiting for the former one. A vanished machine ends no stream, and over
+//! QUIC neither does a killed process; a dial to either lasts until its timeout. A member that may have missed the
+//! announcement asks for it.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{
+    StreamExt,
+    future::OptionFuture,
+    stream::{self, FuturesUnordered},
+};
+use tokio::sync::watch;
+
+use super::{Link, RpcRequest, RpcResponse, connections::hello, rpc::PROTOCOL_1_1};
+use crate::base::PeerId;
+
+/// Members that are notified at once, and the time that each has to answer.
+const PARALLEL: usize = 256;
+const CALL_LIMIT: Duration = Duration::from_secs(2);
+/// A master's answer is overdue after this time.
+const OVERDUE: Duration = Duration::from_millis(400);
+
+/// The leaders that are elected from now on.
+pub struct Elections(pub(crate) watch::Receiver<Option<PeerId>>);
+
+impl Elections {
+    /// Whether there has been one.
+    pub fn any(&self) -> bool {
+        self.0.has_changed().unwrap_or(false)
+    }
+
+    /// Waits until a master other than `former` is elected. Cancel-safe.
+    pub async fn successor(&mut self, former: PeerId) -> PeerId {
+        while self.0.changed().await.is_ok() {
+            if let Some(leader) = self.0.borrow_and_update().filter(|leader| *leader != former) {
+                return leader;
+            }
+        }
+        std::future::pending().await
+    }
+}
+
+/// Reports to [`inquire`] that a call to `master`, which may hold it for `wait_ms`, is overdue, at longer and longer
+/// intervals. Never returns.
+pub(crate) async fn report_overdue<T>(link: &Link, master: PeerId, wait_ms: Option<u32>) -> T {
+    let mut pause = OVERDUE;
+    tokio::time::sleep(pause + Duration::from_millis(wait_ms.unwrap_or(0).into())).await;
+    loop {
+        link.overdue.send_replace(Some(master));
+        tokio::time::sleep(pause).await;
+        pause = pause.saturating_mul(2);
+    }
+}
+
+/// Asks the other masters for the leader when the answer of one is overdue, on workers and leechers. An announcement
+/// reaches only members with a working connection to a surviving master.
+pub async fn inquire(link: Arc<Link>) {
+    let mut overdue = link.overdue.subscribe();
+    while overdue.changed().await.is_ok() {
+        let Some(silent) = *overdue.borrow_and_update() else { continue };
+        let (mut elections, pause) = (link.elections(), tokio::time::sleep(OVERDUE));
+        let inquiry = async {
+            let (from, leader) = other_leader(&link, silent).await?;
+            // A master that is alive answers its calls itself, and may know better than one that is cut off.
+            let of_silent = link.call_member(silent, hello(&link), OVERDUE);
+            // A master without a majority keeps naming the dead leader, which would restart every call for ever.
+            let leader_answers =
+                async { leader == from || link.call_member(leader, hello(&link), CALL_LIMIT).await.is_ok() };
+            let (of_silent, leader_answers) = tokio::join!(of_silent, leader_answers);
+            (of_silent.is_err() && leader_answers).then_some((from, leader))
+        };
+        tokio::select! {
+            biased;
+            _ = elections.successor(silent) => {}
+            found = inquiry => if let Some((from, leader)) = found {
+                link.note_election(from, leader);
+            },
+        }
+        // One inquiry serves all overdue calls.
+        pause.await;
+    }
+}
+
+/// The first master that names a leader other than `silent`, and that leader.
+async fn other_leader(link: &Link, silent: PeerId) -> Option<(PeerId, PeerId)> {
+    let ask = |master| async move { (master, link.call_member(master, hello(link), CALL_LIMIT).await) };
+    let others = link.candidates(None).into_iter().filter(|master| *master != silent);
+    let mut responses: FuturesUnordered<_> = others.map(ask).collect();
+    while let Some((master, response)) = responses.next().await {
+        match response {
+            Ok(RpcResponse::Hello { leader: Some(leader), .. }) if leader != silent => return Some((master, leader)),
+            _ => {}
+        }
+    }
+    None
+}
+
+/// Tells the connected workers and leechers of each new leader. Followers do so too: a leader that has just started may not
+/// be connected to all of them yet.
+pub async fn announce(link: Arc<Link>) {
+    let Elections(mut leaders) = link.elections();
+    let mut change = leaders.changed().await;
+    while change.is_ok() {
+        let leader = *leaders.borrow_and_update();
+        let telling = async {
+            OptionFuture::from(leader.map(|leader| notify_members(&link, leader))).await;
+            std::future::pending().await
+        };
+        change = tokio::select! {
+            change = leaders.changed() => change,
+            never = telling => never,
+        };
+    }
+}
+
+async fn notify_members(link: &Link, leader: PeerId) {
+    // Leechers are in no list, and masters learn it from Raft.
+    let (mut members, masters) = (link.net.peers().connected(), link.masters());
+    members.retain(|member| member.protocols.iter().any(|name| name == PROTOCOL_1_1));
+    members.retain(|member| masters.iter().all(|master| master.peer != member.peer));
+    let tell = |peer| async move {
+        if let Err(error) = link.call_member(peer, RpcRequest::Elected(leader), CALL_LIMIT).await {
+            tracing::debug!(%peer, %error, "a member was not notified of the new leader");
+        }
+    };
+    stream::iter(members).for_each_concurrent(PARALLEL, |member| tell(member.peer)).await;
+}

@@ -1,0 +1,355 @@
+//! This member's identity, its view of the masters, and the transport of calls. It knows the messages but not their
+//! handlers, which it reaches through [`Handler`]. Start with [`Link`], [`rpc`] and [`calls`].
+
+pub mod calls;
+pub mod clock;
+pub mod connections;
+pub mod elections;
+mod own_addresses;
+pub mod pin_messages;
+pub mod pipeline;
+pub mod rpc;
+pub mod server;
+pub mod session;
+pub mod tables;
+
+use std::{
+    sync::{Arc, Mutex, OnceLock, Weak},
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    local::{
+        Dependencies,
+        clock::Clock,
+        lock,
+        member_file::{self, MemberFile, NextRole},
+        metrics::ClusterMetrics,
+    },
+    model::{Certificate, ClusterError, ClusterId, ClusterKey, MasterInfo},
+    raft::{ProposeError, Raft, Timing},
+    state::{MAX_MEMBERS, Reply, Request},
+};
+use crate::base::{Multiaddr, NodeId, PeerId, Role, Tasks};
+use crate::net::{HUB, Net, Stream, is_loopback};
+use crate::store::Repo;
+use elections::Elections;
+use own_addresses::OuterAddresses;
+use pipeline::Pipelines;
+use rpc::{JoinRequest, MAX_ADDRS};
+
+pub(crate) use rpc::{RpcRequest, RpcResponse, payload, unexpected};
+
+/// The most masters whose addresses are kept.
+const MAX_MASTERS: usize = 64;
+
+/// Time limit for a proposal.
+pub(crate) const LOG_LIMIT: Duration = Duration::from_secs(6);
+/// Timeout of a request for which the caller gives none.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The result of a call.
+pub type Response = Result<RpcResponse, ClusterError>;
+
+/// Answers the calls to this member, its own too. `level` is the highest feature level of the caller's build.
+pub trait Handler: Send + Sync {
+    /// Answers a member whose certificate was verified.
+    fn answer<'a>(&'a self, from: &'a Certificate, level: u32, request: RpcRequest) -> BoxFuture<'a, Response>;
+    /// Answers a joining node, which proves its token on the stream.
+    fn join<'a>(&'a self, peer: PeerId, level: u32, join: JoinRequest, on: &'a mut Stream) -> BoxFuture<'a, Response>;
+    /// Proposes requests, if this member leads.
+    fn propose(&self, requests: Vec<Request>) -> BoxFuture<'_, Result<Vec<Reply>, ProposeError>>;
+}
+
+/// The state that only masters have.
+pub struct Master {
+    /// The cluster's key.
+    pub key: ClusterKey,
+    /// The log and the state.
+    pub raft: Raft,
+}
+
+/// A member's link to its cluster.
+pub struct Link {
+    /// The repo.
+    pub repo: Repo,
+    /// The network.
+    pub net: Net,
+    /// The counters for `/metrics`.
+    pub metrics: ClusterMetrics,
+    /// The cluster's clock.
+    pub clock: Clock,
+    /// The group of this membership's tasks.
+    pub tasks: Tasks,
+    /// The cluster's id.
+    pub cluster: ClusterId,
+    /// This node's role.
+    pub role: Role,
+    /// This node's id in the cluster; leechers have none.
+    pub node: Option<NodeId>,
+    /// This node's peer id.
+    pub peer: PeerId,
+    /// Raft's timers, as chosen when the cluster was founded.
+    pub timing: Option<Timing>,
+    /// `Some` on masters only.
+    pub master: Option<Master>,
+    /// Cancelled when a master reports that this member was removed from the cluster.
+    pub removed: CancellationToken,
+    /// Cancelled when this node is to give up its role for the one in its membership file.
+    pub switching: CancellationToken,
+    pub(crate) pipelines: Pipelines,
+    /// Set once the features exist.
+    pub handler: OnceLock<Weak<dyn Handler>>,
+    outer: Mutex<OuterAddresses>,
+    file: Mutex<MemberFile>,
+    leader: Mutex<Option<PeerId>>,
+    /// The leader that the last election has replaced. It may be dead although it seems connected.
+    pub(crate) former_leader: Mutex<Option<PeerId>>,
+    /// The last leader that a master has announced.
+    elected: watch::Sender<Option<PeerId>>,
+    /// The last master whose answer was overdue.
+    pub(crate) overdue: watch::Sender<Option<PeerId>>,
+    masters_changed: watch::Sender<u64>,
+}
+
+impl Link {
+    /// Creates the link and protects connections to the saved masters.
+    pub(crate) fn new(parts: &Dependencies, tasks: Tasks, file: MemberFile, master: Option<Master>) -> Arc<Self> {
+        let Dependencies { repo, net, metrics, clock, .. } = parts.clone();
+        let link = Link {
+            handler: OnceLock::new(),
+            peer: net.local_peer(),
+            repo,
+            net,
+            metrics,
+            clock,
+            tasks,
+            cluster: file.cluster,
+            role: file.role,
+            node: file.node,
+            timing: file.timing,
+            master,
+            removed: CancellationToken::new(),
+            switching: CancellationToken::new(),
+            pipelines: Pipelines::default(),
+            outer: Mutex::default(),
+            file: Mutex::new(file),
+            leader: Mutex::new(None),
+            former_leader: Mutex::new(None),
+            elected: watch::Sender::new(None),
+            overdue: watch::Sender::new(None),
+            masters_changed: watch::Sender::new(0),
+        };
+        for info in link.masters() {
+            link.protect_connection(&info);
+        }
+        Arc::new(link)
+    }
+
+    /// The state of a master; on other members an error that lists the masters.
+    pub fn master(&self, what: &'static str) -> Result<&Master, ClusterError> {
+        self.master.as_ref().ok_or_else(|| ClusterError::NeedsMaster { what, masters: self.describe_masters() })
+    }
+
+    fn describe_masters(&self) -> String {
+        let all: Vec<String> = self.masters().iter().map(describe).collect();
+        if all.is_empty() { "none is known".into() } else { all.join(", ") }
+    }
+
+    /// Whether `peer` is a member in the applied state, which only masters have.
+    pub fn is_member(&self, peer: &PeerId) -> bool {
+        self.master.as_ref().is_some_and(|side| side.raft.state().is_member(peer))
+    }
+
+    /// The log's time, which decides whether tasks have expired.
+    pub fn log_ms(&self) -> u64 {
+        match &self.master {
+            Some(side) => side.raft.now_ms(),
+            None => self.clock.masters_log_ms(),
+        }
+    }
+
+    /// Ends the membership when a master's error says that this member was removed.
+    pub fn note_removal(&self, refusal: &ClusterError) {
+        if refusal.is_member_removed() {
+            self.removed.cancel();
+        }
+    }
+
+    /// The role that this node is switching to.
+    pub fn next_role(&self) -> Option<NextRole> {
+        lock(&self.file).next.clone()
+    }
+
+    /// Saves the role that this node is switching to.
+    pub fn set_next_role(&self, next: Option<NextRole>) -> Result<(), ClusterError> {
+        let mut file = lock(&self.file);
+        file.next = next;
+        member_file::save(self.repo.dir(), &file)
+    }
+
+    /// Deletes the membership from the repo after a removal, so that this node can join again.
+    pub fn forget(&self) -> Result<(), ClusterError> {
+        self.removed.cancel();
+        // Held until the file is written, which serialises its writers.
+        let _file = lock(&self.file);
+        member_file::remove(self.repo.dir())
+    }
+
+    /// Runs `write` unless the membership has ended, so that [`Link::forget`] leaves no file behind.
+    pub fn while_member(&self, write: impl FnOnce()) {
+        let _file = lock(&self.file);
+        if !self.removed.is_cancelled() {
+            write();
+        }
+    }
+
+    fn handler(&self) -> Result<Arc<dyn Handler>, ClusterError> {
+        self.handler.get().and_then(Weak::upgrade).ok_or(ClusterError::Stopped)
+    }
+
+    /// The response that sends a caller on to the leader.
+    pub fn redirect(&self) -> RpcResponse {
+        RpcResponse::Elsewhere { leader: self.leader(), masters: self.masters() }
+    }
+
+    /// Whether the applied state has the maximum number of members.
+    pub fn is_full(&self) -> bool {
+        let members = self.master.as_ref().and_then(|side| side.raft.state().meta().ok()).map_or(0, |m| m.members);
+        members >= MAX_MEMBERS
+    }
+
+    /// This node's certificate.
+    pub fn certificate(&self) -> Certificate {
+        lock(&self.file).certificate.clone()
+    }
+
+    /// Verifies and saves a renewed certificate.
+    pub fn renew(&self, certificate: Certificate) -> Result<(), ClusterError> {
+        certificate.verify_shown_by(self.peer, &self.cluster, self.clock.now_ms())?;
+        let mut file = lock(&self.file);
+        if !self.removed.is_cancelled() && certificate.role == self.role && certificate.node == self.node {
+            file.certificate = certificate;
+            member_file::save(self.repo.dir(), &file)?;
+        }
+        Ok(())
+    }
+
+    /// The addresses that this node announces.
+    pub fn own_addrs(&self) -> Vec<Multiaddr> {
+        lock(&self.outer).with(self.net.peers().announce_addrs())
+    }
+
+    /// On masters: adds the address at which a master or worker sees this node to [`Link::own_addrs`].
+    pub fn learn_own_addr(&self, member: &PeerId) {
+        if let Some(seen) = self.net.peers().observed_by(member) {
+            lock(&self.outer).add(seen, &self.net.peers().announce_addrs());
+        }
+    }
+
+    /// The known masters.
+    pub fn masters(&self) -> Vec<MasterInfo> {
+        lock(&self.file).masters.clone()
+    }
+
+    /// Changes with the masters and their addresses.
+    pub fn watch_masters(&self) -> watch::Receiver<u64> {
+        self.masters_changed.subscribe()
+    }
+
+    /// Replaces the list of masters by one that a master sent, and saves it.
+    pub fn update_masters(&self, mut masters: Vec<MasterInfo>) {
+        masters.truncate(MAX_MASTERS);
+        for info in &mut masters {
+            info.addrs.truncate(MAX_ADDRS);
+        }
+        masters.sort_by_key(|m| m.peer);
+        let gone: Vec<PeerId>;
+        {
+            let mut file = lock(&self.file);
+            if masters.is_empty() || file.masters == masters || self.removed.is_cancelled() {
+                return;
+            }
+            gone = file.masters.iter().map(|m| m.peer).filter(|p| !masters.iter().any(|m| m.peer == *p)).collect();
+            file.masters = masters.clone();
+            if let Err(e) = member_file::save(self.repo.dir(), &file) {
+                tracing::warn!("the masters' addresses cannot be saved: {e}");
+            }
+        }
+        for info in &masters {
+            self.protect_connection(info);
+        }
+        gone.iter().for_each(|peer| self.net.peers().unprotect(*peer, HUB));
+        self.masters_changed.send_modify(|n| *n += 1);
+    }
+
+    fn protect_connection(&self, info: &MasterInfo) {
+        if info.peer != self.peer {
+            self.net.peers().add_address(info.peer, info.addrs.clone());
+            self.net.peers().protect(info.peer, HUB);
+        }
+    }
+
+    /// Sets the leader that a master has named.
+    pub fn set_leader(&self, leader: Option<PeerId>) {
+        *lock(&self.leader) = leader;
+    }
+
+    /// Forgets the leader if it is `peer`, which has failed.
+    pub fn forget_leader(&self, peer: PeerId) {
+        lock(&self.leader).take_if(|leader| *leader == peer);
+    }
+
+    /// Takes the word of `from` that `leader` was elected, if both are known masters.
+    pub fn note_election(&self, from: PeerId, leader: PeerId) {
+        let masters = self.masters();
+        if [from, leader].iter().all(|peer| masters.iter().any(|master| master.peer == *peer)) {
+            if let Some(former) = lock(&self.leader).replace(leader).filter(|former| *former != leader) {
+                *lock(&self.former_leader) = Some(former);
+            }
+            self.elected.send_replace(Some(leader));
+        }
+    }
+
+    /// Watches the elections from now on.
+    pub fn elections(&self) -> Elections {
+        let mut leader = self.master.as_ref().map_or_else(|| self.elected.subscribe(), |side| side.raft.watch_leader());
+        leader.mark_unchanged();
+        Elections(leader)
+    }
+
+    /// The leader, as far as this node knows.
+    pub fn leader(&self) -> Option<PeerId> {
+        match &self.master {
+            Some(side) => side.raft.watch().borrow().leader_info.as_ref().map(|info| info.peer),
+            None => *lock(&self.leader),
+        }
+    }
+}
+
+/// A master's address for an operator, who is usually at another machine.
+fn describe(master: &MasterInfo) -> String {
+    match master.addrs.iter().min_by_key(|addr| is_loopback(addr)) {
+        Some(addr) => format!("{addr}/p2p/{}", master.peer),
+        None => master.peer.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_master_is_named_by_a_loopback_address_only_if_it_has_no_other() {
+        let (peer, loopback, other) = (PeerId::random(), "/ip4/127.0.0.1/tcp/4001", "/ip4/192.0.2.1/tcp/4001");
+        let named =
+            |addrs: &[&str]| describe(&MasterInfo { peer, addrs: addrs.iter().map(|a| a.parse().unwrap()).collect() });
+        assert_eq!(named(&[loopback, other]), format!("{other}/p2p/{peer}"));
+        assert_eq!(named(&[loopback]), format!("{loopback}/p2p/{peer}"));
+        assert_eq!(named(&[]), peer.to_string());
+    }
+}

@@ -1,0 +1,63 @@
+//! Sans-IO: the addresses that a master publishes in the log.
+//!
+//! Most machines of a cloud, and containers, have only a private address; others reach them at that of a NAT. The master
+//! learns it from the members that see it there.
+
+use std::net::IpAddr;
+
+use super::rpc::MAX_ADDRS;
+use crate::base::Multiaddr;
+use crate::net::translated;
+
+/// The most addresses of NATs: members in different networks may see different ones.
+const MAX_OUTER: usize = 3;
+
+/// The addresses of the NATs before this node, the oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct OuterAddresses(Vec<IpAddr>);
+
+impl OuterAddresses {
+    /// Takes the IP address at which a member sees this node. A known one changes nothing, since every change is logged.
+    pub(crate) fn add(&mut self, seen: IpAddr, own: &[Multiaddr]) {
+        if self.0.contains(&seen) || translated(own, seen).is_empty() {
+            return;
+        }
+        if self.0.len() == MAX_OUTER {
+            self.0.remove(0);
+        }
+        self.0.push(seen);
+    }
+
+    /// The node's NAT addresses, at most half of [`MAX_ADDRS`], followed by its own.
+    pub(crate) fn with(&self, mut own: Vec<Multiaddr>) -> Vec<Multiaddr> {
+        let outer: Vec<_> = self.0.iter().rev().flat_map(|ip| translated(&own, *ip)).take(MAX_ADDRS / 2).collect();
+        own.truncate(MAX_ADDRS - outer.len());
+        [outer, own].concat()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_address_of_a_nat_is_added_and_the_list_is_stable() {
+        let at = |ip: &str| format!("/ip4/{ip}/tcp/4001").parse::<Multiaddr>().unwrap();
+        let (own, mut outer) = (vec![at("127.0.0.1"), at("10.0.0.2")], OuterAddresses::default());
+        let mut seen = |ip: &str| {
+            outer.add(ip.parse().unwrap(), &own);
+            let all = outer.with(own.clone());
+            all.strip_suffix(&own[..]).unwrap().to_vec()
+        };
+        for ip in ["10.0.0.2", "127.0.0.2", "2001:db8::1"] {
+            assert_eq!(seen(ip), [], "{ip}");
+        }
+        let [first, second, third, fourth] = ["198.51.100.1", "192.168.0.1", "198.51.100.3", "198.51.100.4"];
+        assert_eq!(seen(first), [at(first)]);
+        for ip in [second, first, "10.0.0.2", second] {
+            assert_eq!(seen(ip), [second, first].map(at));
+        }
+        seen(third);
+        assert_eq!(seen(fourth), [fourth, third, second].map(at));
+    }
+}

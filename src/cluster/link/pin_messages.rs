@@ -1,0 +1,217 @@
+//! Sans-IO: messages and status types of the replication of pins.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::{Cid, NodeId, PeerId};
+use crate::cluster::model::resources::Resources;
+use crate::cluster::state::{PinId, group::Group};
+
+/// The most pins in [`ReplicaReport::missing`] and [`ReplicaReport::failed`] together.
+pub const MAX_LISTED: usize = 1_000;
+/// The most of them in [`ReplicaReport::failed`].
+pub const MAX_FAILED: usize = MAX_LISTED / 2;
+/// The most records that one [`PinsPage`] is made from.
+pub const PAGE: usize = 2_000;
+/// Longest reason in [`ReplicaReport::failed`], in bytes.
+pub const MAX_REASON_BYTES: usize = 200;
+
+/// A group and its version: the log index of the last change of its pins or holders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupVersion {
+    /// The group.
+    pub group: Group,
+    /// The version.
+    pub version: u64,
+}
+
+/// A member's report of its copies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReplicaReport {
+    /// The groups whose pins it has read.
+    pub groups: Vec<GroupVersion>,
+    /// Pins that are not copied yet, the first [`MAX_LISTED`].
+    pub missing: Vec<PinId>,
+    /// Pins that could not be copied, with the reason; they are tried again.
+    pub failed: Vec<(PinId, String)>,
+    /// How many pins are missing or failed, beyond those listed too.
+    pub open: u64,
+    /// If only `failed` is cut off: the groups of the pins that it leaves out, in their order, each with a version after
+    /// which none of those has changed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unlisted: Vec<GroupVersion>,
+    /// Whether a copy has failed for lack of space.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub full: bool,
+    /// Groups of which it has copies from before its start or a restore, and that are not assigned to it.
+    pub orphans: BTreeSet<Group>,
+    /// The free resources of the member's machine.
+    pub resources: Resources,
+    /// The masters that it is not connected to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreached: Vec<PeerId>,
+    /// The latest [`HeldGroups::retries`] that it has seen.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub retries: u64,
+    /// The latest [`HeldGroups::log`] that it has seen, whose entries the versions count.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub log: u64,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl ReplicaReport {
+    /// The version of a group of which the member has every pin.
+    pub(crate) fn complete_version(&self, group: Group) -> Option<u64> {
+        let mut open = self.missing.iter().chain(self.failed.iter().map(|(pin, _)| pin));
+        let is_open = self.unlisted_until(group).is_some() || open.any(|pin| Group::of(pin) == group);
+        self.groups.iter().find(|held| held.group == group && !is_open).map(|held| held.version)
+    }
+
+    /// The highest log index that a pin of this group may have which is missing or failed, but not listed; `None` if all
+    /// are listed.
+    pub(crate) fn unlisted_until(&self, group: Group) -> Option<u64> {
+        if self.unlisted.is_empty() && (self.missing.len() + self.failed.len()) as u64 != self.open {
+            return Some(u64::MAX);
+        }
+        let at = self.unlisted.binary_search_by_key(&group, |unlisted| unlisted.group).ok()?;
+        Some(self.unlisted[at].version)
+    }
+}
+
+/// The groups that a member has to hold.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldGroups {
+    /// The groups.
+    pub groups: Vec<GroupVersion>,
+    /// Rises when failed copies are to be tried again at once.
+    pub retries: u64,
+    /// How many bytes a second the member may fetch for its copies; 0 is no limit.
+    pub copy_rate: u64,
+    /// Those of its [`ReplicaReport::orphans`] that are complete elsewhere.
+    pub covered: BTreeSet<Group>,
+    /// The id of the cluster's log. A restored one may place the groups as they were long ago.
+    #[serde(default)]
+    pub log: u64,
+}
+
+/// A part of the cluster's pins.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PinsPage {
+    /// Ids and roots.
+    pub pins: Vec<(PinId, Cid)>,
+    /// For some pins of a group, the member to ask first: the worker of a result, or the member that has added the pin.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sources: Vec<(PinId, PeerId)>,
+    /// How many pins were looked at, unchanged ones too.
+    pub scanned: u32,
+    /// Where the next page begins; `None` at the end.
+    pub next: Option<PinId>,
+    /// The log index up to which the answering master had applied the log.
+    pub applied: u64,
+}
+
+/// Where the copies of a pin are.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PinStatus {
+    /// The root of the pinned DAG.
+    pub cid: Cid,
+    /// When it was pinned, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// The minimum of copies.
+    pub min: u32,
+    /// The target of copies.
+    pub target: u32,
+    /// The members that hold it or are to hold it.
+    pub replicas: Vec<ReplicaStatus>,
+}
+
+impl PinStatus {
+    /// The number of complete copies on members that can be reached.
+    pub fn complete(&self) -> usize {
+        self.replicas.iter().filter(|replica| replica.state == "pinned").count()
+    }
+}
+
+/// A member's copy of a pin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaStatus {
+    /// The member.
+    pub peer: PeerId,
+    /// Its number.
+    pub node: NodeId,
+    /// `pinned`, `queued`, `copying`, `failed` or `away`.
+    pub state: String,
+    /// Why it is missing, or will be dropped.
+    pub reason: Option<String>,
+}
+
+/// A condition on the copies of a pin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum PinState {
+    /// It has its target of copies.
+    Pinned,
+    /// It has fewer.
+    UnderReplicated,
+    /// No member that can be reached has a copy.
+    Unavailable,
+    /// A copy waits for its turn.
+    Queued,
+    /// A copy is being made.
+    Copying,
+    /// A copy has failed, and is tried again.
+    Failed,
+}
+
+impl PinState {
+    /// The names of all states.
+    pub(crate) const NAMES: &[&str] = &["pinned", "under-replicated", "unavailable", "queued", "copying", "failed"];
+
+    pub(crate) fn matches(self, status: &PinStatus) -> bool {
+        let any = |state| status.replicas.iter().any(|copy| copy.state == state);
+        match self {
+            PinState::Pinned => status.complete() >= status.target as usize,
+            PinState::UnderReplicated => status.complete() < status.target as usize,
+            PinState::Unavailable => status.complete() == 0,
+            PinState::Queued => any("queued"),
+            PinState::Copying => any("copying"),
+            PinState::Failed => any("failed"),
+        }
+    }
+}
+
+/// A question about the copies of up to [`PAGE`] pins.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+#[doc(hidden)]
+pub enum CopiesRequest {
+    /// To any member: which of these blocks it stores.
+    Stored(Vec<Cid>),
+    /// To a holder: the states of its copies, each with the version of the group that it must have read.
+    States(Vec<(PinId, u64)>),
+    /// To the leader: a page of the pins in a state; with `leaving`, as they would be without that member.
+    List { state: PinState, leaving: Option<NodeId>, after: Option<PinId> },
+}
+
+/// The response to the [`CopiesRequest`] of the same name.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+#[doc(hidden)]
+pub enum CopiesResponse {
+    Stored(Vec<bool>),
+    /// States and reasons, as in [`ReplicaStatus`].
+    States(Vec<(String, Option<String>)>),
+    /// Each pin with its number of complete copies.
+    List {
+        pins: Vec<(Cid, usize)>,
+        next: Option<PinId>,
+    },
+}

@@ -1,0 +1,233 @@
+//! Pipelined RPC (`/ipfs-kit/cluster/1.2.0`): the calls that every task needs share one stream to a master.
+//!
+//! The caller shows its certificate once. Requests carry a number, and responses return in any order. Masters without
+//! this protocol get a stream for each call, see [`rpc`](crate::cluster::link::rpc).
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use futures::{AsyncReadExt, StreamExt, TryStreamExt, stream::FuturesUnordered};
+use libp2p::swarm::ConnectionId;
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::timeout,
+};
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::{Link, RpcRequest, RpcResponse};
+use crate::base::{Kind, PeerId, frame};
+use crate::cluster::local::{
+    lock,
+    peer_limits::{PeerLimits, Permit},
+};
+use crate::cluster::model::{Certificate, ClusterError, spec::MAX_SPEC_BYTES};
+use crate::cluster::state::{Command, FEATURE_LEVEL, Request};
+use crate::net::{Class, Inbound, Net, NetError, Stream};
+
+pub const PROTOCOL: &str = "/ipfs-kit/cluster/1.2.0";
+/// The largest frame, in bytes.
+pub const MAX_FRAME_BYTES: usize = MAX_SPEC_BYTES + 1024;
+/// Frames that wait for the stream, and streams that wait to be served.
+const QUEUE: usize = 256;
+/// Open streams of one leecher and of all leechers; more are reset.
+const MAX_STREAMS: (usize, usize) = (8, 4_096);
+/// Concurrent calls of one leecher and of all leechers; more are refused as busy.
+const MAX_CALLS: (usize, usize) = (2_048, 8_192);
+/// Time limit for the first frame.
+const OPENING_LIMIT: Duration = Duration::from_secs(5);
+/// The caller closes a stream after this time without a request, which is longer than any call; the master after twice
+/// that.
+const IDLE: Duration = Duration::from_secs(30);
+
+/// The first frame.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Opening {
+    /// The highest feature level the caller's build supports.
+    pub level: u32,
+    pub certificate: Certificate,
+}
+
+/// Whether a request may be pipelined: these are frequent, and small in both directions.
+pub fn carries(request: &RpcRequest) -> bool {
+    match request {
+        RpcRequest::Submit(_) | RpcRequest::Outcome { .. } | RpcRequest::Run { .. } => true,
+        RpcRequest::Propose(requests) => matches!(requests[..], [Request { command: Command::Submit { .. }, .. }]),
+        _ => false,
+    }
+}
+
+/// Receives the response, or `None` if the master lacks the protocol.
+type Responder = oneshot::Sender<Option<RpcResponse>>;
+type Queued = (RpcRequest, Responder);
+
+/// A master, and the latest connection to it: after a restart it gets another stream.
+type Route = (PeerId, Option<ConnectionId>);
+
+/// The caller's side: the queues of the open streams.
+#[derive(Default)]
+pub struct Pipelines(Mutex<HashMap<Route, mpsc::Sender<Queued>>>);
+
+impl Pipelines {
+    /// Calls a master; `None` if it lacks the protocol.
+    pub async fn call(
+        &self,
+        link: &Link,
+        peer: PeerId,
+        request: RpcRequest,
+        limit: Duration,
+    ) -> Result<Option<RpcResponse>, ClusterError> {
+        let (queue, (responder, response)) = (self.queue(link, peer), oneshot::channel());
+        let calling = async {
+            queue.send((request, responder)).await.ok()?;
+            response.await.ok()
+        };
+        match timeout(limit, calling).await {
+            Ok(Some(Some(RpcResponse::Error(error)))) => Err(error.into()),
+            Ok(Some(response)) => Ok(response),
+            Ok(None) => Err(NetError::Closed { peer }.into()),
+            Err(_) => {
+                // The connection may be dead: later calls open another stream.
+                lock(&self.0).retain(|_, open| !open.same_channel(&queue));
+                Err(ClusterError::Timeout { what: format!("an answer of {peer}"), limit })
+            }
+        }
+    }
+
+    fn queue(&self, link: &Link, peer: PeerId) -> mpsc::Sender<Queued> {
+        let mut open = lock(&self.0);
+        let route = (peer, link.net.streams().latest(&peer, Class::Control));
+        // A stream on a former route ends with its last call.
+        open.retain(|known, queue| !queue.is_closed() && (known.0 != peer || *known == route));
+        let start = || {
+            let (queue, calls) = mpsc::channel(QUEUE);
+            let (net, opening) = (link.net.clone(), Opening { level: FEATURE_LEVEL, certificate: link.certificate() });
+            link.tasks.spawn("pipelined calls", async move {
+                if let Err(error) = drive(net, peer, opening, calls).await {
+                    tracing::debug!(%peer, %error, "the stream of pipelined calls ended");
+                }
+            });
+            queue
+        };
+        open.entry(route).or_insert_with(start).clone()
+    }
+}
+
+/// Sends calls and delivers their responses, until the stream fails or is not used any more.
+async fn drive(
+    net: Net,
+    peer: PeerId,
+    opening: Opening,
+    mut calls: mpsc::Receiver<Queued>,
+) -> Result<(), ClusterError> {
+    let mut stream = match net.streams().open(peer, &[PROTOCOL], Class::Control).await {
+        Err(NetError::Unsupported { .. }) => {
+            let declining = async {
+                while let Some((_, responder)) = calls.recv().await {
+                    let _ = responder.send(None);
+                }
+            };
+            // The master may have been upgraded by then.
+            let _ = timeout(IDLE, declining).await;
+            return Ok(());
+        }
+        opened => opened?.1,
+    };
+    frame::write(&mut stream, &opening).await?;
+    let (reader, mut writer) = stream.split();
+    let (waiting, mut next) = (Mutex::new(HashMap::<u64, Responder>::new()), 0u64);
+    let calls = tokio_stream::StreamExt::timeout(ReceiverStream::new(calls), IDLE);
+    let requests = tokio_stream::StreamExt::map_while(calls, Result::ok).map(|(request, responder)| {
+        next += 1;
+        lock(&waiting).insert(next, responder);
+        (next, request)
+    });
+    let receiving = frame::read_all(reader, MAX_FRAME_BYTES).try_for_each(|(number, response): (u64, RpcResponse)| {
+        if let Some(responder) = lock(&waiting).remove(&number) {
+            // The caller may have given up.
+            let _ = responder.send(Some(response));
+        }
+        std::future::ready(Ok(()))
+    });
+    tokio::select! {
+        sent = frame::write_all(&mut writer, requests) => Ok(sent?),
+        received = receiving => Ok(received?),
+    }
+}
+
+/// Serves pipelined calls until the node stops.
+pub async fn serve(link: Arc<Link>) {
+    let mut inbound = link.net.streams().accept(&[PROTOCOL], Class::Control, QUEUE);
+    let unauthenticated = PeerLimits::unauthenticated();
+    let (streams, calls) = (PeerLimits::new(MAX_STREAMS.0, MAX_STREAMS.1), PeerLimits::new(MAX_CALLS.0, MAX_CALLS.1));
+    while let Some(Inbound { peer, stream, .. }) = inbound.recv().await {
+        // Dropping the stream resets it.
+        let Some(permit) = unauthenticated.try_acquire(peer, link.is_member(&peer)) else { continue };
+        let (own, streams, calls) = (link.clone(), streams.clone(), calls.clone());
+        link.tasks.spawn("pipelined calls", async move {
+            if let Err(error) = serve_stream(&own, peer, stream, permit, &streams, &calls).await {
+                tracing::debug!(%peer, %error, "a stream of pipelined calls ended");
+            }
+        });
+    }
+}
+
+async fn serve_stream(
+    link: &Arc<Link>,
+    peer: PeerId,
+    mut stream: Stream,
+    unauthenticated: Permit,
+    streams: &Arc<PeerLimits>,
+    calls: &Arc<PeerLimits>,
+) -> Result<(), ClusterError> {
+    let Ok(opening) = timeout(OPENING_LIMIT, frame::read(&mut stream, MAX_FRAME_BYTES)).await else { return Ok(()) };
+    let Some(Opening { level, certificate }) = opening? else { return Ok(()) };
+    if let Err(error) = certificate.verify_shown_by(peer, &link.cluster, link.clock.now_ms()) {
+        // The first request learns the reason.
+        let refusal = (1u64, RpcResponse::Error(ClusterError::from(error).to_wire()));
+        let refusing = async {
+            frame::read_bytes(&mut stream, MAX_FRAME_BYTES).await?;
+            frame::write(&mut stream, &refusal).await
+        };
+        return Ok(timeout(OPENING_LIMIT, refusing).await.unwrap_or(Ok(()))?);
+    }
+    let (is_member, from) = (link.is_member(&peer), &certificate);
+    let Some(_stream) = streams.try_acquire(peer, is_member) else { return Ok(()) };
+    drop(unauthenticated);
+    let answer = |(number, request): (u64, RpcRequest)| async move {
+        link.metrics.called(request.name());
+        let refused = |kind, message: &str| Err(ClusterError::Refused { kind, message: message.into() });
+        let response = match calls.try_acquire(peer, is_member) {
+            _ if !carries(&request) => refused(Kind::Invalid, "this request needs a stream of its own"),
+            None => refused(Kind::Busy, "too many callers wait here; ask again"),
+            Some(_call) => async { link.handler()?.answer(from, level, request).await }.await,
+        };
+        (number, response.unwrap_or_else(|error| RpcResponse::Error(error.to_wire())))
+    };
+    let ((reader, mut writer), (respond, responses)) = (stream.split(), mpsc::channel(QUEUE));
+    let answering = async {
+        let mut requests = std::pin::pin!(frame::read_all(reader, MAX_FRAME_BYTES));
+        let mut running = FuturesUnordered::new();
+        // After its expiry the caller opens a stream with the renewed certificate.
+        while from.expires_ms.is_none_or(|end| link.clock.now_ms() < end) {
+            tokio::select! {
+                biased;
+                Some(response) = running.next() => if respond.send_timeout(response, IDLE).await.is_err() { break },
+                request = timeout(2 * IDLE, requests.next()) => match request {
+                    Ok(Some(request)) => running.push(answer(request?)),
+                    Ok(None) | Err(_) => break,
+                },
+            }
+        }
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        answered = answering => answered,
+        sent = frame::write_all(&mut writer, ReceiverStream::new(responses)) => Ok(sent?),
+    }
+}

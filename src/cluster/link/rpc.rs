@@ -1,0 +1,516 @@
+//! RPC messages of members (`/ipfs-kit/cluster/1.0.0` to `1.2.0`): one request and one response a stream, two to join.
+//!
+//! Every call but a join carries the caller's certificate, which must name the authenticated peer of the stream.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout_at;
+
+use super::pin_messages::{CopiesRequest, CopiesResponse, HeldGroups, PinStatus, PinsPage, ReplicaReport};
+use crate::base::{Cid, Multiaddr, NodeId, PeerId, Role, cbor, frame, time};
+use crate::cluster::local::member_values::MemberValues;
+use crate::cluster::model::{
+    Certificate, ClusterError, Fence, MasterInfo, Receipt, SignedSpec, TaskId, TaskRecord, TaskSpec, TaskState, Token,
+    alerts::Alert,
+    cluster_error::WireError,
+    reports::{TaskExplanation, TaskOutput},
+    resources::MemberResources,
+    view::MemberStatus,
+};
+use crate::cluster::raft::Timing;
+use crate::cluster::state::{
+    FEATURE_LEVEL, PinId, Reply, Request,
+    group::{Group, Pool},
+    legacy::LogValue,
+    rows::Write,
+};
+use crate::net::{Class, Net, NetError, Stream};
+
+/// The protocol's first version.
+pub const PROTOCOL: &str = "/ipfs-kit/cluster/1.0.0";
+/// The second version, whose calls carry the feature level of the caller's build: [`CallWithLevel`].
+pub const PROTOCOL_1_1: &str = "/ipfs-kit/cluster/1.1.0";
+/// The third version, which adds [`RpcRequest::Copies`] and [`RpcRequest::Rows`].
+pub(crate) const PROTOCOL_1_2: &str = "/ipfs-kit/cluster/1.2.0";
+/// The versions that this build serves.
+pub(super) const PROTOCOLS: &[&str] = &[PROTOCOL_1_2, PROTOCOL_1_1, PROTOCOL];
+/// The largest call, in bytes: forwarded requests of one log entry fit.
+pub const MAX_CALL_BYTES: usize = 320 * 1024;
+/// The largest response, in bytes: the status of 10,000 members fits.
+pub const MAX_ANSWER_BYTES: usize = 4 * 1024 * 1024;
+/// The most addresses of one node that are kept and sent.
+pub const MAX_ADDRS: usize = 16;
+
+/// A request with the caller's certificate.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Call {
+    /// The caller's certificate; none when it joins.
+    pub certificate: Option<Certificate>,
+    /// The request.
+    pub ask: RpcRequest,
+}
+
+/// A call of [`PROTOCOL_1_1`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct CallWithLevel<C> {
+    /// The highest feature level the caller's build supports; 0 for callers by [`PROTOCOL`].
+    pub level: u32,
+    /// The call.
+    pub call: C,
+}
+
+/// A request to a member.
+///
+/// Not meant for users: it grows with the protocol, and the next major version makes it private.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RpcRequest {
+    /// Joins; after [`RpcResponse::Challenge`] the caller sends a [`TokenProof`](crate::cluster::model::token::TokenProof).
+    Join(JoinRequest),
+    /// Heartbeat of a master to the leader, every second; other members refresh their certificate and list of masters.
+    Hello {
+        /// The caller's addresses.
+        addrs: Vec<Multiaddr>,
+        /// The id of the caller's repo.
+        #[serde(with = "serde_bytes")]
+        storage_id: [u8; 16],
+    },
+    /// Submits a task; the response is its accepted receipt.
+    Submit(Box<SignedSpec>),
+    /// Forwards proposals from a master to the leader.
+    Propose(Vec<Request>),
+    /// The cluster's status.
+    Status,
+    /// A task's record.
+    Task(TaskId),
+    /// A task's outcome receipt; the response waits for it up to `wait_ms`.
+    Outcome {
+        /// The task.
+        task: TaskId,
+        /// In milliseconds, at most 20,000.
+        wait_ms: u32,
+    },
+    /// The cluster's feature level.
+    Level,
+    /// Why a task is pending.
+    Waits(TaskId),
+    /// Ends the caller's membership.
+    Leave,
+    /// From a master: the leader passes the leadership on.
+    TransferLeader {
+        /// The next leader; `None` = the voter that answers first.
+        to: Option<NodeId>,
+    },
+    /// From a master: the called member gives up its role and joins again in another one.
+    SwitchRole {
+        /// The new role.
+        role: Role,
+        /// Admits to it.
+        token: Box<Token>,
+    },
+    /// Adds or removes pins of the cluster.
+    ChangePins {
+        /// The roots, at most [`MAX_PIN_CHANGES`](crate::cluster::state::command::MAX_PIN_CHANGES).
+        cids: Vec<Cid>,
+        /// Whether they are added.
+        add: bool,
+        /// The pool that they are added to.
+        #[serde(default)]
+        pool: Pool,
+        /// Random, and the same when the call is repeated, so that the log applies the change once.
+        #[serde(default, with = "serde_bytes")]
+        id: [u8; 16],
+    },
+    /// A page of the cluster's pins.
+    Pins {
+        /// Only those of this placement group.
+        group: Option<Group>,
+        /// Only those that changed after this log index.
+        since: u64,
+        /// The end of the page before.
+        after: Option<PinId>,
+    },
+    /// To the leader: the caller's copies. The response has the groups that it has to hold, and waits until they change.
+    Replicas {
+        /// What the caller has read and what is missing.
+        report: Box<ReplicaReport>,
+        /// In milliseconds, at most 20,000.
+        wait_ms: u32,
+    },
+    /// To the leader: where the copies of a pin are.
+    PinStatus(Cid),
+    /// To the leader: all members try failed copies again.
+    RetryPins,
+    /// To the leader: refused if this member has the only copy of a pin.
+    CopiesElsewhere(NodeId),
+    /// To the leader: the strings that held settings, tokens and removed leechers before there were tables.
+    Settings,
+    /// To the leader: the values for settings of members, once their revision is another than the caller's.
+    MemberValues {
+        /// The revision that the caller knows.
+        known: Option<u64>,
+        /// In milliseconds, at most 20,000.
+        wait_ms: u32,
+    },
+    /// To the leader: the open alerts.
+    Alerts,
+    /// To the leader: what the members' machines have left.
+    Resources,
+    /// A page of the tasks in one state, in the order of their acceptance.
+    Tasks {
+        /// The state.
+        state: TaskState,
+        /// The last task of the page before, behind the log index that accepted it: its record may be deleted by now.
+        after: Option<(u64, TaskId)>,
+    },
+    /// Cancels a task, for its author or a master.
+    Cancel(TaskId),
+    /// To the leader: why a task runs where it does, or why nowhere.
+    Explain(TaskId),
+    /// A task's record, as soon as it has changed.
+    TaskChange {
+        /// The task.
+        task: TaskId,
+        /// The log index of the last change that the caller knows.
+        after: u64,
+        /// In milliseconds, at most 20,000.
+        wait_ms: u32,
+    },
+    /// The log of a task's last attempt. A master passes it on to the member that runs or ran the task.
+    Output {
+        /// The task.
+        task: TaskId,
+        /// The attempt whose bytes the caller has counted.
+        fence: Option<Fence>,
+        /// How many bytes the caller has.
+        offset: u64,
+        /// How long to wait for more, in milliseconds, at most 20,000.
+        wait_ms: u32,
+    },
+    /// Submits a task of the caller; the response is its record, at its end or after `wait_ms`. Neither is signed, since
+    /// the stream authenticates both sides.
+    Run {
+        /// The task.
+        spec: Box<TaskSpec>,
+        /// In milliseconds, at most 20,000.
+        wait_ms: u32,
+    },
+    /// To the leader: the caller stops and has closed its session; its attempts are to run elsewhere.
+    Stopping,
+    /// To a master: the caller cannot dial this member.
+    Introduce {
+        /// The member.
+        peer: PeerId,
+        /// The caller's addresses.
+        addrs: Vec<Multiaddr>,
+    },
+    /// From a master: a member wants a connection to the called one.
+    Meet {
+        /// That member.
+        peer: PeerId,
+        /// Its addresses.
+        addrs: Vec<Multiaddr>,
+    },
+    /// From a master: this one has just become the leader.
+    Elected(PeerId),
+    /// About the copies of many pins.
+    Copies(CopiesRequest),
+    /// To the leader: a page of the rows of typed tables.
+    Rows {
+        /// The start of their paths.
+        prefix: String,
+        /// The lowest path.
+        from: String,
+    },
+}
+
+impl RpcRequest {
+    /// The protocols that can carry the request, the newest first. Requests that 1.0.0 knows and that need no feature
+    /// level use it alone, which saves a round trip; newer requests need 1.1.0.
+    fn protocols(&self) -> &'static [&'static str] {
+        match self {
+            RpcRequest::Join(_) | RpcRequest::Hello { .. } => &[PROTOCOL_1_1, PROTOCOL],
+            RpcRequest::Submit(_) | RpcRequest::Task(_) | RpcRequest::Outcome { .. } => &[PROTOCOL],
+            RpcRequest::Propose(_) | RpcRequest::Status => &[PROTOCOL],
+            RpcRequest::Copies(_) | RpcRequest::Rows { .. } => &[PROTOCOL_1_2],
+            _ => &[PROTOCOL_1_1],
+        }
+    }
+
+    /// The request's name, for metrics.
+    pub fn name(&self) -> &'static str {
+        match self {
+            RpcRequest::Join(_) => "join",
+            RpcRequest::Hello { .. } => "hello",
+            RpcRequest::Submit(_) => "submit",
+            RpcRequest::Propose(_) => "propose",
+            RpcRequest::Status => "status",
+            RpcRequest::Task(_) => "task",
+            RpcRequest::Outcome { .. } => "outcome",
+            RpcRequest::Level => "level",
+            RpcRequest::Waits(_) => "waits",
+            RpcRequest::Leave => "leave",
+            RpcRequest::TransferLeader { .. } => "transfer_leader",
+            RpcRequest::SwitchRole { .. } => "switch_role",
+            RpcRequest::ChangePins { .. } => "change_pins",
+            RpcRequest::Pins { .. } => "pins",
+            RpcRequest::Replicas { .. } => "replicas",
+            RpcRequest::PinStatus(_) => "pin_status",
+            RpcRequest::RetryPins => "retry_pins",
+            RpcRequest::CopiesElsewhere(_) => "copies_elsewhere",
+            RpcRequest::Settings => "settings",
+            RpcRequest::MemberValues { .. } => "member_values",
+            RpcRequest::Alerts => "alerts",
+            RpcRequest::Resources => "resources",
+            RpcRequest::Tasks { .. } => "tasks",
+            RpcRequest::Cancel(_) => "cancel",
+            RpcRequest::Explain(_) => "explain",
+            RpcRequest::TaskChange { .. } => "task_change",
+            RpcRequest::Output { .. } => "output",
+            RpcRequest::Run { .. } => "run",
+            RpcRequest::Stopping => "stopping",
+            RpcRequest::Introduce { .. } => "introduce",
+            RpcRequest::Meet { .. } => "meet",
+            RpcRequest::Elected(_) => "elected",
+            RpcRequest::Copies(_) => "copies",
+            RpcRequest::Rows { .. } => "rows",
+        }
+    }
+
+    /// Whether the request may be sent to another master while the first may still carry it out: it only reads or reports,
+    /// submits a task, which is the same task each time, or changes pins under an id.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        self.wait_ms().is_some()
+            || matches!(
+                self,
+                RpcRequest::Hello { .. }
+                    | RpcRequest::Submit(_)
+                    | RpcRequest::Status
+                    | RpcRequest::Task(_)
+                    | RpcRequest::Tasks { .. }
+                    | RpcRequest::Level
+                    | RpcRequest::Waits(_)
+                    | RpcRequest::Explain(_)
+                    | RpcRequest::ChangePins { .. }
+                    | RpcRequest::Pins { .. }
+                    | RpcRequest::PinStatus(_)
+                    | RpcRequest::Copies(_)
+                    | RpcRequest::Settings
+                    | RpcRequest::Rows { .. }
+                    | RpcRequest::Alerts
+                    | RpcRequest::Resources
+            )
+    }
+
+    /// How long the response may wait for an event, in milliseconds.
+    pub(crate) fn wait_ms(&self) -> Option<u32> {
+        match self {
+            RpcRequest::Outcome { wait_ms, .. }
+            | RpcRequest::Replicas { wait_ms, .. }
+            | RpcRequest::MemberValues { wait_ms, .. }
+            | RpcRequest::TaskChange { wait_ms, .. }
+            | RpcRequest::Run { wait_ms, .. }
+            | RpcRequest::Output { wait_ms, .. } => Some(*wait_ms),
+            _ => None,
+        }
+    }
+}
+
+/// A node that asks to join.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinRequest {
+    /// The requested role.
+    pub role: Role,
+    /// The id of its repo.
+    #[serde(with = "serde_bytes")]
+    pub storage_id: [u8; 16],
+    /// Its public key (protobuf encoding); must hash to the authenticated peer.
+    #[serde(with = "serde_bytes")]
+    pub peer_key: Vec<u8>,
+    /// Its addresses.
+    pub addrs: Vec<Multiaddr>,
+}
+
+/// The credentials of a node that has joined.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Admission {
+    /// Its certificate.
+    pub certificate: Certificate,
+    /// The known masters.
+    pub masters: Vec<MasterInfo>,
+    /// The cluster's private key, for masters only; the stream is encrypted and the node has proved its token.
+    pub cluster_key: Option<serde_bytes::ByteBuf>,
+    /// Raft's timers, chosen when the cluster was founded.
+    #[serde(default)]
+    pub timing: Option<Timing>,
+}
+
+impl std::fmt::Debug for Admission {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Admission({}, {} masters)", self.certificate.role, self.masters.len())
+    }
+}
+
+/// The cluster's status, as one master sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StatusResponse {
+    /// The leader it knows.
+    pub leader: Option<PeerId>,
+    /// Raft's term.
+    pub term: u64,
+    /// The last committed index.
+    pub committed: u64,
+    /// The last applied index.
+    pub applied: u64,
+    /// Masters and workers.
+    pub members: Vec<MemberStatus>,
+}
+
+/// The response to an [`RpcRequest`].
+///
+/// Not meant for users: it grows with the protocol, and the next major version makes it private.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RpcResponse {
+    /// Asks for the proof of a token over this nonce; the certificate identifies the cluster.
+    Challenge {
+        /// The answering member's certificate.
+        certificate: Certificate,
+        /// Fresh and random.
+        #[serde(with = "serde_bytes")]
+        nonce: [u8; 32],
+    },
+    /// The caller has joined.
+    Admitted(Box<Admission>),
+    /// Redirects to the masters, to the leader first if one is known.
+    Elsewhere {
+        /// The leader.
+        leader: Option<PeerId>,
+        /// The masters known here.
+        masters: Vec<MasterInfo>,
+    },
+    /// Answers [`RpcRequest::Hello`].
+    Hello {
+        /// The leader.
+        leader: Option<PeerId>,
+        /// The masters.
+        masters: Vec<MasterInfo>,
+        /// A renewed certificate, when the caller's expires soon.
+        certificate: Option<Box<Certificate>>,
+    },
+    /// A receipt.
+    Receipt(Box<Receipt>),
+    /// The state machine's replies to [`RpcRequest::Propose`].
+    Replies(Vec<Reply>),
+    /// The cluster's status.
+    Status(StatusResponse),
+    /// The task's record; none when there is no such task.
+    Task(Option<Box<TaskRecord>>),
+    /// The cluster's feature level.
+    Level(u32),
+    /// Why the task is pending, as a sentence; none when nothing blocks it.
+    Waits(Option<String>),
+    /// The request was carried out.
+    Done,
+    /// Pins of the cluster.
+    Pins(PinsPage),
+    /// The groups of pins that the caller has to hold.
+    Replicas(HeldGroups),
+    /// Where the copies of a pin are; none when there is no such pin.
+    PinStatus(Option<Box<PinStatus>>),
+    /// Answers [`RpcRequest::Settings`].
+    Settings(Vec<LogValue>),
+    /// The values for settings of members.
+    MemberValues(Box<MemberValues>),
+    /// The open alerts.
+    Alerts(Vec<Alert>),
+    /// The members' resources.
+    Resources(Vec<MemberResources>),
+    /// Tasks; none at the end of the list.
+    Tasks(Vec<TaskRecord>),
+    /// Why a task runs where it does, or why nowhere.
+    Explanation(Box<TaskExplanation>),
+    /// The log of an attempt.
+    Output(Box<TaskOutput>),
+    /// The request failed.
+    Error(WireError),
+    /// Answers [`RpcRequest::Introduce`] and [`RpcRequest::Meet`].
+    Introduced {
+        /// That of the member which the caller wants to reach.
+        certificate: Box<Certificate>,
+        /// Its addresses.
+        addrs: Vec<Multiaddr>,
+    },
+    /// Answers [`RpcRequest::Copies`].
+    Copies(CopiesResponse),
+    /// Answers [`RpcRequest::Rows`].
+    Rows(Vec<Write>),
+}
+
+/// Opens a stream to a member and sends the call.
+pub(crate) async fn send_call(net: &Net, peer: PeerId, call: &Call) -> Result<Stream, ClusterError> {
+    let (streams, protocols) = (net.streams(), call.ask.protocols());
+    let (protocol, mut stream) = match streams.open(peer, protocols, Class::Control).await {
+        Err(NetError::Unsupported { .. }) if !protocols.contains(&PROTOCOL) => {
+            // A daemon that is starting, or is no member, speaks neither version.
+            Box::pin(streams.open(peer, &[PROTOCOL], Class::Control)).await?;
+            return Err(ClusterError::Outdated { peer });
+        }
+        opened => opened?,
+    };
+    match protocol {
+        PROTOCOL => frame::write(&mut stream, call).await?,
+        _ => frame::write(&mut stream, &CallWithLevel { level: FEATURE_LEVEL, call }).await?,
+    }
+    Ok(stream)
+}
+
+/// Calls a member and returns its response; [`RpcResponse::Error`] becomes an error. A response that has begun
+/// within `limit` gets the time that its size needs on a slow link.
+pub async fn call(net: &Net, peer: PeerId, call: &Call, limit: Duration) -> Result<RpcResponse, ClusterError> {
+    let deadline = time::timer_now() + limit;
+    let late = |limit| ClusterError::Timeout { what: format!("an answer of {peer}"), limit };
+    let mut stream = match timeout_at(deadline, send_call(net, peer, call)).await.map_err(|_| late(limit))? {
+        // A master of a build without levels is in a cluster at level 0.
+        Err(ClusterError::Outdated { .. }) if matches!(call.ask, RpcRequest::Level) => {
+            return Ok(RpcResponse::Level(0));
+        }
+        asked => asked?,
+    };
+    let length = timeout_at(deadline, frame::read_length(&mut stream, MAX_ANSWER_BYTES));
+    let bytes = length.await.map_err(|_| late(limit))??.ok_or(NetError::Closed { peer })?;
+    let transfer = frame::transfer_time(bytes);
+    let body = timeout_at(deadline + transfer, frame::read_body(&mut stream, bytes));
+    let body = body.await.map_err(|_| late(limit + transfer))??;
+    into_result(cbor::from_slice(&body, MAX_ANSWER_BYTES).map_err(frame::FrameError::Cbor)?)
+}
+
+/// Reads one response.
+pub async fn read_answer(stream: &mut Stream, peer: PeerId) -> Result<RpcResponse, ClusterError> {
+    into_result(frame::read(stream, MAX_ANSWER_BYTES).await?.ok_or(NetError::Closed { peer })?)
+}
+
+fn into_result(response: RpcResponse) -> Result<RpcResponse, ClusterError> {
+    match response {
+        RpcResponse::Error(e) => Err(e.into()),
+        answer => Ok(answer),
+    }
+}
+
+/// The error for a response that does not match its request.
+pub fn unexpected(peer: PeerId) -> ClusterError {
+    ClusterError::Protocol { peer, why: "the answer does not fit the question".into() }
+}
+
+/// The content of a response that has to be of this variant, or else [`unexpected`].
+macro_rules! payload {
+    ($link:expr, $variant:ident, $response:expr) => {
+        match $response {
+            $crate::cluster::link::RpcResponse::$variant(payload) => Ok(payload),
+            _ => Err($crate::cluster::link::unexpected($link.peer)),
+        }
+    };
+}
+pub(crate) use payload;

@@ -1,0 +1,131 @@
+//! Sans-IO: the Prometheus metrics of the cluster's services.
+
+use prometheus_client::{
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
+    registry::Registry,
+};
+
+use crate::cluster::model::alerts::{ALL, Alert};
+
+type Pair = (&'static str, &'static str);
+
+const NO_LEADER: &str = "no-leader";
+/// The `topic` label of task specs.
+pub const TASKS: &str = "tasks";
+/// The `topic` label of receipts.
+pub const RECEIPTS: &str = "receipts";
+
+/// The validation result of a gossip message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MessageVerdict {
+    /// Valid: processed and forwarded.
+    Accepted,
+    /// Forged, expired, malformed or of another cluster: not forwarded.
+    Rejected,
+    /// Over its publisher's rate limit: not forwarded, without a penalty.
+    Ignored,
+}
+
+impl MessageVerdict {
+    fn label(self) -> &'static str {
+        match self {
+            MessageVerdict::Accepted => "accepted",
+            MessageVerdict::Rejected => "rejected",
+            MessageVerdict::Ignored => "ignored",
+        }
+    }
+}
+
+/// The metrics. Cheap to clone; clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterMetrics {
+    messages: Family<[Pair; 2], Counter>,
+    calls: Family<[Pair; 1], Counter>,
+    outcomes: Family<[Pair; 1], Counter>,
+    running: Gauge,
+    relayed: Gauge,
+    under_replicated: Gauge,
+    unavailable: Gauge,
+    alerts: Family<[Pair; 1], Gauge>,
+}
+
+impl ClusterMetrics {
+    /// Registers the metrics in `registry`.
+    pub fn new(registry: &mut Registry) -> Self {
+        let counts = ClusterMetrics::default();
+        let messages = counts.messages.clone();
+        registry.register("cluster_messages", "Messages of the cluster's topics by verdict", messages);
+        registry.register("cluster_calls", "Calls of other nodes by kind", counts.calls.clone());
+        let outcomes = counts.outcomes.clone();
+        registry.register("cluster_outcomes", "Outcomes that workers reported to this leader, by verdict", outcomes);
+        registry.register("cluster_attempts", "Attempts at tasks that run here now", counts.running.clone());
+        registry.register("cluster_relayed", "Connections between members that pass here now", counts.relayed.clone());
+        let alerts = counts.alerts.clone();
+        registry.register("cluster_alerts", "Open alerts by name, on the leader; no-leader on every master", alerts);
+        let (below, without) = (counts.under_replicated.clone(), counts.unavailable.clone());
+        registry.register("cluster_pins_under_replicated", "Pins below their target of copies, on the leader", below);
+        registry.register("cluster_pins_unavailable", "Pins without a reachable copy, on the leader", without);
+        counts
+    }
+
+    /// Counts a validated message of `topic`.
+    pub fn judged(&self, topic: &'static str, verdict: MessageVerdict) {
+        self.messages.get_or_create(&[("topic", topic), ("verdict", verdict.label())]).inc();
+    }
+
+    /// Counts an inbound RPC of `kind`.
+    pub fn called(&self, kind: &'static str) {
+        self.calls.get_or_create(&[("kind", kind)]).inc();
+    }
+
+    /// Counts an outcome from a worker: `accepted` or `stale`.
+    pub fn decided(&self, verdict: &'static str) {
+        self.outcomes.get_or_create(&[("verdict", verdict)]).inc();
+    }
+
+    /// Sets the number of attempts that run here.
+    pub fn running(&self, attempts: usize) {
+        self.running.set(attempts as i64);
+    }
+
+    /// The number of attempts that run here.
+    pub fn attempts(&self) -> u32 {
+        u32::try_from(self.running.get()).unwrap_or_default()
+    }
+
+    /// Counts a relayed connection that begins, 1, or ends, -1.
+    pub fn relayed(&self, change: i64) {
+        self.relayed.inc_by(change);
+    }
+
+    /// Sets the numbers of pins that lack copies.
+    pub fn pins(&self, under_replicated: u64, unavailable: u64) {
+        self.under_replicated.set(under_replicated as i64);
+        self.unavailable.set(unavailable as i64);
+    }
+
+    /// Sets the alert that no leader can report.
+    pub(crate) fn no_leader(&self, is_open: bool) {
+        self.alerts.get_or_create(&[("name", NO_LEADER)]).set(is_open.into());
+    }
+
+    /// Sets the other open alerts.
+    pub fn alerts(&self, open: &[Alert]) {
+        for name in ALL.into_iter().filter(|name| *name != NO_LEADER) {
+            let count = open.iter().filter(|alert| alert.name == name).count();
+            self.alerts.get_or_create(&[("name", name)]).set(count as i64);
+        }
+    }
+
+    /// The number of messages of `topic` with this verdict.
+    #[cfg(test)]
+    pub fn messages(&self, topic: &'static str, verdict: MessageVerdict) -> u64 {
+        self.messages.get_or_create(&[("topic", topic), ("verdict", verdict.label())]).get()
+    }
+
+    /// The number of inbound RPCs of `kind`.
+    #[cfg(test)]
+    pub fn calls(&self, kind: &'static str) -> u64 {
+        self.calls.get_or_create(&[("kind", kind)]).get()
+    }
+}

@@ -1,0 +1,45 @@
+//! What a node has of its own: its clock, files, limits, metrics and data side. Raft and all layers above use them.
+
+pub mod clock;
+pub mod member_file;
+pub mod member_values;
+pub mod metrics;
+pub mod options;
+pub mod peer_limits;
+pub mod resources;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::watch;
+
+use super::model::timing::Timing;
+use crate::base::{Tasks, time};
+use crate::net::Net;
+use crate::store::Repo;
+use clock::Clock;
+use member_values::MemberValues;
+use metrics::ClusterMetrics;
+use options::DataPlane;
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No code panics while it holds one of these, and a poisoned value would be consistent all the same.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Milliseconds since boot.
+pub fn boot_ms() -> u64 {
+    time::since_boot().as_millis() as u64
+}
+
+/// The services that every membership of this node needs.
+#[derive(Clone)]
+pub(crate) struct Dependencies {
+    pub repo: Repo,
+    pub net: Net,
+    pub data: Arc<dyn DataPlane>,
+    pub timing: Timing,
+    pub metrics: ClusterMetrics,
+    pub clock: Clock,
+    pub member_values: watch::Sender<MemberValues>,
+    pub tasks: Tasks,
+}

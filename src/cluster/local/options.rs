@@ -1,0 +1,190 @@
+//! Options of the cluster part of a node, and [`DataPlane`], through which it runs tasks.
+
+use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
+
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::sync::CancellationToken;
+
+use crate::base::{Cid, PeerId};
+use crate::cluster::model::{
+    Fence, Outcome, TaskId, TaskSpec, reports::TaskOutput, setting::ClusterKey, timing::Timing,
+};
+use crate::net::Net;
+use crate::store::Repo;
+
+/// Options of [`Cluster::start`](crate::cluster::Cluster::start).
+#[derive(Clone)]
+pub struct ClusterOptions {
+    /// The repo, which stores the membership.
+    pub repo: Repo,
+    /// The network.
+    pub net: Net,
+    /// Runs tasks and finds content.
+    pub data: Arc<dyn DataPlane>,
+    /// The Raft timers of a cluster founded by this node.
+    pub timing: Timing,
+}
+
+/// A boxed future, as [`DataPlane`]'s methods return it.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// One attempt at a task, handed to the worker's [`DataPlane`].
+#[derive(Clone, Debug)]
+pub struct Assignment {
+    /// The task.
+    pub task: TaskId,
+    /// The attempt's fencing token; pass it to external systems that the task changes.
+    pub fence: Fence,
+    /// The task's spec.
+    pub spec: TaskSpec,
+    /// Cancelled when the attempt must stop: the task was cancelled, or its lease may have expired.
+    pub cancel: CancellationToken,
+}
+
+/// How an attempt ended. The output of a success is already synced and pinned by the owner `task:<id>:<fence>`.
+pub type TaskOutcome = Outcome;
+
+/// The first character of a kind that a worker has suspended. No kind of a task begins with it.
+pub const SUSPENDED: char = '!';
+
+/// Why [`DataPlane::keep`] has made no copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyError {
+    /// The reason, with its remedy at the end.
+    pub reason: String,
+    /// Whether this node lacks the space, so that another member should make the copy.
+    pub full: bool,
+}
+
+/// The cluster's interface to content and task handlers; implemented by the layer above.
+pub trait DataPlane: Send + Sync + 'static {
+    /// Whether the whole DAG under `cid` is stored locally.
+    fn holds(&self, cid: Cid) -> BoxFuture<'static, bool>;
+    /// The kinds of tasks this node can run; a kind that it has suspended begins with [`SUSPENDED`].
+    fn kinds(&self) -> Vec<String>;
+    /// How many tasks it runs at once.
+    fn capacity(&self) -> u32;
+    /// Called when a worker starts. Only the attempts in `waiting` still have an outcome to report; the outputs of all
+    /// others are unpinned.
+    fn resume(&self, waiting: Vec<(TaskId, Fence)>) -> BoxFuture<'static, ()>;
+    /// Runs one attempt. After `assignment.cancel` it soon returns a retryable failure.
+    fn start(&self, assignment: Assignment) -> BoxFuture<'static, TaskOutcome>;
+    /// The attempt's outcome is in the log: its output becomes a cluster pin. May be called again after a restart.
+    fn confirmed(&self, task: TaskId, fence: Fence, result: Option<Cid>) -> BoxFuture<'static, ()>;
+    /// The attempt's outcome was refused, or the task's record is gone: its output is unpinned. May be called again
+    /// after a restart.
+    fn refused(&self, task: TaskId, fence: Fence) -> BoxFuture<'static, ()>;
+
+    /// As [`DataPlane::start`]; the next attempt may start when `slot` is dropped, for example before a sync.
+    /// `is_retry` says that the task has had an attempt before.
+    fn start_in(
+        &self,
+        assignment: Assignment,
+        slot: OwnedSemaphorePermit,
+        is_retry: bool,
+    ) -> BoxFuture<'static, TaskOutcome> {
+        let _ = is_retry;
+        let attempt = self.start(assignment);
+        Box::pin(async move {
+            let _slot = slot;
+            attempt.await
+        })
+    }
+
+    /// Fetches the input of an attempt that waits for a slot. The future is dropped when the attempt ends.
+    fn prefetch(&self, spec: &TaskSpec) -> BoxFuture<'static, ()> {
+        let _ = spec;
+        Box::pin(async {})
+    }
+
+    /// The log of an attempt of this node from `offset` on; waits up to `wait` for the first byte.
+    fn output(&self, task: TaskId, fence: Fence, offset: u64, wait: Duration) -> BoxFuture<'static, TaskOutput> {
+        let _ = (task, fence, offset, wait);
+        Box::pin(async { TaskOutput::default() })
+    }
+
+    /// Fetches the whole DAG under `cid` and protects it on behalf of `owner`; returns once it is durable, or the reason
+    /// why it could not be fetched. Dropping the future ends the fetch.
+    fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), CopyError>> {
+        let _ = (owner, cid);
+        Box::pin(async { Err(CopyError { reason: "this node stores no content".into(), full: false }) })
+    }
+
+    /// Names a member that probably has `cid`, before [`DataPlane::keep`] is called for it.
+    fn hint(&self, cid: Cid, holder: PeerId) {
+        let _ = (cid, holder);
+    }
+
+    /// Sets how many bytes a second [`DataPlane::keep`] may fetch in all; 0 is no limit.
+    fn set_copy_rate(&self, rate: u64) {
+        let _ = rate;
+    }
+
+    /// The settings of this node that the cluster can set for all members.
+    fn member_keys(&self) -> &'static [ClusterKey] {
+        &[]
+    }
+
+    /// Ends the protection by [`DataPlane::keep`]; unknown owners are no error.
+    fn drop_copy(&self, owner: String) -> BoxFuture<'static, ()> {
+        let _ = owner;
+        Box::pin(async {})
+    }
+
+    /// This node holds content for the cluster no more. Its copies and results may be the only ones: they stay, until its
+    /// operator removes them.
+    fn membership_ended(&self) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+
+    /// The owners of [`DataPlane::keep`] that start with `prefix`.
+    fn kept(&self, prefix: String) -> BoxFuture<'static, Vec<String>> {
+        let _ = prefix;
+        Box::pin(async { Vec::new() })
+    }
+
+    /// Those of [`DataPlane::kept`] whose DAGs lack blocks, with their CIDs. Blocks without links need not be read.
+    fn incomplete(&self, prefix: String) -> BoxFuture<'static, Vec<(String, Cid)>> {
+        let _ = prefix;
+        Box::pin(async { Vec::new() })
+    }
+
+    /// Returns when a stored block was found to be damaged since it last returned.
+    fn damaged(&self) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
+}
+
+/// A [`DataPlane`] that stores and runs nothing, for masters and leechers without a data side, and for tests.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NoData;
+
+impl DataPlane for NoData {
+    fn holds(&self, _: Cid) -> BoxFuture<'static, bool> {
+        Box::pin(async { false })
+    }
+
+    fn kinds(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn capacity(&self) -> u32 {
+        0
+    }
+
+    fn resume(&self, _: Vec<(TaskId, Fence)>) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+
+    fn start(&self, _: Assignment) -> BoxFuture<'static, TaskOutcome> {
+        Box::pin(async { Outcome::Failure { message: "this node runs no tasks".into(), retryable: true } })
+    }
+
+    fn confirmed(&self, _: TaskId, _: Fence, _: Option<Cid>) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+
+    fn refused(&self, _: TaskId, _: Fence) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
+    }
+}

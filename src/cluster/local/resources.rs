@@ -1,0 +1,35 @@
+//! Measures the disk space, memory and load of this member's machine.
+
+use std::{fs, path::Path, thread::available_parallelism};
+
+use crate::cluster::model::resources::Resources;
+use crate::store::Repo;
+
+/// The resources of this machine; what cannot be read is 0.
+pub(crate) fn measure(repo: &Path, tasks: u32) -> Resources {
+    let disk = rustix::fs::statvfs(repo).map(|disk| (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize));
+    let (disk_free, disk_total) = disk.unwrap_or_default();
+    let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let bytes = |name: &str| {
+        let line = memory.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        line.and_then(|line| line.trim().split(' ').next()?.parse::<u64>().ok()).unwrap_or_default() * 1024
+    };
+    let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    let load: f64 = load.split(' ').next().and_then(|load| load.parse().ok()).unwrap_or_default();
+    Resources {
+        disk_free,
+        disk_total,
+        memory_free: bytes("MemAvailable"),
+        memory_total: bytes("MemTotal"),
+        load_percent: (load * 100.0) as u32,
+        cores: available_parallelism().map_or(1, |cores| cores.get() as u32),
+        tasks,
+    }
+}
+
+/// As [`measure`], with the disk space that the storage limit leaves.
+pub(crate) fn usable(repo: &Repo, tasks: u32) -> Resources {
+    let (all, limit) = (measure(repo.dir(), tasks), repo.blocks().limit().unwrap_or(u64::MAX));
+    let disk_free = all.disk_free.min(limit.saturating_sub(repo.blocks().stat().disk_bytes));
+    Resources { disk_free, disk_total: all.disk_total.min(limit), ..all }
+}

@@ -1,0 +1,176 @@
+//! Sans-IO: failure detector: members are suspect, then lost, after silence. Suspicion never becomes a log entry.
+
+use std::collections::BTreeMap;
+
+use crate::base::NodeId;
+
+/// A member silent this long is suspect and gets no new tasks.
+pub const SUSPECT_MS: u64 = 3_000;
+/// A member silent this long is lost, and its tasks are assigned again.
+pub const LOST_MS: u64 = 10_000;
+/// Of a gap between two ticks of the leader, at most this much counts as silence of the members.
+const MAX_GAP_MS: u64 = 1_000;
+
+/// A member's health, by the time since its last heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberHealth {
+    /// Silent for less than [`SUSPECT_MS`].
+    Alive,
+    /// Silent for [`SUSPECT_MS`].
+    Suspect,
+    /// Silent for [`LOST_MS`].
+    Lost,
+}
+
+/// A change that belongs in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HealthChange {
+    /// The member was silent for [`LOST_MS`].
+    Lost(NodeId),
+    /// A lost member is heard again.
+    Back(NodeId),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LastHeard {
+    last_ms: u64,
+    logged_lost: bool,
+}
+
+/// The last heartbeat of each member.
+#[derive(Clone, Debug, Default)]
+pub struct FailureDetector {
+    seen: BTreeMap<NodeId, LastHeard>,
+    ticked_ms: Option<u64>,
+}
+
+impl FailureDetector {
+    /// Starts watching a member, as if it was heard now unless the log has it as lost. Of a watched member it notes what
+    /// the log says, where a proposal that has timed out may have arrived after all.
+    pub fn watch(&mut self, node: NodeId, logged_lost: bool, now_ms: u64) {
+        // A member that is lost in the log must be heard before it is alive again.
+        let last_ms = if logged_lost { now_ms.saturating_sub(LOST_MS) } else { now_ms };
+        let seen = self.seen.entry(node).or_insert(LastHeard { last_ms, logged_lost });
+        if logged_lost && !seen.logged_lost {
+            seen.last_ms = last_ms;
+        }
+        seen.logged_lost = logged_lost;
+    }
+
+    /// Stops watching a member.
+    pub fn forget(&mut self, node: NodeId) {
+        self.seen.remove(&node);
+    }
+
+    /// Records a heartbeat.
+    pub fn heard(&mut self, node: NodeId, now_ms: u64) {
+        if let Some(seen) = self.seen.get_mut(&node) {
+            seen.last_ms = seen.last_ms.max(now_ms);
+        }
+    }
+
+    /// Notes that the leader runs. While it was paused it could hear no member, so that time is no silence.
+    pub(crate) fn tick(&mut self, now_ms: u64) {
+        let Some(before_ms) = self.ticked_ms.replace(now_ms) else { return };
+        let paused_ms = now_ms.saturating_sub(before_ms).saturating_sub(MAX_GAP_MS);
+        for seen in self.seen.values_mut() {
+            seen.last_ms = seen.last_ms.saturating_add(paused_ms).min(now_ms);
+        }
+    }
+
+    /// The change is in the log.
+    pub fn logged(&mut self, change: HealthChange) {
+        let (node, lost) = match change {
+            HealthChange::Lost(node) => (node, true),
+            HealthChange::Back(node) => (node, false),
+        };
+        if let Some(seen) = self.seen.get_mut(&node) {
+            seen.logged_lost = lost;
+        }
+    }
+
+    /// A member's health; one that is not watched is lost.
+    pub fn status(&self, node: NodeId, now_ms: u64) -> MemberHealth {
+        match self.seen.get(&node).map(|s| now_ms.saturating_sub(s.last_ms)) {
+            Some(silent) if silent < SUSPECT_MS => MemberHealth::Alive,
+            Some(silent) if silent < LOST_MS => MemberHealth::Suspect,
+            _ => MemberHealth::Lost,
+        }
+    }
+
+    /// The health of every watched member.
+    pub fn all(&self, now_ms: u64) -> BTreeMap<NodeId, MemberHealth> {
+        self.seen.keys().map(|node| (*node, self.status(*node, now_ms))).collect()
+    }
+
+    /// The changes to log now, repeated until [`FailureDetector::logged`].
+    pub fn changes(&self, now_ms: u64) -> Vec<HealthChange> {
+        let mut out = Vec::new();
+        for (&node, seen) in &self.seen {
+            match self.status(node, now_ms) {
+                MemberHealth::Lost if !seen.logged_lost => out.push(HealthChange::Lost(node)),
+                MemberHealth::Alive if seen.logged_lost => out.push(HealthChange::Back(node)),
+                _ => {}
+            }
+        }
+        out
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const A: NodeId = NodeId(1);
+
+    #[test]
+    fn a_silent_member_is_suspect_then_lost_and_logged_once() {
+        let mut health = FailureDetector::default();
+        health.watch(A, false, 1_000);
+        assert_eq!(health.status(A, 3_999), MemberHealth::Alive);
+        assert_eq!(health.status(A, 4_000), MemberHealth::Suspect);
+        assert!(health.changes(10_999).is_empty(), "suspicion is not logged");
+        assert_eq!(health.changes(11_000), vec![HealthChange::Lost(A)]);
+        assert_eq!(health.changes(12_000), vec![HealthChange::Lost(A)], "repeated until it is logged");
+        health.logged(HealthChange::Lost(A));
+        assert!(health.changes(13_000).is_empty());
+        health.heard(A, 14_000);
+        assert_eq!(health.changes(14_000), vec![HealthChange::Back(A)]);
+        health.logged(HealthChange::Back(A));
+        assert!(health.changes(14_500).is_empty());
+    }
+
+    #[test]
+    fn a_pause_of_the_leader_is_no_silence_of_the_members() {
+        let (mut health, lost, early) = (FailureDetector::default(), NodeId(2), NodeId(3));
+        for node in [A, lost, early] {
+            health.watch(node, node == lost, 20_000);
+        }
+        health.tick(20_000);
+        // After the pause, one heartbeat is read before the next tick.
+        health.heard(early, 80_000);
+        health.tick(80_000);
+        assert_eq!(health.changes(80_000), []);
+        assert_eq!([A, lost].map(|node| health.status(node, 80_000)), [MemberHealth::Alive, MemberHealth::Lost]);
+        // A leader that stalls again and again still finds silent members.
+        (1..=9).for_each(|stall| health.tick(80_000 + stall * 5_000));
+        assert_eq!(health.changes(125_000), [HealthChange::Lost(A)]);
+        assert_eq!(health.status(early, 126_000), MemberHealth::Lost);
+    }
+
+    #[test]
+    fn a_new_leader_watches_from_now_and_keeps_members_lost_in_the_log() {
+        let mut health = FailureDetector::default();
+        health.watch(A, true, 50_000);
+        assert_eq!(health.status(A, 50_000), MemberHealth::Lost);
+        assert!(health.changes(50_000).is_empty());
+        health.heard(A, 50_100);
+        assert_eq!(health.changes(50_100), vec![HealthChange::Back(A)]);
+        health.watch(A, true, 60_000);
+        assert_eq!(health.status(A, 50_200), MemberHealth::Alive, "watching again changes nothing");
+        health.heard(A, 40_000);
+        assert_eq!(health.status(A, 50_200), MemberHealth::Alive, "an old beat does not age it");
+        health.forget(A);
+        assert_eq!(health.status(A, 50_200), MemberHealth::Lost);
+    }
+}

@@ -1,0 +1,65 @@
+//! Finds masters whose addresses are not known, by the DHT.
+//!
+//! Masters announce themselves under a key that is made from the cluster's id. Nodes that join without an address look there, and so
+//! do members that can reach none of the masters they know. mDNS connects the nodes of one network before, so that their own DHT
+//! is enough. What is found there proves nothing: certificates do.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::sync::broadcast::error::RecvError;
+
+use super::meeting;
+use crate::base::{Multiaddr, PeerId};
+use crate::cluster::{link::Link, model::ClusterId};
+use crate::net::{Net, PeerEvent, rendezvous_key};
+
+/// How long a member must not have reached a master before it looks for others.
+const ALONE: Duration = Duration::from_secs(30);
+/// Time limit of a search by a member.
+const SEARCH: Duration = Duration::from_secs(20);
+
+fn key(cluster: &ClusterId) -> Vec<u8> {
+    rendezvous_key("ipfs-kit cluster members v1", &cluster.0)
+}
+
+/// Searches until a master is found or the timeout expires; returns addresses such as `/p2p/PEER`.
+pub async fn find(net: &Net, cluster: &ClusterId, limit: Duration) -> Vec<Multiaddr> {
+    let address = |peer: PeerId| Multiaddr::empty().with(libp2p::multiaddr::Protocol::P2p(peer));
+    net.dht().find_announced(&key(cluster), limit).await.into_iter().map(address).collect()
+}
+
+/// Announces this master until the membership ends.
+pub async fn announce(link: Arc<Link>) {
+    link.net.dht().stay_announced(&key(&link.cluster)).await;
+}
+
+/// Looks for masters whenever this member has been without one for a while.
+pub async fn look(link: Arc<Link>) {
+    let mut events = link.net.peers().subscribe();
+    loop {
+        let reached = async {
+            while !link.masters().iter().any(|master| link.net.peers().is_connected(&master.peer)) {
+                if let Err(RecvError::Closed) = events.recv().await {
+                    return;
+                }
+            }
+        };
+        if tokio::time::timeout(ALONE, reached).await.is_ok() {
+            // Until the next connection ends.
+            loop {
+                match events.recv().await {
+                    Ok(PeerEvent::Disconnected(_)) | Err(RecvError::Lagged(_)) => break,
+                    Ok(_) => {}
+                    Err(RecvError::Closed) => return,
+                }
+            }
+            continue;
+        }
+        let found = find(&link.net, &link.cluster, SEARCH).await;
+        if !found.is_empty()
+            && let Err(error) = meeting::meet(&link, found).await
+        {
+            tracing::debug!(%error, "the masters that were found do not answer");
+        }
+    }
+}

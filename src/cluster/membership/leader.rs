@@ -1,0 +1,227 @@
+//! The leader's view of the members, and its duties for them.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use tokio::sync::broadcast::error::RecvError;
+
+use super::detector::{FailureDetector, HealthChange, MemberHealth};
+use crate::base::NodeId;
+use crate::cluster::link::Link;
+use crate::cluster::local::{boot_ms, lock};
+use crate::cluster::model::{MasterInfo, Member, MemberState};
+use crate::cluster::raft::Raft;
+use crate::cluster::state::{Command, Event};
+
+/// The interval between checks.
+pub const TICK: Duration = Duration::from_millis(100);
+/// Most members changed by one proposal; an entry takes no more than twice as many.
+pub const MAX_CHANGES: usize = 512;
+/// A session that replaces an open one younger than this is a takeover, in milliseconds.
+const TAKEOVER_MS: u64 = 3_000;
+
+/// What a member's last session has shown.
+struct LastSession {
+    takeovers: u32,
+    opened_ms: u64,
+    outdated: bool,
+}
+
+/// What one leadership has heard; the next one gathers it anew.
+#[derive(Default)]
+pub struct Heard {
+    pub detector: FailureDetector,
+    /// The other masters' last heartbeats: their addresses, their highest feature level, and when.
+    pub(super) masters: HashMap<NodeId, (MasterInfo, u32, u64)>,
+    sessions: HashMap<NodeId, LastSession>,
+    /// The members' health at the last check.
+    health: BTreeMap<NodeId, MemberHealth>,
+    /// Whether the log has this master as lost: it was elected right after its return.
+    logged_self_lost: bool,
+}
+
+/// The members, on a master.
+pub struct Members {
+    pub(super) link: Arc<Link>,
+    pub(super) raft: Raft,
+    heard: Mutex<Heard>,
+}
+
+impl Members {
+    pub fn new(link: Arc<Link>, raft: Raft) -> Self {
+        Members { link, raft, heard: Mutex::default() }
+    }
+
+    pub fn heard(&self) -> MutexGuard<'_, Heard> {
+        lock(&self.heard)
+    }
+
+    /// A member's health, on the leader.
+    pub fn health(&self, node: NodeId, now: u64) -> MemberHealth {
+        if self.link.node == Some(node) { MemberHealth::Alive } else { self.heard().detector.status(node, now) }
+    }
+
+    /// Whether the last check found a member silent; never on other masters than the leader.
+    pub fn is_silent(&self, node: NodeId) -> bool {
+        self.heard().health.get(&node).is_some_and(|health| *health != MemberHealth::Alive)
+    }
+
+    /// Whether a member's last session was one of version 0.1.0, which never copies a pin.
+    pub fn is_outdated(&self, node: NodeId) -> bool {
+        self.heard().sessions.get(&node).is_some_and(|last| last.outdated)
+    }
+
+    /// A member's recent takeovers in a row. A restart explains one; two processes with one identity never stop.
+    pub fn takeovers(&self, node: NodeId) -> Option<u32> {
+        let is_recent = |last: &&LastSession| boot_ms().saturating_sub(last.opened_ms) < TAKEOVER_MS;
+        self.heard().sessions.get(&node).filter(is_recent).map(|last| last.takeovers)
+    }
+
+    /// Notes a new session, which may replace an open one.
+    pub fn session_opened(&self, node: NodeId, replaces: bool, outdated: bool) {
+        let takeovers = self.takeovers(node).filter(|_| replaces).map_or(0, |count| count.saturating_add(1));
+        self.heard().sessions.insert(node, LastSession { takeovers, opened_ms: boot_ms(), outdated });
+    }
+
+    pub(super) fn heard_master(&self, node: NodeId, info: MasterInfo, level: u32) {
+        let (is_cloned, mut heard) = (self.takeovers(node) > Some(1), self.heard());
+        heard.detector.heard(node, boot_ms());
+        // Two daemons with one identity would change its addresses with each heartbeat.
+        let info = heard.masters.remove(&node).filter(|_| is_cloned).map_or(info, |(known, ..)| known);
+        heard.masters.insert(node, (info, level, boot_ms()));
+    }
+
+    /// Watches a member as the log has it.
+    pub fn watch(&self, &Member { node, state, .. }: &Member) {
+        let mut heard = self.heard();
+        if state == MemberState::Removed {
+            heard.detector.forget(node);
+            heard.masters.remove(&node);
+            heard.sessions.remove(&node);
+        } else if Some(node) == self.link.node {
+            heard.logged_self_lost = state == MemberState::Lost;
+        } else {
+            heard.detector.watch(node, state == MemberState::Lost, boot_ms());
+        }
+    }
+
+    /// The leader's duties.
+    pub async fn lead(&self) {
+        let logging = async {
+            loop {
+                self.raft.next_turn(TICK).await;
+                self.log_health(self.check()).await;
+            }
+        };
+        tokio::join!(self.follow_log(), logging, self.keep_voters(), self.raise_level());
+    }
+
+    /// Updates the members' health; returns the time.
+    fn check(&self) -> u64 {
+        let (mut heard, now) = (self.heard(), boot_ms());
+        heard.detector.tick(now);
+        heard.health = heard.detector.all(now);
+        now
+    }
+
+    async fn follow_log(&self) {
+        let (mut events, state, mut tick) = (self.raft.events(), self.raft.state(), tokio::time::interval(TICK));
+        let mut changed = state.members();
+        loop {
+            let read = changed.inspect_err(|e| tracing::error!("the members cannot be read: {e}"));
+            read.iter().flatten().for_each(|member| self.watch(member));
+            changed = tokio::select! {
+                event = events.recv(), if read.is_ok() => match event {
+                    Ok((_, Event::MemberChanged { node } | Event::MemberRemoved { node, .. })) => {
+                        state.member(node).map(Vec::from_iter)
+                    }
+                    Ok((_, Event::Reloaded)) | Err(RecvError::Lagged(_)) => state.members(),
+                    Ok(_) => Ok(Vec::new()),
+                    Err(RecvError::Closed) => return,
+                },
+                _ = tick.tick() => {
+                    self.check();
+                    if read.is_ok() { Ok(Vec::new()) } else { state.members() }
+                }
+            };
+        }
+    }
+
+    async fn log_health(&self, now: u64) {
+        let mut changes = self.heard().detector.changes(now);
+        changes.extend(self.link.node.filter(|_| self.heard().logged_self_lost).map(HealthChange::Back));
+        // The rest follows once these are in the log.
+        changes.truncate(MAX_CHANGES);
+        let command = |change: &HealthChange| match *change {
+            HealthChange::Lost(node) => {
+                tracing::warn!(%node, "a member is lost");
+                Command::Lost { node }
+            }
+            HealthChange::Back(node) => {
+                tracing::info!(%node, "a member is back");
+                Command::Back { node }
+            }
+        };
+        if self.raft.propose_all(changes.iter().map(command).collect()).await.is_ok() {
+            changes.into_iter().for_each(|change| self.heard().detector.logged(change));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        base::{PeerId, Role},
+        cluster::{
+            membership::detector::LOST_MS,
+            model::MemberInfo,
+            state::{Reply, Request, command::MAX_ENTRY_REQUESTS},
+            tests::{Node, poll},
+        },
+    };
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn more_lost_members_than_one_entry_holds_are_all_logged() {
+        let master = Node::start().await;
+        master.cluster.init().await.unwrap();
+        let raft = master.cluster.raft().unwrap();
+        let admit = |_| {
+            let (peer, addrs) = (PeerId::random(), Vec::new());
+            let member = MemberInfo { peer, storage_id: [1; 16], role: Role::Worker, addrs };
+            raft.propose(vec![Request::once(Command::Admit { member, token_id: [0; 16] })])
+        };
+        let admitted = futures::future::join_all((0..MAX_ENTRY_REQUESTS + 1).map(admit)).await;
+        assert!(admitted.iter().all(|replies| matches!(replies.as_deref(), Ok([Reply::Admitted { .. }]))));
+
+        let leader = Members::new(master.cluster.link().unwrap(), raft.clone());
+        raft.state().members().unwrap().iter().for_each(|member| leader.watch(member));
+        let later = boot_ms() + LOST_MS;
+        for _ in 0..=MAX_ENTRY_REQUESTS / MAX_CHANGES {
+            leader.log_health(later).await;
+        }
+        let members = raft.state().members().unwrap();
+        let lost = members.iter().filter(|m| m.state == MemberState::Lost).count();
+        assert_eq!((lost, members.len()), (MAX_ENTRY_REQUESTS + 1, MAX_ENTRY_REQUESTS + 2));
+        drop(leader);
+        master.stop().await;
+    }
+
+    /// The proposal of an earlier leader may commit late, and so may one of this leader that has timed out.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_running_member_does_not_stay_lost_in_the_log() {
+        let master = Node::start().await;
+        master.cluster.init().await.unwrap();
+        let (worker, raft) = (Node::joined(&master, Role::Worker).await, master.cluster.raft().unwrap());
+        for node in [&worker, &master].map(|member| member.cluster.link().unwrap().node.unwrap()) {
+            raft.propose(vec![Request::once(Command::Lost { node })]).await.unwrap();
+            let state = || raft.state().member(node).unwrap().unwrap().state;
+            poll("it is back", async || (state() == MemberState::Alive).then_some(())).await;
+        }
+        worker.stop().await;
+        master.stop().await;
+    }
+}

@@ -1,0 +1,49 @@
+//! Finds and removes leechers. The log does not list them, so a certificate alone makes one a member; the log lists the
+//! removed ones instead, until their certificates have expired or they join again.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::base::PeerId;
+use crate::cluster::link::{Link, Master, REQUEST_TIMEOUT, RpcResponse};
+use crate::cluster::model::{Certificate, ClusterError, spec::CLOCK_SKEW_MS, storage};
+use crate::cluster::raft::State;
+use crate::cluster::state::{StateError, admission::RemovedLeechers};
+
+/// Time limit for the leader's confirmation of a removal.
+const CONFIRM_LIMIT: Duration = Duration::from_secs(3);
+
+pub(crate) async fn set_removed(link: &Arc<Link>, peer: &PeerId, removed: bool) -> Result<(), ClusterError> {
+    link.update::<RemovedLeechers, _>(&peer.to_string(), REQUEST_TIMEOUT, |row, _| {
+        *row = removed.then(|| link.clock.now_ms());
+        Ok(())
+    })
+    .await
+}
+
+/// When a leecher was removed, according to this master's state.
+pub(crate) fn removed_at(state: &State, peer: &PeerId) -> Result<Option<u64>, StateError> {
+    state.row::<RemovedLeechers>(&peer.to_string())
+}
+
+/// Whether the leecher that shows this certificate is removed.
+pub(crate) async fn is_removed(link: &Arc<Link>, side: &Master, shown: &Certificate) -> Result<bool, ClusterError> {
+    let Some(at_ms) = removed_at(side.raft.state(), &shown.peer).map_err(storage)? else { return Ok(false) };
+    if shown.issued_ms.saturating_add(CLOCK_SKEW_MS) < at_ms {
+        return Ok(true);
+    }
+    // It may have joined again at a master that is ahead of this one, and would give up its membership if it were refused.
+    Ok(Box::pin(link.row::<RemovedLeechers>(&shown.peer.to_string(), CONFIRM_LIMIT)).await?.is_some())
+}
+
+/// Ends the removal of a leecher that has proved a token.
+pub(crate) async fn admit(link: &Arc<Link>, side: &Master, peer: &PeerId) -> Result<(), ClusterError> {
+    match removed_at(side.raft.state(), peer).map_err(storage)? {
+        Some(_) => set_removed(link, peer, false).await,
+        None => Ok(()),
+    }
+}
+
+/// Whether `peer` answers as a member of this cluster that is no master.
+pub(crate) async fn answers(link: &Link, peer: PeerId) -> bool {
+    matches!(link.probe(peer).await, Some(RpcResponse::Elsewhere { .. }))
+}

@@ -1,0 +1,69 @@
+//! Raises the cluster's feature level once every master's build supports the next one.
+
+use std::time::Duration;
+
+use super::Members;
+use crate::base::{HasKind, Role};
+use crate::cluster::local::boot_ms;
+use crate::cluster::state::{Command, FEATURE_LEVEL, StateError};
+
+/// The interval between checks.
+const CHECK: Duration = Duration::from_millis(500);
+/// A master's report of its level is valid this long, in milliseconds: it is sent every second, and the master may
+/// restart with an older build.
+const REPORT_VALID_MS: u64 = 5_000;
+
+/// Whether a master's last heartbeat shows that its build supports `level`.
+fn supports<T>(heard: Option<&(T, u32, u64)>, level: u32, now_ms: u64) -> bool {
+    heard.is_some_and(|(_, supported, at)| *supported >= level && now_ms.saturating_sub(*at) < REPORT_VALID_MS)
+}
+
+impl Members {
+    /// Proposes the next level when all masters support it, voters and learners alike. A silent master holds it back
+    /// until it reports again or is removed.
+    pub(super) async fn raise_level(&self) {
+        loop {
+            match self.next_level(boot_ms()) {
+                Ok(Some((level, admission))) => {
+                    tracing::info!(level, "every master supports the next feature level");
+                    let reply = self.raft.propose_all(vec![Command::RaiseLevel { level, admission }]).await;
+                    tracing::debug!(level, ?reply, "the feature level was proposed");
+                }
+                Ok(None) => {}
+                Err(e) => tracing::error!(kind = ?e.kind(), "the feature level cannot be read: {e}"),
+            }
+            self.raft.next_turn(CHECK).await;
+        }
+    }
+
+    /// The next level, and the last admission that the decision took into account.
+    fn next_level(&self, now: u64) -> Result<Option<(u32, u64)>, StateError> {
+        let state = self.raft.state();
+        let next = state.level()? + 1;
+        if next > FEATURE_LEVEL {
+            return Ok(None);
+        }
+        // Read before the members: an admission in between makes the proposal a conflict.
+        let admission = state.meta()?.last_admission;
+        let status = self.raft.watch().borrow().clone();
+        let members = state.members()?.into_iter().filter(|m| m.role == Role::Master).map(|m| m.node);
+        let group = status.voters.iter().chain(&status.learners).map(|(node, _)| *node);
+        let ready = members
+            .chain(group)
+            .all(|n| Some(n) == self.link.node || supports(self.heard().masters.get(&n), next, now));
+        Ok(ready.then_some((next, admission)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_masters_last_recent_report_counts() {
+        let heard = Some(&((), 1, 1_000));
+        assert!(!supports::<()>(None, 1, 0), "no report yet");
+        assert!(supports(heard, 1, 2_000) && !supports(heard, 2, 2_000));
+        assert!(!supports(heard, 1, 1_000 + REPORT_VALID_MS), "it may run another build by now");
+    }
+}

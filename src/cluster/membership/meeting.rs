@@ -1,0 +1,107 @@
+//! Finds the masters through addresses that the operator or the DHT has named. Any peer may listen there, so it is believed
+//! only after it has shown a master's certificate.
+
+use std::time::Duration;
+
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+
+use crate::base::{Multiaddr, PeerId, Role};
+use crate::cluster::link::{
+    Link, Response, RpcRequest, RpcResponse, connections,
+    rpc::{self, Call, JoinRequest, MAX_ADDRS},
+    unexpected,
+};
+use crate::cluster::model::{Certificate, ClusterError, MasterInfo};
+
+/// Time limit of a dial or a call.
+const LIMIT: Duration = Duration::from_secs(5);
+/// The most masters that are asked because one member has named them.
+const MAX_NAMED: usize = 16;
+
+/// What a master knows of its cluster.
+struct Found {
+    epoch: u16,
+    leader: Option<PeerId>,
+    masters: Vec<MasterInfo>,
+}
+
+pub(crate) async fn look_for_leader(link: &Link, addrs: &[Multiaddr]) {
+    if link.master.is_some() {
+        // The log names the other masters; a connection is all that one at a new address needs.
+        join_all(addrs.iter().map(|addr| dial(link, addr.clone()))).await;
+        return;
+    }
+    let answers = join_all(addrs.iter().map(|addr| ask_at(link, addr.clone()))).await;
+    // A lost master that has returned alone must not replace those of a later epoch.
+    let led = answers.into_iter().flatten().filter(|found| found.leader.is_some());
+    if let Some(found) = led.max_by_key(|found| found.epoch) {
+        link.update_masters(found.masters);
+        link.set_leader(found.leader);
+    }
+}
+
+/// Learns the masters from the member at one of these addresses.
+pub(crate) async fn meet(link: &Link, addrs: Vec<Multiaddr>) -> Result<(), ClusterError> {
+    if link.master.is_none() {
+        let found = first_found(addrs.into_iter().map(|addr| ask_at(link, addr)).collect()).await?;
+        link.update_masters(found.masters);
+    }
+    Ok(())
+}
+
+async fn first_found(
+    mut calls: FuturesUnordered<impl Future<Output = Result<Found, ClusterError>>>,
+) -> Result<Found, ClusterError> {
+    let mut failure = ClusterError::JoinFailed { reason: "no address is given".into() };
+    while let Some(answer) = calls.next().await {
+        match answer {
+            Ok(found) => return Ok(found),
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
+}
+
+async fn dial(link: &Link, addr: Multiaddr) -> Result<PeerId, ClusterError> {
+    let late = ClusterError::Timeout { what: format!("a connection to {addr}"), limit: LIMIT };
+    Ok(tokio::time::timeout(LIMIT, link.net.peers().connect(addr)).await.map_err(|_| late)??)
+}
+
+/// Asks the master at `addr`, or those that the member there names.
+async fn ask_at(link: &Link, addr: Multiaddr) -> Result<Found, ClusterError> {
+    let peer = dial(link, addr).await?;
+    match challenge(link, peer).await? {
+        RpcResponse::Challenge { certificate, .. } => greet(link, peer, &certificate).await,
+        RpcResponse::Elsewhere { masters, .. } => {
+            first_found(masters.into_iter().take(MAX_NAMED).map(|master| ask_named(link, master)).collect()).await
+        }
+        _ => Err(unexpected(peer)),
+    }
+}
+
+async fn ask_named(link: &Link, MasterInfo { peer, mut addrs }: MasterInfo) -> Result<Found, ClusterError> {
+    addrs.truncate(MAX_ADDRS);
+    link.net.peers().add_address(peer, addrs);
+    match challenge(link, peer).await? {
+        RpcResponse::Challenge { certificate, .. } => greet(link, peer, &certificate).await,
+        _ => Err(unexpected(peer)),
+    }
+}
+
+/// The first step of a join: the only call that masters of every version answer with their certificate.
+async fn challenge(link: &Link, peer: PeerId) -> Response {
+    let peer_key = link.repo.keypair().public().encode_protobuf();
+    let request = JoinRequest { role: link.role, storage_id: link.repo.storage_id(), peer_key, addrs: Vec::new() };
+    rpc::call(&link.net, peer, &Call { certificate: None, ask: RpcRequest::Join(request) }, LIMIT).await
+}
+
+async fn greet(link: &Link, peer: PeerId, certificate: &Certificate) -> Result<Found, ClusterError> {
+    certificate.verify_shown_by(peer, &link.cluster, link.clock.now_ms())?;
+    certificate.require(Role::Master)?;
+    match link.call(peer, connections::hello(link), LIMIT).await? {
+        RpcResponse::Hello { leader, masters, .. } | RpcResponse::Elsewhere { leader, masters } => {
+            Ok(Found { epoch: certificate.epoch, leader, masters })
+        }
+        _ => Err(unexpected(peer)),
+    }
+}

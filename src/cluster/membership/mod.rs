@@ -1,0 +1,20 @@
+//! Who belongs to the cluster: [`join`] and [`admission`] with [`tokens`], changes by an operator ([`manage`]), [`recovery`],
+//! and how members find and reach each other. [`leader`] detects failures and keeps the voters and the feature level.
+
+pub mod admission;
+pub mod detector;
+pub mod discovery;
+pub mod introduction;
+pub mod join;
+pub mod leader;
+pub mod leechers;
+mod level;
+pub mod manage;
+pub mod meeting;
+mod reconfiguration;
+pub mod recovery;
+pub mod relay;
+pub mod tokens;
+pub mod voters;
+
+pub use leader::Members;

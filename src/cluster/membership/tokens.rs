@@ -1,0 +1,68 @@
+//! Records of the cluster's join tokens, by which they are listed and revoked.
+//!
+//! Masters derive a token's secret from the cluster's key, so a token works without a record. The replicated state
+//! keeps a record until the token expires.
+
+use std::{sync::Arc, time::Duration};
+
+use data_encoding::HEXLOWER_PERMISSIVE as HEX;
+
+use crate::base::{HasKind, Kind, Role};
+use crate::cluster::link::{Link, REQUEST_TIMEOUT};
+use crate::cluster::model::{ClusterError, Token, refused, storage};
+use crate::cluster::raft::State;
+use crate::cluster::state::admission::Tokens;
+
+pub use crate::cluster::state::admission::TokenRecord;
+
+/// Time limit for writing and reading the record of a token, which works without one too.
+const RECORD_LIMIT: Duration = Duration::from_secs(2);
+
+/// Whether a token was revoked, on a master that is to admit a node in `role`. It asks the leader, as its own state may be old.
+pub(super) async fn is_revoked(link: &Link, state: &State, id: &[u8; 16], role: Role) -> Result<bool, ClusterError> {
+    let record = match link.row::<Tokens>(&HEX.encode(id), RECORD_LIMIT).await {
+        Ok(record) => record,
+        // The node tries again. Only leechers can join without a leader.
+        Err(error) if error.kind() == Kind::Offline && role != Role::Leecher => return Err(error),
+        // The leader may also be slow, or of a build without these records.
+        Err(_) => state.row::<Tokens>(&HEX.encode(id)).map_err(storage)?,
+    };
+    Ok(record.is_some_and(|record| record.revoked))
+}
+
+fn new_record(link: &Link, &Token { id, role, expires_ms, .. }: &Token) -> Option<TokenRecord> {
+    let (id, created_ms) = (HEX.encode(&id), link.clock.now_ms());
+    Some(TokenRecord { id, role, created_ms, expires_ms, by: link.node?, revoked: false })
+}
+
+/// Records a new token.
+pub(crate) async fn record(link: &Link, token: &Token) -> Result<(), ClusterError> {
+    link.update::<Tokens, _>(&HEX.encode(&token.id), RECORD_LIMIT, |row, _| {
+        // It may have been revoked meanwhile.
+        *row = row.take().or(new_record(link, token));
+        Ok(())
+    })
+    .await
+}
+
+/// Repeats [`record`] until it succeeds or the token expires.
+pub(crate) async fn record_later(link: Arc<Link>, token: Token) {
+    while link.clock.now_ms() < token.expires_ms && record(&link, &token).await.is_err() {
+        tokio::time::sleep(RECORD_LIMIT).await;
+    }
+}
+
+/// Revokes a token, which is given whole or by its id.
+pub(crate) async fn revoke(link: &Link, token: &str) -> Result<TokenRecord, ClusterError> {
+    link.master("revoke join tokens")?;
+    let why = "there is no such join token, or it has expired; 'ipfs-kit cluster token list' shows the ids";
+    let (whole, unknown) = (token.parse::<Token>().ok(), || refused(Kind::NotFound, why));
+    let id = whole.as_ref().map(|whole| whole.id).or_else(|| HEX.decode(token.trim().as_bytes()).ok()?.try_into().ok());
+    link.update::<Tokens, _>(&HEX.encode(&id.ok_or_else(unknown)?), REQUEST_TIMEOUT, |row, _| {
+        // One that an older build has made, or a master without a leader, has no record.
+        let record = row.take().or_else(|| new_record(link, whole.as_ref()?));
+        let record = record.filter(|record| record.expires_ms > link.clock.now_ms()).ok_or_else(unknown)?;
+        Ok(row.insert(TokenRecord { revoked: true, ..record }).clone())
+    })
+    .await
+}

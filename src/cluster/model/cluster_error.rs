@@ -1,0 +1,241 @@
+//! Sans-IO: errors of the cluster.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{CertError, ClusterId, SpecError, TaskId, TokenError, clocks::describe_offset};
+use crate::base::{HasKind, Kind, NodeId, PeerId, Role, cbor::CborError, frame::FrameError};
+use crate::net::NetError;
+
+/// An error of the cluster.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ClusterError {
+    /// The node is in no cluster.
+    #[error("this node is not in a cluster; use `ipfs-kit cluster init`, or `daemon --join ADDR --token T --role R`")]
+    NotMember,
+    /// The node is in a cluster already.
+    #[error("this node is already a {role} of cluster {cluster}; use another repo to join another cluster")]
+    AlreadyMember {
+        /// Its cluster.
+        cluster: ClusterId,
+        /// Its role there.
+        role: Role,
+    },
+    /// Only a master can do this.
+    #[error("only a master can {what}; ask one of: {masters}")]
+    NeedsMaster {
+        /// The operation.
+        what: &'static str,
+        /// The known masters, as peer ids with addresses.
+        masters: String,
+    },
+    /// No leader is known or reachable.
+    #[error("the cluster has no leader that can be reached ({reason}); try again")]
+    NoLeader {
+        /// The last failure.
+        reason: String,
+    },
+    /// No member at the given addresses admitted this node.
+    #[error("cannot join: {reason}")]
+    JoinFailed {
+        /// The error of each address.
+        reason: String,
+    },
+    /// A token is not accepted.
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    /// This node's clock is so wrong that it misjudges the expiry of its join token or certificate.
+    #[error(
+        "this node's clock is {} the cluster's, by which {what}; set the clock, for example by NTP, and join again",
+        describe_offset(*.ahead_ms)
+    )]
+    Clock {
+        /// How far it is ahead, in milliseconds; behind when negative.
+        ahead_ms: i64,
+        /// The true state by the cluster's clock.
+        what: &'static str,
+    },
+    /// A certificate is not valid.
+    #[error(transparent)]
+    Certificate(#[from] CertError),
+    /// A spec or a receipt is not valid.
+    #[error(transparent)]
+    Spec(#[from] SpecError),
+    /// The task is not known.
+    #[error(
+        "no task {task} is known to the cluster: check the id; the records of ended tasks are deleted after a time"
+    )]
+    NoTask {
+        /// Its id.
+        task: TaskId,
+    },
+    /// An operation timed out.
+    #[error("{what} did not happen within {limit:?}")]
+    Timeout {
+        /// The event that did not happen.
+        what: String,
+        /// The timeout.
+        limit: Duration,
+    },
+    /// Another member refused the request.
+    #[error("{message}")]
+    Refused {
+        /// The kind of its error.
+        kind: Kind,
+        /// Its message.
+        message: String,
+    },
+    /// A peer violated the protocol.
+    #[error("peer {peer} broke the cluster protocol: {why}")]
+    Protocol {
+        /// The peer.
+        peer: PeerId,
+        /// The violation.
+        why: String,
+    },
+    /// A master's build is too old for the cluster.
+    #[error(
+        "the cluster is at feature level {needed}, and this node's ipfs-kit supports {supported} at most; upgrade it to \
+         be a master here"
+    )]
+    Level {
+        /// The cluster's level.
+        needed: u32,
+        /// The highest level that this build supports.
+        supported: u32,
+    },
+    /// A member's build does not know the request.
+    #[error("the member {peer} runs an earlier ipfs-kit, which cannot do this; upgrade it first")]
+    Outdated {
+        /// The member.
+        peer: PeerId,
+    },
+    /// A queue is full.
+    #[error("the cluster is busy ({what}); try again later")]
+    Busy {
+        /// The queue or limit.
+        what: &'static str,
+    },
+    /// The files of the membership are damaged.
+    #[error("the membership file {path} cannot be used: {reason}")]
+    Membership {
+        /// The file.
+        path: String,
+        /// The reason.
+        reason: String,
+    },
+    /// The disk is not the one that this member was admitted with, or has lost acknowledged log entries.
+    #[error("this repo cannot continue as member {node}: {reason}; join again with a new repo")]
+    Identity {
+        /// The member's node number.
+        node: NodeId,
+        /// The mismatch.
+        reason: String,
+    },
+    /// Storage failed or is damaged.
+    #[error("the cluster's storage: {message}")]
+    Storage {
+        /// The kind of the store's error.
+        kind: Kind,
+        /// Its message.
+        message: String,
+    },
+    /// Raft stopped after a fatal error.
+    #[error("raft stopped: {reason}")]
+    Raft {
+        /// The error of openraft.
+        reason: String,
+    },
+    /// The network failed.
+    #[error(transparent)]
+    Net(Box<NetError>),
+    /// A stream failed or a frame is malformed.
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+    /// CBOR cannot be decoded.
+    #[error(transparent)]
+    Cbor(#[from] CborError),
+    /// The cluster part of the node is stopping.
+    #[error("the node is stopping")]
+    Stopped,
+    /// The node's membership has ended against its will, or has yet to begin.
+    #[error("this node is not in a cluster: {why}")]
+    Absent {
+        /// The reason and its remedy.
+        why: String,
+    },
+}
+
+impl From<NetError> for ClusterError {
+    fn from(e: NetError) -> Self {
+        ClusterError::Net(Box::new(e))
+    }
+}
+
+/// An error of the state or of a store.
+pub(crate) fn storage(e: impl HasKind) -> ClusterError {
+    ClusterError::Storage { kind: e.kind(), message: e.to_string() }
+}
+
+impl HasKind for ClusterError {
+    fn kind(&self) -> Kind {
+        match self {
+            ClusterError::NotMember
+            | ClusterError::Absent { .. }
+            | ClusterError::NeedsMaster { .. }
+            | ClusterError::Level { .. }
+            | ClusterError::Outdated { .. } => Kind::Invalid,
+            ClusterError::AlreadyMember { .. } | ClusterError::Identity { .. } => Kind::Conflict,
+            ClusterError::NoLeader { .. } | ClusterError::JoinFailed { .. } | ClusterError::Stopped => Kind::Offline,
+            ClusterError::Token(e) => e.kind(),
+            ClusterError::Clock { .. } => Kind::Denied,
+            ClusterError::Certificate(e) => e.kind(),
+            ClusterError::Spec(e) => e.kind(),
+            ClusterError::NoTask { .. } => Kind::NotFound,
+            ClusterError::Timeout { .. } => Kind::Timeout,
+            ClusterError::Refused { kind, .. } | ClusterError::Storage { kind, .. } => *kind,
+            ClusterError::Frame(FrameError::Io(_)) => Kind::Offline,
+            ClusterError::Protocol { .. } | ClusterError::Frame(_) | ClusterError::Cbor(_) => Kind::Invalid,
+            ClusterError::Busy { .. } => Kind::Busy,
+            ClusterError::Membership { .. } => Kind::Corrupt,
+            ClusterError::Raft { .. } => Kind::Bug,
+            ClusterError::Net(e) => e.kind(),
+        }
+    }
+}
+
+/// The end of the message by which a master refuses a removed member. Released versions have no other sign of it.
+const REMOVED: &str = " was removed from the cluster";
+
+impl ClusterError {
+    /// Whether a master refused this node because it was removed from the cluster.
+    pub(crate) fn is_member_removed(&self) -> bool {
+        matches!(self, ClusterError::Refused { kind: Kind::Denied, message } if message.ends_with(REMOVED))
+    }
+
+    /// The error as it is sent to the caller.
+    pub fn to_wire(&self) -> WireError {
+        WireError { kind: self.kind(), message: self.to_string() }
+    }
+}
+
+/// An error in the RPC protocol.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WireError {
+    /// Its kind.
+    pub kind: Kind,
+    /// Its text.
+    pub message: String,
+}
+
+impl From<WireError> for ClusterError {
+    fn from(e: WireError) -> Self {
+        ClusterError::Refused { kind: e.kind, message: e.message }
+    }
+}
+
+pub(crate) fn refused(kind: Kind, message: impl Into<String>) -> ClusterError {
+    ClusterError::Refused { kind, message: message.into() }
+}

@@ -1,0 +1,97 @@
+//! Counts and lists the pins that lack copies, on the leader. Only groups with too few complete holders are read.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use super::{
+    PinTracker,
+    status::{page, short_groups, statuses},
+};
+use crate::base::{NodeId, PeerId, time};
+use crate::cluster::link::pin_messages::{CopiesResponse, PinState};
+use crate::cluster::model::{ClusterError, storage};
+use crate::cluster::settings;
+use crate::cluster::state::PinId;
+
+/// The pause between two counts: this many times as long as the last took, within these bounds.
+const PAUSE_FACTOR: u32 = 20;
+const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// The time that a new pin gets for its copies, and a new leader for the members' reports.
+const GRACE: Duration = Duration::from_secs(3);
+
+/// The pins that lack copies.
+#[derive(Clone, Debug, Default)]
+pub struct Census {
+    /// Pins below their target.
+    pub under_replicated: u64,
+    /// Those of them without a copy on a member that can be reached.
+    pub unavailable: u64,
+    /// By member: how many pins below their target it has failed to copy, and one reason.
+    pub failed: BTreeMap<PeerId, (usize, String)>,
+}
+
+async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
+    let results = settings::copy_results(tracker.raft.state()).map_err(storage)?;
+    let (groups, due_ms) =
+        (short_groups(tracker, None)?, tracker.raft.now_ms().saturating_sub(GRACE.as_millis() as u64));
+    let (mut census, mut after) = (Census::default(), None);
+    loop {
+        let (mut rows, next) = page(tracker, &groups, after)?;
+        rows.retain(|(_, pin)| pin.time_ms <= due_ms && (pin.task.is_none() || results));
+        for (pin, status) in statuses(tracker, rows).await? {
+            if !PinState::UnderReplicated.matches(&status) {
+                continue;
+            }
+            census.under_replicated += u64::from(pin.task.is_none());
+            census.unavailable += u64::from(pin.task.is_none() && PinState::Unavailable.matches(&status));
+            for copy in status.replicas.into_iter().filter(|copy| copy.state == "failed") {
+                census.failed.entry(copy.peer).or_insert((0, copy.reason.unwrap_or_default())).0 += 1;
+            }
+        }
+        after = next;
+        if after.is_none() {
+            return Ok(census);
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Runs on every master, and counts while it leads a cluster with pins.
+pub async fn run(tracker: Arc<PinTracker>) {
+    let (mut groups, mut leads) = (tracker.progress.groups(), tracker.raft.watch_leads());
+    let publish = |census: Census| {
+        tracker.link.metrics.pins(census.under_replicated, census.unavailable);
+        tracker.progress.census.send_replace(census);
+    };
+    while groups.wait_for(|groups| groups.used).await.is_ok() && leads.wait_for(|leads| *leads).await.is_ok() {
+        let mut pause = GRACE;
+        while tokio::time::timeout(pause, leads.wait_for(|leads| !leads)).await.is_err() {
+            let began = time::now();
+            match count(&tracker).await {
+                Ok(census) => publish(census),
+                Err(e) => tracing::error!("the copies of pins cannot be counted: {e}"),
+            }
+            pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE.0, PAUSE.1);
+        }
+        publish(Census::default());
+    }
+}
+
+/// Answers [`CopiesRequest::List`](crate::cluster::link::pin_messages::CopiesRequest::List).
+pub(crate) async fn list(
+    tracker: &PinTracker,
+    state: PinState,
+    leaving: Option<NodeId>,
+    after: Option<PinId>,
+) -> Result<CopiesResponse, ClusterError> {
+    let groups = match state {
+        PinState::UnderReplicated | PinState::Unavailable => short_groups(tracker, leaving)?,
+        _ => tracker.progress.groups.borrow().all().collect(),
+    };
+    let (mut rows, next) = page(tracker, &groups, after)?;
+    rows.retain(|(_, pin)| pin.task.is_none());
+    let pins = statuses(tracker, rows).await?.into_iter().filter_map(|(_, mut status)| {
+        status.replicas.retain(|copy| Some(copy.node) != leaving);
+        state.matches(&status).then(|| (status.cid, status.complete()))
+    });
+    Ok(CopiesResponse::List { pins: pins.collect(), next })
+}

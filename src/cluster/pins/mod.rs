@@ -1,0 +1,41 @@
+//! Replication of the cluster's pins: the log says what is pinned and which members hold each group of pins
+//! ([`placement`]); the progress of copies stays outside the log.
+//!
+//! [`replicator`] runs on every member that can hold copies: it asks the leader for its groups, reads their pins, fetches
+//! the content in the order of its [`queue`] and reports what is missing. [`progress`] collects the reports, from which the
+//! [`leader`] decides the next holders of the [`groups`], and [`status`] and [`census`] tell which pins lack copies.
+//! [`superseded`] moves pins between pools, and [`server`] answers the calls of members.
+
+mod audit;
+pub mod census;
+pub mod groups;
+mod leader;
+mod origins;
+pub mod placement;
+pub mod probe;
+pub mod progress;
+mod queue;
+mod replicas;
+pub mod replicator;
+pub mod server;
+pub mod status;
+pub mod superseded;
+
+use std::sync::{Arc, Mutex};
+
+use super::{link::Link, local::options::DataPlane, membership::Members, raft::Raft};
+
+/// Makes this member's copies.
+pub struct Replicator {
+    pub link: Arc<Link>,
+    pub data: Arc<dyn DataPlane>,
+    pub replicas: Mutex<replicas::Replicas>,
+}
+
+/// Knows and decides where the copies are, on a master.
+pub struct PinTracker {
+    pub link: Arc<Link>,
+    pub raft: Raft,
+    pub members: Arc<Members>,
+    pub progress: Arc<progress::Progress>,
+}

@@ -1,0 +1,234 @@
+//! Sans-IO: which members hold the copies of the cluster's pins.
+//!
+//! A pin belongs to one of the [`GROUPS`] groups of its pool by the first byte of its id, and the log maps groups to members: the loss of a
+//! member changes a few hundred rows, not one for each pin. Each group ranks the members in its own order (rendezvous
+//! hashing), which spreads the groups evenly and moves few of them when members come and go.
+
+use std::collections::BTreeMap;
+
+use crate::base::NodeId;
+
+pub use crate::cluster::state::group::Copies;
+
+/// The number of groups of a pool.
+pub const GROUPS: usize = 256;
+
+/// Whether a member can hold copies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fitness {
+    /// It is there.
+    Fit,
+    /// It is silent, but may come back soon.
+    Away,
+    /// It cannot copy what another holder of the group has: it keeps trying, but does not count.
+    Failing,
+    /// It is silent for long: its copies are made elsewhere, and it stays a holder until they are.
+    Lost,
+    /// It is drained or cannot copy pins: its copies are made elsewhere, as far as there are members for them.
+    Leaving,
+}
+
+/// The next holders of a group, in ascending order: one step from the current ones. `complete` tells whether a holder has
+/// every pin of the group.
+pub fn next_holders(
+    group: u8,
+    holders: &[NodeId],
+    members: &BTreeMap<NodeId, Fitness>,
+    complete: impl Fn(NodeId) -> bool,
+    copies: Copies,
+) -> Vec<NodeId> {
+    next_holders_with(&[], group, holders, members, complete, copies)
+}
+
+/// As [`next_holders`]. The `masters` among the members hold only the copies for which there are too few workers.
+pub(in crate::cluster) fn next_holders_with(
+    masters: &[NodeId],
+    group: u8,
+    holders: &[NodeId],
+    members: &BTreeMap<NodeId, Fitness>,
+    complete: impl Fn(NodeId) -> bool,
+    copies: Copies,
+) -> Vec<NodeId> {
+    let is = |node: &NodeId, fitness| members.get(node) == Some(&fitness);
+    let order = |node: &NodeId| (masters.contains(node), std::cmp::Reverse(rank(group, *node)));
+    // Removed members hold nothing any more.
+    let mut next: Vec<NodeId> = holders.iter().copied().filter(|node| members.contains_key(node)).collect();
+    let mut fit: Vec<NodeId> = members.keys().copied().filter(|node| is(node, Fitness::Fit)).collect();
+    // Of thousands of members only the first in rank are needed: enough for the target without any current holder.
+    let (target, first) = (copies.target, copies.target + next.len());
+    if first < fit.len() {
+        fit.select_nth_unstable_by_key(first, order);
+        fit.truncate(first);
+    }
+    fit.sort_by_key(order);
+    let has_min = next.iter().filter(|node| is(node, Fitness::Fit)).count() >= copies.min;
+    let counted = next.iter().filter(|node| is(node, Fitness::Fit) || has_min && is(node, Fitness::Away));
+    let (present, on_workers) = (counted.clone().count(), counted.filter(|node| !masters.contains(node)).count());
+    // A worker also takes a copy that a master has.
+    let is_needed =
+        |(nth, node): &(usize, &NodeId)| nth + if masters.contains(node) { present } else { on_workers } < target;
+    let spare = fit.iter().filter(|node| !next.contains(node)).enumerate().take_while(is_needed);
+    let spare: Vec<NodeId> = spare.map(|(_, node)| *node).collect();
+    let with = |fitness| next.iter().find(|node| is(node, fitness));
+    let lowest = next.iter().max_by_key(|node| order(node)).filter(|_| present > target);
+    if !spare.is_empty() {
+        next.extend(spare);
+    } else if let Some(&dropped) = with(Fitness::Leaving).or(with(Fitness::Lost)).or(lowest) {
+        // Only when enough others have everything. Silent and failing members may recover, so they count as able.
+        let able = members.values().filter(|is| !matches!(is, Fitness::Lost | Fitness::Leaving)).take(target).count();
+        let others = next.iter().filter(|node| **node != dropped && is(node, Fitness::Fit) && complete(**node)).count();
+        // No operator waits for a lost member to be empty, and it may come back with the only copy.
+        let needed = if is(&dropped, Fitness::Lost) { copies.target } else { able };
+        if others >= needed.max(copies.min).max(1) {
+            next.retain(|node| *node != dropped);
+        }
+    } else if next.len() < copies.max && next.iter().all(|node| is(node, Fitness::Fit) && complete(*node)) {
+        // A member that ranks higher takes a copy; the one that ranks lowest gives it up afterwards.
+        next.extend(fit.into_iter().take(target).find(|node| !next.contains(node)));
+    }
+    next.sort_unstable();
+    next
+}
+
+/// The member's rank in the group. All masters have to compute the same one, so it is fixed: SplitMix64's mixing function.
+fn rank(group: u8, node: NodeId) -> u64 {
+    let mut x = node.0 ^ (u64::from(group) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    x ^ (x >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const COPIES: Copies = Copies { min: 1, target: 2, max: 3 };
+
+    fn members(count: u64) -> BTreeMap<NodeId, Fitness> {
+        (1..=count).map(|n| (NodeId(n), Fitness::Fit)).collect()
+    }
+
+    /// Steps until nothing changes; each new holder is complete after its step.
+    fn settled(
+        group: u8,
+        mut holders: Vec<NodeId>,
+        members: &BTreeMap<NodeId, Fitness>,
+        copies: Copies,
+    ) -> Vec<NodeId> {
+        for _ in 0..50 {
+            let next = next_holders(group, &holders, members, |_| true, copies);
+            if next == holders {
+                return holders;
+            }
+            holders = next;
+        }
+        panic!("group {group} never settles: {holders:?}");
+    }
+
+    #[test]
+    fn groups_spread_evenly_and_few_move_when_members_change() {
+        let place = |members: &BTreeMap<NodeId, Fitness>, from: &[Vec<NodeId>]| -> Vec<Vec<NodeId>> {
+            let from = |group: u8| from.get(usize::from(group)).cloned().unwrap_or_default();
+            (0..=255).map(|group| settled(group, from(group), members, COPIES)).collect()
+        };
+        let held =
+            |placed: &[Vec<NodeId>], n: u64| placed.iter().filter(|holders| holders.contains(&NodeId(n))).count();
+        let ten = place(&members(10), &[]);
+        assert!(ten.iter().all(|holders| holders.len() == 2));
+        assert!((1..=10).all(|n| (30..=75).contains(&held(&ten, n))), "{ten:?}");
+        // The eleventh takes its share, and nothing else moves.
+        let eleven = place(&members(11), &ten);
+        let moved = ten.iter().zip(&eleven).filter(|(before, after)| before != after).count();
+        assert_eq!(moved, held(&eleven, 11));
+        assert!((30..=75).contains(&moved), "{moved}");
+        let mut without = members(11);
+        without.remove(&NodeId(11));
+        assert_eq!(place(&without, &eleven), ten);
+    }
+
+    #[test]
+    fn copies_are_made_before_others_go() {
+        let mut four = members(4);
+        let holders = settled(7, Vec::new(), &four, COPIES);
+        let (first, second) = (holders[0], holders[1]);
+        // Silence is no loss while enough are there.
+        four.insert(first, Fitness::Away);
+        assert_eq!(next_holders(7, &holders, &four, |_| true, COPIES), holders);
+        let strict = Copies { min: 2, ..COPIES };
+        assert_eq!(
+            next_holders(7, &holders, &four, |_| true, strict).len(),
+            3,
+            "below the minimum it is repaired at once"
+        );
+        four.insert(first, Fitness::Leaving);
+        let three = next_holders(7, &holders, &four, |_| true, COPIES);
+        assert!(three.len() == 3 && three.contains(&first));
+        assert_eq!(
+            next_holders(7, &three, &four, |node| node == second, COPIES),
+            three,
+            "the new copy is not complete"
+        );
+        let two = next_holders(7, &three, &four, |_| true, COPIES);
+        assert!(two.len() == 2 && !two.contains(&first));
+        // The last copy stays, wherever it is.
+        let last = BTreeMap::from([(first, Fitness::Leaving)]);
+        assert_eq!(next_holders(7, &[first], &last, |_| true, COPIES), [first]);
+    }
+
+    #[test]
+    fn a_drained_holder_waits_for_a_silent_member_to_take_its_copy() {
+        let [fit, drained, silent] = [1, 2, 3].map(NodeId);
+        let mut three = BTreeMap::from([(fit, Fitness::Fit), (drained, Fitness::Leaving), (silent, Fitness::Away)]);
+        assert_eq!(settled(7, vec![fit, drained], &three, COPIES), [fit, drained]);
+        three.insert(silent, Fitness::Fit);
+        assert_eq!(settled(7, vec![fit, drained], &three, COPIES), [fit, silent]);
+        // With no member to wait for, the drain ends.
+        three.insert(silent, Fitness::Leaving);
+        assert_eq!(settled(7, vec![fit, drained], &three, COPIES), [fit]);
+    }
+
+    #[test]
+    fn a_silent_holder_stays_when_no_member_can_replace_it() {
+        let [fit, silent, third] = [1, 2, 3].map(NodeId);
+        for fitness in [Fitness::Away, Fitness::Lost] {
+            let two = BTreeMap::from([(fit, Fitness::Fit), (silent, fitness)]);
+            assert!((0..=255).all(|group| settled(group, vec![fit, silent], &two, COPIES) == [fit, silent]));
+        }
+        // It does not hold up a drain, and goes when another member has its copy.
+        let mut three = BTreeMap::from([(fit, Fitness::Fit), (silent, Fitness::Lost), (third, Fitness::Leaving)]);
+        assert_eq!(settled(7, vec![fit, silent, third], &three, COPIES), [fit, silent]);
+        three.insert(third, Fitness::Fit);
+        assert_eq!(settled(7, vec![fit, silent], &three, COPIES), [fit, third]);
+    }
+
+    proptest! {
+        #[test]
+        fn no_step_gives_up_a_needed_copy(
+            fitness in prop::collection::vec(0u8..5, 1..9), held in any::<u16>(), done in any::<u16>(),
+            group in any::<u8>(), min in 1usize..4, more in 0usize..3, spare in 0usize..3,
+        ) {
+            let copies = Copies { min, target: min + more, max: min + more + spare };
+            let kinds = [Fitness::Fit, Fitness::Away, Fitness::Failing, Fitness::Lost, Fitness::Leaving];
+            let members: BTreeMap<NodeId, Fitness> =
+                (1..).map(NodeId).zip(fitness.iter().map(|kind| kinds[usize::from(*kind)])).collect();
+            let bit = |bits: u16, node: NodeId| bits >> node.0 & 1 == 1;
+            let holders: Vec<NodeId> = members.keys().copied().filter(|node| bit(held, *node)).collect();
+            let next = next_holders(group, &holders, &members, |node| bit(done, node), copies);
+            let (before, after): (BTreeSet<_>, BTreeSet<_>) = (holders.iter().collect(), next.iter().collect());
+            prop_assert!(after.difference(&before).all(|node| members[node] == Fitness::Fit));
+            let dropped: Vec<_> = before.difference(&after).collect();
+            prop_assert!(dropped.len() <= 1);
+            if !dropped.is_empty() {
+                let safe = next.iter().filter(|node| members[node] == Fitness::Fit && bit(done, **node)).count();
+                let able = members.values().filter(|is| matches!(is, Fitness::Fit | Fitness::Away)).count();
+                prop_assert!(safe >= min.max(able.min(copies.target)));
+                prop_assert!(members[*dropped[0]] != Fitness::Lost || safe >= copies.target);
+            }
+            settled(group, next, &members, copies);
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Asks other members in bulk which roots they store, so that those pins pass the ones that no peer has.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+
+use super::replicas::Root;
+use crate::base::{Cid, PeerId, random};
+use crate::cluster::link::{
+    Link, RpcRequest, RpcResponse,
+    pin_messages::{CopiesRequest, CopiesResponse, PAGE},
+    rpc,
+};
+use crate::cluster::state::PinId;
+use crate::store::Repo;
+
+/// The most members that are asked, and the timeout of each call.
+const MAX_PEERS: usize = 16;
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// For each block, whether it is stored.
+pub(crate) async fn stored(repo: &Repo, roots: &[Cid]) -> Vec<bool> {
+    let mut out = Vec::new();
+    for root in roots.iter().take(PAGE) {
+        out.push(repo.blocks().has(root).await.unwrap_or(false));
+    }
+    out
+}
+
+/// Those of the pins whose roots this node, their sources or connected members store.
+pub(super) async fn find(link: Arc<Link>, pins: Vec<(PinId, Root)>) -> Vec<(PinId, PeerId)> {
+    let sources: BTreeSet<PeerId> = pins.iter().filter_map(|(_, root)| root.source).collect();
+    let mut others = link.net.peers().connected();
+    others.retain(|info| !sources.contains(&info.peer) && info.protocols.iter().any(|name| name == rpc::PROTOCOL_1_2));
+    others.sort_by_cached_key(|_| random::u64());
+    let peers = sources.into_iter().chain(others.into_iter().map(|info| info.peer)).filter(|peer| *peer != link.peer);
+    let peers: Vec<PeerId> = peers.take(MAX_PEERS).collect();
+    let roots: Vec<Cid> = pins.iter().map(|(_, root)| root.cid).collect();
+    let request = RpcRequest::Copies(CopiesRequest::Stored(roots.clone()));
+    let mut answers = join_all(peers.iter().map(|peer| link.call_member(*peer, request.clone(), TIMEOUT))).await;
+    answers.push(Ok(RpcResponse::Copies(CopiesResponse::Stored(stored(&link.repo, &roots).await))));
+    let mut found = Vec::new();
+    for (peer, answer) in peers.into_iter().chain([link.peer]).zip(answers) {
+        if let Ok(RpcResponse::Copies(CopiesResponse::Stored(has))) = answer {
+            found.extend(pins.iter().zip(has).filter(|(_, has)| *has).map(|((pin, _), _)| (*pin, peer)));
+        }
+    }
+    found
+}

@@ -1,0 +1,166 @@
+//! Tests of the leader's view of the copies, and a seeded simulation: no change of members costs a needed copy.
+
+use std::collections::BTreeMap;
+
+use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+use super::*;
+use crate::cluster::link::pin_messages::HeldGroups;
+use crate::cluster::pins::{
+    groups::batch,
+    placement::{Fitness, next_holders_with},
+};
+use crate::cluster::state::Event;
+
+#[test]
+fn missed_events_are_noticed_within_a_batch() {
+    let (sender, mut events) = tokio::sync::broadcast::channel(4);
+    let send = |count: u64| (0..count).for_each(|index| drop(sender.send((index, Event::Reloaded))));
+    send(4);
+    let first = events.try_recv().unwrap();
+    assert_eq!(batch(first.clone(), &mut events).unwrap().len(), 4);
+    send(5);
+    assert!(batch(first, &mut events).is_none());
+}
+
+/// The one pin.
+const PIN: PinId = PinId([0; 32]);
+
+fn group() -> Group {
+    Group::of(&PIN)
+}
+
+#[test]
+fn a_holder_that_was_taken_back_is_not_shown_as_pinned_by_its_old_report() {
+    let (mut groups, stays, returns) = (Groups::default(), NodeId(1), NodeId(2));
+    groups.set_holders(0, 5, [(group(), vec![stays, returns])].into());
+    groups.set_holders(0, 6, [(group(), vec![stays])].into());
+    groups.set_holders(0, 7, [(group(), vec![stays, returns])].into());
+    let states = |version| {
+        let report =
+            ReplicaReport { groups: vec![GroupVersion { group: group(), version }], ..ReplicaReport::default() };
+        let state = |(_, since)| crate::cluster::pins::status::state_of(&report, &PIN, 0, since).0;
+        groups.holders_since(group()).iter().copied().map(state).collect::<Vec<_>>()
+    };
+    assert_eq!([states(5), states(7)], [["pinned", "copying"], ["pinned", "pinned"]]);
+}
+
+/// Otherwise the others would count as complete, and the lost holder be dropped with the only copy.
+#[test]
+fn a_lost_holder_may_have_a_failed_pin_unless_another_holder_is_leaving() {
+    let (leader, failed, silent) = (Progress::default(), NodeId(1), NodeId(2));
+    leader.groups.send_modify(|groups| groups.set_holders(0, 1, [(group(), vec![failed, silent])].into()));
+    leader.report(failed, ReplicaReport { failed: vec![(PIN, String::new())], open: 1, ..ReplicaReport::default() }, 0);
+    let ignored = |one, other| leader.unavailable(&[(failed, one), (silent, other)].into(), 0).contains(&PIN);
+    assert!(ignored(Fitness::Leaving, Fitness::Lost));
+    assert!(!ignored(Fitness::Fit, Fitness::Lost));
+    assert!(!ignored(Fitness::Leaving, Fitness::Away));
+}
+
+/// The stages of a worker's call to the leader; each takes any time.
+#[derive(Default)]
+enum Call {
+    #[default]
+    None,
+    Reporting(ReplicaReport),
+    Waiting,
+    Answered(HeldGroups),
+}
+
+#[derive(Default)]
+struct Worker {
+    groups: Vec<GroupVersion>,
+    has_copy: bool,
+    /// Whether its copy is from a former role.
+    orphan: bool,
+    call: Call,
+}
+
+impl Worker {
+    fn step(&mut self, node: NodeId, leader: &Progress, copies: Copies) {
+        self.call = match std::mem::take(&mut self.call) {
+            Call::None => {
+                let missing = Vec::from_iter(self.groups.first().filter(|_| !self.has_copy).map(|_| PIN));
+                let (groups, open) = (self.groups.clone(), missing.len() as u64);
+                Call::Reporting(ReplicaReport { groups, missing, open, ..ReplicaReport::default() })
+            }
+            Call::Reporting(report) => {
+                leader.report(node, report, 0);
+                Call::Waiting
+            }
+            Call::Waiting => {
+                let covered = leader.covered(self.orphan.then(group).into_iter().collect(), copies, 0);
+                Call::Answered(HeldGroups { covered, ..leader.groups.borrow().of(node) })
+            }
+            Call::Answered(held) => {
+                self.orphan &= held.groups.is_empty() && held.covered.is_empty();
+                self.has_copy &= self.orphan || !held.groups.is_empty();
+                self.groups = held.groups;
+                Call::None
+            }
+        };
+    }
+}
+
+/// Members join, fall silent, fill up, are drained, come back and switch roles. None loses its disk.
+#[test]
+fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_could_hold_it() {
+    use Fitness::{Away, Failing, Fit, Leaving, Lost};
+    let mut given_up = 0;
+    for seed in 0..200 {
+        let (rng, leader) = (&mut StdRng::seed_from_u64(seed), Progress::default());
+        let min = rng.random_range(1..3);
+        let target = min + rng.random_range(0..2);
+        let copies = Copies { min, target, max: target + rng.random_range(0..2) };
+        let mut masters: Vec<NodeId> = (0..rng.random_range(1..4)).map(NodeId).collect();
+        let mut members: BTreeMap<_, _> = masters.iter().map(|node| (*node, Fit)).collect();
+        let mut nodes: Vec<(NodeId, Worker)> = masters.iter().map(|node| (*node, Worker::default())).collect();
+        let count = |nodes: &[(NodeId, Worker)]| nodes.iter().filter(|(_, node)| node.has_copy).count();
+        // The copies that must stay: fewer than the target only once the leader has had too few members for it.
+        let mut floor = target;
+        for index in 10..1_500 {
+            let (size, before, calm) = (nodes.len(), count(&nodes), index > 800);
+            let (node, worker) = &mut nodes[rng.random_range(0..size)];
+            match rng.random_range(if calm { 6 } else { 0 }..64) {
+                0 if size < 5 => {
+                    members.insert(NodeId(index), Fit);
+                    nodes.push((NodeId(index), Worker::default()));
+                }
+                1 => {
+                    members.remove(node);
+                    members.insert(NodeId(index), Fit);
+                    masters.extend((!masters.contains(node)).then_some(NodeId(index)));
+                    *node = NodeId(index);
+                    *worker = Worker { has_copy: worker.has_copy, orphan: worker.has_copy, ..Worker::default() };
+                }
+                0..6 => {
+                    members.insert(*node, [Fit, Fit, Fit, Away, Failing, Lost, Leaving][rng.random_range(0..7)]);
+                }
+                6..14 => worker.has_copy |= !worker.groups.is_empty() && members[node] == Fit,
+                14..24 => {
+                    let (holders, complete) = (leader.groups.borrow().holders(group()), leader.complete(0));
+                    let is_complete = |node| complete.of(group()).contains(&node);
+                    let next = next_holders_with(&masters, 0, &holders, &members, is_complete, copies);
+                    if holders.iter().any(|node| members.get(node) == Some(&Leaving) && !next.contains(node)) {
+                        floor = floor.min(members.values().filter(|is| !matches!(is, Lost | Leaving)).count()).max(min);
+                    }
+                    if next != holders {
+                        leader.groups.send_modify(|groups| groups.set_holders(0, index, [(group(), next)].into()));
+                    }
+                }
+                _ => worker.step(*node, &leader, copies),
+            }
+            if index == 800 {
+                members.values_mut().filter(|is| **is == Away).for_each(|is| *is = Lost);
+            }
+            let after = count(&nodes);
+            assert!(after >= before.min(floor), "seed {seed}, step {index}: {after} copies are left, {copies:?}");
+            given_up += before.saturating_sub(after);
+        }
+        nodes.retain(|(node, _)| members[node] == Fit);
+        assert!(count(&nodes) >= target.min(nodes.len()), "seed {seed}: masters do not fill up");
+        nodes.retain(|(node, _)| !masters.contains(node));
+        assert!(count(&nodes) >= target.min(nodes.len()), "seed {seed}: workers do not go first");
+    }
+    assert!(given_up > 200, "only {given_up} copies were given up");
+}

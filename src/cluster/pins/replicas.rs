@@ -1,0 +1,258 @@
+//! Sans-IO: a member's copies: the groups that it has read, the pins that are missing, and its report of both.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use super::queue::CopyQueue;
+use crate::base::{Cid, PeerId};
+use crate::cluster::link::pin_messages::{GroupVersion, MAX_FAILED, MAX_LISTED, MAX_REASON_BYTES, PAGE, ReplicaReport};
+use crate::cluster::local::options::CopyError;
+use crate::cluster::state::{PinId, group::Group};
+
+/// Shortest and longest pause before a failed copy is tried again.
+const RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
+
+/// The content of a pin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Root {
+    pub cid: Cid,
+    /// The member to ask first. The DHT knows neither the results of jobs nor the files inside a folder.
+    pub source: Option<PeerId>,
+}
+
+/// A pin that is not copied yet.
+#[derive(Debug)]
+struct Missing {
+    root: Root,
+    failures: u32,
+    error: Option<CopyError>,
+    /// The version of its group at which it was last read as changed.
+    version: u64,
+    /// It was unpinned while it was being copied: the copy is aborted and dropped.
+    unpinned: bool,
+}
+
+/// The member's copies: what it has read of its groups, and what is missing.
+#[derive(Default)]
+pub struct Replicas {
+    pub groups: BTreeMap<Group, u64>,
+    missing: BTreeMap<PinId, Missing>,
+    pub(super) queue: CopyQueue,
+    pub retries: u64,
+    pub log: u64,
+    /// See [`ReplicaReport::orphans`]. After a switch of roles they may be the only copies.
+    pub orphans: BTreeSet<Group>,
+}
+
+impl Replicas {
+    pub fn add(&mut self, pin: PinId, root: Root) {
+        let version = self.groups.get(&Group::of(&pin)).copied().unwrap_or(0);
+        let new = Missing { root, failures: 0, error: None, version, unpinned: false };
+        if !self.missing.contains_key(&pin) {
+            self.queue.push(pin, version);
+        }
+        self.missing.entry(pin).or_insert(new).unpinned = false;
+    }
+
+    /// A group was read at `version`, and these pins of it have changed since the last time.
+    pub fn mark_read(&mut self, group: Group, version: u64, changed: &[PinId]) {
+        self.groups.insert(group, version);
+        self.orphans.remove(&group);
+        for pin in changed {
+            if let Some(missing) = self.missing.get_mut(pin) {
+                missing.version = version;
+                self.queue.push(*pin, version);
+            }
+        }
+    }
+
+    /// Forgets a group that this member does not hold any more.
+    pub fn release(&mut self, group: Group) {
+        self.groups.remove(&group);
+        self.missing_in(group).iter().for_each(|pin| self.remove(pin));
+    }
+
+    /// How many pins are missing.
+    pub fn len(&self) -> usize {
+        self.missing.len()
+    }
+
+    /// Whether a running copy is not wanted any more.
+    pub fn is_unpinned(&self, pin: &PinId) -> bool {
+        self.missing.get(pin).is_some_and(|missing| missing.unpinned)
+    }
+
+    pub fn remove(&mut self, pin: &PinId) {
+        match self.missing.get_mut(pin) {
+            Some(missing) if self.queue.is_running(pin) => missing.unpinned = true,
+            Some(_) => {
+                self.queue.remove(pin);
+                self.missing.remove(pin);
+            }
+            None => {}
+        }
+    }
+
+    /// The state of each copy, with the reason of a failure; a group must have been read at the given version.
+    pub fn states(&self, pins: &[(PinId, u64)]) -> Vec<(String, Option<String>)> {
+        let state = |(pin, version): &(PinId, u64)| match self.missing.get(pin) {
+            Some(Missing { error: Some(error), .. }) => ("failed".into(), Some(error.reason.clone())),
+            Some(_) if self.queue.is_running(pin) => ("copying".into(), None),
+            None if self.groups.get(&Group::of(pin)) >= Some(version) => ("pinned".into(), None),
+            _ => ("queued".into(), None),
+        };
+        pins.iter().take(PAGE).map(state).collect()
+    }
+
+    /// These missing pins with their content.
+    pub fn roots(&self, pins: impl IntoIterator<Item = PinId>) -> Vec<(PinId, Root)> {
+        pins.into_iter().filter_map(|pin| Some((pin, self.missing.get(&pin)?.root))).collect()
+    }
+
+    /// `peer` stores the root block of a missing pin.
+    pub fn found(&mut self, pin: PinId, peer: Option<PeerId>) {
+        self.missing.entry(pin).and_modify(|missing| missing.root.source = peer.or(missing.root.source));
+        self.queue.found(pin);
+    }
+
+    /// The pins that are missing in a group.
+    pub fn missing_in(&self, of: Group) -> BTreeSet<PinId> {
+        let (before, last) = of.bounds();
+        let missing = self.missing.range(before..=last).filter(|(_, missing)| !missing.unpinned);
+        missing.map(|(pin, _)| *pin).collect()
+    }
+
+    pub fn report(&self) -> ReplicaReport {
+        let groups = self.groups.iter().map(|(group, version)| GroupVersion { group: *group, version: *version });
+        let (mut failed, missing): (Vec<_>, Vec<_>) = self
+            .missing
+            .iter()
+            .filter(|(_, missing)| !missing.unpinned)
+            .partition(|(_, missing)| missing.error.is_some());
+        let open = (failed.len() + missing.len()) as u64;
+        let full = failed.iter().any(|(_, missing)| missing.error.as_ref().is_some_and(|error| error.full));
+        let cut_off = failed.split_off(failed.len().min(MAX_FAILED));
+        let failed: Vec<_> =
+            failed.into_iter().filter_map(|(pin, missing)| Some((*pin, missing.error.clone()?.reason))).collect();
+        let (rest, mut unlisted) = (MAX_LISTED - failed.len(), BTreeMap::new());
+        // Not while many are being copied: each group that they complete would cost a log entry.
+        for (pin, missing) in cut_off.into_iter().filter(|_| missing.len() <= rest) {
+            let version = unlisted.entry(Group::of(pin)).or_default();
+            *version = missing.version.max(*version);
+        }
+        ReplicaReport {
+            groups: groups.collect(),
+            missing: missing.into_iter().take(rest).map(|(pin, _)| *pin).collect(),
+            failed,
+            open,
+            unlisted: unlisted.into_iter().map(|(group, version)| GroupVersion { group, version }).collect(),
+            full,
+            orphans: self.orphans.clone(),
+            retries: self.retries,
+            log: self.log,
+            ..ReplicaReport::default()
+        }
+    }
+
+    /// The copies to start.
+    pub fn due(&mut self, now_ms: u64) -> Vec<(PinId, Root)> {
+        let pins = self.queue.start(now_ms);
+        self.roots(pins)
+    }
+
+    /// The time until a copy can be tried again.
+    pub fn next_try(&self, now_ms: u64) -> Duration {
+        self.queue.next_retry_ms().map_or(RETRY.1, |next| Duration::from_millis(next.saturating_sub(now_ms)))
+    }
+
+    /// Takes the result of a copy, `None` if it was aborted; returns whether the copy is to be dropped.
+    pub fn done(&mut self, pin: &PinId, result: Option<Result<(), CopyError>>, now_ms: u64, jitter: f64) -> bool {
+        let Some(missing) = self.missing.get_mut(pin) else { return false };
+        if missing.unpinned || result == Some(Ok(())) {
+            self.queue.remove(pin);
+            return self.missing.remove(pin).is_some_and(|missing| missing.unpinned);
+        }
+        let retry_ms = result.and_then(Result::err).map(|CopyError { reason, full }| {
+            missing.failures += 1;
+            missing.error = Some(CopyError { reason: shortened(reason), full });
+            let pause = RETRY.0 * 2u32.saturating_pow(missing.failures.min(10) - 1);
+            now_ms + pause.min(RETRY.1).mul_f64(1.0 + jitter / 4.0).as_millis() as u64
+        });
+        self.queue.ended(*pin, retry_ms);
+        false
+    }
+}
+
+/// The end of a long reason, where its remedy is.
+fn shortened(reason: String) -> String {
+    const CUT: &str = "… ";
+    if reason.len() <= MAX_REASON_BYTES {
+        return reason;
+    }
+    let end = &reason[reason.ceil_char_boundary(reason.len() - (MAX_REASON_BYTES - CUT.len()))..];
+    format!("{CUT}{}", end.split_once(' ').map_or(end, |(_, words)| words))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn root() -> Root {
+        Root { cid: Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(b"x").unwrap()), source: None }
+    }
+
+    #[test]
+    fn failed_copies_are_tried_again_ever_later() {
+        let (pin, mut replicas) = (PinId([7; 32]), Replicas::default());
+        replicas.add(pin, root());
+        let mut now = 0;
+        for (nth, pause) in [5_000, 10_000, 20_000].into_iter().enumerate() {
+            assert_eq!(replicas.due(now), [(pin, root())]);
+            assert!(replicas.due(now).is_empty(), "it is running");
+            replicas.done(&pin, Some(Err(CopyError { reason: "no provider".into(), full: false })), now, 0.0);
+            assert_eq!(replicas.next_try(now), Duration::from_millis(pause), "failure {nth}");
+            let report = replicas.report();
+            assert_eq!((report.open, report.missing.len(), &report.failed[0].1[..]), (1, 0, "no provider"));
+            now += pause;
+        }
+        assert!(!replicas.done(&pin, Some(Ok(())), now, 0.0));
+        assert_eq!(replicas.report(), ReplicaReport::default());
+    }
+
+    #[test]
+    fn a_long_reason_keeps_its_remedy() {
+        let reason = shortened(format!("{}; raise storage.max", "voll ä ".repeat(40)));
+        assert!(reason.len() <= MAX_REASON_BYTES && reason.ends_with("; raise storage.max"), "{reason}");
+        assert!(shortened("ä".repeat(200)).len() <= MAX_REASON_BYTES);
+    }
+
+    #[test]
+    fn a_pin_that_is_removed_and_added_while_it_is_copied_keeps_its_copy() {
+        let (pin, mut replicas) = (PinId([7; 32]), Replicas::default());
+        for (again, dropped) in [(false, true), (true, false)] {
+            replicas.add(pin, root());
+            assert_eq!(replicas.due(0).len(), 1);
+            replicas.remove(&pin);
+            assert_eq!((replicas.report(), replicas.missing_in(Group::of(&pin)).len()), (ReplicaReport::default(), 0));
+            if again {
+                replicas.add(pin, root());
+            }
+            assert!(replicas.due(0).is_empty(), "one copy at a time");
+            assert_eq!(replicas.done(&pin, Some(Ok(())), 0, 0.0), dropped);
+            assert!(replicas.missing.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_pin_that_is_added_while_its_copy_is_aborted_is_copied_again_at_once() {
+        let (pin, mut replicas) = (PinId([7; 32]), Replicas::default());
+        replicas.add(pin, root());
+        replicas.due(0);
+        replicas.remove(&pin);
+        replicas.add(pin, root());
+        assert!(!replicas.done(&pin, None, 0, 0.0));
+        assert_eq!((replicas.report().missing, replicas.due(0)), (vec![pin], vec![(pin, root())]));
+    }
+}

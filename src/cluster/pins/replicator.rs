@@ -1,0 +1,357 @@
+//! The member's side: copies the pins of its groups and reports what is missing.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{
+    FutureExt, StreamExt,
+    future::{AbortHandle, BoxFuture, abortable, join_all},
+    stream::FuturesUnordered,
+};
+
+use super::{Replicator, audit, probe, replicas::Root};
+use crate::base::{Cid, alongside, random, time};
+use crate::cluster::link::{
+    RpcRequest, RpcResponse,
+    pin_messages::{GroupVersion, HeldGroups, PAGE, ReplicaReport},
+    unexpected,
+};
+use crate::cluster::local::{boot_ms, lock, options::CopyError, resources};
+use crate::cluster::model::ClusterError;
+use crate::cluster::state::{PinId, group::Group};
+
+/// Copies that are dropped at once, so that they share their syncs.
+const PARALLEL_DROPS: usize = 256;
+/// With fewer missing pins each copy is reported at once.
+const FEW: usize = 8;
+/// With more, a member copies for this many times as long as reading its groups took, up to [`MAX_REST`], before it reads
+/// again. Otherwise a stream of new pins keeps it reading, and the leader scanning.
+const REST_FACTOR: u32 = 20;
+const MAX_REST: Duration = Duration::from_secs(2);
+/// How long a call waits at the leader for a change of the groups.
+const WAIT: Duration = Duration::from_secs(10);
+/// Time limit of a call beyond its wait.
+const CALL_LIMIT: Duration = Duration::from_secs(5);
+/// Time limit for a page of pins, about 150 kB and twice that with sources, also on a slow link.
+const PAGE_LIMIT: Duration = Duration::from_secs(10);
+/// The most groups that are read at once. It begins with one and doubles while the reading takes less than [`QUICK`]:
+/// far from the leader the round trips of 256 groups take a minute, but on a slow link a page needs all the bandwidth.
+const MAX_READS: usize = 32;
+const QUICK: Duration = Duration::from_secs(2);
+/// The interval at which time slices are checked.
+const TICK: Duration = Duration::from_millis(250);
+/// Pause after a failed call.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The start of the owners of all copies.
+const OWNERS: &str = crate::store::pins::CLUSTER_COPIES;
+
+/// The owner of the garbage-collection root of a copy. A group's owners have a common prefix.
+fn owner(pin: &PinId) -> String {
+    format!("{OWNERS}{pin}")
+}
+
+fn group_prefix(group: Group) -> String {
+    format!("{OWNERS}{}", data_encoding::HEXLOWER.encode(&group.prefix()))
+}
+
+/// The pins of a group that this member has copies of.
+async fn kept(member: &Replicator, group: Group) -> BTreeSet<PinId> {
+    let owners = member.data.kept(group_prefix(group)).await;
+    owners.iter().filter_map(|owner| pin_of(owner)).filter(|pin| Group::of(pin) == group).collect()
+}
+
+/// The groups that this member has copies in.
+async fn kept_groups(member: &Replicator) -> BTreeSet<Group> {
+    member.data.kept(OWNERS.into()).await.iter().filter_map(|owner| pin_of(owner)).map(|pin| Group::of(&pin)).collect()
+}
+
+fn pin_of(owner: &str) -> Option<PinId> {
+    let bytes = data_encoding::HEXLOWER.decode(owner.strip_prefix(OWNERS)?.as_bytes()).ok()?;
+    Some(PinId(bytes.try_into().ok()?))
+}
+
+/// A pin, and the result of its copy unless that was aborted.
+type EndedCopy = (PinId, Option<Result<(), CopyError>>);
+
+/// The copies that are being made.
+#[derive(Default)]
+struct Copies {
+    running: FuturesUnordered<BoxFuture<'static, EndedCopy>>,
+    aborts: BTreeMap<PinId, AbortHandle>,
+    /// Their pins count as missing until [`Copies::advance`].
+    ended: Vec<EndedCopy>,
+}
+
+impl Copies {
+    /// Records the copies that have ended, aborts those of removed pins, and starts those that are due.
+    async fn advance(&mut self, member: &Replicator) {
+        let mut unwanted = Vec::new();
+        for (pin, result) in self.ended.drain(..) {
+            self.aborts.remove(&pin);
+            if let Some(Err(CopyError { reason, .. })) = &result {
+                tracing::debug!(%pin, reason, "a pin could not be copied yet");
+            }
+            if lock(&member.replicas).done(&pin, result, boot_ms(), random::fraction()) {
+                unwanted.push(pin);
+            }
+        }
+        drop_copies(member, &mut unwanted).await;
+        let mut replicas = lock(&member.replicas);
+        self.aborts.iter().filter(|(pin, _)| replicas.is_unpinned(pin)).for_each(|(_, copy)| copy.abort());
+        for (pin, Root { cid, source }) in replicas.due(boot_ms()) {
+            if let Some(source) = source {
+                member.data.hint(cid, source);
+            }
+            let (copy, abort) = abortable(member.data.keep(owner(&pin), cid));
+            self.aborts.insert(pin, abort);
+            self.running.push(Box::pin(copy.map(move |result| (pin, result.ok()))));
+        }
+    }
+
+    /// Aborts the copies that have to make way for others.
+    async fn preempt(&mut self, member: &Replicator) {
+        let (pins, roots): (Vec<_>, Vec<_>) = {
+            let replicas = lock(&member.replicas);
+            replicas.roots(replicas.queue.searching()).into_iter().map(|(pin, root)| (pin, root.cid)).unzip()
+        };
+        let stored = self.during(probe::stored(&member.link.repo, &roots)).await;
+        let queue = &mut lock(&member.replicas).queue;
+        pins.into_iter().zip(stored).filter(|(_, stored)| *stored).for_each(|(pin, _)| queue.found(pin));
+        queue.preempt(boot_ms()).iter().filter_map(|pin| self.aborts.get(pin)).for_each(AbortHandle::abort);
+    }
+
+    /// Awaits `work` while the running copies continue.
+    async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let copying = async {
+            while let Some(ended) = self.running.next().await {
+                self.ended.push(ended);
+            }
+        };
+        alongside(work, Some(copying)).await
+    }
+}
+
+/// Copies pins until the membership ends.
+pub async fn run(member: Arc<Replicator>) {
+    let replicas = || lock(&member.replicas);
+    replicas().orphans = kept_groups(&member).await;
+    let (mut copies, mut probing) = (Copies::default(), FuturesUnordered::new());
+    let mut asking = ask(&member);
+    // Blocks may have been lost while the daemon was stopped.
+    let mut auditing = audit::now(&member.data, OWNERS);
+    let mut tick = tokio::time::interval(TICK);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        copies.advance(&member).await;
+        let unprobed = replicas().queue.take_unprobed(if probing.is_empty() { PAGE } else { 0 });
+        if !unprobed.is_empty() {
+            probing.push(probe::find(member.link.clone(), replicas().roots(unprobed)));
+        }
+        let next_try = replicas().next_try(boot_ms());
+        tokio::select! {
+            answer = &mut asking => {
+                let (began, retries) = (time::now(), replicas().retries);
+                let followed = match answer {
+                    Ok(held) => follow(&member, &mut copies, held).await,
+                    Err(e) => Err(e),
+                };
+                if let Err(e) = followed {
+                    tracing::debug!("the pins to copy cannot be read: {e}");
+                    copies.during(tokio::time::sleep(PAUSE)).await;
+                    copies.advance(&member).await;
+                }
+                // After `cluster pin recover`.
+                if replicas().retries != retries {
+                    auditing = audit::now(&member.data, OWNERS);
+                }
+                asking = ask(&member);
+                if replicas().len() >= FEW {
+                    let rest = tokio::time::sleep(MAX_REST.min(began.elapsed() * REST_FACTOR));
+                    asking = rest.then(|()| asking).boxed();
+                }
+            }
+            Some(ended) = copies.running.next() => {
+                copies.ended.push(ended);
+                copies.advance(&member).await;
+                // The leader learns of the last copies at once, and of others in batches.
+                if replicas().len() < FEW {
+                    asking = ask(&member);
+                }
+            }
+            incomplete = &mut auditing => {
+                auditing = audit::after_damage(&member.data, OWNERS);
+                if copy_again(&member, incomplete).await {
+                    asking = ask(&member);
+                }
+            }
+            Some(found) = probing.next() => {
+                found.into_iter().for_each(|(pin, peer)| replicas().found(pin, (peer != member.link.peer).then_some(peer)));
+            }
+            _ = tick.tick(), if !copies.aborts.is_empty() => copies.preempt(&member).await,
+            () = tokio::time::sleep(next_try) => {}
+        }
+    }
+}
+
+/// Counts incomplete copies as missing; false if there is none.
+async fn copy_again(member: &Replicator, incomplete: Vec<(String, Cid)>) -> bool {
+    let mut copies = 0;
+    for (owner, cid) in incomplete {
+        // It may have been unpinned since the audit.
+        if let Some(pin) = pin_of(&owner)
+            && !member.data.kept(owner).await.is_empty()
+        {
+            lock(&member.replicas).add(pin, Root { cid, source: None });
+            copies += 1;
+        }
+    }
+    if copies > 0 {
+        tracing::warn!(
+            copies,
+            "copies of the cluster's pins have lost blocks, which are fetched again; check the disk"
+        );
+    }
+    copies > 0
+}
+
+/// Reports to the leader and asks for this member's groups; the answer waits for a change.
+fn ask(member: &Arc<Replicator>) -> BoxFuture<'static, Result<HeldGroups, ClusterError>> {
+    let (member, report) = (member.clone(), lock(&member.replicas).report());
+    Box::pin(async move {
+        let resources = resources::usable(&member.link.repo, member.link.metrics.attempts());
+        let mut unreached = member.link.candidates(None);
+        unreached.retain(|master| !member.link.net.peers().is_connected(master));
+        let report = ReplicaReport { resources, unreached, ..report };
+        let request = RpcRequest::Replicas { report: Box::new(report), wait_ms: WAIT.as_millis() as u32 };
+        match member.link.call_leader(request, WAIT + CALL_LIMIT).await? {
+            RpcResponse::Replicas(held) => Ok(held),
+            _ => Err(unexpected(member.link.peer)),
+        }
+    })
+}
+
+/// Takes in the groups that this member has to hold. Far from the leader that takes seconds, so the copies continue.
+async fn follow(member: &Arc<Replicator>, copies: &mut Copies, held: HeldGroups) -> Result<(), ClusterError> {
+    member.data.set_copy_rate(held.copy_rate);
+    let replicas = || lock(&member.replicas);
+    if std::mem::replace(&mut replicas().retries, held.retries) != held.retries {
+        replicas().queue.retry_now();
+    }
+    let wanted: BTreeSet<Group> = held.groups.iter().map(|held| held.group).collect();
+    if ![0, held.log].contains(&std::mem::replace(&mut replicas().log, held.log)) {
+        // The placement of a backup may name members that have long passed their copies on to this one.
+        let groups = std::mem::take(&mut replicas().groups);
+        groups.into_keys().filter(|group| !wanted.contains(group)).for_each(|group| replicas().release(group));
+        replicas().orphans = kept_groups(member).await;
+    }
+    let had: BTreeSet<Group> = replicas().groups.keys().chain(&held.covered).copied().collect();
+    let mut unwanted = Vec::new();
+    for group in had.difference(&wanted) {
+        replicas().release(*group);
+        replicas().orphans.remove(group);
+        unwanted.extend(kept(member, *group).await);
+        if unwanted.len() >= PARALLEL_DROPS {
+            drop_copies(member, &mut unwanted).await;
+        }
+    }
+    drop_copies(member, &mut unwanted).await;
+    let changed = |held: &GroupVersion| replicas().groups.get(&held.group) != Some(&held.version);
+    let (mut unread, mut at_once) = (held.groups.into_iter().filter(changed).collect::<Vec<_>>().into_iter(), 1);
+    while unread.len() > 0 {
+        let began = time::now();
+        let reads = unread.by_ref().take(at_once).map(|GroupVersion { group, version }| async move {
+            read_group(member, group, version).await.map(|changes| (group, version, changes))
+        });
+        // A read takes a pin from the stored copies or the missing ones: none may leave the latter meanwhile.
+        let read = copies.during(join_all(reads)).await;
+        at_once = if began.elapsed() < QUICK { MAX_READS.min(2 * at_once) } else { at_once.div_ceil(2) };
+        let applied = read.into_iter().try_for_each(|read| {
+            let (group, version, GroupChanges { added, changed, removed }) = read?;
+            let mut replicas = replicas();
+            removed.iter().for_each(|pin| replicas.remove(pin));
+            unwanted.extend(removed);
+            added.into_iter().for_each(|(pin, root)| replicas.add(pin, root));
+            replicas.mark_read(group, version, &changed);
+            Ok::<_, ClusterError>(())
+        });
+        drop_copies(member, &mut unwanted).await;
+        applied?;
+        copies.advance(member).await;
+    }
+    Ok(())
+}
+
+/// Drops the copies of these pins, and empties the list.
+async fn drop_copies(member: &Replicator, pins: &mut Vec<PinId>) {
+    for part in std::mem::take(pins).chunks(PARALLEL_DROPS) {
+        join_all(part.iter().map(|pin| member.data.drop_copy(owner(pin)))).await;
+    }
+}
+
+/// How the pins of a group differ from this member's copies, complete or missing.
+struct GroupChanges {
+    added: BTreeMap<PinId, Root>,
+    /// The pins that were logged since the last read, known ones too.
+    changed: Vec<PinId>,
+    removed: Vec<PinId>,
+}
+
+/// Compares a group's pins at `version` or later with this member's copies. Only pins that changed since the last time are
+/// read, unless some were removed.
+async fn read_group(member: &Arc<Replicator>, of: Group, version: u64) -> Result<GroupChanges, ClusterError> {
+    let kept = kept(member, of).await;
+    let since = lock(&member.replicas).groups.get(&of).copied().unwrap_or(0);
+    let (mut pins, scanned) = read_pins(member, of, since, version).await?;
+    let known: BTreeSet<PinId> = kept.union(&lock(&member.replicas).missing_in(of)).copied().collect();
+    let new = pins.keys().filter(|pin| !known.contains(pin)).count();
+    let (changed, mut removed) = (pins.keys().copied().collect(), Vec::new());
+    if known.len() + new != scanned {
+        if since > 0 {
+            pins = read_pins(member, of, 0, version).await?.0;
+        }
+        removed.extend(known.iter().filter(|pin| !pins.contains_key(pin)));
+    }
+    pins.retain(|pin, _| !known.contains(pin));
+    Ok(GroupChanges { added: pins, changed, removed })
+}
+
+/// The pins of a group that changed after `since`, and the number of all, from a master that has applied `version`.
+async fn read_pins(
+    member: &Arc<Replicator>,
+    group: Group,
+    since: u64,
+    version: u64,
+) -> Result<(BTreeMap<PinId, Root>, usize), ClusterError> {
+    let (mut pins, mut scanned, mut after) = (BTreeMap::new(), 0, None);
+    loop {
+        let request = RpcRequest::Pins { group: Some(group), since, after };
+        let RpcResponse::Pins(page) = member.link.call_leader(request, PAGE_LIMIT).await? else {
+            return Err(unexpected(member.link.peer));
+        };
+        if page.applied < version {
+            return Err(ClusterError::Busy { what: "a master that has yet to apply the newest pins" });
+        }
+        let sources = BTreeMap::from_iter(page.sources);
+        pins.extend(page.pins.into_iter().map(|(pin, cid)| (pin, Root { cid, source: sources.get(&pin).copied() })));
+        scanned += page.scanned as usize;
+        after = page.next;
+        if after.is_none() {
+            return Ok((pins, scanned));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_owner_names_its_pin_and_begins_with_its_group() {
+        let pin = PinId([7; 32]);
+        assert_eq!(pin_of(&owner(&pin)), Some(pin));
+        assert!(owner(&pin).starts_with(&group_prefix(Group::of(&pin))));
+    }
+}

@@ -1,0 +1,187 @@
+//! Where the copies of pins are, on the leader: by the holders' reports, and by asking a holder whose report leaves it open.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{StreamExt, stream};
+
+use super::{PinTracker, server::is_away, superseded::pins_of};
+use crate::base::{Cid, NodeId, PeerId};
+use crate::cluster::link::{
+    Response, RpcRequest, RpcResponse,
+    pin_messages::{CopiesRequest, CopiesResponse, PAGE, PinStatus, ReplicaReport, ReplicaStatus},
+};
+use crate::cluster::local::boot_ms;
+use crate::cluster::model::{ClusterError, MemberState, PinRecord, storage};
+use crate::cluster::settings;
+use crate::cluster::state::{
+    PinId,
+    group::{Copies, Group},
+};
+
+/// How many holders are asked at once, and the timeout after which a holder's report has to do.
+const CONCURRENT_CALLS: usize = 32;
+const TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// The record of a pin, with its id.
+pub(super) type Row = (PinId, PinRecord);
+
+struct Holder {
+    node: NodeId,
+    peer: PeerId,
+    /// The log index since which it has the group.
+    since: u64,
+    away: bool,
+    report: Option<Arc<ReplicaReport>>,
+}
+
+fn holders_of(tracker: &PinTracker, group: Group) -> Result<Vec<Holder>, ClusterError> {
+    let (holders, mut out) = (tracker.progress.groups.borrow().holders_since(group).to_vec(), Vec::new());
+    for (node, since) in holders {
+        let member = tracker.raft.state().member(node).map_err(storage)?;
+        let Some(member) = member.filter(|member| member.state != MemberState::Removed) else { continue };
+        let (away, report) = (is_away(tracker, &member), tracker.progress.reported(node, boot_ms()));
+        out.push(Holder { node, peer: member.peer, since, away, report });
+    }
+    Ok(out)
+}
+
+fn by_reports(holders: &[Holder], of_cluster: Copies, id: &PinId, pin: &PinRecord) -> PinStatus {
+    let Copies { min, target, .. } = Group::of(id).pool.copies(of_cluster);
+    let replicas = holders.iter().map(|holder| {
+        let (state, reason) = match &holder.report {
+            _ if holder.away => ("away", None),
+            None => ("away", Some("it has not reported its copies yet".into())),
+            Some(report) => state_of(report, id, pin.index, holder.since),
+        };
+        ReplicaStatus { peer: holder.peer, node: holder.node, state: state.into(), reason }
+    });
+    PinStatus {
+        cid: pin.cid,
+        time_ms: pin.time_ms,
+        min: min as u32,
+        target: target as u32,
+        replicas: replicas.collect(),
+    }
+}
+
+/// Where the copies of one record of a pin are, by the reports alone.
+pub(super) fn status_of(tracker: &PinTracker, id: &PinId, pin: &PinRecord) -> Result<PinStatus, ClusterError> {
+    let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
+    Ok(by_reports(&holders_of(tracker, Group::of(id))?, copies, id, pin))
+}
+
+/// The state of the pin logged at `index`, by the report of a member that is its holder `since` another index.
+pub(super) fn state_of(report: &ReplicaReport, id: &PinId, index: u64, since: u64) -> (&'static str, Option<String>) {
+    if let Ok(at) = report.failed.binary_search_by_key(id, |(pin, _)| *pin) {
+        return ("failed", Some(report.failed[at].1.clone()));
+    }
+    let held = report.groups.binary_search_by_key(&Group::of(id), |held| held.group);
+    let read = held.is_ok_and(|at| report.groups[at].version >= index.max(since));
+    let unlisted = report.unlisted_until(Group::of(id)).is_some_and(|until| index <= until);
+    (if !read || unlisted || report.missing.binary_search(id).is_ok() { "copying" } else { "pinned" }, None)
+}
+
+/// The status of up to [`PAGE`] records, but for those that a newer one of the same CID replaces.
+pub(super) async fn statuses(
+    tracker: &PinTracker,
+    rows: Vec<Row>,
+) -> Result<Vec<(PinRecord, PinStatus)>, ClusterError> {
+    let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
+    let has_pools = !tracker.progress.groups.borrow().pools().is_empty();
+    let (mut out, mut groups) = (Vec::new(), BTreeMap::new());
+    // By holder: where its answers belong, and the questions.
+    let mut open: BTreeMap<PeerId, (Vec<_>, Vec<_>)> = BTreeMap::new();
+    for (id, pin) in rows {
+        let may_move = has_pools && pin.task.is_none();
+        let mut former = if may_move { pins_of(tracker.raft.state(), &pin.cid).map_err(storage)? } else { Vec::new() };
+        if former.pop().is_some_and(|(newest, _)| newest != id) {
+            continue;
+        }
+        let holders = match groups.entry(Group::of(&id)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(holders_of(tracker, Group::of(&id))?),
+        };
+        let mut status = by_reports(holders, copies, &id, &pin);
+        for (at, holder) in holders.iter().enumerate().filter(|(at, _)| status.replicas[*at].state == "copying") {
+            let (positions, pins) = open.entry(holder.peer).or_default();
+            positions.push((out.len(), at));
+            pins.push((id, pin.index.max(holder.since)));
+        }
+        // While its numbers change, the former holders may have the only copies.
+        for (id, former) in &former {
+            for copy in status_of(tracker, id, former)?.replicas {
+                if copy.state == "pinned" && status.replicas.iter().all(|listed| listed.node != copy.node) {
+                    let reason = Some("until the copies for the pin's new numbers are complete".into());
+                    status.replicas.push(ReplicaStatus { reason, ..copy });
+                }
+            }
+        }
+        out.push((pin, status));
+    }
+    let calls =
+        stream::iter(open).map(|(peer, (positions, pins))| async move { (positions, ask(tracker, peer, pins).await) });
+    let mut answers = calls.buffer_unordered(CONCURRENT_CALLS);
+    while let Some((positions, states)) = answers.next().await {
+        for ((row, at), state) in positions.into_iter().zip(states) {
+            let copy = &mut out[row].1.replicas[at];
+            (copy.state, copy.reason) = state;
+        }
+    }
+    Ok(out)
+}
+
+/// A holder's states of these pins; none if it does not answer, or runs an earlier release.
+async fn ask(tracker: &PinTracker, peer: PeerId, pins: Vec<(PinId, u64)>) -> Vec<(String, Option<String>)> {
+    let request = RpcRequest::Copies(CopiesRequest::States(pins));
+    let response = match peer == tracker.link.peer {
+        true => tracker.link.call_any_master(request, TIMEOUT).await,
+        false => tracker.link.call_member(peer, request, TIMEOUT).await,
+    };
+    match response {
+        Ok(RpcResponse::Copies(CopiesResponse::States(states))) => states,
+        _ => Vec::new(),
+    }
+}
+
+/// Where the copies of a pin are.
+pub async fn pin_status(tracker: &PinTracker, cid: Cid) -> Response {
+    let newest = pins_of(tracker.raft.state(), &cid).map_err(storage)?.pop();
+    let status = statuses(tracker, Vec::from_iter(newest)).await?.pop();
+    Ok(RpcResponse::PinStatus(status.map(|(_, status)| Box::new(status))))
+}
+
+/// The groups with fewer complete holders than their target. With `leaving`: those of its groups that would be without it.
+pub(super) fn short_groups(tracker: &PinTracker, leaving: Option<NodeId>) -> Result<Vec<Group>, ClusterError> {
+    let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
+    let members = tracker.raft.state().members().map_err(storage)?.into_iter();
+    let present: Vec<NodeId> = members.filter(|member| !is_away(tracker, member)).map(|member| member.node).collect();
+    let (complete, groups) = (tracker.progress.complete(boot_ms()), tracker.progress.groups.borrow());
+    let is_short = |group: &Group| {
+        let counts = |node: &&NodeId| Some(**node) != leaving && present.binary_search(node).is_ok();
+        leaving.is_none_or(|node| groups.holders(*group).contains(&node))
+            && complete.of(*group).iter().filter(counts).count() < group.pool.copies(copies).target
+    };
+    Ok(groups.all().filter(is_short).collect())
+}
+
+/// A page of the records in these groups, and its end if more may follow.
+pub(super) fn page(
+    tracker: &PinTracker,
+    groups: &[Group],
+    after: Option<PinId>,
+) -> Result<(Vec<Row>, Option<PinId>), ClusterError> {
+    let (mut ranges, mut rows) = (Vec::from_iter(groups.iter().map(|group| group.bounds())), Vec::new());
+    ranges.sort_unstable();
+    for (before, last) in ranges.into_iter().filter(|(_, last)| after < Some(*last)) {
+        let from = after.map_or(before, |after| after.max(before));
+        rows.extend(tracker.raft.state().pins_between(&from, &last, PAGE - rows.len()).map_err(storage)?);
+        if let Some(&(end, _)) = rows.get(PAGE - 1) {
+            return Ok((rows, Some(end)));
+        }
+    }
+    Ok((rows, None))
+}

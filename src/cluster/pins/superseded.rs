@@ -1,0 +1,95 @@
+//! Ends the move of a pin to another pool.
+//!
+//! Pinning a CID with other numbers of copies adds a second record. The newest one counts; the leader removes the older
+//! ones once the new one has its copies, so that no copy goes before its replacement is complete.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{PinTracker, status::status_of};
+use crate::base::{Cid, spawn_blocking, time};
+use crate::cluster::model::{ClusterError, PinRecord, storage};
+use crate::cluster::raft::State;
+use crate::cluster::state::{
+    Command, PinId, Request, StateError,
+    command::MAX_PIN_CHANGES,
+    group::{Group, MAX_POOLS},
+};
+
+/// The shortest pause between two searches.
+const PAUSE: Duration = Duration::from_millis(500);
+/// A search reads the ids of all pins, so the pause is at least this many times as long as the last search.
+const PAUSE_FACTOR: u32 = 20;
+/// The most CIDs that one search returns.
+const MAX_MOVED: usize = 50_000;
+
+/// The cluster's pins of a CID, the newest last; results of tasks are not among them.
+pub(super) fn pins_of(state: &State, cid: &Cid) -> Result<Vec<(PinId, PinRecord)>, StateError> {
+    let mut pins = Vec::new();
+    for id in state.pin_ids_of(cid)?.into_iter().filter(|id| Group::of(id).pool.pin_id(cid) == *id) {
+        pins.extend(state.pin(&id)?.map(|pin| (id, pin)));
+    }
+    pins.sort_by_key(|(_, pin)| pin.index);
+    Ok(pins)
+}
+
+/// The old pins of a CID, each with the newest; empty while that one lacks copies, and `None` if the CID does not move.
+pub(in crate::cluster) fn end_of_move(
+    tracker: &PinTracker,
+    cid: &Cid,
+) -> Result<Option<Vec<(PinId, PinId)>>, ClusterError> {
+    let mut old = pins_of(tracker.raft.state(), cid).map_err(storage)?;
+    let Some((id, newest)) = old.pop().filter(|_| !old.is_empty()) else { return Ok(None) };
+    let status = status_of(tracker, &id, &newest)?;
+    let groups = tracker.progress.groups();
+    let holders = old.iter().map(|(id, _)| groups.borrow().holders_since(Group::of(id)).len());
+    // A cluster may have fewer members than the target. Former workers may have copies without being holders, and drop
+    // them with the old pin, so the minimum holds in any case.
+    let possible = holders.fold(status.replicas.len(), usize::max);
+    if status.complete() < possible.max(status.min as usize).clamp(1, status.target as usize) {
+        return Ok(Some(Vec::new()));
+    }
+    Ok(Some(old.into_iter().map(|(old, _)| (old, id)).collect()))
+}
+
+/// Ends the moves whose copies are complete; returns whether it found any move.
+async fn end_moves(tracker: &PinTracker) -> Result<bool, ClusterError> {
+    let state = tracker.raft.state().clone();
+    let search = move || state.cids_with_several_pins(|id| !Group::of(id).pool.is_default(), MAX_MOVED);
+    let cids = spawn_blocking(search).await.map_err(|_| ClusterError::Stopped)?.map_err(storage)?;
+    let mut found = false;
+    for cids in cids.chunks(MAX_PIN_CHANGES / (MAX_POOLS + 1)) {
+        let moves =
+            cids.iter().filter_map(|cid| end_of_move(tracker, cid).transpose()).collect::<Result<Vec<_>, _>>()?;
+        found |= !moves.is_empty();
+        let pins = moves.concat();
+        let (none, command) = (pins.is_empty(), Command::Supersede { pins });
+        // While a master of an older build holds the level back, the old copies stay.
+        if none || tracker.raft.state().level().map_err(storage)? < command.level() {
+            tokio::task::yield_now().await;
+        } else if let Err(e) = tracker.raft.propose(vec![Request::once(command)]).await {
+            return Err(ClusterError::NoLeader { reason: e.to_string() });
+        }
+    }
+    Ok(found)
+}
+
+/// Runs on every master, and acts on the leader while there are pools.
+pub async fn run(tracker: Arc<PinTracker>) {
+    let (mut groups, mut leads) = (tracker.progress.groups(), tracker.raft.watch_leads());
+    loop {
+        if groups.wait_for(|groups| !groups.pools().is_empty()).await.is_err()
+            || leads.wait_for(|leads| *leads).await.is_err()
+        {
+            return;
+        }
+        let began = time::now();
+        let again = end_moves(&tracker).await.unwrap_or_else(|e| {
+            tracing::debug!("pins that have moved to another pool are removed later: {e}");
+            true
+        });
+        tokio::time::sleep(PAUSE.max(began.elapsed() * PAUSE_FACTOR)).await;
+        if !again && groups.changed().await.is_err() {
+            return;
+        }
+    }
+}

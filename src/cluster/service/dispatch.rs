@@ -1,0 +1,169 @@
+//! Passes each request to its feature; members that are no masters redirect to the masters.
+
+use futures::{FutureExt, future::BoxFuture};
+
+use super::Services;
+use crate::base::{HasKind, PeerId, Role};
+use crate::cluster::health::{Monitor, status::status};
+use crate::cluster::link::{
+    Handler, LOG_LIMIT, Response, RpcRequest, RpcResponse,
+    pin_messages::{CopiesRequest, CopiesResponse},
+    rpc::JoinRequest,
+    server::MAX_WAIT_MS,
+    tables, unexpected,
+};
+use crate::cluster::local::{boot_ms, lock};
+use crate::cluster::membership::{admission, introduction, manage};
+use crate::cluster::model::{Certificate, ClusterError, refused, storage};
+use crate::cluster::pins;
+use crate::cluster::raft::ProposeError;
+use crate::cluster::settings::members;
+use crate::cluster::state::{Reply, Request};
+use crate::cluster::tasks::server as tasks;
+use crate::net::Stream;
+
+impl Handler for Services {
+    fn answer<'a>(&'a self, from: &'a Certificate, level: u32, request: RpcRequest) -> BoxFuture<'a, Response> {
+        Box::pin(async move {
+            admission::refuse_removed(&self.link, from).await?;
+            // A future is as large as its largest branch, and is copied for each call: the frequent requests have their own.
+            match (request, &self.master) {
+                (RpcRequest::Submit(spec), Some(master)) => tasks::submit(&master.tasks, from, *spec).boxed().await,
+                (RpcRequest::Run { spec, wait_ms }, Some(master)) => {
+                    tasks::run(&master.tasks, from, *spec, wait_ms.min(MAX_WAIT_MS)).boxed().await
+                }
+                (RpcRequest::ChangePins { cids, add, pool, id }, Some(master)) => {
+                    pins::server::change_pins(&master.pins, from, cids, add, pool, id).boxed().await
+                }
+                (request, _) => self.as_member(from, level, request).boxed().await,
+            }
+        })
+    }
+
+    fn join<'a>(&'a self, peer: PeerId, level: u32, join: JoinRequest, on: &'a mut Stream) -> BoxFuture<'a, Response> {
+        admission::join(&self.link, peer, level, join, on).boxed()
+    }
+
+    fn propose(&self, requests: Vec<Request>) -> BoxFuture<'_, Result<Vec<Reply>, ProposeError>> {
+        let master = self.master.as_ref().ok_or(ProposeError::NotLeader { leader: None });
+        Box::pin(async move { master?.tasks.propose(requests).await })
+    }
+}
+
+impl Services {
+    async fn as_member(&self, from: &Certificate, level: u32, request: RpcRequest) -> Response {
+        let link = &self.link;
+        match request {
+            RpcRequest::SwitchRole { role, token } => {
+                from.require(Role::Master)?;
+                link.switch_role(manage::checked(link, role, *token)?).await.map(|()| RpcResponse::Done)
+            }
+            // A master asks the member that runs or ran the task.
+            RpcRequest::Output { task, fence: Some(fence), offset, wait_ms }
+                if from.role == Role::Master && from.peer != link.peer =>
+            {
+                Ok(tasks::own_output(&*self.worker.data, task, fence, offset, wait_ms.min(MAX_WAIT_MS)).await)
+            }
+            RpcRequest::Meet { peer, addrs } => introduction::meet(link, &self.meetings, from, peer, addrs),
+            RpcRequest::Copies(CopiesRequest::Stored(roots)) => {
+                Ok(RpcResponse::Copies(CopiesResponse::Stored(pins::probe::stored(&link.repo, &roots).await)))
+            }
+            RpcRequest::Copies(CopiesRequest::States(pins)) => {
+                Ok(RpcResponse::Copies(CopiesResponse::States(lock(&self.replicator.replicas).states(&pins))))
+            }
+            RpcRequest::Elected(leader) => {
+                from.require(Role::Master)?;
+                link.note_election(from.peer, leader);
+                Ok(RpcResponse::Done)
+            }
+            request => match &self.master {
+                Some(master) => self.as_master(master, from, level, request).await,
+                // A master that waits for the switch must not take the old membership for the new one.
+                None if link.switching.is_cancelled() => {
+                    Err(ClusterError::Busy { what: "a member that switches its role" })
+                }
+                None => Ok(link.redirect()),
+            },
+        }
+    }
+
+    async fn as_master(&self, master: &Monitor, from: &Certificate, level: u32, request: RpcRequest) -> Response {
+        let Monitor { link, raft, members, pins, tasks, .. } = master;
+        // Lists have every acknowledged change.
+        if matches!(request, RpcRequest::Tasks { after: None, .. } | RpcRequest::Pins { group: None, after: None, .. })
+        {
+            link.catch_up(LOG_LIMIT).await?;
+        }
+        if matches!(request, RpcRequest::Propose(_) | RpcRequest::TransferLeader { .. }) {
+            from.require(Role::Master)?;
+        }
+        let (leads, wait_ms) = (raft.watch().borrow().is_leader, request.wait_ms().unwrap_or(0).min(MAX_WAIT_MS));
+        match request {
+            RpcRequest::Hello { addrs, storage_id } => admission::hello(link, members, from, level, addrs, storage_id),
+            RpcRequest::Propose(requests) => {
+                pins::server::note_forwarded(pins, from.peer, &requests);
+                match tasks.propose(requests).await {
+                    Err(ProposeError::NotLeader { .. }) => Ok(link.redirect()),
+                    replies => replies.map(RpcResponse::Replies).map_err(|e| refused(e.kind(), e.to_string())),
+                }
+            }
+            RpcRequest::Status => status(master).await,
+            RpcRequest::Level => Ok(RpcResponse::Level(raft.state().level().map_err(storage)?)),
+            // The calling master takes this one for the leader: redirect it instead of calling a third master.
+            RpcRequest::Task(_) | RpcRequest::Waits(_)
+                if from.role == Role::Master && from.peer != link.peer && !leads =>
+            {
+                Ok(link.redirect())
+            }
+            RpcRequest::Task(task) => Ok(RpcResponse::Task(tasks::record(tasks, task).await?.map(Box::new))),
+            RpcRequest::Outcome { task, .. } => tasks::outcome(tasks, task, wait_ms).await,
+            RpcRequest::Waits(task) => tasks::waits(tasks, task).await,
+            RpcRequest::Tasks { state, after } => tasks::page(tasks, state, after),
+            RpcRequest::Cancel(task) => tasks::cancel(tasks, from, task).await,
+            RpcRequest::TaskChange { task, after, .. } => {
+                Ok(RpcResponse::Task(Some(Box::new(tasks::changed(tasks, task, after, wait_ms).await?))))
+            }
+            RpcRequest::Output { task, fence, offset, .. } => tasks::output(tasks, task, fence, offset, wait_ms).await,
+            RpcRequest::Leave => match from.node {
+                Some(node) => manage::remove(link, node).await.map(|()| RpcResponse::Done),
+                None => Ok(RpcResponse::Done),
+            },
+            RpcRequest::Introduce { peer, addrs } => introduction::introduce(link, from, peer, addrs).await,
+            RpcRequest::Pins { group, since, after } => {
+                pins::server::pins(pins, group, since, after).map(RpcResponse::Pins)
+            }
+
+            // The rest is for the leader.
+            _ if !leads => Ok(link.redirect()),
+            RpcRequest::TransferLeader { to } => manage::transfer_leader(link, to).await.map(|()| RpcResponse::Done),
+            RpcRequest::MemberValues { known, .. } => members::answer(&self.values, known, wait_ms).await,
+            RpcRequest::Alerts => Ok(master.open_alerts().await.map_or_else(|| link.redirect(), RpcResponse::Alerts)),
+            RpcRequest::Resources => Ok(RpcResponse::Resources(
+                pins.progress.resources(&raft.state().members().map_err(storage)?, boot_ms()),
+            )),
+            RpcRequest::Explain(task) => tasks::explain(tasks, task).await,
+            RpcRequest::Stopping => tasks::stopping(tasks, from).await,
+            RpcRequest::Replicas { report, .. } => pins::server::replicas(pins, from, *report, wait_ms).await,
+            RpcRequest::RetryPins => {
+                pins.progress.retry();
+                Ok(RpcResponse::Done)
+            }
+            RpcRequest::PinStatus(cid) => match pins::status::pin_status(pins, cid).await? {
+                // Only a missing pin is worth the barrier's round trip.
+                RpcResponse::PinStatus(None) if raft.read_barrier().await.is_err() => Ok(link.redirect()),
+                RpcResponse::PinStatus(None) => pins::status::pin_status(pins, cid).await,
+                found => Ok(found),
+            },
+
+            // The rest needs every change: another master may lead by now, or this one may not have applied them yet.
+            _ if raft.read_barrier().await.is_err() => Ok(link.redirect()),
+            RpcRequest::Settings => Ok(RpcResponse::Settings(raft.state().strings().map_err(storage)?)),
+            RpcRequest::Rows { prefix, from } => tables::answer(raft.state(), &prefix, &from).map_err(storage),
+            RpcRequest::CopiesElsewhere(node) => pins::server::check_copies_elsewhere(pins, node),
+            RpcRequest::Copies(CopiesRequest::List { state, leaving, after }) => {
+                pins::census::list(pins, state, leaving, after).await.map(RpcResponse::Copies)
+            }
+            _ => Err(unexpected(from.peer)),
+        }
+    }
+}

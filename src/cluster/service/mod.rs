@@ -1,0 +1,225 @@
+//! Starts a member's services after it founds or joins a cluster, and after every restart. Start reading at [`start`].
+
+mod dispatch;
+
+use std::{
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
+
+use tokio::sync::mpsc;
+
+use super::{
+    health::Monitor,
+    link::{Link, Master, clock, connections, elections, pipeline, server},
+    local::{
+        Dependencies,
+        member_file::{self, MemberFile},
+        peer_limits::PeerLimits,
+    },
+    membership::{
+        Members, discovery,
+        introduction::{self, MAX_MET},
+        leader::TICK,
+        relay,
+    },
+    model::{ClusterError, ClusterKey, MasterInfo, MemberInfo, Subject},
+    pins::{self, PinTracker, Replicator},
+    raft::{self, CertifiedMasters, NetLink, Raft, RaftOptions, SnapshotPolicy, Timing},
+    settings::{feed::ValueFeed, members},
+    state::{Command, FIRST_EPOCH, FOUNDER},
+    tasks::{
+        Submitter, TaskServer, Worker, intake,
+        leader::{self, LeaderMsg},
+        session,
+    },
+};
+use crate::base::{HasKind, Role, Tasks, alongside, random};
+
+/// Time limit for the founder's first proposal.
+const FOUND_LIMIT: Duration = Duration::from_secs(10);
+
+/// The features of one membership. Only this module and the public handle see them all.
+pub struct Services {
+    pub link: Arc<Link>,
+    values: Arc<ValueFeed>,
+    replicator: Arc<Replicator>,
+    pub submitter: Arc<Submitter>,
+    pub worker: Arc<Worker>,
+    /// On masters: the monitor, with the features that it reads.
+    pub master: Option<Arc<Monitor>>,
+    /// Set while this node leaves the cluster by its operator's command.
+    pub leaving: AtomicBool,
+    /// Limits the connections that this member makes because another has asked for an introduction.
+    meetings: Arc<PeerLimits>,
+}
+
+impl Services {
+    pub fn new(parts: &Dependencies, own: Arc<Link>, leader_task: mpsc::Sender<LeaderMsg>) -> Arc<Self> {
+        let (link, data) = (|| own.clone(), || parts.data.clone());
+        let master = own.master.as_ref().map(|master| {
+            let raft = || master.raft.clone();
+            let (members, (progress, task_changes, task_ends, alerts)) =
+                (Arc::new(Members::new(link(), raft())), Default::default());
+            let pins = Arc::new(PinTracker { link: link(), raft: raft(), members: members.clone(), progress });
+            let tasks =
+                TaskServer { link: link(), raft: raft(), data: data(), members, leader_task, task_changes, task_ends };
+            Arc::new(Monitor {
+                link: link(),
+                raft: raft(),
+                members: pins.members.clone(),
+                pins,
+                tasks: tasks.into(),
+                alerts,
+            })
+        });
+        let server = master.as_ref().map(|master| master.tasks.clone());
+        let (logged, replicas, receipts, stopping, tasks_returned) = Default::default();
+        let services = Arc::new(Services {
+            link: link(),
+            values: Arc::new(ValueFeed { link: link(), adopted: parts.member_values.clone(), logged }),
+            replicator: Arc::new(Replicator { link: link(), data: data(), replicas }),
+            submitter: Arc::new(Submitter { link: link(), receipts, server: server.clone() }),
+            worker: Arc::new(Worker { link: link(), data: data(), server, stopping, tasks_returned }),
+            master,
+            leaving: AtomicBool::new(false),
+            meetings: PeerLimits::new(MAX_MET.0, MAX_MET.1),
+        });
+        own.handler.get_or_init(|| Arc::<Services>::downgrade(&services));
+        services
+    }
+}
+
+/// Creates the cluster key and the founder's membership file.
+pub(crate) async fn found(parts: &Dependencies, timing: Timing) -> Result<MemberFile, ClusterError> {
+    // Reuse the key of an interrupted founding.
+    let key = match member_file::load_key(parts.repo.dir())? {
+        Some(key) => key,
+        None => {
+            // The log of a cluster that this node has left.
+            raft::discard_ended(&parts.repo).await?;
+            ClusterKey::from_seed(random::bytes())
+        }
+    };
+    member_file::save_key(parts.repo.dir(), &key)?;
+    let peer_key = parts.repo.keypair().public();
+    let subject = Subject { peer_key, node: Some(FOUNDER), role: Role::Master, epoch: FIRST_EPOCH };
+    let me = MasterInfo { peer: parts.net.local_peer(), addrs: parts.net.peers().announce_addrs() };
+    let mut file = MemberFile::new(key.certify(subject, parts.clock.own_ms()), vec![me]);
+    file.timing = Some(timing);
+    member_file::save(parts.repo.dir(), &file)?;
+    Ok(file)
+}
+
+/// Starts the services of a member's role. On masters it returns when Raft runs; the founder also proposes the founding
+/// command if the log does not have it.
+pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<Services>, ClusterError> {
+    let tasks = parts.tasks.child();
+    let (me, others) = (parts.net.local_peer(), file.masters.iter().map(|m| m.peer));
+    parts.clock.begin(file.role == Role::Master, others.filter(|peer| *peer != me));
+    let asked = (file.role == Role::Master).then(|| clock::accept(&parts.net));
+    let master = if asked.is_some() { Some(start_raft(parts, &file, &tasks).await?) } else { None };
+    let (leader_task, inbox) = mpsc::channel(leader::INBOX_SIZE);
+    let services = Services::new(parts, Link::new(parts, tasks.clone(), file, master), leader_task);
+    let Services { link, values, replicator, submitter, worker, master, .. } = &*services;
+    tasks.spawn("cluster rpc server", server::run(link.clone()));
+    tasks.spawn("cluster connections", connections::dial_masters(link.clone()));
+    tasks.spawn("clock comparison", clock::compare(link.clone()));
+    tasks.spawn("task specs", intake::specs(submitter.clone()));
+    tasks.spawn("task receipts", intake::receipts(submitter.clone()));
+    if let Some((master, asked)) = master.as_ref().zip(asked) {
+        tasks.spawn("leader", leader::run(master.tasks.clone(), submitter.clone(), inbox));
+        tasks.spawn("duties of the leader", lead(master.clone()));
+        tasks.spawn("settings of members", members::follow_log(values.clone()));
+        tasks.spawn("placement of pins", pins::groups::follow_log(master.pins.clone()));
+        tasks.spawn("census of pins", pins::census::run(master.pins.clone()));
+        tasks.spawn("moves of pins", pins::superseded::run(master.pins.clone()));
+        tasks.spawn("changes of tasks", super::tasks::server::follow_log(master.tasks.clone()));
+        tasks.spawn("pipelined rpc server", pipeline::serve(link.clone()));
+        tasks.spawn("sessions", session::server::run(master.tasks.clone()));
+        tasks.spawn("relay server", relay::serve(link.clone()));
+        tasks.spawn("clock server", clock::serve(link.clone(), asked));
+        tasks.spawn("masters' addresses", connections::save_addresses(link.clone()));
+        if let Err(e) = found_log(link).await {
+            tasks.stop();
+            return Err(e);
+        }
+        tasks.spawn("announcement of elections", elections::announce(link.clone()));
+        tasks.spawn("master heartbeats", connections::heartbeats(link.clone()));
+        tasks.spawn("announcement of this master", discovery::announce(link.clone()));
+    } else {
+        tasks.spawn("membership refresh", connections::refresh(link.clone()));
+        tasks.spawn("inquiry after elections", elections::inquire(link.clone()));
+        tasks.spawn("search for masters", discovery::look(link.clone()));
+        tasks.spawn("introductions", introduction::run(link.clone()));
+        tasks.spawn("connections to workers", introduction::widen(link.clone()));
+    }
+    tasks.spawn("the cluster's settings", members::follow(values.clone()));
+    // Masters run tasks while no worker is available.
+    if link.role != Role::Leecher {
+        tasks.spawn("worker session", session::client::run(worker.clone()));
+        tasks.spawn("copies of pins", pins::replicator::run(replicator.clone()));
+    }
+    tracing::info!(cluster = %link.cluster, role = %link.role, "member of the cluster");
+    Ok(services)
+}
+
+/// Runs the features' duties whenever this master leads.
+async fn lead(master: Arc<Monitor>) {
+    let mut leads = master.raft.watch_leads();
+    while leads.wait_for(|leads| *leads).await.is_ok() {
+        tracing::info!(term = master.raft.status().term, "this master is now the leader");
+        let duties = async {
+            // Entries that earlier leaders committed must be applied here before this one decides anything.
+            while master.raft.read_barrier().await.is_err() {
+                tokio::time::sleep(TICK).await;
+            }
+            tokio::join!(biased; master.members.lead(), master.pins.lead(), master.watch_alerts(), master.keep_slots_free());
+        };
+        alongside(async { drop(leads.wait_for(|leads| !leads).await) }, Some(duties)).await;
+        *master.members.heard() = Default::default();
+        master.publish(None);
+        tracing::info!("this master is no longer the leader");
+    }
+}
+
+async fn start_raft(parts: &Dependencies, file: &MemberFile, tasks: &Tasks) -> Result<Master, ClusterError> {
+    let damaged = |reason: &str| ClusterError::Membership {
+        path: parts.repo.dir().join("cluster").display().to_string(),
+        reason: reason.into(),
+    };
+    let key =
+        member_file::load_key(parts.repo.dir())?.ok_or_else(|| damaged("the repo of a master holds no cluster key"))?;
+    if key.id() != file.cluster {
+        return Err(damaged("the cluster key is another cluster's"));
+    }
+    let node = file.node.ok_or_else(|| damaged("a master's membership has no node id"))?;
+    let net = &parts.net;
+    let options = RaftOptions {
+        node,
+        repo: parts.repo.clone(),
+        link: Arc::new(NetLink::new(net.streams().clone(), net.peers().clone(), tasks)),
+        timing: file.timing.unwrap_or(parts.timing),
+        snapshots: SnapshotPolicy::default(),
+        authorise: Arc::new(CertifiedMasters { cluster: file.cluster, certificate: file.certificate.clone() }),
+    };
+    Ok(Master { key, raft: Raft::start_by(parts.clock.clone(), options, tasks).await? })
+}
+
+/// Initialises the founder's log with the founding command; does nothing on other masters or when that is done.
+async fn found_log(link: &Arc<Link>) -> Result<(), ClusterError> {
+    let side = link.master("found a cluster")?;
+    let founded = side.raft.state().cluster();
+    let founded = founded.map_err(|e| ClusterError::Storage { kind: e.kind(), message: e.to_string() })?;
+    if link.node != Some(FOUNDER) || founded.is_some() {
+        return Ok(());
+    }
+    let me = MasterInfo { peer: link.peer, addrs: link.own_addrs() };
+    if let Err(e) = side.raft.initialize(me).await {
+        // An interrupted founding has initialised it already.
+        tracing::debug!("raft was not initialised: {e}");
+    }
+    let storage_id = link.repo.storage_id();
+    let founder = MemberInfo { peer: link.peer, storage_id, role: Role::Master, addrs: link.own_addrs() };
+    link.propose_one(Command::Found { cluster: link.cluster, founder }, FOUND_LIMIT).await.map(drop)
+}

@@ -1,0 +1,49 @@
+//! Sans-IO: the tables that decide who is refused: join tokens and removed leechers.
+
+use serde::{Deserialize, Serialize};
+
+use super::rows::Table;
+use crate::base::{NodeId, Role};
+use crate::cluster::model::cert::CERTIFICATE_MS;
+
+/// A join token as its masters know it, without its secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenRecord {
+    /// Its id in hexadecimal digits.
+    pub id: String,
+    /// The highest role it admits to.
+    pub role: Role,
+    /// When it was made, in milliseconds since 1970.
+    pub created_ms: u64,
+    /// When it expires, in milliseconds since 1970.
+    pub expires_ms: u64,
+    /// The master that made it.
+    pub by: NodeId,
+    /// Whether it admits no more.
+    pub revoked: bool,
+}
+
+/// Join tokens by their ids.
+pub struct Tokens;
+
+impl Table for Tokens {
+    const NAME: &str = "tokens";
+    type Row = TokenRecord;
+
+    fn expires_ms(token: &TokenRecord) -> Option<u64> {
+        Some(token.expires_ms)
+    }
+}
+
+/// The time of a leecher's removal, in milliseconds since 1970, by its peer id.
+pub struct RemovedLeechers;
+
+impl Table for RemovedLeechers {
+    const NAME: &str = "removed";
+    type Row = u64;
+
+    /// A master that lags behind may renew a certificate after the removal.
+    fn expires_ms(at_ms: &u64) -> Option<u64> {
+        Some(at_ms.saturating_add(2 * CERTIFICATE_MS))
+    }
+}

@@ -1,0 +1,140 @@
+//! Sans-IO: typed tables, and [`Command::Write`](super::Command::Write), the transaction that changes them.
+//!
+//! A row is stored in [`META`] under `row/TABLE/KEY`, so that a new [`Table`] changes neither the log's format nor that of snapshots.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::{
+    apply::EntryContext,
+    command::{Event, Reply},
+    error::StateError,
+    legacy,
+    reader::{StateReader, get},
+    records::{self, META},
+    view::StateRead,
+};
+use crate::base::Kind;
+
+/// The longest key and the largest value of a row, in bytes.
+const MAX_KEY_BYTES: usize = 256;
+const MAX_VALUE_BYTES: usize = 16 * 1024;
+/// The most expired rows that one transaction deletes.
+const MAX_EXPIRED: usize = 100;
+const ROWS: &str = "row/";
+/// The start of the index of rows by the time at which they expire.
+const EXPIRIES: &[u8] = b"expiry/";
+
+/// A table of the replicated state, with strings as keys.
+pub trait Table: Sized {
+    /// Unique, and without a slash. A change of the table is an [`Event::SettingChanged`] with this key.
+    const NAME: &str;
+    type Row: Serialize + DeserializeOwned + Clone + PartialEq;
+
+    /// From when on a row may be deleted, by the cluster's clock.
+    fn expires_ms(_: &Self::Row) -> Option<u64> {
+        None
+    }
+
+    /// The name of a row among those of all tables.
+    fn path(key: &str) -> String {
+        format!("{}/{key}", Self::NAME)
+    }
+
+    /// The write that sets a row, or deletes it.
+    fn write(key: &str, row: Option<&Self::Row>) -> Write {
+        let value = row.map(|row| records::encode(row).into());
+        Write { path: Self::path(key), value, expires_ms: row.and_then(Self::expires_ms), revision: None }
+    }
+
+    /// The keys and values of those of `rows` that are in this table.
+    fn decode(rows: &[Write]) -> Result<BTreeMap<String, Self::Row>, StateError> {
+        let prefix = Self::path("");
+        let own = rows.iter().filter_map(|row| row.path.strip_prefix(&prefix).zip(row.value.as_ref()));
+        own.map(|(key, value)| Ok((key.into(), records::decode(Self::NAME, value)?))).collect()
+    }
+}
+
+/// The change of one row. A row is stored and sent as its last write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Write {
+    pub path: String,
+    pub value: Option<serde_bytes::ByteBuf>,
+    pub expires_ms: Option<u64>,
+    /// Of a stored row, the log index that wrote it. In a command, the one that the row must have; 0 if it must not exist.
+    pub revision: Option<u64>,
+}
+
+fn row_key(path: &str) -> Vec<u8> {
+    [ROWS, path].concat().into()
+}
+
+fn expiry_key(at_ms: u64, path: &str) -> Vec<u8> {
+    [EXPIRIES, &at_ms.to_be_bytes(), path.as_bytes()].concat()
+}
+
+impl<R: StateRead> StateReader<R> {
+    /// A row, as far as this master has applied the log.
+    pub(crate) fn row<T: Table>(&self, key: &str) -> Result<Option<T::Row>, StateError> {
+        // The string first: the entry that deletes it writes the rows.
+        let name = legacy::string_of(&T::path(key)).unwrap_or_default();
+        let rows = match self.setting(&name)? {
+            Some(text) => legacy::decode(&name, &text.value)?,
+            None => Vec::from_iter(get(&self.tables, META, &row_key(&T::path(key)))?),
+        };
+        Ok(T::decode(&rows)?.remove(key))
+    }
+
+    /// At most `limit` rows whose paths start with `prefix` and are not below `from`.
+    pub(crate) fn rows(&self, prefix: &str, from: &str, limit: usize) -> Result<Vec<Write>, StateError> {
+        let (from, end) = (row_key(from.max(prefix)), [&row_key(prefix)[..], &[u8::MAX]].concat());
+        let rows = if from < end { self.tables.range(META, &from, Some(&end), limit)? } else { Vec::new() };
+        rows.iter().map(|(_, row)| records::decode(META, row)).collect()
+    }
+}
+
+impl EntryContext<'_, '_> {
+    pub(super) fn write(&mut self, writes: &[Write], now_ms: u64) -> Result<Reply, StateError> {
+        for Write { path, value, revision, .. } in writes {
+            if path.len() > MAX_KEY_BYTES || value.as_ref().is_some_and(|value| value.len() > MAX_VALUE_BYTES) {
+                let limits = format!("a key has at most {MAX_KEY_BYTES} bytes, a row {MAX_VALUE_BYTES}");
+                return Ok(Reply::refused(Kind::Invalid, limits));
+            }
+            let current = get::<Write>(self.view, META, &row_key(path))?.and_then(|row| row.revision).unwrap_or(0);
+            if revision.is_some_and(|expected| expected != current) {
+                return Ok(Reply::refused(Kind::Conflict, format!("'{path}' has changed; read it again")));
+            }
+        }
+        // Either time may be ahead because of a wrong clock.
+        let due = expiry_key(now_ms.min(self.meta.time_ms), "");
+        for (key, _) in self.view.range(META, EXPIRIES, Some(&due), MAX_EXPIRED)? {
+            self.view.delete(META, [ROWS.as_bytes(), &key[due.len()..]].concat());
+            self.view.delete(META, key);
+        }
+        for write in writes {
+            self.put_row(write)?;
+            let table = write.path.split('/').next().unwrap_or_default();
+            self.events.push(Event::SettingChanged { key: table.into(), revision: self.index });
+        }
+        Ok(self.done())
+    }
+
+    pub(super) fn put_row(&mut self, write: &Write) -> Result<(), StateError> {
+        let key = row_key(&write.path);
+        if let Some(Write { expires_ms: Some(at_ms), .. }) = get(self.view, META, &key)? {
+            self.view.delete(META, expiry_key(at_ms, &write.path));
+        }
+        if let (Some(at_ms), Some(_)) = (write.expires_ms, &write.value) {
+            self.view.put(META, expiry_key(at_ms, &write.path), Vec::new());
+        }
+        match write.value {
+            Some(_) => {
+                self.view.put(META, key, records::encode(&Write { revision: Some(self.index), ..write.clone() }))
+            }
+            None => self.view.delete(META, key),
+        }
+        Ok(())
+    }
+}

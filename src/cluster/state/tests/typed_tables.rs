@@ -1,0 +1,59 @@
+//! Transactions on typed tables, and the conversion of the strings that earlier releases wrote.
+
+use super::*;
+use crate::cluster::state::{admission::*, rows::*, settings::*};
+
+#[test]
+fn the_strings_of_earlier_releases_become_rows() {
+    let (mut world, id, leecher) = (TestMachine::founded(), "41".repeat(16), peer(7).to_string());
+    let token = format!(r#"[{{"id":"{id}","role":"worker","created_ms":1,"expires_ms":2,"by":3,"revoked":true}}]"#);
+    let mut document = Document::default();
+    document.set([("k".into(), Some(1))].into(), Author { node: FOUNDER, time_ms: 5 });
+    let removed = (format!("removed.{:x}", peer(7).to_bytes().pop().unwrap() % 16), format!(r#"{{"{leecher}":9}}"#));
+    let strings = [("tokens.01".to_owned(), token), ("settings".into(), document.text()), removed];
+    for refusal in [None, Some(Kind::Conflict)] {
+        for (key, value) in strings.clone() {
+            assert_eq!(legacy::encode(&key, &legacy::decode(&key, &value).unwrap()).unwrap().as_ref(), Some(&value));
+            assert_eq!(kind(&world.one(Command::SetSetting { key, value, expect: Some(0) })), refusal);
+        }
+        assert!(world.state.row::<Tokens>(&id).unwrap().unwrap().revoked);
+        assert_eq!(world.state.row::<RemovedLeechers>(&leecher).unwrap(), Some(9));
+        assert_eq!(world.state.row::<History>(&History::key(1)).unwrap().as_ref(), document.changes.first());
+        world.raise_level();
+        assert_eq!(world.state.settings().unwrap(), []);
+        assert_eq!(world.state.strings().unwrap()[0].1, document.text(), "as older workers read it");
+    }
+}
+
+#[test]
+fn a_full_string_drops_no_revocation_and_no_removal() {
+    let kept = |every: u64| {
+        let token = |n| TokenRecord {
+            id: format!("{n:032x}"),
+            role: Role::Worker,
+            created_ms: n,
+            expires_ms: 1,
+            by: FOUNDER,
+            revoked: n % every == 0,
+        };
+        let rows = Vec::from_iter((0..60).map(token).map(|token| Tokens::write(&token.id, Some(&token))));
+        legacy::encode("tokens.00", &rows).unwrap().map(|text| text.matches("true").count())
+    };
+    assert_eq!([kept(12), kept(1)], [Some(5), None]);
+    let rows = Vec::from_iter((0..99).map(|n| RemovedLeechers::write(&peer(n).to_string(), Some(&START_MS))));
+    assert_eq!(legacy::encode("removed.0", &rows).unwrap(), None);
+}
+
+#[test]
+fn a_transaction_is_conditional_and_atomic_and_deletes_what_has_expired() {
+    let mut world = TestMachine::founded();
+    world.raise_level();
+    let row = |key, end, revision| Write { expires_ms: Some(end), revision, ..RemovedLeechers::write(key, Some(&0)) };
+    let mut write = |writes, now_ms| {
+        (kind(&world.one(Command::Write { writes, now_ms })), world.state.rows("", "", 9).unwrap().len())
+    };
+    assert_eq!(write(vec![row("a", 5, Some(0)), row("b", 5, None)], 0), (None, 2));
+    assert_eq!(write(vec![row("c", 5, None), row("a", 5, Some(0))], 9), (Some(Kind::Conflict), 2));
+    assert_eq!(write(vec![row("b", START_MS + 1, None)], 5), (None, 2));
+    assert_eq!(write(Vec::new(), u64::MAX), (None, 1), "by the log's time one has not expired");
+}

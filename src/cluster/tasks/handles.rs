@@ -1,0 +1,73 @@
+//! The handles of the three sides of a task: its author, the masters and the member that runs it.
+
+use std::sync::Arc;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::{leader::LeaderMsg, receipt_waiters::ReceiptWaiters, signals::TaskSignals};
+use crate::cluster::link::Link;
+use crate::cluster::local::options::DataPlane;
+use crate::cluster::membership::Members;
+use crate::cluster::model::ClusterError;
+use crate::cluster::raft::{ProposeError, Raft};
+use crate::cluster::state::{Command, Reply, Request};
+
+/// Submits tasks and collects their receipts, on every member.
+pub struct Submitter {
+    pub link: Arc<Link>,
+    /// Task receipts and the callers that wait for them.
+    pub receipts: ReceiptWaiters,
+    /// `Some` on masters only.
+    pub server: Option<Arc<TaskServer>>,
+}
+
+/// Runs tasks, on masters and workers.
+pub struct Worker {
+    pub link: Arc<Link>,
+    pub data: Arc<dyn DataPlane>,
+    /// `Some` on masters only.
+    pub server: Option<Arc<TaskServer>>,
+    /// Cancelled when this node is about to stop, and is to take no more tasks.
+    pub stopping: CancellationToken,
+    /// Cancelled when it has returned its tasks to the leader.
+    pub tasks_returned: CancellationToken,
+}
+
+/// Accepts tasks and serves sessions, on a master.
+pub struct TaskServer {
+    pub link: Arc<Link>,
+    pub raft: Raft,
+    pub data: Arc<dyn DataPlane>,
+    pub members: Arc<Members>,
+    /// The queue of the leader's task, which runs on every master and is active on the leader.
+    pub leader_task: mpsc::Sender<LeaderMsg>,
+    /// Signals when the log has changed a task.
+    pub task_changes: TaskSignals,
+    /// Signals when the log has ended a task.
+    pub task_ends: TaskSignals,
+}
+
+impl TaskServer {
+    /// Asks the leader task, which answers only on the leader.
+    pub async fn ask<T>(&self, message: impl FnOnce(oneshot::Sender<T>) -> LeaderMsg) -> Result<T, ClusterError> {
+        let (answer, reply) = oneshot::channel();
+        self.leader_task.send(message(answer)).await.map_err(|_| ClusterError::Stopped)?;
+        reply.await.map_err(|_| ClusterError::NoLeader { reason: "the masters are electing a leader".into() })
+    }
+
+    /// Proposes requests, on the leader. A submission goes through the leader's task, which may assign the task to a
+    /// worker in the same entry.
+    pub async fn propose(&self, requests: Vec<Request>) -> Result<Vec<Reply>, ProposeError> {
+        if let [request] = &requests[..]
+            && let Command::Submit { task, spec } = &request.command
+            && request.client == [0; 16]
+            && self.raft.watch().borrow().is_leader
+// The leader's task drops it when leadership has just been lost or won.
+&& let Ok(reply) = self.ask(|answer| LeaderMsg::Submit { task: *task, spec: Box::new(spec.clone()), answer }).await
+        {
+            return reply.map(|reply| vec![reply]);
+        }
+        self.raft.propose(requests).await
+    }
+}

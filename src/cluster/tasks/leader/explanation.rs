@@ -1,0 +1,106 @@
+//! Explains to a user why a task runs where it does, or what keeps each member from running it.
+
+use super::leader_core::Leader;
+use crate::base::{Role, time};
+use crate::cluster::local::boot_ms;
+use crate::cluster::model::{
+    Member, Needs, TaskId, TaskRecord, TaskState,
+    reports::{MemberFit, TaskExplanation},
+};
+use crate::cluster::state::StateError;
+
+/// Most members that are named.
+const MAX_MEMBERS: usize = 1_000;
+
+impl Leader {
+    /// Why a task runs where it does, or why nowhere; `None` when there is no such task.
+    pub(super) fn explain(&self, task: &TaskId) -> Result<Option<TaskExplanation>, StateError> {
+        let Some(record) = self.raft.state().task(task)? else { return Ok(None) };
+        let mut members = Vec::new();
+        let reason = match (record.state, record.worker) {
+            (TaskState::Pending, _) => {
+                members = self.fits(&record)?;
+                self.pending_reason(task).unwrap_or_else(|| "it is about to be assigned".into())
+            }
+            (TaskState::Assigned | TaskState::Running, Some(worker)) => {
+                let (attempt, choice) = (record.attempts, self.choice(&record));
+                let slots =
+                    record.node.and_then(|node| Some((self.leases.load(node), self.sessions.get(&node)?.capacity)));
+                match slots.filter(|(load, slots)| load > slots) {
+                    Some((load, slots)) => format!(
+                        "{worker} has attempt {attempt}, which may wait for a slot ({load} tasks, {slots} at a time): {choice}"
+                    ),
+                    None => format!("{worker} runs attempt {attempt}: {choice}"),
+                }
+            }
+            (state, worker) => {
+                let ran = worker.map_or("no member ran it".into(), |worker| format!("{worker} ran its last attempt"));
+                let error = record.error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
+                format!("it is {state} after {} attempts; {ran}{error}", record.attempts)
+            }
+        };
+        let (accepted, changed) = (time::utc(record.accepted_ms), time::utc(record.changed_ms));
+        let reason = format!("{reason}. Accepted {accepted}; {} since {changed}", record.state);
+        let failures = self.raft.state().task_failures(task)?;
+        Ok(Some(TaskExplanation { state: record.state, reason, members, failures }))
+    }
+
+    /// Why the member that runs the task was chosen.
+    fn choice(&self, record: &TaskRecord) -> &'static str {
+        match self.pending.was_held(&record.id) {
+            Some(true) => "it stores the input, and had the lowest load of the members that do",
+            Some(false) => "no member with a free slot stored the input, and it had the lowest load",
+            None if record.spec.input.is_none() => "it had the lowest load of the members that run this kind",
+            None => "an earlier leader chose it",
+        }
+    }
+
+    /// The reasons for and against each member.
+    fn fits(&self, record: &TaskRecord) -> Result<Vec<MemberFit>, StateError> {
+        let (kind, now) = (&record.spec.kind, boot_ms());
+        let (open, loads) = (self.accepting(now), self.loads());
+        let needs = Needs::of(&record.spec.params).unwrap_or_default();
+        let tried = self.raft.state().task_tried(&record.id)?;
+        let worker_can = self
+            .sessions
+            .iter()
+            .any(|(node, session)| session.role == Role::Worker && session.runs(kind) && !self.draining.contains(node));
+        let note = |member: &Member| {
+            let Some(session) = self.sessions.get(&member.node) else {
+                return "is away: it has no session with the leader".into();
+            };
+            let (load, capacity) = (loads.get(&member.node).copied().unwrap_or_default(), session.capacity);
+            if session.suspends(kind) {
+                return "has suspended this kind, because its last attempts failed there".into();
+            }
+            if !session.runs(kind) {
+                return "does not run this kind".into();
+            }
+            if self.draining.contains(&member.node) {
+                return "is drained".into();
+            }
+            if !open.contains(&member.node) {
+                return "is silent".into();
+            }
+            if session.role == Role::Master && worker_can {
+                return "is a master, and masters run tasks only while no worker can".into();
+            }
+            let missing = needs.missing(&session.kinds);
+            if !missing.is_empty() {
+                return format!("has no {missing}");
+            }
+            let again = match tried.contains(&member.node) {
+                true => ", but an attempt failed there",
+                false if self.reliability.is_unreliable(member.node, now) => ", but its last attempts at tasks failed",
+                false => "",
+            };
+            match load < capacity {
+                true => format!("can take it: it has {load} of at most {capacity} tasks{again}"),
+                false => format!("is full: it has {load} tasks{again}"),
+            }
+        };
+        let members = self.raft.state().members()?;
+        let fit = |member: &Member| MemberFit { peer: member.peer, role: member.role, note: note(member) };
+        Ok(members.iter().take(MAX_MEMBERS).map(fit).collect())
+    }
+}

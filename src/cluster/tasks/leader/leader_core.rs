@@ -1,0 +1,525 @@
+//! The leader's in-memory state, and how messages, log events and finished work change it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    num::NonZeroUsize,
+    sync::Arc,
+};
+
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use lru::LruCache;
+use tokio::sync::{mpsc, oneshot};
+
+use super::{LeaderMsg, NewSession, queue::PendingTasks, quota::Quota, retention::Retention};
+use crate::base::{HasKind, Kind, NodeId, PeerId, Role};
+use crate::cluster::link::{Link, session::ToWorker};
+use crate::cluster::local::{
+    boot_ms,
+    options::{DataPlane, SUSPENDED},
+};
+use crate::cluster::membership::Members;
+use crate::cluster::model::{
+    Fence, Member, MemberState, ReceiptBody, SignedSpec, TaskId, TaskSpec, TaskState,
+    needs::FEATURE,
+    spec::{IN_JOB, RETRY},
+    view::Via,
+};
+use crate::cluster::raft::{ProposeError, Raft};
+use crate::cluster::state::{Command, Event, Reply, StateError};
+use crate::cluster::tasks::{
+    TaskServer,
+    plan::{
+        lease::{self, Leases},
+        prefetch::{PREFETCHES, Prefetch, RETURNED},
+        reliability::Reliability,
+    },
+};
+
+/// Proposals and other background work at once; specs beyond it are dropped.
+pub(super) const MAX_WORK: usize = 2_048;
+/// Most refused specs whose reasons are remembered.
+const MAX_REFUSED_SPECS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero");
+/// An assignment sent this long ago that the worker does not list as running is sent again, in milliseconds.
+const RESEND_MS: u64 = 3_000;
+/// Heartbeats are acknowledged this long after a majority confirmed the leader, in milliseconds. With the worker's 7.5
+/// s it stays below the lease, so a replaced leader cannot renew a worker's leases.
+const CONFIRMED_MS: u64 = 2_000;
+
+/// The result of background work that [`Leader::start`] began.
+pub(super) enum Completion {
+    /// Whether a majority confirmed the leadership as of this time.
+    Confirmed(u64, bool),
+    /// A spec was proposed.
+    Submitted(Submission, Result<Vec<Reply>, ProposeError>),
+    /// Assignments were proposed.
+    Assigned(Vec<TaskId>, Result<Vec<Reply>, ProposeError>),
+    /// Leases and tasks were expired.
+    Expired,
+    /// The attempts of a member that stops were ended.
+    Returned,
+    /// Old records were forgotten.
+    Forgotten,
+    /// Task records were pruned; if the state is still full, the authors to refuse.
+    Pruned(Option<Vec<PeerId>>),
+    /// The unfinished tasks of each author.
+    Counted(HashMap<PeerId, u64>),
+    /// A task of a kind that no member runs was failed, or is left to the next refill.
+    Refused(TaskId),
+}
+
+/// A spec that is being proposed.
+pub(super) struct Submission {
+    pub task: TaskId,
+    /// Whether the same entry assigns it to a worker.
+    pub placed: bool,
+    /// The submitter that waits for the reply; none for a spec from the tasks topic.
+    pub answer: Option<SubmitReply>,
+}
+
+/// Carries the reply to a submitter.
+pub(super) type SubmitReply = oneshot::Sender<Result<Reply, ProposeError>>;
+
+/// The session of a worker or a master.
+pub(super) struct MemberSession {
+    pub id: u64,
+    pub peer: PeerId,
+    pub role: Role,
+    pub kinds: Vec<String>,
+    pub capacity: u32,
+    pub down: mpsc::Sender<ToWorker>,
+    /// A heartbeat that is acknowledged once the leadership is confirmed.
+    pub unconfirmed: Option<(u64, Vec<(TaskId, Fence)>)>,
+}
+
+impl MemberSession {
+    /// Whether the member runs tasks of this kind now.
+    pub fn runs(&self, kind: &str) -> bool {
+        self.kinds.iter().any(|k| k == kind)
+    }
+
+    /// Whether the member has suspended this kind.
+    pub fn suspends(&self, kind: &str) -> bool {
+        self.kinds.iter().any(|k| k.strip_prefix(SUSPENDED) == Some(kind))
+    }
+}
+
+/// The leader's state.
+pub(super) struct Leader {
+    pub link: Arc<Link>,
+    pub raft: Raft,
+    pub data: Arc<dyn DataPlane>,
+    pub members: Arc<Members>,
+    pub bodies: mpsc::Sender<ReceiptBody>,
+    pub sessions: BTreeMap<NodeId, MemberSession>,
+    /// The task kinds of every member that had a session with this leader, until its removal.
+    pub kinds: BTreeMap<NodeId, Vec<String>>,
+    pub leases: Leases,
+    pub pending: PendingTasks,
+    /// Deadlines of tasks that have not ended: (milliseconds since 1970, task).
+    pub deadlines: BTreeSet<(u64, TaskId)>,
+    /// How the tasks that this leader proposed were submitted, until they end.
+    pub submitted_via: HashMap<TaskId, Via>,
+    /// Why the latest specs from the tasks topic were refused, which no receipt says.
+    pub refused_specs: LruCache<TaskId, String>,
+    pub draining: BTreeSet<NodeId>,
+    /// Members that said that they stop, until their next session.
+    pub stopped: BTreeSet<NodeId>,
+    pub quota: Quota,
+    pub retention: Retention,
+    pub reliability: Reliability,
+    pub prefetch: Prefetch,
+    pub confirmed_ms: Option<u64>,
+    pub confirming: bool,
+    pub ready: bool,
+    pub expiring: bool,
+    pub forgetting: bool,
+    pub last_forget_ms: u64,
+    pub last_refill_ms: u64,
+    work: FuturesUnordered<BoxFuture<'static, Completion>>,
+}
+
+impl Leader {
+    pub fn new(server: &TaskServer, bodies: mpsc::Sender<ReceiptBody>) -> Self {
+        Leader {
+            link: server.link.clone(),
+            raft: server.raft.clone(),
+            data: server.data.clone(),
+            members: server.members.clone(),
+            bodies,
+            sessions: BTreeMap::new(),
+            kinds: BTreeMap::new(),
+            leases: Leases::default(),
+            pending: PendingTasks::default(),
+            deadlines: BTreeSet::new(),
+            submitted_via: HashMap::new(),
+            refused_specs: LruCache::new(MAX_REFUSED_SPECS),
+            draining: BTreeSet::new(),
+            stopped: BTreeSet::new(),
+            quota: Quota::default(),
+            retention: Retention::default(),
+            reliability: Reliability::default(),
+            prefetch: Prefetch::default(),
+            confirmed_ms: None,
+            confirming: false,
+            ready: false,
+            expiring: false,
+            forgetting: false,
+            last_forget_ms: boot_ms(),
+            last_refill_ms: 0,
+            work: FuturesUnordered::new(),
+        }
+    }
+
+    /// The next finished work; never resolves while there is none.
+    pub async fn next_completion(&mut self) -> Completion {
+        if self.work.is_empty() {
+            std::future::pending::<()>().await;
+        }
+        match self.work.next().await {
+            Some(done) => done,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// How much background work is running.
+    pub fn work(&self) -> usize {
+        self.work.len()
+    }
+
+    pub fn start(&mut self, work: impl Future<Output = Completion> + Send + 'static) {
+        self.work.push(work.boxed());
+    }
+
+    pub fn propose(
+        &self,
+        commands: Vec<Command>,
+    ) -> impl Future<Output = Result<Vec<Reply>, ProposeError>> + Send + use<> {
+        let raft = self.raft.clone();
+        async move { raft.propose_all(commands).await }
+    }
+
+    /// Confirms with a majority that this master still leads.
+    pub fn confirm(&mut self) {
+        if self.confirming {
+            return;
+        }
+        self.confirming = true;
+        let (raft, asked_ms) = (self.raft.clone(), boot_ms());
+        self.start(async move { Completion::Confirmed(asked_ms, raft.read_barrier().await.is_ok()) });
+    }
+
+    fn is_confirmed(&self) -> bool {
+        self.confirmed_ms.is_some_and(|at| boot_ms().saturating_sub(at) < CONFIRMED_MS)
+    }
+
+    /// Rebuilds everything from the replicated state, at the start and after missed events. Leases start anew. After an
+    /// error it is read again when the leadership is next confirmed.
+    pub fn reload(&mut self) {
+        if let Err(e) = self.read_state() {
+            tracing::error!("the cluster's state cannot be read and is read again later: {e}");
+            self.ready = false;
+        }
+    }
+
+    fn read_state(&mut self) -> Result<(), StateError> {
+        let now = boot_ms();
+        let state = self.raft.state().clone();
+        self.submitted_via.retain(|task, _| state.task(task).is_ok_and(|r| r.is_none_or(|r| !r.state.is_final())));
+        self.deadlines.clear();
+        // Attempts whose end was missed must not count as load for ever.
+        self.leases = Leases::extended(lease::extension_ms(self.raft.timing().election_max_ms));
+        self.pending.settle(|task| state.task(task).is_ok_and(|r| r.is_none_or(|r| r.state == TaskState::Pending)));
+        self.pending.cursor = None;
+        state.members()?.into_iter().for_each(|m| self.watch(&m));
+        let mut after = None;
+        loop {
+            let page = state.tasks(Some(TaskState::Assigned), after.as_ref(), 1_000)?;
+            let Some(last) = page.last() else { break };
+            after = Some(last.id);
+            for record in page {
+                if let (Some(fence), Some(node)) = (record.fence, record.node) {
+                    self.leases.grant(record.id, fence, node, now);
+                    self.deadlines.insert((record.spec.not_after_ms, record.id));
+                }
+            }
+        }
+        self.refill();
+        Ok(())
+    }
+
+    fn watch(&mut self, member: &Member) {
+        // The next assignment may come before the failure detector has read the log itself.
+        self.members.watch(member);
+        if member.state == MemberState::Draining {
+            self.draining.insert(member.node);
+        } else {
+            self.draining.remove(&member.node);
+        }
+    }
+
+    pub fn handle_completion(&mut self, done: Completion) {
+        match done {
+            Completion::Confirmed(asked_ms, sure) => {
+                self.confirming = false;
+                if sure {
+                    self.confirmed_ms = Some(asked_ms);
+                    if !self.ready {
+                        self.ready = true;
+                        self.reload();
+                    }
+                    if self.ready {
+                        self.acknowledge_unconfirmed();
+                    }
+                }
+            }
+            Completion::Submitted(submission, replies) => self.submitted(submission, replies),
+            Completion::Assigned(tasks, replies) => self.assigned(tasks, replies),
+            Completion::Expired => self.expiring = false,
+            Completion::Returned => {}
+            Completion::Counted(live) => self.counted(live),
+            Completion::Forgotten => self.forgetting = false,
+            Completion::Pruned(refused) => self.retention.checked(refused),
+            Completion::Refused(task) => self.pending.forget(&task),
+        }
+    }
+
+    pub fn receipt(&self, body: ReceiptBody) {
+        if self.bodies.try_send(body).is_err() {
+            tracing::debug!("the receipt queue is full; a receipt is dropped, its submitter repeats the spec");
+        }
+    }
+
+    /// A verified spec from the tasks topic: a known task is answered with its receipts, a new one is proposed.
+    pub fn submit_gossiped(&mut self, task: TaskId, signed: SignedSpec) {
+        match self.raft.state().task(&task) {
+            Ok(Some(record)) => {
+                self.receipt(ReceiptBody::accepted(&record));
+                if record.state.is_final() {
+                    self.receipt(ReceiptBody::of(&record));
+                } else {
+                    self.submitted_via.insert(task, Via::Gossip);
+                }
+            }
+            Ok(None) if signed.spec.not_after_ms <= self.link.log_ms() => {
+                tracing::debug!(%task, "a spec is dropped: its deadline has passed");
+            }
+            Ok(None) if self.work.len() < MAX_WORK => {
+                let author = &signed.certificate;
+                let removed = match author.node {
+                    Some(node) => self.raft.state().was_removed(&author.peer, node),
+                    None => crate::cluster::membership::leechers::removed_at(self.raft.state(), &author.peer)
+                        .map(|at| at.is_some()),
+                };
+                if removed.unwrap_or(true) {
+                    return tracing::debug!(%task, "a spec is dropped: its author was removed");
+                }
+                if let Some(why) = self.over_quota(&signed.spec.author) {
+                    tracing::debug!(%task, "a spec is dropped: {why}");
+                    return drop(self.refused_specs.put(task, why));
+                }
+                self.submitted_via.insert(task, Via::Gossip);
+                self.submit(task, signed.spec, None);
+            }
+            Ok(None) => tracing::debug!(%task, "too many proposals are running; a spec is dropped"),
+            Err(e) => tracing::error!("a task cannot be read: {e}"),
+        }
+    }
+
+    /// A verified spec submitted by RPC: a known task is answered at once, a new one is proposed.
+    fn submit_direct(&mut self, task: TaskId, spec: TaskSpec, answer: SubmitReply) {
+        let known = self.raft.state().task(&task);
+        let refusal = if matches!(known, Ok(None)) { self.refusal(&spec.kind) } else { None };
+        let reply = match known {
+            Ok(None) if refusal.is_some() => Ok(Reply::refused(Kind::Invalid, refusal.unwrap_or_default())),
+            Ok(None) if self.work.len() < MAX_WORK => match self.over_quota(&spec.author) {
+                Some(why) => Ok(Reply::refused(Kind::Busy, why)),
+                None => {
+                    self.submitted_via.entry(task).or_insert(Via::Direct);
+                    return self.submit(task, spec, Some(answer));
+                }
+            },
+            Ok(None) => Err(ProposeError::Busy),
+            Ok(Some(record)) => Ok(Reply::Task { id: task, index: record.accepted_index, duplicate: true }),
+            Err(e) => Ok(Reply::refused(e.kind(), e.to_string())),
+        };
+        // A submitter that no longer waits submits again.
+        let _ = answer.send(reply);
+    }
+
+    pub fn handle_message(&mut self, msg: LeaderMsg) {
+        match msg {
+            LeaderMsg::Spec { task, signed } => self.submit_gossiped(task, *signed),
+            LeaderMsg::Submit { task, spec, answer } => self.submit_direct(task, *spec, answer),
+            LeaderMsg::PendingReason { task, answer } => drop(answer.send(self.pending_reason(&task))),
+            LeaderMsg::Explain { task, answer } => drop(answer.send(self.explain(&task))),
+            LeaderMsg::Session(session) => self.open_session(*session),
+            LeaderMsg::SessionEnded { node, id } => {
+                if self.sessions.get(&node).is_some_and(|s| s.id == id) {
+                    self.sessions.remove(&node);
+                }
+            }
+            LeaderMsg::Stopping { node, answer } => self.member_stops(node, answer),
+            LeaderMsg::Heartbeat { node, id, seq, running } => {
+                if self.sessions.get(&node).is_some_and(|s| s.id == id) {
+                    self.heartbeat(node, seq, running);
+                }
+            }
+            LeaderMsg::Holds { node, query, held } => self.pending.answer(query, node, held),
+            LeaderMsg::Problem(answer) => drop(answer.send(self.retention.problem())),
+            LeaderMsg::Idle(mut nodes, answer) => {
+                nodes.retain(|node| self.ready && !self.sessions.contains_key(node) && self.leases.load(*node) == 0);
+                let _ = answer.send(nodes);
+            }
+        }
+    }
+
+    fn open_session(&mut self, new: NewSession) {
+        let NewSession { id, node, peer, role, kinds, capacity, running, down } = new;
+        self.prefetch.forget(node);
+        if !self.stopped.remove(&node) {
+            self.leases.expire_lost(node, &running);
+        }
+        self.kinds.insert(node, kinds.clone());
+        let outdated = !kinds.iter().any(|kind| kind.starts_with(FEATURE));
+        self.members.session_opened(node, self.sessions.contains_key(&node), outdated);
+        if self.members.takeovers(node) <= Some(1) {
+            tracing::info!(%node, %peer, %role, capacity, "a member opened a session");
+        }
+        self.sessions.insert(node, MemberSession { id, peer, role, kinds, capacity, down, unconfirmed: None });
+        self.heard(node);
+        self.pending.query_holders_again();
+        // Tasks skipped because no member ran their kind are read again.
+        (self.pending.cursor, self.last_refill_ms) = (None, 0);
+        if self.ready {
+            self.reconcile(node, &running, false);
+        }
+    }
+
+    /// A heartbeat by session. Only workers count: masters send `Hello` as long as their Raft runs.
+    fn heard(&mut self, node: NodeId) {
+        if self.sessions.get(&node).is_some_and(|session| session.role == Role::Worker) {
+            self.members.heard().detector.heard(node, boot_ms());
+        }
+    }
+
+    fn heartbeat(&mut self, node: NodeId, seq: u64, running: Vec<(TaskId, Fence)>) {
+        self.heard(node);
+        if self.ready && self.is_confirmed() {
+            self.reconcile(node, &running, true);
+            self.send(node, ToWorker::BeatAck { seq });
+        } else {
+            if let Some(session) = self.sessions.get_mut(&node) {
+                session.unconfirmed = Some((seq, running));
+            }
+            self.confirm();
+        }
+    }
+
+    fn acknowledge_unconfirmed(&mut self) {
+        let waiting: Vec<_> =
+            self.sessions.iter_mut().filter_map(|(node, s)| Some((*node, s.unconfirmed.take()?))).collect();
+        for (node, (seq, running)) in waiting {
+            self.reconcile(node, &running, true);
+            self.send(node, ToWorker::BeatAck { seq });
+        }
+    }
+
+    fn reconcile(&mut self, node: NodeId, running: &[(TaskId, Fence)], renew: bool) {
+        let due = self.leases.reconcile(node, running, RESEND_MS, renew, boot_ms());
+        for (task, fence) in due.cancel {
+            self.send(node, ToWorker::Cancel { task, fence });
+        }
+        for (task, fence) in due.tell {
+            self.send_assignment(node, task, fence);
+        }
+    }
+
+    fn send_assignment(&mut self, node: NodeId, task: TaskId, fence: Fence) {
+        match self.raft.state().task(&task) {
+            // This master assigned the task to itself only to fail it, see `refuse`.
+            Ok(Some(record)) if Some(node) == self.link.node && !self.data.kinds().contains(&record.spec.kind) => {}
+            Ok(Some(mut record)) if record.fence == Some(fence) && record.state == TaskState::Assigned => {
+                // Workers of the first release, which do not prefetch, would pass it to the handler.
+                if record.attempts > 1 && self.sessions.get(&node).is_some_and(|session| session.runs(PREFETCHES)) {
+                    record.spec.params.insert(RETRY.into(), String::new());
+                }
+                self.send(node, ToWorker::Assign { task, fence, spec: Box::new(record.spec) });
+            }
+            Ok(_) => {}
+            Err(e) => tracing::error!("a task cannot be read: {e}"),
+        }
+    }
+
+    /// Sends to a member. A full queue ends the session; the member reconnects when it can.
+    pub fn send(&mut self, node: NodeId, down: ToWorker) {
+        if let Some(session) = self.sessions.get(&node)
+            && session.down.try_send(down).is_err()
+        {
+            self.sessions.remove(&node);
+        }
+    }
+
+    pub fn handle_event(&mut self, event: Event) {
+        if !self.ready {
+            // Everything is read when leadership is confirmed.
+            return;
+        }
+        match event {
+            Event::TaskSubmitted { id } => self.enqueue(id),
+            Event::TaskAssigned { id, node, fence } => {
+                self.pending.placed(&id);
+                self.leases.grant(id, fence, node, boot_ms());
+                self.send_assignment(node, id, fence);
+            }
+            Event::TaskRequeued { id, node, fence } => {
+                let returned =
+                    matches!(self.raft.state().task(&id), Ok(Some(task)) if task.error.as_deref() == Some(RETURNED));
+                if !returned && !self.stopped.contains(&node) {
+                    self.reliability.failed(node, boot_ms());
+                }
+                self.leases.end(&id);
+                self.send(node, ToWorker::Cancel { task: id, fence });
+                self.enqueue(id);
+            }
+            Event::TaskEnded { id, state, attempt } => {
+                self.leases.end(&id);
+                self.pending.ended(&id);
+                match attempt {
+                    Some((node, _)) if state == TaskState::Completed => self.reliability.succeeded(node),
+                    Some((node, fence)) => self.send(node, ToWorker::Cancel { task: id, fence }),
+                    None => {}
+                }
+                match self.raft.state().task(&id) {
+                    Ok(Some(record)) => {
+                        self.deadlines.remove(&(record.spec.not_after_ms, id));
+                        if let (TaskState::Completed, Some((node, _))) = (state, attempt) {
+                            let prefetches = self.sessions.get(&node).is_some_and(|session| session.runs(PREFETCHES));
+                            self.prefetch.completed(node, &record.spec.kind, prefetches, boot_ms());
+                        }
+                        // Submitters by RPC ask for the outcome by RPC. Of an earlier leader's tasks only jobs are known to.
+                        let in_job = record.spec.params.contains_key(IN_JOB);
+                        if self.submitted_via.remove(&id).map_or(!in_job, |via| via != Via::Direct) {
+                            self.receipt(ReceiptBody::of(&record));
+                        }
+                    }
+                    Ok(None) => {}
+                    Err(e) => tracing::error!("a task cannot be read: {e}"),
+                }
+            }
+            Event::MemberChanged { node } => match self.raft.state().member(node) {
+                Ok(Some(member)) => self.watch(&member),
+                Ok(None) => {}
+                Err(e) => tracing::error!("a member cannot be read: {e}"),
+            },
+            Event::MemberRemoved { node, .. } => {
+                self.sessions.remove(&node);
+                self.prefetch.forget(node);
+                self.kinds.remove(&node);
+                self.draining.remove(&node);
+                self.stopped.remove(&node);
+            }
+            Event::Reloaded => self.reload(),
+            Event::PinChanged { .. } | Event::SettingChanged { .. } => {}
+        }
+    }
+}

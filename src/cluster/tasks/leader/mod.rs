@@ -1,0 +1,223 @@
+//! The leader task, which schedules tasks. Runs on every master, acts on the leader only.
+//!
+//! Sessions, leases and input holders live in memory only: a new leader gathers them anew and first renews every lease.
+//! Start with [`leader_core`]. [`quota`], [`turns`], [`queue`], [`candidates`], [`round`] and [`assignment`] schedule, [`periodic`]
+//! and [`retention`] are timed work, [`receipts`], [`pending_reason`] and [`explanation`] answer submitters.
+
+mod assignment;
+mod candidates;
+mod explanation;
+mod leader_core;
+mod pending_reason;
+mod periodic;
+mod queue;
+mod quota;
+mod receipts;
+mod retention;
+mod round;
+mod turns;
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use tokio::sync::{
+    broadcast::error::{RecvError, TryRecvError},
+    mpsc, oneshot, watch,
+};
+
+use super::{Submitter, TaskServer, receipt_cache::UnacceptedSpecs};
+use crate::base::{NodeId, PeerId, Role};
+use crate::cluster::link::session::ToWorker;
+use crate::cluster::local::boot_ms;
+use crate::cluster::model::{Fence, SignedSpec, TaskId, TaskSpec, alerts::Alert, reports::TaskExplanation};
+use crate::cluster::raft::ProposeError;
+use crate::cluster::state::Reply;
+
+/// Capacity of the leader task's queue of [`LeaderMsg`].
+pub const INBOX_SIZE: usize = 4_096;
+
+/// A session that a worker or a master opened.
+#[derive(Debug)]
+pub struct NewSession {
+    /// Unique on this master.
+    pub id: u64,
+    /// The member.
+    pub node: NodeId,
+    /// Its peer id.
+    pub peer: PeerId,
+    /// Its role: worker or master.
+    pub role: Role,
+    /// The task kinds it runs.
+    pub kinds: Vec<String>,
+    /// How many tasks it runs at once.
+    pub capacity: u32,
+    /// Attempts that it runs or whose outcome it still has to report.
+    pub running: Vec<(TaskId, Fence)>,
+    /// Messages to the member; dropping the sender ends the session.
+    pub down: mpsc::Sender<ToWorker>,
+}
+
+/// A message to the leader task.
+#[derive(Debug)]
+pub enum LeaderMsg {
+    /// A worker opened a session.
+    Session(Box<NewSession>),
+    /// A session ended.
+    SessionEnded {
+        /// The member.
+        node: NodeId,
+        /// The session.
+        id: u64,
+    },
+    /// A member stops, and has closed its session.
+    Stopping {
+        /// The member.
+        node: NodeId,
+        /// Receives when the end of its attempts is in the log.
+        answer: oneshot::Sender<()>,
+    },
+    /// A worker's heartbeat.
+    Heartbeat {
+        /// The worker.
+        node: NodeId,
+        /// The session.
+        id: u64,
+        /// The heartbeat's sequence number.
+        seq: u64,
+        /// Attempts that it runs or whose outcome it still has to report.
+        running: Vec<(TaskId, Fence)>,
+    },
+    /// A worker's answer whether it holds an input.
+    Holds {
+        /// The worker.
+        node: NodeId,
+        /// The number of the query.
+        query: u64,
+        /// Whether it holds the input.
+        held: bool,
+    },
+    /// Asks for the alert of a cluster with too many task records.
+    Problem(oneshot::Sender<Option<Alert>>),
+    /// Asks which of these members have neither a session nor an attempt.
+    Idle(Vec<NodeId>, oneshot::Sender<Vec<NodeId>>),
+    /// A verified spec from the tasks topic.
+    Spec {
+        /// Its id.
+        task: TaskId,
+        /// The spec.
+        signed: Box<SignedSpec>,
+    },
+    /// A verified spec submitted by RPC. The submitter waits for `answer`; a master that does not lead drops it.
+    Submit {
+        /// The task's id.
+        task: TaskId,
+        /// The spec.
+        spec: Box<TaskSpec>,
+        /// Receives the state machine's reply.
+        answer: oneshot::Sender<Result<Reply, ProposeError>>,
+    },
+    /// Asks why a task is pending.
+    PendingReason {
+        /// The task.
+        task: TaskId,
+        /// Receives the reason as a sentence; `None` when nothing blocks the task.
+        answer: oneshot::Sender<Option<String>>,
+    },
+    /// Asks why a task runs where it does, or why nowhere.
+    Explain {
+        /// The task.
+        task: TaskId,
+        /// Receives the explanation; `None` when there is no such task.
+        answer: oneshot::Sender<Result<Option<TaskExplanation>, crate::cluster::state::StateError>>,
+    },
+}
+
+/// Runs the leader task until the node stops.
+pub async fn run(server: Arc<TaskServer>, submitter: Arc<Submitter>, mut inbox: mpsc::Receiver<LeaderMsg>) {
+    let mut leads = server.raft.watch_leads();
+    let mut unaccepted = UnacceptedSpecs::default();
+    let bodies = receipts::start(&submitter);
+    loop {
+        while !*leads.borrow_and_update() {
+            tokio::select! {
+                changed = leads.changed() => if changed.is_err() { return },
+                msg = inbox.recv() => match msg {
+                    // A follower sends no receipt; it keeps the spec in case it becomes the leader.
+                    Some(LeaderMsg::Spec { task, signed }) => unaccepted.remember(task, *signed, boot_ms()),
+                    // Dropping a session or an answer makes the worker or submitter look for the leader.
+                    Some(_) => {}
+                    None => return,
+                },
+            }
+        }
+        let mut leader = leader_core::Leader::new(&server, bodies.clone());
+        if run_as_leader(&server, &mut leader, &mut inbox, &mut leads, &mut unaccepted).await {
+            return;
+        }
+    }
+}
+
+/// Acts as the leader until leadership is lost (false) or the node stops (true).
+async fn run_as_leader(
+    server: &TaskServer,
+    leader: &mut leader_core::Leader,
+    inbox: &mut mpsc::Receiver<LeaderMsg>,
+    leads: &mut watch::Receiver<bool>,
+    unaccepted: &mut UnacceptedSpecs,
+) -> bool {
+    let mut events = server.raft.events();
+    // Entries that earlier leaders committed must be applied here before this one decides anything.
+    leader.confirm();
+    let mut unaccepted = Some(unaccepted);
+    let mut tick = tokio::time::interval(periodic::TICK);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        // Proposals fail until a majority has answered the new leader.
+        if let Some(unaccepted) = unaccepted.take_if(|_| leader.ready) {
+            for signed in unaccepted.all(boot_ms()) {
+                let task = signed.spec.id();
+                unaccepted.accepted(&task);
+                leader.submit_gossiped(task, signed);
+            }
+        }
+        tokio::select! {
+            changed = leads.changed() => {
+                if changed.is_err() {
+                    return true;
+                }
+                if !*leads.borrow_and_update() {
+                    return false;
+                }
+            }
+            msg = inbox.recv() => match msg {
+                Some(msg) => leader.handle_message(msg),
+                None => return true,
+            },
+            event = events.recv() => match event {
+                Ok((_, event)) => leader.handle_event(event),
+                Err(RecvError::Lagged(_)) => leader.reload(),
+                Err(RecvError::Closed) => return true,
+            },
+            done = leader.next_completion() => leader.handle_completion(done),
+            _ = tick.tick() => leader.tick(),
+        }
+        // A round of the scheduler reads the whole queue, so it follows all that has arrived.
+        for _ in 0..events.len() {
+            match events.try_recv() {
+                Ok((_, event)) => leader.handle_event(event),
+                Err(TryRecvError::Lagged(_)) => leader.reload(),
+                Err(_) => break,
+            }
+        }
+        for _ in 0..inbox.len() {
+            let Ok(msg) = inbox.try_recv() else { break };
+            leader.handle_message(msg);
+        }
+        for _ in 0..leader.work() {
+            let Some(done) = leader.next_completion().now_or_never() else { break };
+            leader.handle_completion(done);
+        }
+        leader.assign_pending();
+        server.raft.set_linger(leader.prefetch.linger(leader.deadlines.len()));
+    }
+}

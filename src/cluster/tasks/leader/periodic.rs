@@ -1,0 +1,190 @@
+//! The leader's periodic work: expired leases and tasks, removal of old records.
+
+use std::time::Duration;
+
+use futures::future::OptionFuture;
+use tokio::sync::oneshot;
+
+use super::{
+    leader_core::{Completion, Leader},
+    queue::REFILL,
+};
+use crate::base::NodeId;
+use crate::cluster::local::boot_ms;
+use crate::cluster::model::{Fence, TaskId};
+use crate::cluster::state::{Command, MAX_ATTEMPTS, Request};
+
+/// The interval of [`Leader::tick`].
+pub(super) const TICK: Duration = Duration::from_millis(100);
+/// The interval between removals of old records, in milliseconds.
+const FORGET_MS: u64 = 60_000;
+/// Most tasks or leases expired by one command.
+const MAX_EXPIRE: usize = 500;
+
+impl Leader {
+    /// Starts all periodic work that is due.
+    pub fn tick(&mut self) {
+        if !self.ready {
+            return self.confirm();
+        }
+        let now = boot_ms();
+        self.prefetch.expire(now, |node| self.link.net.peers().latency(&self.sessions.get(&node)?.peer));
+        if self.raft.has_majority() {
+            self.propose_due(now);
+        }
+        self.count_tasks(now);
+        if self.pending.runs_dry() || now.saturating_sub(self.last_refill_ms) >= REFILL.as_millis() as u64 {
+            self.refill();
+        }
+    }
+
+    /// Proposes the changes that are due. Those that fail are due again at the next tick.
+    fn propose_due(&mut self, now: u64) {
+        self.expire(now);
+        self.check_records(now);
+        if !self.forgetting && now.saturating_sub(self.last_forget_ms) >= FORGET_MS {
+            self.forget(now);
+        }
+    }
+
+    /// Ends the attempts of a member that stops, without waiting for their leases.
+    pub(super) fn member_stops(&mut self, node: NodeId, answer: oneshot::Sender<()>) {
+        self.sessions.remove(&node);
+        self.stopped.insert(node);
+        let leases = self.returnable(node);
+        tracing::info!(%node, attempts = leases.len(), "a member stops; its tasks are assigned again");
+        let commands = leases.chunks(MAX_EXPIRE).map(|part| self.return_command(part)).collect();
+        let proposal = (!leases.is_empty()).then(|| self.propose(commands));
+        self.start(async move {
+            if let Some(Err(e)) = OptionFuture::from(proposal).await {
+                tracing::debug!(%node, "the attempts of a member that stops are ended later: {e}");
+            }
+            let _ = answer.send(());
+            Completion::Returned
+        });
+    }
+
+    /// The attempts of a member that another can repeat. A task's last attempt waits for the member, or for its lease.
+    fn returnable(&self, node: NodeId) -> Vec<(TaskId, Fence)> {
+        let mut leases = self.leases.of(node);
+        leases
+            .retain(|(task, _)| matches!(self.raft.state().task(task), Ok(Some(task)) if task.attempts < MAX_ATTEMPTS));
+        leases
+    }
+
+    /// The command that returns attempts; until the feature level allows it, their leases expire early.
+    fn return_command(&self, attempts: &[(TaskId, Fence)]) -> Command {
+        let command = Command::Return { attempts: attempts.to_vec() };
+        match self.raft.state().level().is_ok_and(|level| level >= command.level()) {
+            true => command,
+            false => Command::Expire { leases: attempts.to_vec(), tasks: Vec::new() },
+        }
+    }
+
+    fn expire(&mut self, now: u64) {
+        if self.expiring {
+            return;
+        }
+        let mut leases = self.leases.expired(now);
+        leases.truncate(MAX_EXPIRE);
+        // Assignments that were being proposed when a member stopped.
+        let returned: Vec<_> = self.stopped.iter().flat_map(|node| self.returnable(*node)).take(MAX_EXPIRE).collect();
+        // The log's time, which the entry will carry: by a clock ahead of it, tasks would expire too early.
+        let overdue = self.deadlines.range(..=(self.raft.now_ms(), TaskId([0xff; 32])));
+        let tasks: Vec<TaskId> = overdue.map(|(_, task)| *task).take(MAX_EXPIRE).collect();
+        if leases.is_empty() && returned.is_empty() && tasks.is_empty() {
+            return;
+        }
+        for (task, fence) in &leases {
+            tracing::info!(%task, %fence, "a lease has expired; the task is assigned again");
+        }
+        self.expiring = true;
+        // Tasks that the state has ended or removed already cause no event.
+        let gone =
+            |task: &TaskId| !matches!(self.raft.state().task(task), Ok(Some(record)) if !record.state.is_final());
+        let ended: Vec<TaskId> = tasks.iter().copied().filter(gone).collect();
+        self.deadlines.retain(|(_, task)| !ended.contains(task));
+        let mut commands: Vec<_> = (!returned.is_empty()).then(|| self.return_command(&returned)).into_iter().collect();
+        commands.push(Command::Expire { leases, tasks });
+        let proposal = self.propose(commands);
+        self.start(async move {
+            if let Err(e) = proposal.await {
+                tracing::debug!("expired leases and tasks were not proposed: {e}");
+            }
+            Completion::Expired
+        });
+    }
+
+    fn forget(&mut self, now: u64) {
+        (self.forgetting, self.last_forget_ms) = (true, now);
+        let raft = self.raft.clone();
+        self.start(async move {
+            // One entry removes at most a thousand tasks; more may end in a minute.
+            loop {
+                let commands = match raft.state().overdue(raft.now_ms()) {
+                    Ok(commands) if commands.is_empty() => break,
+                    Ok(commands) => commands,
+                    Err(e) => {
+                        tracing::error!("expired records cannot be read: {e}");
+                        break;
+                    }
+                };
+                if let Err(e) = raft.propose(commands.into_iter().map(Request::once).collect()).await {
+                    tracing::debug!("expired records were not all removed: {e}");
+                    break;
+                }
+            }
+            Completion::Forgotten
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        base::{PeerId, Role},
+        cluster::{
+            Via,
+            raft::ProposeError,
+            tasks::leader::{LeaderMsg, NewSession},
+            tests::{Node, poll},
+        },
+    };
+
+    /// Its proposals fail at once, so it would repeat them, and their log lines, without end.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_leader_without_a_majority_proposes_nothing() {
+        let master = Node::start().await;
+        master.cluster.init().await.unwrap();
+        let raft = master.cluster.raft().unwrap();
+        let others = [Node::joined(&master, Role::Master).await, Node::joined(&master, Role::Master).await];
+        poll("three voters", async || (raft.status().voters.len() == 3 && !raft.group().joint).then_some(())).await;
+        let submitted = master.cluster.submit("rare", None, [].into(), Via::Direct, Duration::from_secs(60));
+        submitted.await.unwrap();
+        for other in others {
+            other.stop().await;
+        }
+        poll("proposals are refused", async || {
+            let proposal = raft.propose(vec![Request::once(Command::Expire { leases: vec![], tasks: vec![] })]);
+            let refused = tokio::time::timeout(TICK, proposal).await;
+            matches!(refused, Ok(Err(ProposeError::NotLeader { .. }))).then_some(())
+        })
+        .await;
+
+        let mut leader = Leader::new(&master.services().tasks, tokio::sync::mpsc::channel(1).0);
+        let ((down, _up), node) = (tokio::sync::mpsc::channel(64), NodeId::new(1, 98));
+        let (peer, role, kinds) = (PeerId::random(), Role::Worker, vec!["rare".into()]);
+        let session = NewSession { id: 1, node, peer, role, kinds, capacity: 1, running: Vec::new(), down };
+        leader.members.heard().detector.watch(node, false, boot_ms());
+        leader.handle_message(LeaderMsg::Session(Box::new(session)));
+        leader.ready = true;
+        leader.reload();
+        leader.tick();
+        leader.assign_pending();
+        assert_eq!(leader.pending.in_flight().count(), 0);
+        assert!(tokio::time::timeout(TICK, raft.next_turn(TICK / 10)).await.is_err(), "the other duties wait too");
+        drop(leader);
+        master.stop().await;
+    }
+}

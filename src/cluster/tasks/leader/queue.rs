@@ -1,0 +1,482 @@
+//! The leader's queue: a bounded part of the pending tasks of the replicated state, in the order of their turns. Start with
+//! [`Leader::enqueue`] and [`Leader::refill`].
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    time::Duration,
+};
+
+use super::{
+    leader_core::Leader,
+    turns::{TaskClass, Turn, Turns},
+};
+use crate::base::{Cid, NodeId};
+use crate::cluster::local::boot_ms;
+use crate::cluster::model::{Needs, TaskId, TaskRecord, TaskState};
+use crate::cluster::state::StateError;
+use crate::cluster::tasks::plan::prefetch::RETURNED;
+
+/// Most new tasks in the queue; more stay in the replicated state. A refill may add as many again, so that new tasks do
+/// not always come first.
+const MAX_QUEUE: usize = 2_000;
+/// Most queued tasks that no connected member can run, so that they do not block the others.
+const MAX_IDLE: usize = MAX_QUEUE / 2;
+/// So many tasks of each class get into a full queue, since other workers may run them than its backlog.
+const CLASS_SHARE: usize = 256;
+/// The interval between refills of the queue from the replicated state.
+pub(super) const REFILL: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum InputHolders {
+    Unasked,
+    Asked { query: u64, until_ms: u64, missing: BTreeSet<NodeId> },
+    Known,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct PendingTask {
+    turn: Turn,
+    pub kind: String,
+    pub needs: Needs,
+    pub input: Option<Cid>,
+    pub attempts: u32,
+    pub avoid: Option<NodeId>,
+    pub not_before_ms: u64,
+    pub since_ms: u64,
+    pub asked: InputHolders,
+    pub holders: BTreeSet<NodeId>,
+}
+
+/// A spec of the first release may have another use for the parameter.
+fn needs_of(record: &TaskRecord) -> Needs {
+    Needs::of(&record.spec.params).unwrap_or_default()
+}
+
+/// The position after a pending task, by its log index and id; `None` is before the first.
+type Cursor = Option<(u64, TaskId)>;
+
+/// By turn, then in the order of acceptance.
+type QueueKey = (i64, u64, TaskId);
+
+/// The queue of pending tasks, and the assignments being proposed.
+#[derive(Debug, Default)]
+pub(super) struct PendingTasks {
+    pub queue: BTreeMap<QueueKey, PendingTask>,
+    turns: Turns,
+    /// How many classes have more than their share of the queue.
+    large_classes: usize,
+    pub keys: HashMap<TaskId, QueueKey>,
+    pub queries: HashMap<u64, TaskId>,
+    pub next_query: u64,
+    /// Assignments being proposed, by task.
+    pub in_flight: HashMap<TaskId, NodeId>,
+    /// For assigned tasks with an input, whether the chosen member held it.
+    pub held: HashMap<TaskId, bool>,
+    /// Whether tasks that could run were left in the replicated state because the queue was full.
+    overflowed: bool,
+    /// Where the next refill starts.
+    pub cursor: Cursor,
+    /// While the queue is full: where the search for tasks that get in all the same continues.
+    search_cursor: Cursor,
+}
+
+impl PendingTasks {
+    fn add(&mut self, record: &TaskRecord, tried: Option<NodeId>) {
+        if self.keys.contains_key(&record.id) || self.in_flight.contains_key(&record.id) {
+            return;
+        }
+        let turn = self.turns.give(record);
+        let key = (turn.position, record.accepted_index, record.id);
+        let input = record.spec.near();
+        let waiting = PendingTask {
+            turn,
+            kind: record.spec.kind.clone(),
+            needs: needs_of(record),
+            input,
+            attempts: record.attempts,
+            avoid: tried.filter(|_| record.error.as_deref() != Some(RETURNED)),
+            not_before_ms: record.not_before_ms,
+            since_ms: boot_ms(),
+            asked: if input.is_some() { InputHolders::Unasked } else { InputHolders::Known },
+            holders: BTreeSet::new(),
+        };
+        self.keys.insert(record.id, key);
+        self.queue.insert(key, waiting);
+        self.large_classes += usize::from(self.turns.waiting(turn.class) == CLASS_SHARE + 1);
+        if self.queue.len() > 2 * MAX_QUEUE
+            && let Some((&(_, index, last), &PendingTask { turn, .. })) = self.next_to_displace()
+        {
+            self.turns.give_back(turn);
+            self.unqueue(&last);
+            // It comes back before the tasks that were accepted later.
+            self.cursor = self.cursor.min(Some((index, TaskId([0; 32]))));
+        }
+    }
+
+    /// The last task of a class that has more than its share of the queue, or else the last of all.
+    fn next_to_displace(&self) -> Option<(&QueueKey, &PendingTask)> {
+        let is_large = |waiting: &PendingTask| self.turns.waiting(waiting.turn.class) > CLASS_SHARE;
+        self.queue.iter().rfind(|(_, waiting)| self.large_classes == 0 || is_large(waiting))
+    }
+
+    /// Whether a task gets into a full queue: its class has less than its share and another has more, or its turn is before
+    /// that of the task that it displaces.
+    fn displaces(&self, record: &TaskRecord) -> bool {
+        let turn = self.turns.next(record);
+        self.large_classes > 0 && self.turns.waiting(turn.class) < CLASS_SHARE
+            || self.next_to_displace().is_some_and(|((last, ..), _)| turn.position < *last)
+    }
+
+    /// Removes a task that needs no assignment any more.
+    pub fn forget(&mut self, task: &TaskId) {
+        self.in_flight.remove(task);
+        self.unqueue(task);
+    }
+
+    /// The task has ended.
+    pub fn ended(&mut self, task: &TaskId) {
+        self.forget(task);
+        self.held.remove(task);
+    }
+
+    /// Marks the task's assignment to `node` as being proposed.
+    pub fn take(&mut self, task: TaskId, node: NodeId) {
+        if let Some((turn, ..)) = self.keys.get(&task) {
+            self.turns.had(*turn);
+        }
+        self.unqueue(&task);
+        self.in_flight.insert(task, node);
+    }
+
+    /// The nodes of the assignments being proposed, once for each task.
+    pub fn in_flight(&self) -> impl Iterator<Item = NodeId> {
+        self.in_flight.values().copied()
+    }
+
+    /// Whether an assignment of the task is being proposed.
+    fn is_in_flight(&self, task: &TaskId) -> bool {
+        self.in_flight.contains_key(task)
+    }
+
+    /// Whether the member held the input to which the task was assigned; `None` without an input, and if an earlier
+    /// leader assigned it.
+    pub fn was_held(&self, task: &TaskId) -> Option<bool> {
+        self.held.get(task).copied()
+    }
+
+    /// The assignment is in the log.
+    pub fn placed(&mut self, task: &TaskId) {
+        self.forget(task);
+    }
+
+    /// After missed events: drops the assignments of tasks that are neither `pending` nor being submitted.
+    pub fn settle(&mut self, pending: impl Fn(&TaskId) -> bool) {
+        self.in_flight.retain(|task, _| pending(task));
+        self.held.clear();
+    }
+
+    fn unqueue(&mut self, task: &TaskId) {
+        let Some(waiting) = self.keys.remove(task).and_then(|key| self.queue.remove(&key)) else { return };
+        self.turns.end(*task, waiting.turn);
+        self.large_classes -= usize::from(self.turns.waiting(waiting.turn.class) == CLASS_SHARE);
+        if let InputHolders::Asked { query, .. } = waiting.asked {
+            self.queries.remove(&query);
+        }
+    }
+
+    /// Records a worker's answer to a query.
+    pub fn answer(&mut self, query: u64, node: NodeId, held: bool) {
+        let Some(key) = self.queries.get(&query).and_then(|task| self.keys.get(task)) else { return };
+        let Some(waiting) = self.queue.get_mut(key) else { return };
+        if let InputHolders::Asked { query: asked, missing, .. } = &mut waiting.asked
+            && *asked == query
+            && missing.remove(&node)
+            && held
+        {
+            waiting.holders.insert(node);
+        }
+    }
+
+    /// Repeats the holder queries, because a member connected.
+    pub fn query_holders_again(&mut self) {
+        for waiting in self.queue.values_mut().filter(|w| w.input.is_some()) {
+            waiting.asked = InputHolders::Unasked;
+        }
+        self.queries.clear();
+    }
+
+    /// Whether the queue should be refilled before the regular time.
+    pub fn runs_dry(&self) -> bool {
+        self.overflowed && self.queue.len() < MAX_QUEUE
+    }
+
+    pub fn len(&self) -> usize {
+        self.queue.len()
+    }
+}
+
+impl Leader {
+    /// Adds a pending task to the queue.
+    pub fn enqueue(&mut self, task: TaskId) {
+        let state = self.raft.state().clone();
+        match state.task(&task) {
+            Ok(Some(record)) if !record.state.is_final() => {
+                self.deadlines.insert((record.spec.not_after_ms, task));
+                if record.state == TaskState::Pending
+                    && let Some(why) = self.refusal(&record.spec.kind)
+                    && self.refuse(&record, why)
+                {
+                    return;
+                }
+                let runs = self.can_run(&record.spec.kind, &needs_of(&record));
+                let fits = record.attempts > 0
+                    || self.has_capacity(runs, MAX_QUEUE)
+                    || runs && self.pending.displaces(&record);
+                self.pending.overflowed |= !fits && runs;
+                if record.state == TaskState::Pending && fits {
+                    self.pending.add(&record, self.last_tried(&record));
+                }
+            }
+            Ok(_) => {}
+            Err(e) => tracing::error!("a task cannot be read: {e}"),
+        }
+    }
+
+    /// The member on which the task's last attempt failed.
+    fn last_tried(&self, record: &TaskRecord) -> Option<NodeId> {
+        if record.attempts == 0 { None } else { self.raft.state().task_tried(&record.id).ok()?.pop() }
+    }
+
+    /// Whether a connected member runs this kind on a machine that meets the needs.
+    fn can_run(&self, kind: &str, needs: &Needs) -> bool {
+        self.sessions.values().any(|session| session.runs(kind) && needs.are_met_by(&session.kinds))
+    }
+
+    /// Whether the queue has capacity for a task that a connected member `runs`, or not.
+    fn has_capacity(&self, runs: bool, most: usize) -> bool {
+        self.pending.len() < if runs { most } else { MAX_IDLE }
+    }
+
+    /// Fills the queue with pending tasks of the replicated state; the next call continues where this one stopped.
+    pub fn refill(&mut self) {
+        self.last_refill_ms = boot_ms();
+        self.pending.turns.tidy();
+        let mut runs = HashMap::new();
+        let idle = self.pending.queue.iter().filter(|(_, waiting)| {
+            !*runs.entry(waiting.turn.class).or_insert_with(|| self.can_run(&waiting.kind, &waiting.needs))
+        });
+        let idle: Vec<TaskId> = idle.skip(MAX_IDLE).map(|((.., task), _)| *task).collect();
+        idle.iter().for_each(|task| self.pending.unqueue(task));
+        let filled = match self.fill_in_order(&mut runs) {
+            Ok(true) => self.search_backlog(&mut runs),
+            filled => filled.map(|_| self.pending.search_cursor = None),
+        };
+        if let Err(e) = filled {
+            tracing::error!("the tasks cannot be read: {e}");
+        }
+    }
+
+    /// [`Leader::can_run`], asked once for each class.
+    fn runs_class(&self, known: &mut HashMap<TaskClass, bool>, record: &TaskRecord) -> bool {
+        *known.entry(TaskClass::of(record)).or_insert_with(|| self.can_run(&record.spec.kind, &needs_of(record)))
+    }
+
+    /// Adds the next page of pending tasks; returns whether the queue got full before its end.
+    fn fill_in_order(&mut self, classes: &mut HashMap<TaskClass, bool>) -> Result<bool, StateError> {
+        let page = self.raft.state().tasks_in(TaskState::Pending, self.pending.cursor, MAX_QUEUE)?;
+        let (more, mut full) = (page.len() == MAX_QUEUE, false);
+        let mut refusals: HashMap<String, Option<String>> = HashMap::new();
+        for record in page {
+            self.deadlines.insert((record.spec.not_after_ms, record.id));
+            let kind = &record.spec.kind;
+            let refusal = refusals.entry(kind.clone()).or_insert_with(|| self.refusal(kind)).clone();
+            if refusal.is_some_and(|why| !self.pending.is_in_flight(&record.id) && self.refuse(&record, why)) {
+                continue;
+            }
+            let runs = self.runs_class(classes, &record);
+            let fits = self.has_capacity(runs, 2 * MAX_QUEUE) || self.pending.keys.contains_key(&record.id);
+            full |= !fits && runs;
+            if full {
+                continue;
+            }
+            self.pending.cursor = Some((record.accepted_index, record.id));
+            if fits {
+                self.pending.add(&record, self.last_tried(&record));
+            }
+        }
+        self.pending.overflowed = full || more && self.pending.len() > MAX_IDLE;
+        if !more && !full {
+            self.pending.cursor = None;
+        }
+        Ok(full)
+    }
+
+    /// Reads a page behind a full queue for the tasks of other authors and classes, which a new leader has never enqueued.
+    fn search_backlog(&mut self, classes: &mut HashMap<TaskClass, bool>) -> Result<(), StateError> {
+        let after = self.pending.search_cursor.or(self.pending.cursor);
+        let page = self.raft.state().tasks_in(TaskState::Pending, after, MAX_QUEUE)?;
+        self.pending.search_cursor =
+            page.last().filter(|_| page.len() == MAX_QUEUE).map(|record| (record.accepted_index, record.id));
+        for record in page {
+            if self.runs_class(classes, &record) && self.pending.displaces(&record) {
+                self.deadlines.insert((record.spec.not_after_ms, record.id));
+                self.pending.add(&record, self.last_tried(&record));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        base::{PeerId, Role, random},
+        cluster::{
+            model::{MemberInfo, TaskSpec, needs::NEEDS},
+            state::Command,
+            tasks::{
+                leader::{LeaderMsg, NewSession},
+                submit,
+            },
+            tests::Node,
+        },
+    };
+
+    /// Logs `count` tasks of an author.
+    async fn log_tasks(leader: &Leader, author: PeerId, kind: &str, needs: &str, count: usize) -> Vec<TaskId> {
+        let params: BTreeMap<_, _> = (!needs.is_empty()).then(|| (NEEDS.into(), needs.into())).into_iter().collect();
+        let spec = submit::sign(&leader.link, kind, None, params, Duration::from_secs(600)).unwrap().spec;
+        let specs: Vec<_> = (0..count).map(|_| TaskSpec { author, nonce: random::bytes(), ..spec.clone() }).collect();
+        for part in specs.chunks(200) {
+            let commands = part.iter().map(|spec| Command::Submit { task: spec.id(), spec: spec.clone() });
+            leader.propose(commands.collect()).await.unwrap();
+        }
+        specs.iter().map(TaskSpec::id).collect()
+    }
+
+    /// A second leader on the state of `master`, with a worker that only it knows and that runs `slow` and `quick`.
+    async fn leader_beside(master: &Node) -> Leader {
+        master.cluster.init().await.unwrap();
+        let mut leader = Leader::new(&master.services().tasks, tokio::sync::mpsc::channel(1).0);
+        let (node, peer, role, down) =
+            (NodeId::new(1, 98), PeerId::random(), Role::Worker, tokio::sync::mpsc::channel(64).0);
+        // An absent worker may run any kind, so the real leader leaves the tasks pending.
+        let member = MemberInfo { peer, storage_id: [1; 16], role, addrs: Vec::new() };
+        leader.propose(vec![Command::Admit { member, token_id: [0; 16] }]).await.unwrap();
+        let kinds = vec!["slow".into(), "quick".into()];
+        let session = NewSession { id: 1, node, peer, role, kinds, capacity: 1, running: Vec::new(), down };
+        leader.handle_message(LeaderMsg::Session(Box::new(session)));
+        leader
+    }
+
+    /// How many tasks come before one in the queue.
+    fn position(leader: &Leader, task: TaskId) -> Option<usize> {
+        leader.pending.queue.keys().position(|(.., queued)| *queued == task)
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "slow; .ci/run slow runs it"]
+    async fn a_backlog_keeps_no_other_tasks_out_of_the_queue() {
+        let master = Node::start().await;
+        let (mut leader, [author, other]) = (leader_beside(&master).await, [(); 2].map(|()| PeerId::random()));
+        let mut backlog = log_tasks(&leader, author, "slow", "", 2 * MAX_QUEUE + 1).await;
+        backlog.sort_by_cached_key(|task| (leader.raft.state().task(task).unwrap().unwrap().accepted_index, *task));
+        let of_other = log_tasks(&leader, other, "slow", "", 1).await[0];
+        let of_other_kind = log_tasks(&leader, author, "quick", "", 1).await[0];
+        // As after an election.
+        (0..4).for_each(|_| leader.refill());
+        assert!(position(&leader, of_other).is_some_and(|before| before < 5));
+        assert!(position(&leader, of_other_kind).is_some());
+
+        // Other workers have run many tasks meanwhile.
+        leader.pending.turns.had(1_000_000);
+        for task in log_tasks(&leader, author, "quick", "", 10).await {
+            leader.enqueue(task);
+            assert!(position(&leader, task).is_some());
+        }
+        assert_eq!(leader.pending.len(), 2 * MAX_QUEUE);
+
+        // The tasks that they have displaced come back first.
+        backlog[..20].iter().for_each(|task| leader.pending.take(*task, NodeId::new(1, 98)));
+        (0..2).for_each(|_| leader.refill());
+        let positions: Option<Vec<_>> =
+            backlog[2 * MAX_QUEUE - 20..].iter().map(|task| position(&leader, *task)).collect();
+        assert!(positions.is_some_and(|positions| positions.is_sorted()));
+        drop(leader);
+        master.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn tasks_whose_needs_no_member_meets_do_not_fill_the_queue() {
+        let master = Node::start().await;
+        let mut leader = leader_beside(&master).await;
+        for task in log_tasks(&leader, PeerId::random(), "slow", "gpu", MAX_IDLE + 1).await {
+            leader.enqueue(task);
+        }
+        assert_eq!(leader.pending.len(), MAX_IDLE);
+        drop(leader);
+        master.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn tasks_that_pass_a_backlog_cost_no_other_author_its_turn() {
+        let master = Node::start().await;
+        let (mut leader, [author, other]) = (leader_beside(&master).await, [(); 2].map(|()| PeerId::random()));
+        let backlog = log_tasks(&leader, author, "slow", "", 50).await;
+        backlog.iter().for_each(|task| leader.enqueue(*task));
+        for task in log_tasks(&leader, author, "quick", "", 100).await {
+            leader.enqueue(task);
+            leader.pending.take(task, NodeId::new(1, 98));
+        }
+        leader.refill();
+        let (own, of_other) =
+            (log_tasks(&leader, author, "slow", "", 1).await[0], log_tasks(&leader, other, "slow", "", 1).await[0]);
+        [own, of_other].into_iter().for_each(|task| leader.enqueue(task));
+        assert_eq!([of_other, own].map(|task| position(&leader, task)), [Some(2), Some(51)]);
+
+        // A third class waits for the backlog, but not for its later tasks.
+        let third = log_tasks(&leader, other, "quick", "", 1).await[0];
+        leader.enqueue(third);
+        log_tasks(&leader, author, "slow", "", 10).await.into_iter().for_each(|task| leader.enqueue(task));
+        assert_eq!(position(&leader, third), Some(52));
+        drop(leader);
+        master.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "slow; .ci/run slow runs it"]
+    async fn a_displaced_task_gives_its_turn_back() {
+        let master = Node::start().await;
+        let (mut leader, [author, other]) = (leader_beside(&master).await, [(); 2].map(|()| PeerId::random()));
+        log_tasks(&leader, author, "slow", "", 2 * MAX_QUEUE).await;
+        (0..2).for_each(|_| leader.refill());
+        let of_other = log_tasks(&leader, other, "slow", "", MAX_QUEUE + 100).await;
+        of_other.iter().for_each(|task| leader.enqueue(*task));
+        let first: Vec<_> = leader.pending.queue.keys().take(100).map(|(.., task)| *task).collect();
+        for task in first {
+            leader.pending.take(task, NodeId::new(1, 98));
+            leader.propose(vec![Command::Cancel { task }]).await.unwrap();
+        }
+        (0..4).for_each(|_| leader.refill());
+        let queued = of_other.iter().filter(|task| leader.pending.keys.contains_key(task)).count();
+        assert!(queued.abs_diff(MAX_QUEUE) <= 1, "{queued}");
+        drop(leader);
+        master.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn tasks_with_many_different_needs_share_the_turns_of_their_author() {
+        let master = Node::start().await;
+        let (mut leader, [author, other]) = (leader_beside(&master).await, [(); 2].map(|()| PeerId::random()));
+        for cores in 1..20 {
+            let task = log_tasks(&leader, author, "slow", &format!("cores={cores}"), 1).await[0];
+            leader.enqueue(task);
+        }
+        let of_other = log_tasks(&leader, other, "slow", "", 1).await[0];
+        leader.enqueue(of_other);
+        assert_eq!(position(&leader, of_other), Some(1));
+        drop(leader);
+        master.stop().await;
+    }
+}

@@ -1,0 +1,151 @@
+//! Retention of task records: prunes the transient tasks of the authors that have many records. At [`MAX_TASKS`] it
+//! refuses these authors, so that the reserve beyond that limit is left to the others.
+
+use std::collections::HashMap;
+
+use super::leader_core::{Completion, Leader};
+use crate::base::{PeerId, random, spawn_blocking};
+use crate::cluster::model::{
+    ClusterError, TaskId,
+    alerts::{Alert, tasks_full},
+    storage,
+};
+use crate::cluster::raft::{Raft, State};
+use crate::cluster::settings;
+use crate::cluster::state::{Command, MAX_TASKS, PRUNE_ABOVE, Request, StateError};
+
+/// The interval between checks, in milliseconds.
+const CHECK_MS: u64 = 2_000;
+/// The records from which the authors' shares are estimated.
+const SAMPLE: usize = 1_000;
+/// An author with so many of them has many records.
+const MANY: usize = SAMPLE / 100;
+/// Most commands after one estimate.
+const MAX_COMMANDS: usize = 100;
+
+#[derive(Debug, Default)]
+pub(super) struct Retention {
+    checking: bool,
+    checked_ms: u64,
+    /// While the state is full: the authors with many records.
+    refused: Option<Vec<PeerId>>,
+}
+
+impl Retention {
+    /// Takes the result of a check.
+    pub fn checked(&mut self, refused: Option<Vec<PeerId>>) {
+        (self.checking, self.refused) = (false, refused);
+    }
+
+    /// Why another task of this author is refused, if it is.
+    pub fn refusal(&self, author: &PeerId) -> Option<String> {
+        self.refused.as_ref()?.contains(author).then(|| tasks_full(Some(*author)).message)
+    }
+
+    /// The alert of a full state.
+    pub fn problem(&self) -> Option<Alert> {
+        self.refused.as_ref().map(|authors| tasks_full(authors.first().copied()))
+    }
+}
+
+/// The authors with many records, the one with the most first. Ids are hashes, so neighbours are a random sample.
+fn main_authors(state: &State) -> Result<Vec<PeerId>, StateError> {
+    let start = TaskId(random::bytes());
+    let mut sample = state.tasks(None, Some(&start), SAMPLE)?;
+    sample.extend(state.tasks(None, None, SAMPLE - sample.len())?.into_iter().filter(|record| record.id <= start));
+    let mut counts = HashMap::<PeerId, usize>::new();
+    sample.iter().for_each(|record| *counts.entry(record.spec.author).or_default() += 1);
+    let mut authors: Vec<PeerId> = counts.keys().copied().filter(|author| counts[author] >= MANY).collect();
+    authors.sort_unstable_by_key(|author| std::cmp::Reverse(counts[author]));
+    Ok(authors)
+}
+
+/// Prunes the records that are due. If `most` or more are left, returns the authors to refuse.
+async fn prune_to_limit(raft: &Raft, most: u64) -> Result<Option<Vec<PeerId>>, ClusterError> {
+    let records = || raft.state().meta().map(|meta| meta.tasks).map_err(storage);
+    // The time is read once; otherwise every few tasks that become due would cost a command.
+    let now_ms = raft.now_ms();
+    let is_due = || Ok::<_, ClusterError>(records()? > PRUNE_ABOVE && raft.state().can_prune(now_ms).map_err(storage)?);
+    if records()? < most && !is_due()? {
+        return Ok(None);
+    }
+    let state = raft.state().clone();
+    let authors =
+        spawn_blocking(move || main_authors(&state)).await.map_err(|_| ClusterError::Stopped)?.map_err(storage)?;
+    for _ in 0..MAX_COMMANDS {
+        // Copies of a result go with its record.
+        let results = !settings::copy_results(raft.state()).map_err(storage)?;
+        let request = Request::once(Command::Prune { authors: authors.clone(), results });
+        // The next check repeats a failed proposal.
+        if !is_due()? || raft.propose(vec![request]).await.is_err() {
+            break;
+        }
+    }
+    Ok((records()? >= most).then_some(authors))
+}
+
+impl Leader {
+    /// Checks the number of task records when it is time.
+    pub(super) fn check_records(&mut self, now: u64) {
+        if self.retention.checking || now.saturating_sub(self.retention.checked_ms) < CHECK_MS {
+            return;
+        }
+        (self.retention.checking, self.retention.checked_ms) = (true, now);
+        let raft = self.raft.clone();
+        self.start(async move {
+            let refused = prune_to_limit(&raft, MAX_TASKS).await;
+            Completion::Pruned(refused.inspect_err(|e| tracing::error!("the tasks cannot be read: {e}")).ok().flatten())
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::{
+        base::{HasKind, Kind, Role},
+        cluster::{
+            Via,
+            tests::{Node, poll},
+        },
+    };
+
+    const LIMIT: Duration = Duration::from_secs(60);
+
+    async fn run(node: &Node) -> TaskId {
+        node.cluster.submit_and_wait(0, "noop", None, [].into(), LIMIT, LIMIT).await.unwrap().id
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_author_with_many_records_loses_its_transient_ones_and_is_refused_first() {
+        let master = Node::start().await;
+        master.cluster.init().await.unwrap();
+        let (leecher, raft) = (Node::joined(&master, Role::Leecher).await, master.cluster.raft().unwrap());
+        let level = Command::Prune { authors: Vec::new(), results: true }.level();
+        poll("the feature level", async || (raft.state().level().unwrap() >= level).then_some(())).await;
+        let plain = master.cluster.submit("noop", None, [].into(), Via::Direct, LIMIT).await.unwrap().id;
+        let of_another = run(&leecher).await;
+        let many = futures::future::join_all((0..PRUNE_ABOVE).map(|_| run(&master))).await;
+
+        let mut leader = Leader::new(&master.services().tasks, tokio::sync::mpsc::channel(1).0);
+        leader.retention.checked(prune_to_limit(&raft, PRUNE_ABOVE).await.unwrap());
+        let author = leader.link.peer;
+        assert!(leader.over_quota(&author).unwrap().contains("records"));
+        assert_eq!(leader.over_quota(&leecher.cluster.link().unwrap().peer), None);
+        assert!(leader.retention.problem().unwrap().message.contains(&author.to_string()));
+
+        master.cluster.set_clock_wrong(180_000);
+        poll("the records are pruned", async || (raft.state().meta().unwrap().tasks == 2).then_some(())).await;
+        assert_eq!(master.cluster.task(many[0]).await.unwrap_err().kind(), Kind::NotFound);
+        for kept in [plain, of_another] {
+            master.cluster.task(kept).await.unwrap();
+        }
+        leader.retention.checked(prune_to_limit(&raft, PRUNE_ABOVE).await.unwrap());
+        assert_eq!((leader.over_quota(&author), leader.retention.problem()), (None, None));
+        drop(leader);
+        leecher.stop().await;
+        master.stop().await;
+    }
+}

@@ -1,0 +1,301 @@
+//! Sans-IO: leases on attempts, on the leader's side and on the worker's.
+//!
+//! A worker owns an attempt until its lease expires. Leases make stale attempts rare; fences make them harmless. The
+//! worker counts from when it *sent* the acknowledged heartbeat, the leader from when it received it, and the worker
+//! stops 2.5 seconds before the lease ends: always before the leader assigns the task again.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::base::NodeId;
+use crate::cluster::model::{Fence, TaskId};
+
+/// How long a lease runs without renewal.
+pub const LEASE_MS: u64 = 10_000;
+/// After this long without an acknowledged heartbeat the worker stops its attempts itself.
+pub const SELF_STOP_MS: u64 = 7_500;
+/// The most by which both are longer, see [`extension_ms`].
+const MAX_EXTENSION_MS: u64 = 10_000;
+
+/// By how much leases are longer with this election timeout. Attempts have to outlast an election, which begins up to two
+/// timeouts after the leader has vanished, and may be repeated.
+pub(crate) fn extension_ms(election_max_ms: u64) -> u64 {
+    election_max_ms.saturating_sub(1_000).saturating_mul(4).min(MAX_EXTENSION_MS)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Lease {
+    fence: Fence,
+    node: NodeId,
+    ends_ms: u64,
+    sent_ms: u64,
+    /// Whether the worker has listed the attempt as running.
+    started: bool,
+}
+
+/// The leases that the leader granted, and each node's load.
+#[derive(Clone, Debug, Default)]
+pub struct Leases {
+    leases: BTreeMap<TaskId, Lease>,
+    loads: BTreeMap<NodeId, u32>,
+    extension_ms: u64,
+}
+
+/// The differences between a worker's running attempts and its leases.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reconciled {
+    /// Attempts that the worker runs without a lease: to be cancelled.
+    pub cancel: Vec<(TaskId, Fence)>,
+    /// Leased attempts that the worker does not run: to be assigned to it again.
+    pub tell: Vec<(TaskId, Fence)>,
+}
+
+impl Leases {
+    /// No leases yet; each will be longer by `extension_ms`.
+    pub(crate) fn extended(extension_ms: u64) -> Self {
+        Leases { extension_ms, ..Leases::default() }
+    }
+
+    /// Grants a lease for a new attempt, or for one that a new leader found in the log. A later fence replaces an
+    /// earlier.
+    pub fn grant(&mut self, task: TaskId, fence: Fence, node: NodeId, now_ms: u64) {
+        let ends_ms = now_ms.saturating_add(LEASE_MS + self.extension_ms);
+        let lease = Lease { fence, node, ends_ms, sent_ms: now_ms, started: false };
+        if self.leases.get(&task).is_some_and(|known| known.fence > fence) {
+            return;
+        }
+        self.end(&task);
+        self.leases.insert(task, lease);
+        *self.loads.entry(node).or_default() += 1;
+    }
+
+    /// Renews the leases that a heartbeat of `node` lists as running. An assignment sent less than `grace_ms` ago may
+    /// not have arrived yet and is not repeated.
+    pub fn reconcile(
+        &mut self,
+        node: NodeId,
+        running: &[(TaskId, Fence)],
+        grace_ms: u64,
+        renew: bool,
+        now_ms: u64,
+    ) -> Reconciled {
+        let mut out = Reconciled::default();
+        for &(task, fence) in running {
+            match self.leases.get_mut(&task) {
+                Some(lease) if lease.fence == fence && lease.node == node => {
+                    lease.started = true;
+                    if renew {
+                        lease.ends_ms = now_ms.saturating_add(LEASE_MS + self.extension_ms);
+                    }
+                }
+                _ => out.cancel.push((task, fence)),
+            }
+        }
+        for (task, lease) in &mut self.leases {
+            let runs = running.iter().any(|(t, f)| t == task && *f == lease.fence);
+            if lease.node == node && !runs && lease.ends_ms > 0 && now_ms.saturating_sub(lease.sent_ms) >= grace_ms {
+                lease.sent_ms = now_ms;
+                out.tell.push((*task, lease.fence));
+            }
+        }
+        out
+    }
+
+    /// Lets the leases of attempts expire that `node` has started and no longer runs: it has crashed. Assigned again with
+    /// the same fence they would not be counted, and a task that kills its worker would never end.
+    pub(crate) fn expire_lost(&mut self, node: NodeId, running: &[(TaskId, Fence)]) {
+        for (task, lease) in &mut self.leases {
+            if lease.node == node && lease.started && !running.contains(&(*task, lease.fence)) {
+                lease.ends_ms = 0;
+            }
+        }
+    }
+
+    /// The attempt ended.
+    pub fn end(&mut self, task: &TaskId) {
+        let Some(lease) = self.leases.remove(task) else { return };
+        if let Some(load) = self.loads.get_mut(&lease.node) {
+            *load -= 1;
+            if *load == 0 {
+                self.loads.remove(&lease.node);
+            }
+        }
+    }
+
+    /// Attempts whose lease has expired. They stay until [`Leases::end`] or a new [`Leases::grant`].
+    pub fn expired(&self, now_ms: u64) -> Vec<(TaskId, Fence)> {
+        self.leases.iter().filter(|(_, l)| l.ends_ms <= now_ms).map(|(t, l)| (*t, l.fence)).collect()
+    }
+
+    /// The attempts of `node`.
+    pub(crate) fn of(&self, node: NodeId) -> Vec<(TaskId, Fence)> {
+        let own = self.leases.iter().filter(|(_, lease)| lease.node == node);
+        own.map(|(task, lease)| (*task, lease.fence)).take(self.load(node) as usize).collect()
+    }
+
+    /// How many attempts `node` has.
+    pub fn load(&self, node: NodeId) -> u32 {
+        self.loads.get(&node).copied().unwrap_or_default()
+    }
+
+    /// The attempt that is current for a task.
+    pub fn current(&self, task: &TaskId) -> Option<(Fence, NodeId)> {
+        self.leases.get(task).map(|l| (l.fence, l.node))
+    }
+
+    /// How many leases there are.
+    pub fn len(&self) -> usize {
+        self.leases.len()
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.leases.is_empty()
+    }
+}
+
+/// The worker's side: whether its leases are still valid.
+#[derive(Clone, Debug)]
+pub struct LeaseGuard {
+    sent: VecDeque<(u64, u64)>,
+    renewed_ms: u64,
+    extension_ms: u64,
+}
+
+/// Most unacknowledged heartbeats remembered; older ones could not renew a lease any more.
+const MAX_SENT: usize = 32;
+
+impl LeaseGuard {
+    /// A guard whose leases were renewed at `now_ms`.
+    pub fn new(now_ms: u64) -> Self {
+        LeaseGuard { sent: VecDeque::new(), renewed_ms: now_ms, extension_ms: 0 }
+    }
+
+    /// Sets by how much the leader's leases are longer.
+    pub(crate) fn extend(&mut self, extension_ms: u64) {
+        self.extension_ms = extension_ms.min(MAX_EXTENSION_MS);
+    }
+
+    /// Heartbeat `seq` is sent at `now_ms`. The numbers begin again in each session.
+    pub fn sent(&mut self, seq: u64, now_ms: u64) {
+        self.sent.retain(|(before, _)| *before < seq);
+        if self.sent.len() == MAX_SENT {
+            self.sent.pop_front();
+        }
+        self.sent.push_back((seq, now_ms));
+    }
+
+    /// The leader acknowledged heartbeat `seq`: the leases are renewed from the time it was sent.
+    pub fn acknowledged(&mut self, seq: u64) {
+        while let Some(&(at, sent_ms)) = self.sent.front() {
+            if at > seq {
+                break;
+            }
+            self.sent.pop_front();
+            if at == seq {
+                self.renewed_ms = self.renewed_ms.max(sent_ms);
+            }
+        }
+    }
+
+    /// An attempt was assigned while none ran: the assignment itself counts as an acknowledgement.
+    pub fn assigned(&mut self, now_ms: u64) {
+        self.renewed_ms = self.renewed_ms.max(now_ms);
+    }
+
+    /// Whether all attempts must stop now.
+    pub fn must_stop(&self, now_ms: u64) -> bool {
+        now_ms.saturating_sub(self.renewed_ms) >= SELF_STOP_MS + self.extension_ms
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const T: TaskId = TaskId([1; 32]);
+    const A: NodeId = NodeId(1);
+    const B: NodeId = NodeId(2);
+
+    fn fence(index: u64) -> Fence {
+        Fence { epoch: 1, index }
+    }
+
+    #[test]
+    fn a_lease_lasts_as_long_as_it_is_renewed() {
+        let mut leases = Leases::default();
+        leases.grant(T, fence(5), A, 0);
+        assert!(leases.expired(9_999).is_empty());
+        assert_eq!(leases.reconcile(A, &[(T, fence(5))], 3_000, true, 9_000), Reconciled::default());
+        assert!(leases.expired(18_999).is_empty());
+        assert_eq!(leases.expired(19_000), vec![(T, fence(5))]);
+        // A heartbeat renews nothing while no majority confirms the leader.
+        leases.reconcile(A, &[(T, fence(5))], 3_000, false, 18_000);
+        assert_eq!(leases.expired(19_000), vec![(T, fence(5))]);
+        leases.end(&T);
+        assert!(leases.is_empty());
+    }
+
+    #[test]
+    fn another_workers_attempt_is_cancelled_and_renews_nothing() {
+        let mut leases = Leases::default();
+        leases.grant(T, fence(5), A, 0);
+        leases.grant(T, fence(9), B, 11_000);
+        leases.grant(T, fence(5), A, 11_500);
+        assert_eq!(leases.current(&T), Some((fence(9), B)), "a fence never goes back");
+        let late = leases.reconcile(A, &[(T, fence(5))], 3_000, true, 12_000);
+        assert_eq!(late.cancel, vec![(T, fence(5))]);
+        assert_eq!((leases.load(A), leases.load(B)), (0, 1));
+        leases.grant(TaskId([2; 32]), fence(10), B, 11_600);
+        assert_eq!(leases.load(B), 2);
+        leases.end(&TaskId([2; 32]));
+        leases.end(&TaskId([2; 32]));
+        assert_eq!(leases.load(B), 1);
+        assert_eq!(leases.expired(21_000), vec![(T, fence(9))]);
+        let impostor = leases.reconcile(A, &[(T, fence(9))], 3_000, true, 20_000);
+        assert_eq!(impostor.cancel, vec![(T, fence(9))]);
+        assert_eq!(leases.expired(21_000), vec![(T, fence(9))]);
+    }
+
+    #[test]
+    fn an_assignment_that_the_worker_does_not_list_is_sent_again() {
+        let mut leases = Leases::default();
+        leases.grant(T, fence(5), A, 0);
+        assert!(leases.reconcile(A, &[], 3_000, true, 2_000).tell.is_empty());
+        assert_eq!(leases.reconcile(A, &[], 3_000, true, 3_000).tell, vec![(T, fence(5))]);
+        assert!(leases.reconcile(A, &[], 3_000, true, 4_000).tell.is_empty());
+        assert!(leases.reconcile(B, &[], 0, true, 9_000).tell.is_empty());
+        assert_eq!(leases.expired(10_000), vec![(T, fence(5))], "sending it again does not renew the lease");
+    }
+
+    #[test]
+    fn the_worker_counts_from_when_it_sent() {
+        let mut guard = LeaseGuard::new(0);
+        guard.sent(1, 1_000);
+        guard.sent(2, 2_000);
+        assert!(!guard.must_stop(7_499));
+        assert!(guard.must_stop(7_500));
+        guard.acknowledged(2);
+        assert!(!guard.must_stop(9_499));
+        assert!(guard.must_stop(9_500));
+        guard.acknowledged(1);
+        guard.acknowledged(77);
+        assert!(guard.must_stop(9_500), "old and unknown acknowledgements renew nothing");
+        for seq in 3..100 {
+            guard.sent(seq, 20_000);
+        }
+        guard.acknowledged(99);
+        assert!(!guard.must_stop(27_499));
+        // The worker stops before the lease expires at the leader, whatever the network delay.
+        const { assert!(SELF_STOP_MS + 2_000 < LEASE_MS) };
+    }
+
+    #[test]
+    fn a_new_session_renews_leases_although_its_numbers_begin_again() {
+        let mut guard = LeaseGuard::new(0);
+        guard.sent(100, 1_000);
+        guard.sent(1, 2_000);
+        guard.acknowledged(1);
+        assert!(!guard.must_stop(9_499));
+        assert!(guard.must_stop(9_500));
+    }
+}

@@ -1,0 +1,462 @@
+//! The worker's side of a session: finds the leader, sends heartbeats and outcomes, runs the assigned tasks, and
+//! connects to another master when the leader stops responding or is replaced.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{AsyncReadExt, AsyncWriteExt, FutureExt};
+use tokio::{sync::mpsc, time::MissedTickBehavior};
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::{
+    outbox::{Outbox, PendingOutcome},
+    runner::{Runner, STALL_LIMIT},
+    server,
+};
+use crate::base::{HasKind, Kind, PeerId, backoff::Backoff, frame, random};
+use crate::cluster::link::{
+    Link, RpcRequest,
+    elections::Elections,
+    session::{BEAT_MS, HelloResponse, MAX_FRAME_BYTES, PROTOCOL, ToLeader, ToWorker},
+};
+use crate::cluster::local::{boot_ms, resources};
+use crate::cluster::model::{
+    ClusterError, MasterInfo,
+    needs::{FEATURE, Feature},
+    resources::Resources,
+};
+use crate::cluster::tasks::{
+    Worker,
+    plan::{lease, prefetch::PREFETCHES},
+};
+use crate::net::{Class, NetError};
+use crate::store::Kv;
+
+/// Time limit for opening a session.
+const OPEN_LIMIT: Duration = Duration::from_secs(3);
+/// Time without an acknowledged heartbeat after which the session ends: two heartbeats and a margin.
+const ACK_TIMEOUT_MS: u64 = 2 * BEAT_MS + 500;
+/// Between attempts on all masters. Short: a hand-over takes milliseconds, and tasks wait for the session.
+const RETRY: Backoff = Backoff { base: Duration::from_millis(40), max: Duration::from_millis(500) };
+const CHECK: Duration = Duration::from_millis(250);
+const QUEUE: usize = 64;
+/// Between attempts to read the outbox of an earlier run.
+const STORAGE_RETRY: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(60) };
+/// After a refusal: leaders of older versions accept no sessions of masters, but the next leader may.
+const REFUSED_PAUSE: Duration = Duration::from_secs(10);
+/// How long a node that stops lets its attempts end. Tasks assigned to it meanwhile wait as long.
+const STOP_GRACE: Duration = Duration::from_millis(100);
+/// So many sessions in a row, each opened so soon after the last, mean that another process takes them over.
+const MAX_SHORT_SESSIONS: u32 = 5;
+const SHORT_SESSION_MS: u64 = 3_000;
+
+/// Counts sessions that follow each other closely, to log and repeat them less.
+#[derive(Default)]
+struct Churn {
+    sessions: u32,
+    opened_ms: u64,
+}
+
+impl Churn {
+    fn opened(&mut self, master: PeerId) {
+        self.sessions = self.recent().saturating_add(1);
+        self.opened_ms = boot_ms();
+        match self.sessions {
+            ..MAX_SHORT_SESSIONS => tracing::info!(%master, "session with the leader"),
+            MAX_SHORT_SESSIONS => tracing::warn!(
+                "sessions with the leader keep ending at once, as when another daemon runs on a copy of this repo; see \
+                 'ipfs-kit cluster alerts'"
+            ),
+            _ => tracing::debug!(%master, "session with the leader"),
+        }
+    }
+
+    fn recent(&self) -> u32 {
+        if boot_ms().saturating_sub(self.opened_ms) < SHORT_SESSION_MS { self.sessions } else { 0 }
+    }
+}
+
+/// Keeps a session with the leader until the node stops: on workers, and on masters, which run tasks if no worker can.
+pub async fn run(worker: Arc<Worker>) {
+    let kv = worker.link.repo.state().clone();
+    run_on(worker, kv, STALL_LIMIT).await;
+}
+
+/// As [`run`], with the outbox in `kv`, and another limit for its writes.
+pub(in crate::cluster) async fn run_on(worker: Arc<Worker>, kv: Arc<dyn Kv>, stall_limit: Duration) {
+    let _returned = worker.tasks_returned.drop_guard_ref();
+    if worker.link.master.is_some() && worker.data.capacity() == 0 {
+        return;
+    }
+    let outbox = open_outbox(&worker, kv).await;
+    let (mut runner, mut ends) =
+        Runner::new(worker.data.clone(), outbox, worker.link.tasks.clone(), worker.link.metrics.clone());
+    runner.set_limits(capacity(&worker), stall_limit);
+    let clock = worker.link.clone();
+    runner.set_clock(move || clock.log_ms());
+    let overdue = worker.stopping.cancelled().then(|()| tokio::time::sleep(STOP_GRACE));
+    tokio::select! {
+        () = keep_session(&worker, &mut runner, &mut ends) => {}
+        () = overdue => {}
+    }
+    for (task, fence) in runner.list() {
+        runner.cancel(task, fence);
+    }
+    futures::join!(runner.flush(), report_stopping(&worker.link));
+}
+
+/// Lets the leader assign this node's tasks again at once.
+async fn report_stopping(link: &Arc<Link>) {
+    let reported = match link.leader() {
+        Some(leader) if leader == link.peer => link.call_any_master(RpcRequest::Stopping, OPEN_LIMIT).await,
+        Some(leader) => link.call(leader, RpcRequest::Stopping, OPEN_LIMIT).await,
+        None => return,
+    };
+    if let Err(e) = reported {
+        tracing::debug!("the leader was not notified that this node stops; its tasks wait for their leases: {e}");
+    }
+}
+
+/// Opens one session after another. Returns when the node is about to stop.
+async fn keep_session(worker: &Arc<Worker>, runner: &mut Runner, ends: &mut mpsc::Receiver<PendingOutcome>) {
+    let (mut failures, mut hint, mut elections) = (0u32, None, worker.link.elections());
+    // The masters whose last session had no acknowledgement, the latest last. A deposed leader that is cut off from the
+    // majority still opens sessions, and followers on its side still name it.
+    let mut silent = Vec::new();
+    let mut churn = Churn::default();
+    while !worker.stopping.is_cancelled() {
+        if runner.disk_hangs() {
+            worker.stopping.run_until_cancelled(pause(runner, ends, CHECK)).await;
+            continue;
+        }
+        let (mut progress, mut refused, mut tried) = (false, false, silent.clone());
+        for peer in leaders(&worker.link, hint.take(), &silent) {
+            tried.push(peer);
+            match attempt(worker, peer, &mut elections, &mut churn, runner, ends).await {
+                Ok(SessionEnd::Lost | SessionEnd::Silent) if worker.stopping.is_cancelled() => return,
+                Ok(SessionEnd::Redirect(leader)) => {
+                    tracing::trace!(%peer, ?leader, "redirected");
+                    if leader.is_some_and(|leader| !tried.contains(&leader)) {
+                        hint = leader;
+                        break;
+                    }
+                }
+                Ok(SessionEnd::Lost) => {
+                    silent.clear();
+                    progress = true;
+                    break;
+                }
+                Ok(SessionEnd::Silent) => {
+                    silent.retain(|other| *other != peer);
+                    silent.push(peer);
+                    break;
+                }
+                Err(e) => {
+                    tracing::debug!(%peer, "no session: {e}");
+                    refused = worker.link.master.is_some() && e.kind() == Kind::Denied;
+                }
+            }
+        }
+        failures = if progress { churn.recent().saturating_sub(MAX_SHORT_SESSIONS) } else { failures + 1 };
+        let wait = if refused { REFUSED_PAUSE } else { RETRY.wait(failures.max(1), random::fraction()) };
+        worker.stopping.run_until_cancelled(pause(runner, ends, wait)).await;
+    }
+}
+
+/// Opens the outbox and passes its attempts to the data plane, retrying while the disk fails.
+async fn open_outbox(worker: &Worker, kv: Arc<dyn Kv>) -> Outbox {
+    let mut failures = 0;
+    loop {
+        let opened = Outbox::open(kv.clone()).and_then(|outbox| Ok((outbox.held()?, outbox)));
+        match opened {
+            Ok((held, outbox)) => {
+                worker.data.resume(held).await;
+                return outbox;
+            }
+            Err(e) => tracing::error!("the outbox cannot be read, so this node takes no tasks yet; it retries: {e}"),
+        }
+        failures += 1;
+        tokio::time::sleep(STORAGE_RETRY.wait(failures, random::fraction())).await;
+    }
+}
+
+/// The masters to open a session with. A master knows the leader from its own Raft status; it may be itself.
+fn leaders(link: &Link, hint: Option<PeerId>, silent: &[PeerId]) -> Vec<PeerId> {
+    let Some(side) = &link.master else {
+        let mut masters = link.candidates(hint);
+        masters.sort_by_key(|peer| {
+            (hint != Some(*peer), !link.net.peers().is_connected(peer), silent.iter().position(|other| other == peer))
+        });
+        return masters;
+    };
+    let status = side.raft.watch();
+    let status = status.borrow();
+    // A master whose Raft has stopped runs no tasks.
+    let leader = status.leader_info.as_ref().filter(|_| status.stopped.is_none());
+    leader.map(|info| info.peer).into_iter().collect()
+}
+
+enum SessionEnd {
+    Redirect(Option<PeerId>),
+    /// The master opened the session, but acknowledged no heartbeat in time.
+    Silent,
+    Lost,
+}
+
+/// Waits between sessions while attempts continue.
+async fn pause(runner: &mut Runner, ends: &mut mpsc::Receiver<PendingOutcome>, wait: Duration) {
+    let pause = tokio::time::sleep(wait);
+    tokio::pin!(pause);
+    let mut check = tokio::time::interval(CHECK);
+    loop {
+        tokio::select! {
+            () = &mut pause => return,
+            _ = check.tick() => runner.tick(),
+            // The next session sends the outcomes.
+            _ = runner.advance(ends) => {}
+        }
+    }
+}
+
+/// How many tasks this member runs at once. Half of a master's capacity is left to the cluster's log.
+fn capacity(worker: &Worker) -> u32 {
+    if worker.link.master.is_some() { worker.data.capacity().div_ceil(2) } else { worker.data.capacity() }
+}
+
+fn hello(worker: &Worker, mut kinds: Vec<String>, runner: &Runner) -> ToLeader {
+    let Resources { cores, memory_total, .. } = resources::measure(worker.link.repo.dir(), 0);
+    let machine = [Feature::counted("cores", cores.into()), Feature::counted("memory", memory_total)];
+    kinds.extend(machine.iter().map(|feature| format!("{FEATURE}{feature}")));
+    kinds.push(PREFETCHES.into());
+    ToLeader::Hello {
+        certificate: Box::new(worker.link.certificate()),
+        storage_id: worker.link.repo.storage_id(),
+        kinds,
+        capacity: capacity(worker),
+        addrs: worker.link.own_addrs(),
+        running: runner.list(),
+    }
+}
+
+/// Opens a session while attempts continue; `None` when another master is elected first.
+async fn open(
+    worker: &Arc<Worker>,
+    peer: PeerId,
+    kinds: Vec<String>,
+    elections: &mut Elections,
+    runner: &mut Runner,
+    ends: &mut mpsc::Receiver<PendingOutcome>,
+) -> Result<Option<(crate::net::Stream, HelloResponse)>, ClusterError> {
+    let hello = hello(worker, kinds, runner);
+    let opening = async {
+        let (_, mut stream) = worker.link.net.streams().open(peer, &[PROTOCOL], Class::Control).await?;
+        frame::write(&mut stream, &hello).await?;
+        let first: Option<HelloResponse> = frame::read(&mut stream, MAX_FRAME_BYTES).await?;
+        let first = first.ok_or(NetError::Closed { peer })?;
+        Ok::<_, ClusterError>(Some((stream, first)))
+    };
+    let opening = tokio::time::timeout(OPEN_LIMIT, opening);
+    tokio::pin!(opening);
+    let mut check = tokio::time::interval(CHECK);
+    loop {
+        tokio::select! {
+            opened = &mut opening => {
+                return opened.map_err(|_| ClusterError::Timeout { what: format!("a session with {peer}"), limit: OPEN_LIMIT })?;
+            }
+            _ = elections.successor(peer) => return Ok(None),
+            _ = check.tick() => runner.tick(),
+            _ = runner.advance(ends) => {}
+        }
+    }
+}
+
+/// Updates the masters' addresses; a master has them from its own log.
+fn update_masters(link: &Link, masters: Vec<MasterInfo>) {
+    if link.master.is_none() {
+        link.update_masters(masters);
+    }
+}
+
+async fn attempt(
+    worker: &Arc<Worker>,
+    peer: PeerId,
+    elections: &mut Elections,
+    churn: &mut Churn,
+    runner: &mut Runner,
+    ends: &mut mpsc::Receiver<PendingOutcome>,
+) -> Result<SessionEnd, ClusterError> {
+    let (up, ups) = mpsc::channel(QUEUE);
+    let (downs_in, downs) = mpsc::channel(QUEUE);
+    let (group, kinds) = (worker.link.tasks.child(), worker.data.kinds());
+    if let Some(side) = worker.server.as_ref().filter(|_| peer == worker.link.peer) {
+        runner.guard().extend(lease::extension_ms(side.raft.timing().election_max_ms));
+        // It ends when `up` is dropped.
+        worker.link.tasks.spawn(
+            "own session",
+            server::serve_self(side.clone(), hello(worker, kinds.clone(), runner), ups, downs_in),
+        );
+    } else {
+        let Some((stream, first)) = open(worker, peer, kinds.clone(), elections, runner, ends).await? else {
+            return Ok(SessionEnd::Lost);
+        };
+        match first {
+            HelloResponse::Welcome { masters, lease_extension_ms } => {
+                update_masters(&worker.link, masters);
+                runner.guard().extend(lease_extension_ms);
+            }
+            HelloResponse::Redirect { leader, masters } => {
+                update_masters(&worker.link, masters);
+                return Ok(SessionEnd::Redirect(leader));
+            }
+            HelloResponse::Refused(e) => {
+                let refusal = e.into();
+                worker.link.note_removal(&refusal);
+                return Err(refusal);
+            }
+        }
+        let (reader, writer) = stream.split();
+        group.spawn("session reader", read(reader, downs_in));
+        group.spawn("session writer", write(writer, ups));
+    }
+    churn.opened(peer);
+    worker.link.set_leader(Some(peer));
+    let end = serve(worker, &kinds, elections.successor(peer), runner, ends, (up, downs), &group).await;
+    group.stop();
+    if !worker.stopping.is_cancelled() {
+        worker.link.forget_leader(peer);
+    }
+    Ok(end)
+}
+
+async fn read(mut reader: futures::io::ReadHalf<crate::net::Stream>, out: mpsc::Sender<ToWorker>) {
+    while let Ok(Some(down)) = frame::read(&mut reader, MAX_FRAME_BYTES).await {
+        if out.send(down).await.is_err() {
+            break;
+        }
+    }
+}
+
+async fn write(mut writer: futures::io::WriteHalf<crate::net::Stream>, ups: mpsc::Receiver<ToLeader>) {
+    if frame::write_all(&mut writer, ReceiverStream::new(ups)).await.is_ok() {
+        let _ = writer.close().await;
+    }
+}
+
+/// Runs one session until it is lost, or until the kinds of tasks change that this node runs: the next session has them.
+async fn serve(
+    worker: &Arc<Worker>,
+    kinds: &[String],
+    successor: impl Future<Output = PeerId>,
+    runner: &mut Runner,
+    ends: &mut mpsc::Receiver<PendingOutcome>,
+    (up, mut downs): (mpsc::Sender<ToLeader>, mpsc::Receiver<ToWorker>),
+    group: &crate::base::Tasks,
+) -> SessionEnd {
+    let mut outgoing: std::collections::VecDeque<ToLeader> = runner.undelivered().into();
+    let mut beat = tokio::time::interval(Duration::from_millis(BEAT_MS));
+    beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut check = tokio::time::interval(CHECK);
+    let (mut seq, mut last_ack, mut acknowledged) = (0u64, boot_ms(), false);
+    tokio::pin!(successor);
+    loop {
+        tokio::select! {
+            biased;
+            () = worker.stopping.cancelled(), if runner.is_idle() => break,
+            _ = &mut successor => break,
+            _ = check.tick() => {
+                runner.tick();
+                if runner.disk_hangs() {
+                    tracing::error!("a write has hung for a minute, so this node's tasks run elsewhere: check the disk");
+                    break;
+                }
+                if boot_ms().saturating_sub(last_ack) > ACK_TIMEOUT_MS {
+                    tracing::info!("the master does not respond; connecting to another one");
+                    return if acknowledged { SessionEnd::Lost } else { SessionEnd::Silent };
+                }
+            }
+            _ = beat.tick() => {
+                if worker.data.kinds() != kinds {
+                    break;
+                }
+                seq += 1;
+                runner.guard().sent(seq, boot_ms());
+                if let Err(full) = up.try_send(ToLeader::Beat { seq, running: runner.list() }) {
+                    outgoing.push_front(full.into_inner());
+                }
+                match runner.due_for_resend() {
+                    Ok(again) => outgoing.extend(again),
+                    Err(e) => tracing::debug!("accepted outcomes cannot be read from the outbox: {e}"),
+                }
+            }
+            down = downs.recv() => {
+                let Some(down) = down else { break };
+                match down {
+                    ToWorker::BeatAck { seq } => {
+                        (last_ack, acknowledged) = (boot_ms(), true);
+                        runner.guard().acknowledged(seq);
+                    }
+                    // The leader learns that this node stops, and assigns it again.
+                    ToWorker::Assign { .. } if worker.stopping.is_cancelled() => {}
+                    ToWorker::Assign { task, fence, spec } => runner.assign(task, fence, *spec),
+                    ToWorker::Cancel { task, fence } => runner.cancel(task, fence),
+                    ToWorker::CompleteAck { seq, verdict } => runner.settle(seq, verdict),
+                    ToWorker::Masters { masters } => update_masters(&worker.link, masters),
+                    ToWorker::HoldsQuery { query, cid } => {
+                        let (held, up) = (worker.data.holds(cid), up.clone());
+                        group.spawn("holds query", async move {
+                            let held = held.await;
+                            let _ = up.send(ToLeader::Holds { query, held }).await;
+                        });
+                    }
+                    ToWorker::Redirect { leader, masters } => {
+                        update_masters(&worker.link, masters);
+                        worker.link.set_leader(leader);
+                        break;
+                    }
+                    ToWorker::Welcome { .. } | ToWorker::Refused(_) => break,
+                }
+            }
+            messages = runner.advance(ends) => outgoing.extend(messages),
+            // Reserve before removing from the queue, so that no message is lost with the session.
+            permit = up.reserve(), if !outgoing.is_empty() => {
+                let Ok(permit) = permit else { break };
+                if let Some(next) = outgoing.pop_front() {
+                    permit.send(next);
+                }
+            }
+        }
+    }
+    SessionEnd::Lost
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{base::Role, cluster::tests::Node};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_election_ends_the_wait_for_a_welcome() {
+        let master = Node::start().await;
+        master.cluster.init().await.unwrap();
+        let (leecher, silent) =
+            (Node::joined(&master, Role::Leecher).await, Node::joined(&master, Role::Leecher).await);
+        let [leader, link, former] = [&master, &leecher, &silent].map(|node| node.cluster.link().unwrap());
+        let mut sessions = former.net.streams().accept(&[PROTOCOL], Class::Control, 1);
+        link.net.peers().add_address(former.peer, former.net.peers().listen_addrs());
+        let worker = leecher.cluster.services().unwrap().worker.clone();
+        let outbox = Outbox::open(link.repo.state().clone()).unwrap();
+        let (mut runner, mut ends) = Runner::new(worker.data.clone(), outbox, link.tasks.clone(), link.metrics.clone());
+        let (mut elections, mut churn) = (link.elections(), Churn::default());
+        let electing = async {
+            let unanswered = sessions.recv().await;
+            link.note_election(leader.peer, leader.peer);
+            unanswered
+        };
+        let (end, _unanswered) =
+            tokio::join!(attempt(&worker, former.peer, &mut elections, &mut churn, &mut runner, &mut ends), electing);
+        assert!(matches!(end, Ok(SessionEnd::Lost)), "{:?}", end.err());
+        drop((worker, runner, leader, link, former));
+        for node in [silent, leecher, master] {
+            node.stop().await;
+        }
+    }
+}

@@ -1,0 +1,376 @@
+//! The attempts that run on a worker, the lease guard that stops them, and their outcomes until the leader has them.
+//!
+//! The session's loop must never wait for the disk: a slow sync would delay its heartbeats, and cost every attempt its
+//! lease.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures::future::OptionFuture;
+use tokio::{
+    sync::{Semaphore, mpsc},
+    task::{JoinError, JoinHandle},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::outbox::{Outbox, OutboxWrite, PendingOutcome, shorten};
+use crate::base::{Tasks, alongside, spawn_blocking, time};
+use crate::cluster::link::session::{MAX_RUNNING, ToLeader, Verdict};
+use crate::cluster::local::{
+    boot_ms,
+    metrics::ClusterMetrics,
+    options::{Assignment, BoxFuture, DataPlane},
+};
+use crate::cluster::model::{ClusterError, Fence, Outcome, TaskId, TaskSpec, spec::RETRY};
+use crate::cluster::tasks::plan::{
+    lease::LeaseGuard,
+    prefetch::{RETURN_AFTER, RETURNED},
+};
+
+/// When a write takes longer, the worker ends its session, so that its attempts lose their leases.
+pub(super) const STALL_LIMIT: Duration = Duration::from_secs(60);
+/// While attempts run, the outbox is written at least this often within that limit: they may hang on the same disk.
+const PROBES: u32 = 6;
+
+struct Running {
+    fence: Fence,
+    cancel: CancellationToken,
+}
+
+/// The attempts of this worker.
+pub struct Runner {
+    data: Arc<dyn DataPlane>,
+    tasks: Tasks,
+    counts: ClusterMetrics,
+    running: HashMap<TaskId, Running>,
+    /// Prefetched attempts wait for one of these.
+    slots: Arc<Semaphore>,
+    /// The number of slots; further attempts wait.
+    capacity: usize,
+    outbox: Outbox,
+    /// The write of the outbox that is in progress.
+    writing: Option<JoinHandle<OutboxWrite>>,
+    /// When the last write began.
+    write_began: Instant,
+    stall_limit: Duration,
+    /// Outcomes whose verdicts the data plane is applying.
+    settling: BTreeSet<u64>,
+    /// The two ends of a channel that carries each of them when that is done.
+    applied: mpsc::Sender<(u64, Verdict)>,
+    settled: mpsc::Receiver<(u64, Verdict)>,
+    ended: mpsc::Sender<PendingOutcome>,
+    guard: LeaseGuard,
+    /// Whether the last write of the outbox failed.
+    failing: bool,
+    /// The log's time, by which the cluster deletes tasks.
+    log_ms: Box<dyn Fn() -> u64 + Send + Sync>,
+}
+
+impl Runner {
+    /// Creates a runner and the receiver of outcomes, which the caller passes to [`Runner::ended`].
+    pub fn new(
+        data: Arc<dyn DataPlane>,
+        outbox: Outbox,
+        tasks: Tasks,
+        counts: ClusterMetrics,
+    ) -> (Self, mpsc::Receiver<PendingOutcome>) {
+        let (ended, ends) = mpsc::channel(MAX_RUNNING);
+        let guard = LeaseGuard::new(boot_ms());
+        let (slots, capacity, running) = (Arc::new(Semaphore::new(MAX_RUNNING)), MAX_RUNNING, HashMap::new());
+        let (writing, settling, failing) = Default::default();
+        let (applied, settled) = mpsc::channel(MAX_RUNNING);
+        (
+            Runner {
+                data,
+                tasks,
+                counts,
+                running,
+                slots,
+                capacity,
+                outbox,
+                writing,
+                write_began: time::now(),
+                stall_limit: STALL_LIMIT,
+                settling,
+                applied,
+                settled,
+                ended,
+                guard,
+                failing,
+                log_ms: Box::new(time::unix_ms),
+            },
+            ends,
+        )
+    }
+
+    /// Sets how many attempts run at once, and how long a write may take; call it before the first attempt.
+    pub(super) fn set_limits(&mut self, capacity: u32, stall_limit: Duration) {
+        self.stall_limit = stall_limit;
+        self.capacity = capacity as usize;
+        self.slots = Arc::new(Semaphore::new(self.capacity));
+    }
+
+    /// Sets the source of the log's time; without one it is this machine's.
+    pub(super) fn set_clock(&mut self, log_ms: impl Fn() -> u64 + Send + Sync + 'static) {
+        self.log_ms = Box::new(log_ms);
+    }
+
+    /// The worker's view of its leases.
+    pub fn guard(&mut self) -> &mut LeaseGuard {
+        &mut self.guard
+    }
+
+    /// The running attempts and those in the outbox: the leader renews their leases and does not assign them again.
+    pub fn list(&self) -> Vec<(TaskId, Fence)> {
+        let running = self.running.iter().map(|(task, r)| (*task, r.fence));
+        let waiting = self.outbox.iter().map(|w| (w.task, w.fence));
+        running.chain(waiting).take(MAX_RUNNING).collect()
+    }
+
+    /// Starts an attempt, unless it is running or has ended. Cancels an older attempt at the same task.
+    pub fn assign(&mut self, task: TaskId, fence: Fence, mut spec: TaskSpec) {
+        let is_retry = spec.params.remove(RETRY).is_some();
+        if self.outbox.iter().any(|w| w.task == task && w.fence >= fence) {
+            return;
+        }
+        if let Some(old) = self.running.get(&task) {
+            if old.fence >= fence {
+                return;
+            }
+            old.cancel.cancel();
+        }
+        if self.running.len() >= MAX_RUNNING || self.outbox.is_full() {
+            return tracing::warn!(%task, "too many attempts are running or undelivered; the new one is left to its lease");
+        }
+        if self.running.is_empty() {
+            self.guard.assigned(boot_ms());
+        }
+        let (cancel, not_after_ms) = (CancellationToken::new(), spec.not_after_ms);
+        let prefetch = (self.running.len() >= self.capacity).then(|| self.data.prefetch(&spec));
+        let assignment = Assignment { task, fence, spec, cancel: cancel.clone() };
+        self.running.insert(task, Running { fence, cancel });
+        self.counts.running(self.running.len().min(self.capacity));
+        let (data, slots, ended) = (self.data.clone(), self.slots.clone(), self.ended.clone());
+        let attempt = async move {
+            let slot =
+                tokio::time::timeout(RETURN_AFTER, assignment.cancel.run_until_cancelled(slots.acquire_owned())).await;
+            match slot {
+                Ok(Some(Ok(slot))) => {
+                    tracing::debug!(%task, %fence, "attempt starts");
+                    data.start_in(assignment, slot, is_retry).await
+                }
+                _ => Outcome::Failure { message: RETURNED.into(), retryable: true },
+            }
+        };
+        self.tasks.spawn("attempt", async move {
+            let outcome = alongside(attempt, prefetch).await;
+            // The receiver is gone only when the node stops.
+            let _ = ended.send(PendingOutcome::new(task, fence, outcome, not_after_ms)).await;
+        });
+    }
+
+    /// Cancels an attempt whose outcome is not needed any more.
+    pub fn cancel(&mut self, task: TaskId, fence: Fence) {
+        if let Some(running) = self.running.get(&task).filter(|r| r.fence == fence) {
+            tracing::debug!(%task, %fence, "attempt is cancelled");
+            running.cancel.cancel();
+        }
+    }
+
+    /// Whether no attempt runs and the leader has every outcome.
+    pub(super) fn is_idle(&self) -> bool {
+        self.running.is_empty() && self.outbox.is_empty()
+    }
+
+    /// Cancels all attempts when their leases may have expired, and saves outcomes that wait; blocks meanwhile.
+    pub fn look(&mut self) -> Result<(), ClusterError> {
+        self.stop_untrusted();
+        self.outbox.keep_overdue()
+    }
+
+    /// To be called a few times a second: cancels all attempts when their leases may have expired, and begins to save
+    /// outcomes that wait.
+    pub(super) fn tick(&mut self) {
+        self.stop_untrusted();
+        self.outbox.stage_overdue();
+        let awaits_disk = !self.running.is_empty() || !self.settling.is_empty();
+        if awaits_disk && self.since_write() > self.stall_limit / PROBES {
+            self.outbox.stage_probe();
+        }
+        self.begin_write();
+    }
+
+    /// Whether a write has exceeded the limit, and is still in progress.
+    pub(super) fn disk_hangs(&self) -> bool {
+        self.writing.as_ref().is_some_and(|writing| !writing.is_finished()) && self.since_write() > self.stall_limit
+    }
+
+    fn since_write(&self) -> Duration {
+        time::now().saturating_duration_since(self.write_began)
+    }
+
+    /// Logs an error of the disk once.
+    fn log_write(&mut self, written: Result<(), ClusterError>) {
+        match &written {
+            Err(e) if !self.failing => tracing::error!("outcomes cannot be saved, which is retried: {e}"),
+            Ok(()) if self.failing => tracing::info!("outcomes can be saved again"),
+            _ => {}
+        }
+        self.failing = written.is_err();
+    }
+
+    fn stop_untrusted(&mut self) {
+        if self.running.is_empty() || !self.guard.must_stop(boot_ms()) {
+            return;
+        }
+        let mut stopped = 0;
+        for running in self.running.values().filter(|r| !r.cancel.is_cancelled()) {
+            running.cancel.cancel();
+            stopped += 1;
+        }
+        if stopped > 0 {
+            tracing::warn!(stopped, "no master has acknowledged this worker for too long; its attempts are stopped");
+        }
+    }
+
+    /// Waits until an attempt ends, a write of the outbox ends, or a verdict is applied, and returns the messages for
+    /// the leader that this has made. Writes run on another thread; it may be cancelled.
+    pub(in crate::cluster) async fn advance(&mut self, ends: &mut mpsc::Receiver<PendingOutcome>) -> Vec<ToLeader> {
+        let resending = self.outbox.resend_awaits_write();
+        let sendable = tokio::select! {
+            biased;
+            Some((seq, verdict)) = self.settled.recv() => {
+                self.settling.remove(&seq);
+                self.outbox.stage_decision(seq, verdict == Verdict::Accepted, (self.log_ms)());
+                BTreeSet::new()
+            }
+            Some(written) = OptionFuture::from(self.writing.as_mut()) => self.end_write(written),
+            Some(ended) = ends.recv() => {
+                let has_output = ended.has_output();
+                let seq = self.stage(ended);
+                if has_output { BTreeSet::new() } else { [seq].into() }
+            }
+        };
+        // Outputs have to be released as fast as they were made, so the next ones wait for no timer. The next heartbeat
+        // reads them again after an error.
+        let again = if resending { self.due_for_resend().unwrap_or_default() } else { Vec::new() };
+        if self.outbox.withholds() || self.outbox.resend_awaits_write() && !self.failing {
+            self.begin_write();
+        }
+        sendable.into_iter().filter_map(|seq| self.message(seq)).chain(again).collect()
+    }
+
+    fn stage(&mut self, mut ended: PendingOutcome) -> u64 {
+        if self.running.get(&ended.task).is_some_and(|r| r.fence == ended.fence) {
+            self.running.remove(&ended.task);
+            self.counts.running(self.running.len().min(self.capacity));
+        }
+        ended.outcome = shorten(ended.outcome);
+        self.outbox.stage(ended)
+    }
+
+    fn message(&self, seq: u64) -> Option<ToLeader> {
+        self.outbox.get(seq).map(|ended| complete(seq, ended.clone()))
+    }
+
+    /// Hands the outbox's changes to another thread, unless it is still writing.
+    fn begin_write(&mut self) {
+        if self.writing.is_none()
+            && let Some(write) = self.outbox.begin_write()
+        {
+            self.write_began = time::now();
+            self.writing = Some(spawn_blocking(move || write.commit()));
+        }
+    }
+
+    /// Returns the outcomes that may be sent now.
+    fn end_write(&mut self, written: Result<OutboxWrite, JoinError>) -> BTreeSet<u64> {
+        self.writing = None;
+        match written {
+            Ok(write) => {
+                let (sendable, written) = self.outbox.end_write(write);
+                self.log_write(written);
+                sendable
+            }
+            Err(e) if e.is_panic() => std::panic::resume_unwind(e.into_panic()),
+            // The runtime is stopping.
+            Err(_) => BTreeSet::new(),
+        }
+    }
+
+    /// Saves all changes of the outbox, before the node stops.
+    pub(super) async fn flush(&mut self) {
+        // The write in progress, and one for the changes made since it began.
+        for _ in 0..2 {
+            self.begin_write();
+            let Some(writing) = &mut self.writing else { return };
+            let written = writing.await;
+            self.end_write(written);
+        }
+    }
+
+    /// Puts the outcome of an attempt into the outbox and returns the message for the leader; blocks while an output is
+    /// saved. If that fails, the outcome becomes a failure that another worker may retry.
+    pub fn ended(&mut self, ended: PendingOutcome) -> Result<ToLeader, ClusterError> {
+        let seq = self.stage(ended.clone());
+        if self.outbox.withholds() {
+            let written = self.outbox.write_now();
+            self.log_write(written);
+        }
+        Ok(self.message(seq).unwrap_or_else(|| complete(seq, ended)))
+    }
+
+    /// All undelivered outcomes, which each new session sends again.
+    pub fn undelivered(&self) -> Vec<ToLeader> {
+        self.outbox.undelivered().map(|(seq, w)| complete(seq, w.clone())).collect()
+    }
+
+    /// Accepted outcomes to send again, because their tasks should have been deleted.
+    pub fn due_for_resend(&mut self) -> Result<Vec<ToLeader>, ClusterError> {
+        let again = self.outbox.due_for_resend((self.log_ms)())?;
+        Ok(again.into_iter().map(|(seq, w)| complete(seq, w)).collect())
+    }
+
+    /// Begins to apply the leader's decision on an outcome: first in the data plane, then in the outbox, so that a
+    /// crash in between repeats it.
+    pub(in crate::cluster) fn settle(&mut self, seq: u64, verdict: Verdict) {
+        // A new session sends the outcome again meanwhile.
+        if self.settling.contains(&seq) {
+            return;
+        }
+        let Some(applying) = self.apply(seq, verdict) else { return };
+        self.settling.insert(seq);
+        let applied = self.applied.clone();
+        self.tasks.spawn("verdict", async move {
+            applying.await;
+            let _ = applied.send((seq, verdict)).await;
+        });
+    }
+
+    /// Applies the leader's decision on an outcome, and waits for the disk.
+    pub async fn decided(&mut self, seq: u64, verdict: Verdict) -> Result<(), ClusterError> {
+        let Some(applying) = self.apply(seq, verdict) else { return Ok(()) };
+        applying.await;
+        self.outbox.decided(seq, verdict == Verdict::Accepted, (self.log_ms)())
+    }
+
+    /// The data plane's part of a decision; `None` for an unknown outcome.
+    fn apply(&self, seq: u64, verdict: Verdict) -> Option<BoxFuture<'static, ()>> {
+        let &PendingOutcome { task, fence, ref outcome, .. } = self.outbox.get(seq)?;
+        Some(match (verdict, outcome) {
+            (Verdict::Accepted, Outcome::Success { result, .. }) => self.data.confirmed(task, fence, *result),
+            (Verdict::Accepted, Outcome::Failure { .. }) => self.data.refused(task, fence),
+            (Verdict::Stale, _) => {
+                tracing::debug!(%task, %fence, "the outcome came too late, or its task was deleted");
+                self.data.refused(task, fence)
+            }
+        })
+    }
+}
+
+fn complete(seq: u64, PendingOutcome { task, fence, outcome, .. }: PendingOutcome) -> ToLeader {
+    ToLeader::Complete { seq, task, fence, outcome }
+}

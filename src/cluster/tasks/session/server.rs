@@ -1,0 +1,276 @@
+//! The leader's side of sessions: authenticates workers and masters, passes their heartbeats to the leader's task and
+//! commits outcomes. The leader has a session with itself too, without a stream.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures::{AsyncReadExt, AsyncWriteExt, FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use tokio::sync::{Semaphore, mpsc};
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::base::{Kind, NodeId, PeerId, Role, frame, time};
+use crate::cluster::link::session::{
+    HelloResponse, MAX_FRAME_BYTES, MAX_RUNNING, PROTOCOL, ToLeader, ToWorker, Verdict,
+};
+use crate::cluster::local::peer_limits::{PeerLimits, Permit};
+use crate::cluster::model::{ClusterError, Fence, Outcome, TaskId, storage};
+use crate::cluster::raft::{ProposeError, Raft};
+use crate::cluster::state::{Command, Reply, Request};
+use crate::cluster::tasks::{
+    TaskServer,
+    leader::{LeaderMsg, NewSession},
+    plan::{lease, prefetch::MAX_WINDOW},
+};
+use crate::net::{Class, Inbound, Stream};
+
+const BOUND: usize = 256;
+/// The most sessions of one master; more are refused.
+const MAX_SESSIONS: usize = 4_096;
+/// Frames queued between a session and its stream.
+const FRAMES: usize = 256;
+/// Messages queued for a worker; a worker that does not keep up loses its session.
+const QUEUE: usize = 4 * MAX_WINDOW;
+/// Concurrent commits of outcomes of one worker.
+const MAX_COMMITS: usize = MAX_RUNNING;
+const FIRST_LIMIT: Duration = Duration::from_secs(5);
+const WRITE_LIMIT: Duration = Duration::from_secs(5);
+const BUSY_PAUSE: Duration = Duration::from_millis(200);
+/// Time without a heartbeat after which a session ends.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
+
+static SESSIONS: AtomicU64 = AtomicU64::new(1);
+
+/// Serves sessions until the node stops.
+pub async fn run(server: Arc<TaskServer>) {
+    let mut inbound = server.link.net.streams().accept(&[PROTOCOL], Class::Control, BOUND);
+    let (unauthenticated, slots) = (PeerLimits::unauthenticated(), Arc::new(Semaphore::new(MAX_SESSIONS)));
+    while let Some(Inbound { peer, stream, .. }) = inbound.recv().await {
+        // Dropping the stream resets it.
+        let Some(permit) = unauthenticated.try_acquire(peer, server.link.is_member(&peer)) else { continue };
+        let (own, slots) = (server.clone(), slots.clone());
+        server.link.tasks.spawn("session", async move {
+            if let Err(e) = serve(&own, peer, stream, permit, slots).await {
+                tracing::debug!(%peer, "a session ended: {e}");
+            }
+        });
+    }
+}
+
+async fn send(stream: &mut (impl futures::AsyncWrite + Unpin), down: &HelloResponse) -> Result<(), ClusterError> {
+    match tokio::time::timeout(WRITE_LIMIT, frame::write(stream, down)).await {
+        Ok(written) => Ok(written?),
+        Err(_) => Err(ClusterError::Timeout { what: "a frame to a worker".into(), limit: WRITE_LIMIT }),
+    }
+}
+
+async fn serve(
+    server: &TaskServer,
+    peer: PeerId,
+    mut stream: Stream,
+    permit: Permit,
+    slots: Arc<Semaphore>,
+) -> Result<(), ClusterError> {
+    let first: Option<ToLeader> =
+        tokio::time::timeout(FIRST_LIMIT, frame::read(&mut stream, MAX_FRAME_BYTES))
+            .await
+            .map_err(|_| ClusterError::Timeout { what: "a session's first frame".into(), limit: FIRST_LIMIT })??;
+    let Some(hello @ ToLeader::Hello { .. }) = first else {
+        return Err(ClusterError::Protocol { peer, why: "the first message of a session is not hello".into() });
+    };
+    let (down, downs) = mpsc::channel(QUEUE);
+    let session = match authenticate(server, peer, hello, down) {
+        Ok(session) => session,
+        Err(e) => return send(&mut stream, &HelloResponse::Refused(e.to_wire())).await,
+    };
+    if !server.raft.watch().borrow().is_leader {
+        return send(
+            &mut stream,
+            &HelloResponse::Redirect { leader: server.link.leader(), masters: server.link.masters() },
+        )
+        .await;
+    }
+    let Ok(_slot) = slots.try_acquire_owned() else { return Ok(()) };
+    drop(permit);
+    let lease_extension_ms = lease::extension_ms(server.raft.timing().election_max_ms);
+    send(&mut stream, &HelloResponse::Welcome { masters: server.link.masters(), lease_extension_ms }).await?;
+    let (mut reader, mut writer) = stream.split();
+    let (read, ups) = mpsc::channel::<ToLeader>(FRAMES);
+    let group = server.link.tasks.child();
+    group.spawn("session reader", async move {
+        while let Ok(Some(up)) = frame::read(&mut reader, MAX_FRAME_BYTES).await {
+            if read.send(up).await.is_err() {
+                return;
+            }
+        }
+    });
+    let (out, frames) = mpsc::channel(FRAMES);
+    let writing = group.spawn("session writer", async move {
+        if frame::write_all(&mut writer, ReceiverStream::new(frames)).await.is_ok() {
+            let _ = writer.close().await;
+        }
+    });
+    let ended = serve_session(server, session, ups, out, downs).await;
+    // The last frame may name the next leader.
+    let _ = tokio::time::timeout(WRITE_LIMIT, writing).await;
+    group.stop();
+    ended
+}
+
+/// Serves this leader's session with itself, until it loses its leadership or `ups` is closed.
+pub async fn serve_self(
+    server: Arc<TaskServer>,
+    hello: ToLeader,
+    ups: mpsc::Receiver<ToLeader>,
+    out: mpsc::Sender<ToWorker>,
+) {
+    let held = async {
+        let (down, downs) = mpsc::channel(QUEUE);
+        let session = authenticate(&server, server.link.peer, hello, down)?;
+        serve_session(&server, session, ups, out, downs).await
+    };
+    if let Err(e) = held.await {
+        tracing::debug!("this master's session with itself ended: {e}");
+    }
+}
+
+/// Registers a session with the leader's task and serves it until it ends.
+async fn serve_session(
+    server: &TaskServer,
+    session: NewSession,
+    ups: mpsc::Receiver<ToLeader>,
+    out: mpsc::Sender<ToWorker>,
+    downs: mpsc::Receiver<ToWorker>,
+) -> Result<(), ClusterError> {
+    let (node, id) = (session.node, session.id);
+    server.leader_task.send(LeaderMsg::Session(Box::new(session))).await.map_err(|_| ClusterError::Stopped)?;
+    let ended = forward(server, (node, id), ups, out, downs).await;
+    let _ = server.leader_task.send(LeaderMsg::SessionEnded { node, id }).await;
+    ended
+}
+
+fn authenticate(
+    server: &TaskServer,
+    peer: PeerId,
+    hello: ToLeader,
+    down: mpsc::Sender<ToWorker>,
+) -> Result<NewSession, ClusterError> {
+    let ToLeader::Hello { certificate, storage_id, kinds, capacity, running, .. } = hello else {
+        return Err(ClusterError::Protocol { peer, why: "the first message of a session is not hello".into() });
+    };
+    certificate.verify_shown_by(peer, &server.link.cluster, server.link.clock.now_ms())?;
+    // Masters run tasks while no worker is available.
+    certificate.require(Role::Master).or_else(|_| certificate.require(Role::Worker))?;
+    let refused = |message: String| ClusterError::Refused { kind: Kind::Denied, message };
+    let node = certificate.node.ok_or_else(|| refused("the certificate of a worker has no node id".into()))?;
+    if server.raft.state().was_removed(&peer, node).map_err(storage)? {
+        return Err(refused(format!("member {node} was removed from the cluster")));
+    }
+    // This master may not have applied the admission yet; the certificate suffices.
+    if server.raft.state().member(node).map_err(storage)?.is_some_and(|member| member.storage_id != storage_id) {
+        return Err(ClusterError::Identity { node, reason: "another disk was admitted under this number".into() });
+    }
+    let id = SESSIONS.fetch_add(1, Ordering::Relaxed);
+    Ok(NewSession { id, node, peer, role: certificate.role, kinds, capacity, running, down })
+}
+
+type Commit = BoxFuture<'static, Result<(u64, Verdict), ClusterError>>;
+
+async fn forward(
+    server: &TaskServer,
+    (node, id): (NodeId, u64),
+    mut ups: mpsc::Receiver<ToLeader>,
+    out: mpsc::Sender<ToWorker>,
+    mut downs: mpsc::Receiver<ToWorker>,
+) -> Result<(), ClusterError> {
+    let mut leads = server.raft.watch_leads();
+    let mut masters = server.link.watch_masters();
+    let mut commits: FuturesUnordered<Commit> = FuturesUnordered::new();
+    let silence = tokio::time::sleep(HEARTBEAT_TIMEOUT);
+    tokio::pin!(silence);
+    let ended = loop {
+        let down = tokio::select! {
+            up = ups.recv(), if commits.len() < MAX_COMMITS => match up {
+                None => break Ok(()),
+                Some(ToLeader::Complete { seq, task, fence, outcome }) => {
+                    commits.push(commit(server.raft.clone(), node, seq, task, fence, outcome));
+                    continue;
+                }
+                Some(up) => {
+                    let msg = match up {
+                        ToLeader::Beat { seq, mut running } => {
+                            running.truncate(MAX_RUNNING);
+                            silence.as_mut().reset(deadline());
+                            LeaderMsg::Heartbeat { node, id, seq, running }
+                        }
+                        ToLeader::Holds { query, held } => LeaderMsg::Holds { node, query, held },
+                        ToLeader::Hello { .. } | ToLeader::Complete { .. } => continue,
+                    };
+                    if server.leader_task.send(msg).await.is_err() {
+                        break Ok(());
+                    }
+                    continue;
+                }
+            },
+            Some(done) = commits.next(), if !commits.is_empty() => match done {
+                Ok((seq, verdict)) => {
+                    server.link.metrics.decided(verdict.as_str());
+                    ToWorker::CompleteAck { seq, verdict }
+                }
+                Err(e) => break Err(e),
+            },
+            down = downs.recv() => match down {
+                Some(down) => down,
+                // The leader's task has ended the session.
+                None => break Ok(()),
+            },
+            changed = masters.changed() => match changed {
+                Ok(()) => ToWorker::Masters { masters: server.link.masters() },
+                Err(_) => break Ok(()),
+            },
+            () = leads.wait_for(|leads| !leads).map(drop) => break Ok(()),
+            () = &mut silence => break Ok(()),
+        };
+        if out.send_timeout(down, WRITE_LIMIT).await.is_err() {
+            break Err(ClusterError::Timeout { what: "a frame to a worker".into(), limit: WRITE_LIMIT });
+        }
+    };
+    if !server.raft.watch().borrow().is_leader {
+        let _ = out.try_send(ToWorker::Redirect { leader: server.link.leader(), masters: server.link.masters() });
+    }
+    ended
+}
+
+fn deadline() -> tokio::time::Instant {
+    tokio::time::Instant::from_std(time::now() + HEARTBEAT_TIMEOUT)
+}
+
+fn commit(raft: Raft, node: NodeId, seq: u64, task: TaskId, fence: Fence, outcome: Outcome) -> Commit {
+    async move {
+        let holders = match &outcome {
+            Outcome::Success { result: Some(_), .. } => vec![node],
+            _ => Vec::new(),
+        };
+        let request = Request::once(Command::Complete { task, fence, node, outcome, holders });
+        loop {
+            match raft.propose(vec![request.clone()]).await {
+                Ok(replies) => match replies.into_iter().next() {
+                    Some(Reply::Completed { .. }) => return Ok((seq, Verdict::Accepted)),
+                    Some(Reply::Refused { kind: Kind::Busy, .. }) => {}
+                    // An old attempt, or a deleted task.
+                    _ => return Ok((seq, Verdict::Stale)),
+                },
+                Err(ProposeError::Busy | ProposeError::Timeout) => {}
+                // A leader that briefly misses its majority need not redirect the worker.
+                Err(ProposeError::NotLeader { .. }) if raft.watch().borrow().is_leader => {}
+                Err(e) => return Err(ClusterError::NoLeader { reason: e.to_string() }),
+            }
+            tokio::time::sleep(BUSY_PAUSE).await;
+        }
+    }
+    .boxed()
+}
