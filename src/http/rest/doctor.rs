@@ -119,6 +119,7 @@ fn to_forward(listen: &[Multiaddr]) -> String {
                 Protocol::Ip4(found) if !found.is_loopback() => ip = Some(found),
                 Protocol::Tcp(found) => port = Some(format!("TCP port {found}")),
                 Protocol::Udp(found) => port = Some(format!("UDP port {found}")),
+                Protocol::P2pCircuit => return None,
                 _ => {}
             }
         }
@@ -191,6 +192,7 @@ mod tests {
         found.unreachable = listen.clone();
         found.port_mapping = PortMapping::NoRouter;
         let forward = "TCP port 4001 to 192.168.1.5 and UDP port 4001 to 192.168.1.5";
+        assert!(!to_forward(&["/ip4/198.51.100.1/tcp/4001/p2p-circuit".parse().unwrap()]).contains("4001"));
         assert_eq!(
             reached(&found, &listen).advice.unwrap(),
             format!("Switch on UPnP on the router, or forward {forward}.")
