@@ -18,7 +18,7 @@ machine() { # NAME
 enter() {
   local name=$1; shift
   exec ip netns exec "$NET-$name" env -i HOME="$SCRATCH/$name" PATH="$SCRATCH/$name:/usr/bin:/bin:/usr/sbin" RUST_LOG="${RUST_LOG:-}" \
-    bash -c "cd \"\$HOME\" && { [ ! -e resolv.conf ] || mount --bind resolv.conf /etc/resolv.conf; } && $*"
+    IPFS_KIT_RETRIEVAL_ROUTERS=none bash -c "cd \"\$HOME\" && { [ ! -e resolv.conf ] || mount --bind resolv.conf /etc/resolv.conf; } && $*"
 }
 on() { (enter "$@"); }
 
