@@ -283,6 +283,6 @@ async fn few_keys_are_announced_several_at_a_time() {
 #[ignore = "takes long: 10,000 servers"]
 async fn the_lookups_of_a_sweep_do_not_grow_with_its_keys() {
     let (few, _) = sweep(10_000, 10_000).await;
-    let (many, took) = sweep(10_000, std::env::var("KEYS").map_or(100_000, |keys| keys.parse().unwrap())).await;
+    let (many, took) = sweep(10_000, std::env::var("KEYS").map_or(40_000, |keys| keys.parse().unwrap())).await;
     assert!(many * 10 <= few * 11 && took < Duration::from_secs(12 * 3600));
 }

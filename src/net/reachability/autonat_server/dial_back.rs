@@ -106,14 +106,12 @@ async fn deliver(muxer: &mut StreamMuxerBox, nonce: u64) -> io::Result<()> {
         let proposal = proposal(v2::DIAL_BACK);
         stream.write_all(&proposal).await?;
         wire::write(&mut stream, &v2::DialBack { nonce }).await?;
-        let mut confirmation = vec![0; proposal.len()];
-        stream.read_exact(&mut confirmation).await?;
-        if confirmation != proposal {
-            return Err(io::ErrorKind::Unsupported.into());
-        }
-        // The client answers or ends the stream when it has the nonce.
-        let _ = stream.read_exact(&mut [0]).await;
-        Ok(())
+        // The client confirms the protocol, and answers when it has the nonce. go-libp2p then resets the stream, which may
+        // discard both; the client knows by itself whether the nonce has come.
+        let mut received = Vec::new();
+        let _ = stream.take(proposal.len() as u64 + 1).read_to_end(&mut received).await;
+        let is_refused = received.iter().zip(&proposal).any(|(received, proposed)| received != proposed);
+        if is_refused { Err(io::ErrorKind::Unsupported.into()) } else { Ok(()) }
     };
     let run_connection = async { while poll_fn(|cx| muxer.poll_unpin(cx)).await.is_ok() {} };
     crate::base::alongside(send, Some(run_connection)).await
