@@ -317,10 +317,9 @@ fn pins_below_their_target_show_in_warnings_health_gauges_and_lists() {
 fn a_master_fills_in_for_a_full_worker_and_the_cluster_is_healthy() {
     let mut cluster = Cluster::start(1, 2);
     let repo = cluster.workers.remove(0).stop();
-    assert!(
-        binary().arg("--repo").arg(&repo).args(["config", "set", "storage.max", "2MiB"]).status().unwrap().success()
-    );
-    let (full, master) = (cluster.restart(&repo), &cluster.masters[0]);
+    let start =
+        Start { namespace: &cluster.namespace, env: vec![("IPFS_KIT_STORAGE_MAX", "2MiB")], ..Start::default() };
+    let (full, master) = (Daemon::start(&repo, &start), &cluster.masters[0]);
     let cid = stored(master, (0..1_000_000u32).flat_map(u32::to_be_bytes).collect::<Vec<_>>());
     master.json(&["cluster", "pin", "add", &cid]);
     two_copies(master, &cid, Some(&full.peer));

@@ -145,13 +145,20 @@ impl Progress {
         out
     }
 
-    /// Those of these groups that have their target of complete holders.
-    pub fn covered(&self, mut of: BTreeSet<Group>, copies: Copies, now_ms: u64) -> BTreeSet<Group> {
+    /// Those of these groups that have their target of complete holders whose report `counts`.
+    pub fn covered(
+        &self,
+        mut of: BTreeSet<Group>,
+        copies: Copies,
+        counts: impl Fn(NodeId) -> bool,
+        now_ms: u64,
+    ) -> BTreeSet<Group> {
         if !of.is_empty() {
             let (complete, groups) = (self.complete(now_ms), self.groups.borrow());
             of.retain(|group| {
                 let (holders, complete) = (groups.holders(*group), complete.of(*group));
-                holders.iter().filter(|node| complete.contains(node)).count() >= group.pool.copies(copies).target
+                holders.iter().filter(|node| complete.contains(node) && counts(**node)).count()
+                    >= group.pool.copies(copies).target
             });
         }
         of

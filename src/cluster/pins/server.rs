@@ -210,8 +210,7 @@ pub async fn replicas(tracker: &PinTracker, from: &Certificate, report: ReplicaR
     let copy_rate = settings::copy_rate(tracker.raft.state()).map_err(storage)?;
     let held = tracker.progress.groups().borrow().of(node);
     let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
-    let mut covered = tracker.progress.covered(orphans.clone(), copies, boot_ms());
-    covered.retain(|group| groups.borrow().holders(*group).into_iter().all(|holder| is_present(tracker, holder)));
+    let mut covered = tracker.progress.covered(orphans.clone(), copies, |node| is_present(tracker, node), boot_ms());
     let holds: BTreeSet<Group> = held.groups.iter().map(|held| held.group).collect();
     let released: Vec<Group> = known.iter().map(|held| held.group).filter(|group| !holds.contains(group)).collect();
     let emptied: Vec<Group> = orphans.into_iter().filter(|group| !groups.borrow().is_needed(*group)).collect();

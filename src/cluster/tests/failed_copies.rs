@@ -1,7 +1,7 @@
 //! Copies that fail or do not end hold up no other pins.
 
 use super::{
-    replication::{cid, copied, holds},
+    replication::{cid, copied, drained_founder, holds},
     *,
 };
 use crate::cluster::link::pin_messages::{MAX_FAILED, PinStatus};
@@ -53,8 +53,7 @@ async fn a_new_pin_counts_as_copied_beside_more_failed_ones_than_a_report_lists(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn new_workers_take_the_pins_that_full_ones_have_no_space_for() {
-    let master = Node::founder().await;
-    master.data.full.store(true, Ordering::SeqCst);
+    let master = drained_founder().await;
     let mut workers = Vec::new();
     let pins: Vec<Cid> = (0..40).map(cid).collect();
     // The third is a substitute that is full too.
@@ -65,7 +64,7 @@ async fn new_workers_take_the_pins_that_full_ones_have_no_space_for() {
         if count == 1 {
             master.cluster.pin_add(pins.clone()).await.unwrap();
         }
-        let failed = |status: &PinStatus| status.replicas.iter().filter(|copy| copy.state == "failed").count() >= count;
+        let failed = |status: &PinStatus| status.replicas.iter().filter(|copy| copy.state == "failed").count() == count;
         copied(&master, &pins, "all have failed", failed).await;
     }
     let new = [Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await];

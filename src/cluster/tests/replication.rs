@@ -18,9 +18,10 @@ pub(super) async fn copied(node: &Node, pins: &[Cid], what: &str, wanted: impl F
 }
 
 /// Founds a cluster whose master is drained, and so does not fill in for workers.
-pub(super) async fn init_without_copies(master: &Node) {
-    master.cluster.init().await.unwrap();
+pub(super) async fn drained_founder() -> Node {
+    let master = Node::founder().await;
     master.cluster.drain(&master.net.local_peer().to_string(), true).await.unwrap();
+    master
 }
 
 pub(super) fn holds(node: &Node, pin: &Cid) -> bool {
@@ -85,7 +86,7 @@ async fn pins_keep_their_copies_when_workers_come_and_go() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn failed_copies_name_their_reason_and_lost_workers_are_replaced() {
-    let master = Node::founder().await;
+    let master = drained_founder().await;
     let error = master.cluster.set_setting("pins.target_copies", "9").await.unwrap_err();
     assert!(error.to_string().contains("ascending order"), "{error}");
     assert!(master.cluster.set_setting("placement.00", "1").await.unwrap_err().to_string().contains("pins.min_copies"));
@@ -121,8 +122,7 @@ async fn failed_copies_name_their_reason_and_lost_workers_are_replaced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_lost_worker_stays_a_holder_until_another_has_its_copy() {
-    let master = Node::start().await;
-    init_without_copies(&master).await;
+    let master = drained_founder().await;
     master.cluster.set_setting("pins.repair_delay", "0").await.unwrap();
     let (stays, lost) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await);
     let (pin, peer) = (cid(1), lost.net.local_peer());
@@ -174,8 +174,7 @@ async fn has_alert(node: &Node, name: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_copy_stays_until_another_member_has_one() {
-    let master = Node::start().await;
-    init_without_copies(&master).await;
+    let master = drained_founder().await;
     let (first, pin) = (Node::joined(&master, Role::Worker).await, cid(1));
     let name = first.net.local_peer().to_string();
     master.cluster.pin_add(vec![pin]).await.unwrap();
@@ -258,8 +257,7 @@ async fn a_running_member_is_not_removed_before_it_has_reported_its_copies() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_worker_keeps_its_copy_while_new_numbers_lack_their_minimum() {
-    let (master, pin) = (Node::start().await, cid(1));
-    init_without_copies(&master).await;
+    let (master, pin) = (drained_founder().await, cid(1));
     let workers = [Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await];
     master.cluster.pin_add_to(Pool::new(Some(2), 3, None).unwrap(), vec![pin]).await.unwrap();
     copied(&master, &[pin], "two copies", |status| status.complete() == 2).await;
@@ -294,7 +292,7 @@ async fn of_two_holders_that_leave_at_once_one_stays() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_holder_that_cannot_copy_gets_a_substitute() {
-    let master = Node::founder().await;
+    let master = drained_founder().await;
     let mut workers = Vec::new();
     for _ in 0..3 {
         workers.push(Node::joined(&master, Role::Worker).await);
@@ -311,7 +309,7 @@ async fn a_holder_that_cannot_copy_gets_a_substitute() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() {
-    let master = Node::founder().await;
+    let master = drained_founder().await;
     let mut workers = Vec::new();
     for _ in 0..3 {
         workers.push(Node::joined(&master, Role::Worker).await);
@@ -369,8 +367,7 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
-    let master = Node::start().await;
-    init_without_copies(&master).await;
+    let master = drained_founder().await;
     let (worker, pin) = (Node::joined(&master, Role::Worker).await, cid(1));
     master.cluster.pin_add(vec![pin]).await.unwrap();
     copied(&master, &[pin], "one copy", |status| status.complete() == 1 && holds(&worker, &pin)).await;
@@ -389,8 +386,7 @@ async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
-    let master = Node::start().await;
-    init_without_copies(&master).await;
+    let master = drained_founder().await;
     let (drained, pins) = (Node::joined(&master, Role::Worker).await, [unavailable(0)]);
     master.cluster.pin_add(pins.to_vec()).await.unwrap();
     let fails_at = |status: &PinStatus, node: &Node| matches!(&status.replicas[..], [copy] if copy.peer == node.net.local_peer() && copy.state == "failed");
@@ -404,8 +400,7 @@ async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_pin_that_only_a_lost_worker_has_does_not_keep_a_drained_one_a_holder() {
-    let master = Node::start().await;
-    init_without_copies(&master).await;
+    let master = drained_founder().await;
     master.cluster.set_setting("pins.repair_delay", "0").await.unwrap();
     let (drained, lost) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await);
     drained.data.broken.store(true, Ordering::SeqCst);
@@ -434,11 +429,13 @@ async fn a_member_that_copies_content_is_told_which_member_has_it() {
     // Long timers prevent another election on a busy machine.
     leader.cluster.init_with(Timing::WAN).await.unwrap();
     leader.cluster.set_setting("tasks.copy_results", "1").await.unwrap();
+    leader.data.broken.store(true, Ordering::SeqCst);
     let maker = Node::with_kinds(&["echo"]).await.join(&leader, Role::Worker).await;
     // With copies of its own it could be named for all pins.
     maker.data.broken.store(true, Ordering::SeqCst);
     let copier = Node::joined(&leader, Role::Worker).await;
     let follower = Node::joined(&leader, Role::Master).await;
+    follower.data.broken.store(true, Ordering::SeqCst);
     let mut expected = BTreeMap::from([(cid(0), maker.net.local_peer())]);
     for (n, origin) in (1..).zip([&maker, &follower, &leader]) {
         origin.cluster.pin_add(vec![cid(n)]).await.unwrap();
@@ -453,8 +450,7 @@ async fn a_member_that_copies_content_is_told_which_member_has_it() {
 /// A master that adds a pin rarely has its content.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_later_copy_is_fetched_from_a_holder_instead_of_the_member_that_added_the_pin() {
-    let (master, pin) = (Node::start().await, cid(1));
-    init_without_copies(&master).await;
+    let (master, pin) = (drained_founder().await, cid(1));
     let holder = Node::joined(&master, Role::Worker).await;
     master.cluster.pin_add(vec![pin]).await.unwrap();
     let peer = holder.net.local_peer();

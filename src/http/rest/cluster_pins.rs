@@ -109,6 +109,7 @@ pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::get("/api/v1/cluster/pins", Scope::Read, "List the cluster's pins", list)
             .text("after", "`next` of the previous page")
+            .choice("state", PinState::NAMES, "Only the pins in this state; pages before the last may be empty")
             .note("The last page has no `next`."),
         Route::post("/api/v1/cluster/pins", Scope::Write, "Pin DAGs in the cluster", add)
             .note("Replies with the same `cids` once they are in the cluster's log, as `cluster pin add`."),

@@ -77,7 +77,7 @@ struct Worker {
 }
 
 impl Worker {
-    fn step(&mut self, node: NodeId, leader: &Progress, copies: Copies) {
+    fn step(&mut self, node: NodeId, leader: &Progress, copies: Copies, members: &BTreeMap<NodeId, Fitness>) {
         self.call = match std::mem::take(&mut self.call) {
             Call::None => {
                 let missing = Vec::from_iter(self.groups.first().filter(|_| !self.has_copy).map(|_| PIN));
@@ -89,7 +89,8 @@ impl Worker {
                 Call::Waiting
             }
             Call::Waiting => {
-                let covered = leader.covered(self.orphan.then(group).into_iter().collect(), copies, 0);
+                let orphans = self.orphan.then(group).into_iter().collect();
+                let covered = leader.covered(orphans, copies, |node| members.contains_key(&node), 0);
                 Call::Answered(HeldGroups { covered, ..leader.groups.borrow().of(node) })
             }
             Call::Answered(held) => {
@@ -148,7 +149,7 @@ fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_coul
                         leader.groups.send_modify(|groups| groups.set_holders(0, index, [(group(), next)].into()));
                     }
                 }
-                _ => worker.step(*node, &leader, copies),
+                _ => worker.step(*node, &leader, copies, &members),
             }
             if index == 800 {
                 members.values_mut().filter(|is| **is == Away).for_each(|is| *is = Lost);
