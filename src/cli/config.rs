@@ -11,8 +11,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
+    config_kubo::{self, KuboArgs},
     output::{Context, Failure},
-    part_file::{PRIVATE, PartFile, folder_of},
+    part_file::{PRIVATE, PartFile},
     schema::json_help,
 };
 use crate::config::{
@@ -33,10 +34,14 @@ use crate::config::{
   ipfs-kit config set swarm.connections 500
   ipfs-kit config set swarm.listen /ip4/0.0.0.0/tcp/4001,/ip4/0.0.0.0/udp/4001/quic-v1
   ipfs-kit config get swarm.connections
-  ipfs-kit config check")]
+  ipfs-kit config check
+  ipfs-kit config --json Swarm.ConnMgr.HighWater 400  as with Kubo")]
+#[command(subcommand_negates_reqs = true, arg_required_else_help = true)]
 pub struct ConfigArgs {
     #[command(subcommand)]
-    command: ConfigCommand,
+    command: Option<ConfigCommand>,
+    #[command(flatten)]
+    kubo: KuboArgs,
 }
 
 #[derive(Subcommand, Debug)]
@@ -154,8 +159,9 @@ struct CheckOutput {
     errors: Vec<String>,
 }
 
-pub fn run(args: ConfigArgs, context: &Context) -> Result<(), Failure> {
-    match args.command {
+pub async fn run(args: ConfigArgs, context: &Context) -> Result<(), Failure> {
+    let Some(command) = args.command else { return config_kubo::run(args.kubo, context).await };
+    match command {
         ConfigCommand::Get { key } => get(&key, context),
         ConfigCommand::Set { key, value } => set(&key, &value, context),
         ConfigCommand::Show {} => show(context),
@@ -236,7 +242,8 @@ fn save(path: &Path, context: &Context) -> Result<(), Failure> {
         )),
         _ => Failure::new(format!("the settings file {}: {e}", path.display())),
     };
-    write_atomically(path, &text, false).map_err(failed)?;
+    let write = |new: PartFile| new.file().write_all(text.as_bytes()).and_then(|()| new.commit(false));
+    PartFile::new(path, PRIVATE).and_then(write).map_err(failed)?;
     let output = SaveOutput { file: path.display().to_string(), settings: saved };
     context.show(&output, || match output.settings.is_empty() {
         true => format!("{}: nothing, as every setting has its default", output.file),
@@ -272,27 +279,7 @@ fn check(context: &Context) -> Result<(), Failure> {
 
 fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
     let key = find(name)?;
-    let nowhere = || Failure::new("no file to write to: name one with --config, or a repo with --repo");
-    let path = context.search().target()?.ok_or_else(nowhere)?;
-    // A symbolic link stays; its target is changed.
-    let path = path.canonicalize().unwrap_or(path);
-    let failed = |e: std::io::Error| Failure::new(format!("the settings file {}: {e}", path.display()));
-    let folder = folder_of(&path);
-    if !folder.exists() {
-        return Err(Failure::new(format!(
-            "there is no folder {}: make a repo with 'ipfs-kit init', or name another file with --config",
-            folder.display()
-        )));
-    }
-    // Commands that run at once take turns. The lock is on the folder, because the file is replaced; some file systems have none.
-    let _turn = std::fs::File::open(folder).and_then(|folder| folder.lock().map(|()| folder));
-    let text = match std::fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => String::new(),
-        Err(e) => return Err(failed(e)),
-    };
-    let edited = settings::set(&path, &text, key, value)?;
-    write_atomically(&path, &edited, true).map_err(failed)?;
+    let (path, edited) = context.search().change(|path, text| settings::set(path, text, key, value))?;
     let settings = Settings::read(&path, &edited)?;
     let now = settings.config(context.repo().unwrap_or_default());
     let set = now.as_ref().map(|config| key.format(settings.value(key, config)));
@@ -311,15 +298,4 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
         context.note("note: restart the running daemon to apply it");
     }
     Ok(())
-}
-
-/// Writes a temporary file, syncs it and renames it, so that readers see the old file or the new one. Without
-/// `replace`, an existing file is an error.
-fn write_atomically(path: &Path, text: &str, replace: bool) -> std::io::Result<()> {
-    let new = PartFile::new(path, PRIVATE)?;
-    new.file().write_all(text.as_bytes())?;
-    if let Ok(old) = std::fs::metadata(path) {
-        new.file().set_permissions(old.permissions())?;
-    }
-    new.commit(replace)
 }

@@ -19,6 +19,7 @@ mod cluster_config;
 mod cluster_pins;
 mod completions;
 mod config;
+mod config_kubo;
 mod connect;
 mod daemon;
 mod dag;
@@ -31,10 +32,12 @@ mod id;
 mod init;
 mod ipfs;
 mod job;
+mod key;
 mod list_pins;
 mod ls;
 mod members;
 mod meta;
+mod name;
 mod open_files;
 mod output;
 mod part_file;
@@ -107,6 +110,10 @@ pub enum Command {
     Repo(repo::RepoArgs),
     /// Resolve a path to a CID
     Resolve(resolve::ResolveArgs),
+    /// Publish and resolve names whose content can change
+    Name(name::NameArgs),
+    /// Make and manage the keys that sign names
+    Key(key::KeyArgs),
     /// Show the identity and addresses of this node
     Id(id::IdArgs),
     /// List the peers this node is connected to
@@ -155,8 +162,8 @@ impl Command {
     async fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Command::Init(args) => init::run(args, context).await,
-            Command::Config(args) => config::run(args, context),
             Command::Auth(args) => auth::run(args, context).await,
+            Command::Config(args) => config::run(args, context).await,
             Command::Daemon(args) => daemon::run(args, context).await,
             Command::Add(args) => add::run(*args, context).await,
             Command::Cat(args) => cat::run(args, context).await,
@@ -167,6 +174,8 @@ impl Command {
             Command::Refs(args) => refs::run(args, context).await,
             Command::Repo(args) => repo::run(args, context).await,
             Command::Resolve(args) => resolve::run(args, context).await,
+            Command::Name(args) => name::run(args, context).await,
+            Command::Key(args) => key::run(args, context).await,
             Command::Ls(args) => ls::run(args, context).await,
             Command::Stat(args) => stat::run(args, context).await,
             Command::Get(args) => get::run(args, context).await,

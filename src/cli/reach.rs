@@ -86,8 +86,8 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
     let settings = context.settings()?;
     let config = settings.config(folder)?;
     let connectivity = settings.connectivity(&config)?;
-    let opened =
-        Node::builder().config(config).connectivity(connectivity).names(settings.names()?).offline().start().await?;
+    let builder = Node::builder().config(config).connectivity(connectivity).names(settings.names()?);
+    let opened = builder.settings_search(context.search()).offline().start().await?;
     // Without a network there is nothing to wait for.
     Ok(NodeAccess {
         client: with_global_options(Client::in_process(opened.clone()), context),

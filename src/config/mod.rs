@@ -11,10 +11,12 @@ mod connectivity;
 pub mod duration;
 mod edit;
 pub mod error;
+mod file;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
 pub(crate) mod gateway;
 pub mod keys;
+pub(crate) mod kubo;
 mod names;
 mod origin;
 pub mod repo;

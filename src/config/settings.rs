@@ -324,7 +324,7 @@ fn read_node(key: &Key, node: &Node) -> Result<Option<Value>, (Position, String)
 }
 
 /// The name that the file uses for the setting: an alias if only that is present.
-fn name_in(text: &str, key: &Key) -> &'static str {
+pub(super) fn name_in(text: &str, key: &Key) -> &'static str {
     let root = tree::parse(text);
     let there = |name: &str| root.iter().flat_map(Node::leaves).any(|(names, ..)| names.join(".") == name);
     let other = keys::SPELLINGS.iter().find(|(other, name)| *name == key.name && !there(name) && there(other));

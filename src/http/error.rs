@@ -62,6 +62,12 @@ impl HttpError {
         HttpError { usage: true, ..HttpError::invalid(message) }
     }
 
+    /// With the words by which Kubo's clients recognise a timeout.
+    pub(super) fn for_kubo(&self) -> HttpError {
+        let words = if self.kind == Kind::Timeout { " (context deadline exceeded)" } else { "" };
+        HttpError { message: format!("{}{words}", self.message), ..*self }
+    }
+
     fn body(&self, code: u8) -> ErrorBody {
         ErrorBody { code, message: redact(&self.message), kind_of_reply: "error".into(), kind: Some(self.kind) }
     }
@@ -99,6 +105,7 @@ pub async fn as_kubo(mut response: Response) -> Response {
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     }
     match response.extensions().get::<HttpError>() {
+        Some(error) if error.kind == Kind::Timeout => error.for_kubo().into_response(),
         Some(error) if error.kind == Kind::Invalid && !error.usage => {
             (StatusCode::INTERNAL_SERVER_ERROR, Json(error.body(0))).into_response()
         }
@@ -124,7 +131,8 @@ pub(super) fn as_v2(mut response: Response) -> Response {
 
 /// The response for an unknown path.
 pub async fn no_such_route(uri: Uri) -> Response {
-    let error = HttpError::new(Kind::NotFound, format!("404 - nothing answers at {}", uri.path()));
+    let advice = super::rpc::commands::instead(uri.path()).map(|advice| format!("; {advice}")).unwrap_or_default();
+    let error = HttpError::new(Kind::NotFound, format!("404 - nothing answers at {}{advice}", uri.path()));
     (StatusCode::NOT_FOUND, Json(error.body(0))).into_response()
 }
 

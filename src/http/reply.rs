@@ -149,7 +149,8 @@ pub async fn failed(error: HttpError, trailers: bool) -> io::Result<Frame<Bytes>
 }
 
 fn trailer(error: &HttpError) -> HeaderMap {
-    let text: String = error.message.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' }).collect();
+    let text: String =
+        error.for_kubo().message.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' }).collect();
     let mut map = HeaderMap::new();
     map.insert(STREAM_ERROR, HeaderValue::from_str(&text).unwrap_or(HeaderValue::from_static("failed")));
     map

@@ -53,16 +53,19 @@ impl Dns {
 
     /// A new resolver each time follows changes of the system's settings, and has no cache besides ours.
     fn resolver(&self) -> Result<TokioResolver, NetError> {
-        if self.servers.is_empty() {
-            return TokioResolver::builder_tokio()?.build();
-        }
         let server = |address: &SocketAddr| {
             let mut server = NameServerConfig::udp_and_tcp(address.ip());
             server.connections.iter_mut().for_each(|connection| connection.port = address.port());
             server
         };
         let config = ResolverConfig::from_name_servers(self.servers.iter().map(server).collect());
-        TokioResolver::builder_with_config(config, Default::default()).build()
+        let mut builder = match self.servers.is_empty() {
+            true => TokioResolver::builder_tokio()?,
+            false => TokioResolver::builder_with_config(config, Default::default()),
+        };
+        // An answer of over 512 bytes would need TCP, which firewalls often drop.
+        builder.options_mut().edns0 = true;
+        builder.build()
     }
 }
 

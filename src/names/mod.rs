@@ -31,7 +31,6 @@ pub use keys::{KeyInfo, Keyring, export_key};
 pub use options::{NameOptions, PublishOptions};
 pub use path::{ContentPath, Name, Root};
 pub use publish::Published;
-pub use resolve::Resolved;
 pub use routers::{Copies, RecordRouter};
 
 use self::{

@@ -67,6 +67,7 @@ pub use reachability::{PortMapping, Reachability};
 pub use service::has_ipv6;
 pub use streams::{Class, Inbound, RateLimits, Stream, Streams};
 pub use swarm::resources::Resource;
+pub(crate) use transport::bandwidth::{Bandwidth, Traffic};
 #[cfg(any(fuzzing, test))]
 pub(crate) use transport::muxer::fuzz as fuzz_yamux;
 pub use transport::{certificate::WebSocketCertificate, filters::AddressFilter, swarm_key::SwarmKey};
@@ -84,6 +85,7 @@ struct Inner {
     gossip: Gossip,
     streams: Streams,
     discovery: Discovery,
+    bandwidth: Arc<Bandwidth>,
     registry: Arc<Mutex<Registry>>,
     /// The most connections and known peers.
     limits: (u32, usize),
@@ -150,7 +152,17 @@ impl Net {
         let tunnels = Tunnels::default();
         let gossip_filter = gossip::MessageFilter::new(limits.gossip_message_bytes);
         let gossipsub = gossip::build(&options.keypair, gossip_filter.clone(), &mut registry)?;
-        let swarm = swarm::build(&options, &connectivity, book.clone(), tunnels.clone(), behaviour, gossipsub, tasks)?;
+        let bandwidth = Arc::default();
+        let swarm = swarm::build(
+            &options,
+            &connectivity,
+            book.clone(),
+            tunnels.clone(),
+            &bandwidth,
+            behaviour,
+            gossipsub,
+            tasks,
+        )?;
         if matches!(profile, Profile::Public | Profile::Server) {
             reachability::autonat_server::start(&streams, connectivity.clone(), book.clone(), tasks);
         }
@@ -199,7 +211,7 @@ impl Net {
             local,
             dialer,
             streams: streams.clone(),
-            protocols: service::protocols(),
+            protocols: service::protocols(profile.is_public()),
             is_public: profile.is_public(),
             unreached: Arc::default(),
             tunnels,
@@ -233,13 +245,18 @@ impl Net {
         tasks.spawn("swarm", service.run());
         let registry = Arc::new(Mutex::new(registry));
         let limits = (limits.connections, limits.known_peers);
-        let inner = Inner { local_peer: local, peers, dht, gossip, streams, discovery, registry, limits };
+        let inner = Inner { local_peer: local, peers, dht, gossip, streams, discovery, bandwidth, registry, limits };
         Ok(Net { inner: Arc::new(inner) })
     }
 
     /// Resolves when the swarm's task has ended: with its group, or by a panic.
     pub(crate) async fn ended(&self) {
         self.inner.gossip.commands.closed().await;
+    }
+
+    /// The bytes exchanged with peers.
+    pub(crate) fn bandwidth(&self) -> &Bandwidth {
+        &self.inner.bandwidth
     }
 
     /// This node's peer id.

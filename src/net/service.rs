@@ -252,8 +252,11 @@ pub fn has_ipv6() -> bool {
 }
 
 /// The protocols that run inside the swarm.
-pub(super) fn protocols() -> Vec<String> {
-    ["/ipfs/id/1.0.0", "/ipfs/id/push/1.0.0", "/ipfs/ping/1.0.0", "/meshsub/1.0.0", "/meshsub/1.1.0", "/meshsub/1.2.0"]
-        .map(str::to_owned)
-        .into()
+pub(super) fn protocols(is_public: bool) -> Vec<String> {
+    let mut all = vec!["/ipfs/id/1.0.0", "/ipfs/id/push/1.0.0", "/ipfs/ping/1.0.0"];
+    all.extend(["/meshsub/1.0.0", "/meshsub/1.1.0", "/meshsub/1.2.0", "/meshsub/1.3.0"]);
+    if is_public {
+        all.extend(["/libp2p/autonat/2/dial-back", "/libp2p/circuit/relay/0.2.0/stop"]);
+    }
+    all.into_iter().map(str::to_owned).collect()
 }

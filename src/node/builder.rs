@@ -12,7 +12,7 @@ use super::{
 use crate::{
     base::{Multiaddr, Role, Tasks, time},
     cluster::{Cluster, ClusterOptions, Timing, Token, model::needs::Feature, settings::members::MemberValues},
-    config::{self, Config, DEFAULT_SWARM_PORT, Join, Retrieval},
+    config::{self, Config, DEFAULT_SWARM_PORT, Join, Retrieval, settings::Search},
     content::Content,
     deny::DenyList,
     exchange::Exchange,
@@ -43,6 +43,7 @@ pub struct NodeBuilder {
     connectivity: Connectivity,
     handlers: Registry,
     names: NameOptions,
+    settings_search: Option<Search>,
     labels: Vec<Feature>,
     space: Option<MetadataSpace>,
     own_settings: Option<BTreeSet<&'static str>>,
@@ -106,6 +107,12 @@ impl NodeBuilder {
     /// Runs tasks of this kind by `handler`, when the node is a member of a cluster that runs tasks.
     pub fn task_handler(mut self, kind: impl Into<String>, handler: impl TaskHandler) -> Self {
         self.handlers.register(kind, handler);
+        self
+    }
+
+    /// Says where the settings came from, for the routes that read and change them.
+    pub(crate) fn settings_search(mut self, search: Search) -> Self {
+        self.settings_search = Some(search);
         self
     }
 
@@ -199,6 +206,7 @@ impl NodeBuilder {
             content,
             metadata,
             names,
+            settings_search: self.settings_search,
             tasks,
             online,
             notices,

@@ -29,7 +29,7 @@ pub use metadata::MetadataSpace;
 use crate::{
     base::{Multiaddr, PeerId, Tasks, time},
     cluster::{Cluster, ClusterError, Token},
-    config::{Config, Join, Storage},
+    config::{Config, Join, Storage, settings::Search},
     content::Content,
     deny::DenyList,
     exchange::Exchange,
@@ -60,6 +60,7 @@ struct Inner {
     content: Content,
     metadata: Metadata,
     names: Names,
+    settings_search: Option<Search>,
     tasks: Tasks,
     online: Option<Online>,
     notices: Vec<String>,
@@ -93,6 +94,13 @@ impl Node {
     /// The configuration.
     pub fn config(&self) -> &Config {
         &self.inner.config
+    }
+
+    /// Where the settings file is looked for; only in the repo, unless the command line has started the node.
+    pub(crate) fn settings_search(&self) -> Search {
+        let repo = || self.repo().dir().to_owned();
+        let in_repo = || Search { here: repo(), repo: Some(repo()), system: repo(), ..Search::default() };
+        self.inner.settings_search.clone().unwrap_or_else(in_repo)
     }
 
     /// The repo.

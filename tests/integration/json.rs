@@ -179,12 +179,30 @@ fn what_commands_print_is_what_the_page_says() {
     without_a_daemon(&mut printed, &["--repo", &repo], &at);
     settings(&mut printed, &["--repo", &repo], &at);
     keeping(&mut printed, &at);
+    names(&mut printed, &["--repo", &repo], &at);
     daemon(&mut printed, &["--repo", &repo]);
     cluster(&mut printed, &at);
     members(&mut printed);
     demo(&mut printed, &at);
     let missing = printed.missing();
     assert!(missing.is_empty(), "docs/reference/json.md says what no command printed: {missing:#?}");
+}
+
+fn names(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> PathBuf) {
+    let mut run = |command: &str, args: &[&str]| printed.run(base, command, args);
+    let name = text(&run("key gen", &["draft"]), "id");
+    run("key rename", &["draft", "site"]);
+    let file = text(&run("key export", &["site", "-o", at("site.key").to_str().unwrap()]), "path");
+    run("key rm", &["site"]);
+    run("key import", &["site", &file]);
+    run("key list", &[]);
+    let signature = text(&run("key sign", &[&file]), "signature");
+    run("key verify", &[&file, "-s", &signature]);
+    run("name publish", &["-k", "site", "bafkqaaa"]);
+    run("name resolve", &[&name]);
+    let record = write(&at("record"), binary().args(base).args(["name", "get", &name]).output().unwrap().stdout);
+    run("name inspect", &[&record, "--verify", &name]);
+    run("name put", &[&name, &record]);
 }
 
 /// A repo with garbage, and one with damage.

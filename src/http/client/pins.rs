@@ -49,7 +49,7 @@ impl Client {
 
     /// Removes pins: all of them, or none when one does not exist. Without `recursive` only direct ones.
     pub async fn unpin(&self, paths: &[String], recursive: bool) -> Result<Vec<String>, ClientError> {
-        let request = ApiRequest::post("/api/v0/pin/rm").args(paths).with("recursive", recursive);
+        let request = ApiRequest::post("/api/v0/pin/rm").args(paths).with("recursive", recursive).with("explain", true);
         Ok(self.send(request).await?.json::<PinsReply>().await?.pins)
     }
 

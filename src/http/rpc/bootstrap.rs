@@ -38,8 +38,13 @@ pub async fn list(State(node): State<Node>) -> Result<Json<BootstrapReply>, Http
 /// Adds peers; `default` stands for those of the public network.
 pub async fn add(State(node): State<Node>, Args(params): Args) -> Result<Json<BootstrapReply>, HttpError> {
     params.arg("peer")?;
+    let added = parse(params.args())?;
+    append(&node, added).await
+}
+
+pub(super) fn parse<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<Multiaddr>, HttpError> {
     let mut added = Vec::new();
-    for text in params.args() {
+    for text in texts {
         if DEFAULT.contains(&text) {
             added.extend(public_bootstrap_peers());
             continue;
@@ -51,7 +56,7 @@ pub async fn add(State(node): State<Node>, Args(params): Args) -> Result<Json<Bo
         }
         added.push(address);
     }
-    append(&node, added).await
+    Ok(added)
 }
 
 async fn append(node: &Node, added: Vec<Multiaddr>) -> Result<Json<BootstrapReply>, HttpError> {

@@ -111,7 +111,7 @@ pub fn inspected(text: &str) -> CidInspected {
     }
 }
 
-async fn bases() -> Json<Vec<CodeAndName>> {
+pub(super) async fn bases() -> Json<Vec<CodeAndName>> {
     let item = |(name, base): &(&str, multibase::Base)| CodeAndName { code: base.code() as u64, name: (*name).into() };
     Json(BASES.iter().map(item).collect())
 }

@@ -32,6 +32,8 @@ pub async fn id(State(node): State<Node>, params: Params) -> Result<Json<IdReply
         None => own,
     };
     let mut reply = if peer == own { this(&node) } else { other(&node, peer, &params).await? };
+    reply.protocols.sort_unstable();
+    reply.protocols.dedup();
     reply.id = base.and_then(|base| cids::of_peer(&peer, base)).unwrap_or_else(|| peer.to_string());
     Ok(Json(reply))
 }

@@ -8,6 +8,8 @@ pub mod bitswap;
 mod block;
 pub mod bootstrap;
 pub mod cid;
+pub(super) mod commands;
+pub(crate) mod config;
 mod dag;
 mod deadline;
 mod files;
@@ -15,7 +17,10 @@ mod form;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
 mod id;
+pub(crate) mod key;
 mod ls;
+mod multibase;
+pub(crate) mod name;
 mod part;
 pub mod peering;
 mod pin;
@@ -25,6 +30,7 @@ mod read;
 mod refs;
 mod repo;
 pub mod routing;
+mod stats;
 pub mod swarm;
 mod table;
 

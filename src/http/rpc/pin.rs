@@ -13,7 +13,7 @@ use futures::{Stream, StreamExt, TryStreamExt, stream};
 use super::{content, form::Args};
 use crate::{
     base::{Cid, Kind},
-    content::{Content, PinEntry, PinFilter, PinProgress, PinType},
+    content::{Content, ContentError, PinEntry, PinFilter, PinProgress, PinType},
     dag::{DagPath, cids::CidText},
     http::{
         HttpError,
@@ -25,6 +25,8 @@ use crate::{
     store::{PinKind, pins},
 };
 
+/// Kubo's clients compare the whole message with this. With `explain` (not in Kubo) it names the CID too.
+const NOT_PINNED: &str = "not pinned or pinned indirectly";
 /// The most pins in a response without `stream`.
 const LIST_LIMIT: usize = 1_000_000;
 /// Pins resolved or added concurrently for one request.
@@ -115,7 +117,13 @@ pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Json
     let kind = if params.flag("recursive")?.unwrap_or(true) { None } else { Some(PinKind::Direct) };
     let text = params.cid_text()?;
     let roots = roots(&content, paths(&params)?).await?;
-    content.unpin_all(roots.clone(), kind).await?;
+    let explain = params.flag("explain")?.unwrap_or(false);
+    match content.unpin_all(roots.clone(), kind).await {
+        Err(ContentError::NotPinned { hint, .. }) if hint.contains(NOT_PINNED) && !explain => {
+            return Err(HttpError::new(Kind::NotFound, NOT_PINNED));
+        }
+        done => done?,
+    }
     Ok(Json(PinsReply { pins: roots.iter().map(|cid| text.of(cid)).collect() }))
 }
 

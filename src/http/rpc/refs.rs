@@ -31,7 +31,9 @@ pub(super) fn rows() -> Vec<Route> {
             .integer("max-depth", "Depth limit of `recursive`; -1 is none")
             .lines::<RefLine>(),
         Route::post("/api/v0/refs/local", Scope::Read, "List the blocks in the repo", local).lines::<RefLine>(),
-        Route::post("/api/v0/resolve", Scope::Read, "Resolve a path to a CID", resolve).arg("The path"),
+        Route::post("/api/v0/resolve", Scope::Read, "Resolve a path to a CID", resolve)
+            .arg("The path")
+            .flag("recursive", "Follow names that point to names; true by default"),
     ]
 }
 
@@ -60,7 +62,7 @@ async fn refs(State(node): State<Node>, Args(params): Args) -> Result<Response<B
     let lines = content.refs(roots, options).map(move |found| {
         Ok(reply::line(&match found {
             Ok(found) => RefLine { reference: edge(&found, &format, text), err: String::new() },
-            Err(error) => RefLine { reference: String::new(), err: error.to_string() },
+            Err(error) => RefLine { reference: String::new(), err: HttpError::from(error).for_kubo().message },
         }))
     });
     reply::stream(reply::StreamType::Lines, params.trailers, lines).await

@@ -21,7 +21,13 @@ pub(in crate::http) const GROUPS: &[Group] = &[
     ("Blocks", blocks),
     ("DAGs", super::dag::rows),
     ("CIDs", super::cid::rows),
+    ("CIDs", super::multibase::rows),
+    ("Names and keys", super::name::rows),
+    ("Names and keys", super::key::rows),
     ("Repo", super::repo::rows),
+    ("Settings and statistics", super::config::rows),
+    ("Settings and statistics", super::stats::rows),
+    ("Settings and statistics", super::commands::rows),
     ("Peers", peers),
     ("Network settings", network_settings),
     ("Routing and Bitswap", routing),
@@ -93,7 +99,8 @@ fn pins() -> Vec<Route> {
             .lines::<PinEvent>(),
         Route::post("/api/v0/pin/rm", Write, "Remove pins", pin::remove)
             .args("CIDs or paths")
-            .flag("recursive", "Remove recursive pins too; true by default"),
+            .flag("recursive", "Remove recursive pins too; true by default")
+            .flag("explain", "Name the CID that is not pinned, in place of Kubo's exact message"),
         Route::post("/api/v0/pin/ls", Read, "List pins", pin::list)
             .args("Only these CIDs or paths")
             .optional()
@@ -211,6 +218,7 @@ fn routing() -> Vec<Route> {
             .arg("The key, such as `/ipns/NAME`")
             .lines::<RoutingEvent>(),
         Route::post("/api/v0/routing/put", Write, "Store a value in the DHT", routing::put)
+            .flag("allow-offline", "Keep an IPNS record as `name/put` does, also without peers")
             .arg("The key, such as `/ipns/NAME`")
             .lines::<RoutingEvent>(),
         Route::post("/api/v0/provide/stat", Read, "Count announcements", provide::stat),

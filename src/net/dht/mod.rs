@@ -330,6 +330,12 @@ impl Dht {
         Ok(())
     }
 
+    /// The routing table of the public DHT, or of the other one: servers with the time of their last answer.
+    pub(crate) fn buckets(&self, public: bool) -> Vec<Vec<(PeerId, std::time::Instant)>> {
+        let dht = self.dhts.iter().find(|dht| matches!(dht.remote.scope, super::address::Scope::Public) == public);
+        dht.map(|dht| dht.table().buckets()).unwrap_or_default()
+    }
+
     /// Whether no DHT server is known.
     pub fn is_alone(&self) -> bool {
         self.routing_table_size() == 0 && self.dhts.iter().all(|dht| dht.remote.connected().is_empty())

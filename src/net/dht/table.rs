@@ -71,6 +71,12 @@ impl RoutingTable {
         &mut self.buckets[index]
     }
 
+    /// The servers that answer, by bucket, with the time of their last answer.
+    pub(super) fn buckets(&self) -> Vec<Vec<(PeerId, Instant)>> {
+        let answering = |entry: &Entry| (entry.failures == 0).then_some((entry.peer, entry.answered));
+        self.buckets.iter().map(|bucket| bucket.iter().filter_map(answering).collect()).collect()
+    }
+
     fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.buckets.iter().flatten()
     }

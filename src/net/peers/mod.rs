@@ -193,6 +193,8 @@ impl Peers {
     /// The protocols of which this node accepts streams, sorted.
     pub fn protocols(&self) -> Vec<String> {
         let mut all = self.protocols.clone();
+        let hop = || libp2p::relay::HOP_PROTOCOL_NAME.to_string();
+        self.dialer.state.findings(|findings| all.extend(findings.is_relay.then(hop)));
         all.extend(self.streams.accepted().into_iter().map(str::to_owned));
         all.sort_unstable();
         all.dedup();

@@ -81,6 +81,7 @@ pub struct Reachability {
 /// The known reachability, shared with the handles.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
+    pub(super) is_relay: bool,
     tested: BTreeMap<Multiaddr, bool>,
     had_unsolicited_inbound: bool,
     relays: Vec<PeerId>,
@@ -297,7 +298,9 @@ impl Driver {
     /// reached through a relay only.
     fn relay_for_others(&self, swarm: &mut NetSwarm) {
         if let Some(server) = swarm.behaviour_mut().relay_server.as_mut() {
-            server.set_enabled(self.is_reachable() && self.had_unsolicited_inbound);
+            let is_relay = self.is_reachable() && self.had_unsolicited_inbound;
+            server.set_enabled(is_relay);
+            self.state.findings(|findings| findings.is_relay = is_relay);
         }
     }
 

@@ -55,6 +55,7 @@ pub(super) fn build(
     connectivity: &Connectivity,
     book: Arc<AddressBook>,
     tunnels: Tunnels,
+    bandwidth: &Arc<super::Bandwidth>,
     streams: streams::Behaviour,
     gossip: Gossipsub,
     tasks: &Tasks,
@@ -72,7 +73,7 @@ pub(super) fn build(
         .with_agent_version(options.agent_version.clone())
         .with_push_listen_addr_updates(true)
         .with_cache_size(0);
-    let (transport, relay_client) = transport::build(options, connectivity, book, tunnels)?;
+    let (transport, relay_client) = transport::build(options, connectivity, book, tunnels, bandwidth)?;
     let profile = connectivity.profile;
     let serves = matches!(profile, Profile::Public | Profile::Server);
     let behaviour = Behaviour {

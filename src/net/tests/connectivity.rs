@@ -130,7 +130,9 @@ async fn a_connection_from_a_crowded_address_is_denied_before_gossipsub_sees_it(
     let dialer = Dialer { commands, book: book.clone(), state, limit, has_swarm_key: false };
     let (streams, mut registry) = (Streams::new(1, limit, &connectivity, dialer).1, Registry::default());
     let gossip = gossip::build(&options.keypair, gossip::MessageFilter::new(1), &mut registry).unwrap();
-    let mut swarm = swarm::build(&options, &connectivity, book, Tunnels::default(), streams, gossip, &tasks).unwrap();
+    let mut swarm =
+        swarm::build(&options, &connectivity, book, Tunnels::default(), &Default::default(), streams, gossip, &tasks)
+            .unwrap();
     let (id, from) = (ConnectionId::new_unchecked(1), "/ip4/192.168.1.9/tcp/1".parse().unwrap());
     assert!(swarm.behaviour_mut().handle_established_inbound_connection(id, PeerId::random(), &from, &from).is_err());
     assert_eq!(swarm.behaviour().gossip.all_peers().count(), 0);

@@ -1,5 +1,6 @@
 //! The transports: TCP, QUIC and WebSocket with DNS names, circuits through relays, and tunnels. With a swarm key TCP only.
 
+pub(super) mod bandwidth;
 pub(super) mod certificate;
 mod dnsaddr;
 pub(super) mod filters;
@@ -31,6 +32,7 @@ use libp2p::{
 };
 
 use self::{
+    bandwidth::Bandwidth,
     dnsaddr::Dnsaddr,
     gate::Gate,
     muxer::Yamux,
@@ -50,26 +52,30 @@ pub(super) fn build(
     connectivity: &Connectivity,
     book: Arc<AddressBook>,
     tunnels: Tunnels,
+    bandwidth: &Arc<Bandwidth>,
 ) -> Result<(Connections, Option<relay::client::Behaviour>), NetError> {
     let security = Security::new(&options.keypair)?;
     let inner = match &connectivity.swarm_key {
         Some(key) => {
             let key = key.config();
-            named(&book, encrypted(tcp().and_then(move |socket, _| key.handshake(socket)), &security))
+            named(&book, encrypted(tcp().and_then(move |socket, _| key.handshake(socket)), &security, bandwidth))
         }
         None => {
             let handshakes = Handshakes::new(&options.keypair, options.limits.streams_per_connection)
                 .map_err(|error| NetError::Setup { reason: error.to_string() })?;
             let quic = Quic::new(&options.keypair, handshakes);
-            let quic = quic.map(|(peer, muxer), _| (peer, StreamMuxerBox::new(RawStreams(muxer)))).boxed();
-            let direct = encrypted(tcp(), &security).or_transport(quic);
+            let counters = bandwidth.clone();
+            let quic =
+                quic.map(move |(peer, muxer), _| (peer, StreamMuxerBox::new(RawStreams(counters.count(peer, muxer)))));
+            let quic = quic.boxed();
+            let direct = encrypted(tcp(), &security, bandwidth).or_transport(quic);
             let direct = named(&book, direct.map(|either, _| either.into_inner()).boxed());
             // It takes names itself, which it needs for certificates.
             let mut websocket = websocket::Config::new(named(&book, tcp().boxed()));
             if let Some(certificate) = &connectivity.certificate {
                 websocket.set_tls_config(certificate.config());
             }
-            let both = encrypted(websocket, &security).or_transport(direct);
+            let both = encrypted(websocket, &security, bandwidth).or_transport(direct);
             both.map(|either, _| either.into_inner()).boxed()
         }
     };
@@ -78,9 +84,11 @@ pub(super) fn build(
     if connectivity.profile.is_public() {
         let (circuits, behaviour) = relay::client::new(options.keypair.public().to_peer_id());
         client = Some(behaviour);
-        inner = encrypted(circuits, &security).or_transport(inner).map(|either, _| either.into_inner()).boxed();
+        inner =
+            encrypted(circuits, &security, bandwidth).or_transport(inner).map(|either, _| either.into_inner()).boxed();
     }
-    let inner = encrypted(tunnels, &security).or_transport(inner).map(|either, _| either.into_inner()).boxed();
+    let inner =
+        encrypted(tunnels, &security, bandwidth).or_transport(inner).map(|either, _| either.into_inner()).boxed();
     let gate = Gate::new(inner, book, connectivity.profile, options.limits.pending_connections);
     Ok((TransportTimeout::new(gate, options.limits.dial_timeout).boxed(), client))
 }
@@ -101,7 +109,7 @@ fn limit_retransmissions(socket: TcpStream, _: ConnectedPoint) -> TcpStream {
 }
 
 /// Adds encryption and yamux to a transport of byte streams.
-fn encrypted<T>(sockets: T, security: &Security) -> Connections
+fn encrypted<T>(sockets: T, security: &Security, bandwidth: &Arc<Bandwidth>) -> Connections
 where
     T: Transport + Send + Unpin + 'static,
     T::Output: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -114,5 +122,6 @@ where
         .upgrade(Version::V1Lazy)
         .authenticate(security.clone())
         .multiplex_ext(|_, endpoint| Yamux { relayed: endpoint.is_relayed() });
-    upgraded.map(|(peer, muxer), _| (peer, StreamMuxerBox::new(RawStreams(muxer)))).boxed()
+    let counters = bandwidth.clone();
+    upgraded.map(move |(peer, muxer), _| (peer, StreamMuxerBox::new(RawStreams(counters.count(peer, muxer))))).boxed()
 }

@@ -49,7 +49,8 @@ pub(super) struct DialBack {
 impl DialBack {
     pub(super) fn new(connectivity: &Connectivity, book: Arc<AddressBook>) -> Result<Self, NetError> {
         let options = NetOptions::new(Keypair::generate_ed25519());
-        let (transport, _) = transport::build(&options, connectivity, book.clone(), Default::default())?;
+        let (transport, _) =
+            transport::build(&options, connectivity, book.clone(), Default::default(), &Default::default())?;
         Ok(DialBack { transport: Mutex::new(transport), book, has_swarm_key: connectivity.swarm_key.is_some() })
     }
 }

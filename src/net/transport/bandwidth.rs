@@ -1,0 +1,231 @@
+//! Counts the bytes of all streams: in total, by peer and by protocol. Encryption and framing are not counted.
+
+use std::{
+    collections::HashMap,
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    task::{Context, Poll, ready},
+};
+
+use futures::{AsyncRead, AsyncWrite};
+use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent, StreamMuxerExt};
+
+use crate::base::PeerId;
+
+/// Whenever the number of peers reaches a multiple of this, those without a connection are forgotten.
+const PEERS_STEP: usize = 1024;
+/// A stream's protocol is looked for in so many bytes each way.
+const NEGOTIATION_BYTES: usize = 256;
+
+/// The index of a direction.
+const RECEIVED: usize = 0;
+const SENT: usize = 1;
+
+type Counters = [AtomicU64; 2];
+
+/// Which streams a figure is about.
+#[derive(Clone, Debug)]
+pub(crate) enum Traffic {
+    All,
+    Peer(PeerId),
+    Protocol(String),
+}
+
+/// The counters of a node.
+#[derive(Default)]
+pub(crate) struct Bandwidth {
+    total: Counters,
+    peers: Mutex<HashMap<PeerId, Arc<Counters>>>,
+    /// Bounded, because this node has named each of them itself.
+    protocols: Mutex<HashMap<Vec<u8>, Arc<Counters>>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Bandwidth {
+    /// The bytes received and sent so far.
+    pub(crate) fn bytes(&self, traffic: &Traffic) -> [u64; 2] {
+        let read = |counters: &Counters| counters.each_ref().map(|counter| counter.load(Relaxed));
+        match traffic {
+            Traffic::All => read(&self.total),
+            Traffic::Peer(peer) => lock(&self.peers).get(peer).map_or([0; 2], |counters| read(counters)),
+            Traffic::Protocol(name) => {
+                lock(&self.protocols).get(name.as_bytes()).map_or([0; 2], |counters| read(counters))
+            }
+        }
+    }
+
+    /// Counts the streams of a connection.
+    pub(in crate::net) fn count<M>(self: &Arc<Self>, peer: PeerId, muxer: M) -> CountedMuxer<M> {
+        let mut peers = lock(&self.peers);
+        if peers.len().is_multiple_of(PEERS_STEP) {
+            peers.retain(|_, counters| Arc::strong_count(counters) > 1);
+        }
+        CountedMuxer { muxer, node: self.clone(), peer: peers.entry(peer).or_default().clone() }
+    }
+}
+
+pub(in crate::net) struct CountedMuxer<M> {
+    muxer: M,
+    node: Arc<Bandwidth>,
+    peer: Arc<Counters>,
+}
+
+impl<M> CountedMuxer<M> {
+    fn stream<S>(&self, io: S) -> CountedStream<S> {
+        CountedStream { io, node: self.node.clone(), peer: self.peer.clone(), protocol: Protocol::Open(Box::default()) }
+    }
+}
+
+impl<M: StreamMuxer<Substream: Unpin> + Unpin> StreamMuxer for CountedMuxer<M> {
+    type Substream = CountedStream<M::Substream>;
+    type Error = M::Error;
+
+    fn poll_inbound(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<Self::Substream, M::Error>> {
+        self.muxer.poll_inbound_unpin(cx).map_ok(|io| self.stream(io))
+    }
+
+    fn poll_outbound(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<Self::Substream, M::Error>> {
+        self.muxer.poll_outbound_unpin(cx).map_ok(|io| self.stream(io))
+    }
+
+    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), M::Error>> {
+        self.muxer.poll_close_unpin(cx)
+    }
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<StreamMuxerEvent, M::Error>> {
+        self.muxer.poll_unpin(cx)
+    }
+}
+
+/// The beginning of a stream, each way. libp2p tells a muxer nothing of protocols.
+#[derive(Default)]
+struct Negotiation {
+    heads: [Vec<u8>; 2],
+    bytes: [u64; 2],
+}
+
+impl Negotiation {
+    /// The lines of multistream-select after its header. Names are short, so a length is one byte.
+    fn lines(&self, way: usize) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.heads[way][..];
+        let next = move || {
+            let (length, after) = rest.split_first()?;
+            let line;
+            (line, rest) = after.split_at_checked(usize::from(*length))?;
+            line.strip_suffix(b"\n")
+        };
+        std::iter::from_fn(next).skip(1)
+    }
+
+    /// The protocol that one side has proposed and the other has repeated.
+    fn agreed(&self) -> Option<&[u8]> {
+        self.lines(SENT).zip(self.lines(RECEIVED)).find_map(|(sent, received)| (sent == received).then_some(sent))
+    }
+}
+
+enum Protocol {
+    Open(Box<Negotiation>),
+    Agreed(Arc<Counters>),
+}
+
+pub(in crate::net) struct CountedStream<S> {
+    io: S,
+    node: Arc<Bandwidth>,
+    peer: Arc<Counters>,
+    protocol: Protocol,
+}
+
+impl<S> CountedStream<S> {
+    /// Counts the first `count` bytes of `data`.
+    fn passed<'a>(&mut self, way: usize, count: usize, data: impl Iterator<Item = &'a u8>) -> Poll<io::Result<usize>> {
+        self.node.total[way].fetch_add(count as u64, Relaxed);
+        self.peer[way].fetch_add(count as u64, Relaxed);
+        match &mut self.protocol {
+            Protocol::Agreed(counters) => {
+                counters[way].fetch_add(count as u64, Relaxed);
+            }
+            Protocol::Open(negotiation) => {
+                let head = &mut negotiation.heads[way];
+                head.extend(data.take(count.min(NEGOTIATION_BYTES - head.len())));
+                negotiation.bytes[way] += count as u64;
+                if let Some(name) = negotiation.agreed() {
+                    let counters = lock(&self.node.protocols).entry(name.to_vec()).or_default().clone();
+                    for way in [RECEIVED, SENT] {
+                        counters[way].fetch_add(negotiation.bytes[way], Relaxed);
+                    }
+                    self.protocol = Protocol::Agreed(counters);
+                }
+            }
+        }
+        Poll::Ready(Ok(count))
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for CountedStream<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
+        let count = ready!(Pin::new(&mut self.io).poll_read(cx, buf))?;
+        self.passed(RECEIVED, count, buf.iter())
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for CountedStream<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        let count = ready!(Pin::new(&mut self.io).poll_write(cx, buf))?;
+        self.passed(SENT, count, buf.iter())
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let count = ready!(Pin::new(&mut self.io).poll_write_vectored(cx, bufs))?;
+        self.passed(SENT, count, bufs.iter().flat_map(|buf| buf.iter()))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_flush(cx)
+    }
+
+    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_close(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_bytes_of_a_stream_count_for_the_protocol_that_was_accepted() {
+        let sent = b"\x13/multistream/1.0.0\n\x05/new\n\x05/old\nrequest";
+        let received = b"\x13/multistream/1.0.0\n\x03na\n\x05/old\na long response";
+        for piece in [1, 7, 100] {
+            let (node, peer) = (Arc::<Bandwidth>::default(), PeerId::random());
+            let mut stream = node.count(peer, ()).stream(());
+            for (way, bytes) in [(SENT, &sent[..]), (RECEIVED, received)] {
+                assert!(bytes.chunks(piece).all(|piece| stream.passed(way, piece.len(), piece.iter()).is_ready()));
+            }
+            for traffic in [Traffic::All, Traffic::Peer(peer), Traffic::Protocol("/old".into())] {
+                assert_eq!(node.bytes(&traffic), [received.len() as u64, sent.len() as u64], "{traffic:?}");
+            }
+            assert_eq!(lock(&node.protocols).len(), 1);
+        }
+    }
+
+    #[test]
+    fn only_peers_without_a_connection_are_forgotten() {
+        let (node, connected) = (Arc::<Bandwidth>::default(), PeerId::random());
+        let _connection = node.count(connected, ());
+        (0..3 * PEERS_STEP).for_each(|_| drop(node.count(PeerId::random(), ())));
+        let peers = lock(&node.peers);
+        assert!(peers.len() <= PEERS_STEP && peers.contains_key(&connected));
+    }
+}
