@@ -63,9 +63,12 @@ pub fn swarm(text: &str) -> Result<Multiaddr, ConfigError> {
     }
 }
 
-/// An address to announce: as [`swarm`], or with a DNS name, which a certificate needs.
+/// An address to announce: as [`swarm`], or with a DNS name, which a certificate needs; or a gateway's, by HTTPS.
 pub(super) fn announced(text: &str) -> Result<Multiaddr, ConfigError> {
     let address = peer(text)?;
+    if crate::routing::http::Endpoint::provider(&address).is_some() {
+        return Ok(address);
+    }
     let numbered = address.replace(0, |host| {
         matches!(host, Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)).then(|| Protocol::Ip4([0; 4].into()))
     });

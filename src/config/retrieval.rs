@@ -23,7 +23,7 @@ pub struct Retrieval {
     pub routers: Vec<String>,
     /// URLs of trustless gateways, asked for blocks that no peer offers.
     pub gateways: Vec<String>,
-    /// A PEM file with certificates to trust beside the system's.
+    /// A PEM file with certificates to trust beside the system's; a relative path begins at the repo.
     pub ca_file: Option<PathBuf>,
     /// Folders with `*.deny` files, beside the repo's `denylists`.
     pub deny_folders: Vec<PathBuf>,

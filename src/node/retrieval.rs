@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use super::{Node, NodeError, Online, bootstrap};
 use crate::{
     base::{PeerId, Tasks},
-    config::{ConfigError, Retrieval},
+    config::{Config, ConfigError, Retrieval},
     deny::{DenyList, Unreadable},
     names::{Names, RecordRouter},
     net::{Connectivity, Net},
@@ -44,7 +44,8 @@ pub(super) fn http(
     net: &Net,
     routing: &Routing,
 ) -> Result<HttpRouting, NodeError> {
-    let options = retrieval.http_options(&bootstrap::read(repo.dir(), connectivity.clone())?)?;
+    let mut options = retrieval.http_options(&bootstrap::read(repo.dir(), connectivity.clone())?)?;
+    options.ca_file = options.ca_file.map(|file| Config::new(repo.dir()).path(&file, std::env::var_os("HOME")));
     HttpRouting::new(net.clone(), routing.clone(), options)
         .map_err(|error| ConfigError::Setting { reason: format!("retrieval.ca_file: {error}") }.into())
 }

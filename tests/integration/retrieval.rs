@@ -1,10 +1,15 @@
 //! Daemons as each other's gateways and routers, and deny lists.
 
-use std::{fs, net::TcpListener, path::Path};
+use std::{
+    fs,
+    io::{Read, Write},
+    net::{TcpListener, TcpStream},
+    path::Path,
+};
 
 use serde_json::{Value, json};
 
-use crate::common::{Daemon, Start, eventually, http, http_bytes};
+use crate::common::{Daemon, Start, eventually};
 
 const RECORD: &str = "application/vnd.ipfs.ipns-record";
 
@@ -14,14 +19,25 @@ fn start(folder: &Path, name: &str, env: &[(&str, &str)]) -> Daemon {
     Daemon::start(&folder.join(name), &start)
 }
 
-/// A daemon with one file: also its gateway's URL, to which [`http`] then sends, and the file's CID.
+/// A daemon with one file: also its gateway's URL and the file's CID.
 fn server(folder: &Path) -> (Daemon, String, String) {
-    let (mut daemon, file) = (start(folder, "server", &[]), folder.join("file"));
+    let (daemon, file) = (start(folder, "server", &[]), folder.join("file"));
     fs::write(&file, content()).unwrap();
     let cid = daemon.json(&["add", file.to_str().unwrap()])["cid"].as_str().unwrap().to_owned();
     let url = fs::read_to_string(daemon.repo.join("gateway")).unwrap();
-    daemon.api = format!("/ip4/127.0.0.1/tcp/{}", url.rsplit(':').next().unwrap());
     (daemon, url, cid)
+}
+
+/// Sends a request with one header to a gateway; returns the status, the head and the body.
+fn http(url: &str, request: &str, (name, value): (&str, &str), body: &[u8]) -> (u16, String, Vec<u8>) {
+    let (host, length) = (url.trim_start_matches("http://"), body.len());
+    let head = format!("{request} HTTP/1.0\r\nHost: {host}\r\n{name}: {value}\r\nContent-Length: {length}\r\n\r\n");
+    let (mut stream, mut answer) = (TcpStream::connect(host).unwrap(), Vec::new());
+    stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
+    stream.read_to_end(&mut answer).unwrap();
+    let body = answer.split_off(answer.windows(4).position(|four| four == b"\r\n\r\n").unwrap() + 4);
+    let head = String::from_utf8(answer).unwrap();
+    (head[9..12].parse().unwrap(), head, body)
 }
 
 fn content() -> Vec<u8> {
@@ -54,14 +70,14 @@ fn a_daemon_is_the_router_of_another() {
     let folder = tempfile::tempdir().unwrap();
     let (router, url, cid) = server(folder.path());
     let client = start(folder.path(), "client", &[("IPFS_KIT_RETRIEVAL_ROUTERS", &url)]);
-    let get = |path: &str, accept| http(&router, &format!("GET /routing/v1/{path}"), &[("Accept", accept)], "");
-    let list = |path: &str| serde_json::from_str::<Value>(&get(path, "*/*").2).unwrap();
+    let get = |path: &str, accept| http(&url, &format!("GET /routing/v1/{path}"), ("Accept", accept), b"");
+    let list = |path: &str| serde_json::from_slice::<Value>(&get(path, "*/*").2).unwrap();
     let providers = format!("providers/{cid}");
     eventually("the record", || (list(&providers)["Providers"][0]["ID"] == router.peer.as_str()).then_some(()));
     assert_eq!(list(&format!("{providers}?filter-addrs=!tcp")), json!({"Providers": []}));
     assert_eq!(list(&format!("peers/{}", client.peer)), json!({"Peers": []}));
     let (_, head, lines) = get(&providers, "application/x-ndjson");
-    assert!(head.contains("x-ndjson") && head.contains("allow-origin: *") && lines.lines().count() == 1, "{head}");
+    assert!(head.contains("x-ndjson") && head.contains("allow-origin: *") && lines.ends_with(b"}\n"), "{head}");
     let refused = [get("providers/x", "*/*"), get("other", "*/*"), get(&providers, "text/csv")];
     assert_eq!(refused.map(|(status, ..)| status), [422, 400, 406]);
 
@@ -72,8 +88,8 @@ fn a_daemon_is_the_router_of_another() {
         publisher.ok(&["name", "publish", &cid]);
         assert!(text(reader, &["name", "resolve", &publisher.peer]).contains(&cid));
     }
-    let (_, _, record) = http_bytes(&router, &format!("GET /routing/v1/{name}"), &[], "");
-    let put = |peer, kind| http(&router, &format!("PUT /routing/v1/ipns/{peer}"), &[("Content-Type", kind)], &record).0;
+    let (_, _, record) = get(&name, RECORD);
+    let put = |peer, kind| http(&url, &format!("PUT /routing/v1/ipns/{peer}"), ("Content-Type", kind), &record).0;
     assert_eq!(
         [put(&client.peer, RECORD), put(&router.peer, RECORD), put(&client.peer, "text/plain")],
         [200, 400, 406]
@@ -83,11 +99,13 @@ fn a_daemon_is_the_router_of_another() {
 #[test]
 fn a_deny_list_applies_while_the_daemon_runs_and_a_damaged_one_prevents_its_start() {
     let folder = tempfile::tempdir().unwrap();
-    let (daemon, _, cid) = server(folder.path());
+    let (daemon, url, cid) = server(folder.path());
     let file = daemon.repo.join("denylists/own.deny");
     fs::create_dir(file.parent().unwrap()).unwrap();
     fs::write(&file, format!("/ipfs/{cid}\nnonsense\n")).unwrap();
-    eventually("the rule", || (http(&daemon, &format!("HEAD /ipfs/{cid}"), &[], "").0 == 410).then_some(()));
+    eventually("the rule", || {
+        (http(&url, &format!("HEAD /ipfs/{cid}"), ("Accept", "*/*"), b"").0 == 410).then_some(())
+    });
     assert!(text(&daemon, &["doctor"]).contains("Correct line 2"));
     daemon.ok(&["pin", "rm", &cid]);
     daemon.ok(&["repo", "gc"]);

@@ -11,7 +11,7 @@ pub(super) const KEYS: &[Key] = &[
         "retrieval.routers",
         "IPFS_KIT_RETRIEVAL_ROUTERS",
         Shape::List("URLs, auto or none"),
-        "Delegated routers (/routing/v1), asked beside the DHT; auto is the public ones, unless the profile is local or \
+        "delegated routers (/routing/v1), asked beside the DHT; auto is the public ones, unless the profile is local or \
          there is a swarm key",
     )
     .default(|| Value::List(Retrieval::default().routers))
@@ -20,15 +20,15 @@ pub(super) const KEYS: &[Key] = &[
         "retrieval.gateways",
         "IPFS_KIT_RETRIEVAL_GATEWAYS",
         Shape::List("URLs, or none"),
-        "Trustless gateways, asked for blocks that no peer offers; every block is verified",
+        "trustless gateways, asked for blocks that no peer offers; every block is verified",
     )
     .unset("none")
     .check(|value| retrieval::gateways(list(value)?).map(drop)),
     Key::new(
         "retrieval.ca_file",
         "IPFS_KIT_RETRIEVAL_CA_FILE",
-        Shape::Text("the path of a PEM file"),
-        "Certificates that are trusted for routers, gateways and HTTP providers, beside the system's",
+        Shape::Text("a path, relative to the repo"),
+        "certificates in PEM that are trusted for routers, gateways and HTTP providers, beside the system's",
     )
     .unset("none"),
 ];

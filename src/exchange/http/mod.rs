@@ -97,7 +97,7 @@ impl Inner {
     /// Returns how many of the addresses are those of HTTPS.
     fn add_http_provider(self: &Arc<Self>, session: SessionId, addrs: &[Multiaddr]) -> usize {
         let urls: Vec<_> = addrs.iter().filter_map(|address| self.http.routing.provider_at(address)).collect();
-        for url in urls.iter().take(URLS_PER_PROVIDER).filter(|url| self.routing.usable(&url.id())) {
+        for url in urls.iter().take(URLS_PER_PROVIDER) {
             self.add_source(session, url, false);
         }
         urls.len()

@@ -222,6 +222,30 @@ async fn a_router_leads_to_a_peer_beside_routers_that_are_gone() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_download_keeps_to_the_rate_limit() {
+    let (want, began) = (blocks(10, 100_000), crate::base::time::now());
+    let node = Node::with_gateways(&[gateway(None, &want).await.port]).await;
+    node.net.streams().set_rates(crate::net::RateLimits { download: 300_000, ..Default::default() });
+    fetch_all(&node.exchange.session(want[0].cid()), &want).await;
+    assert!(began.elapsed() >= Duration::from_secs(2));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_provider_in_the_dht_is_asked_at_its_https_address() {
+    let (want, file, tasks) = (blocks(3, 100), tempfile::NamedTempFile::new().unwrap(), Tasks::new());
+    let port = gateway(Some(certificate(file.path())), &want).await.port;
+    let mut options = NetOptions::new(Keypair::generate_ed25519());
+    options.announce = vec![format!("/dns4/localhost/tcp/{port}/tls/http").parse().unwrap()];
+    let without_bitswap = Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks).await.unwrap();
+    let options = HttpOptions { from_dht: true, ca_file: Some(file.path().into()), ..Default::default() };
+    let node = Node::using(options, Connectivity::default()).await;
+    meet(&node.net, &without_bitswap).await;
+    eventually(|| !without_bitswap.dht().is_alone()).await;
+    without_bitswap.dht().provide(&want[0].cid().hash().to_bytes()).await.unwrap();
+    fetch_all(&node.exchange.session(want[0].cid()), &want).await;
+}
+
 fn certificate(file: &Path) -> Tls {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     std::fs::write(file, made.cert.pem() + &made.key_pair.serialize_pem()).unwrap();

@@ -62,10 +62,10 @@ pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpE
 }
 
 async fn service(online: &Online, service: Service) -> Finding {
-    let (kind, url) = (service.kind.to_string(), &service.endpoint);
-    if let Some(until_ms) = online.routing.score(&url.id()).banned_until_ms {
+    let (kind, url, id) = (service.kind.to_string(), service.endpoint.origin(), service.endpoint.id());
+    if let Some(until_ms) = online.routing.score(&id).banned_until_ms {
         let left = time::span(until_ms.saturating_sub(time::unix_ms()));
-        let advice = format!("Wrong bytes lead to a ban. When it is repaired: ipfs-kit swarm unban {}", url.id());
+        let advice = format!("Wrong bytes lead to a ban. When it is repaired: ipfs-kit swarm unban {id}");
         return finding(&kind, format!("The {kind} {url} is banned for {left}."), Some(advice));
     }
     match online.exchange.http().probe(&service).await {

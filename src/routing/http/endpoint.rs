@@ -74,7 +74,7 @@ impl Endpoint {
     }
 
     /// The URL of `/HOST/tcp/PORT/tls/http` or `…/https`. Plain HTTP would let anyone aim requests at any server nearby.
-    pub(super) fn provider(address: &Multiaddr) -> Option<Endpoint> {
+    pub(crate) fn provider(address: &Multiaddr) -> Option<Endpoint> {
         let parts: Vec<_> = address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect();
         let (host, port, security) = match &parts[..] {
             [host, Protocol::Tcp(port), security @ ..] => (host, *port, security),
