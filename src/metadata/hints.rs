@@ -55,7 +55,7 @@ fn about_field(store: &Store, field: &Field, operator: Operator, text: &str) -> 
         (_, Operator::Equal) if text.contains(['%', '?']) => Some("the only wildcard is *".into()),
         (Field::Type, Operator::Equal) => (!text.contains(['/', '*']))
             .then(|| format!("a type looks like text/plain; type~{text} finds a part of one")),
-        (_, Operator::Equal) if query::words(text).next().is_none() => None,
+        (_, Operator::Equal) if text.starts_with('*') || query::words(text).next().is_none() => None,
         (_, Operator::Equal) => newest(store, field, Operator::Words, text)?
             .filter(|record| !record.texts().any(|found| query::fits(&found.to_lowercase(), text)))
             .map(|_| format!("= compares the whole value, in quotes if it has spaces; ~ finds '{text}' within one")),
