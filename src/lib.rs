@@ -15,6 +15,7 @@ pub mod config;
 pub mod content;
 pub mod dag;
 mod deny;
+mod events;
 pub mod exchange;
 mod gateway;
 pub mod http;
@@ -22,6 +23,7 @@ pub mod metadata;
 mod names;
 pub mod net;
 pub mod node;
+mod pubsub;
 pub mod routing;
 pub mod store;
 mod web;
@@ -56,6 +58,7 @@ pub mod fuzz {
         ("dag_pb", dag::fuzz::dag_pb),
         ("deny_list", crate::deny::fuzz),
         ("dht", net::fuzz_dht),
+        ("events", crate::events::fuzz),
         ("export", http::model::moving::fuzz),
         ("file", dag::fuzz::file),
         ("files_path", content::fuzz::files_path),

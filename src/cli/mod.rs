@@ -25,8 +25,10 @@ mod daemon;
 mod dag;
 mod demo;
 mod doctor;
+mod events;
 mod files;
 mod flat_names;
+mod follow;
 mod get;
 mod id;
 mod init;
@@ -44,8 +46,10 @@ mod part_file;
 mod peers;
 mod pin;
 mod ping;
+mod printable;
 mod progress;
 mod provide;
+mod pubsub;
 mod reach;
 mod recovery;
 mod refs;
@@ -148,6 +152,10 @@ pub enum Command {
     Task(task::TaskArgs),
     /// Run a kind of task over many inputs
     Job(job::JobArgs),
+    /// Follow the events of peers, members, pins, tasks and alerts
+    Events(events::EventsArgs),
+    /// Publish and follow messages on topics
+    Pubsub(pubsub::PubsubArgs),
     /// Show the version
     Version(version::VersionArgs),
     /// Print a completion script for a shell
@@ -196,6 +204,8 @@ impl Command {
             Command::Cluster(args) => cluster::run(args, context).await,
             Command::Task(args) => task::run(args, context).await,
             Command::Job(args) => job::run(args, context).await,
+            Command::Events(args) => events::run(args, context).await,
+            Command::Pubsub(args) => pubsub::run(args, context).await,
             Command::Version(args) => version::run(args, context).await,
             Command::Completions(args) => completions::run(&args),
             Command::Ipfs(_) => Err(Failure::new("write 'ipfs' only once, before add, get or pin")),

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::{
     Inner, MetadataSpace, Node, NodeError, Online, bootstrap, cluster_settings::Adopter, dht_store::KvDhtStore,
-    reprovide, retrieval, storage_limit,
+    reprovide, retrieval, storage_limit, subscriptions::Subscriptions,
 };
 use crate::{
     base::{Multiaddr, Role, Tasks, time},
@@ -201,6 +201,7 @@ impl NodeBuilder {
         let names = Names::start(&repo, online.as_ref().map(|online| &online.net), self.names, &tasks);
         retrieval::add_routers(&names, online.as_ref());
         let inner = Inner {
+            subscriptions: online.as_ref().map(|online| Subscriptions::start(online, &repo, &tasks)),
             config,
             repo,
             content,

@@ -14,6 +14,7 @@ mod metadata;
 mod reprovide;
 mod retrieval;
 mod storage_limit;
+mod subscriptions;
 mod tasks;
 
 use std::{sync::Arc, time::Duration};
@@ -63,6 +64,7 @@ struct Inner {
     settings_search: Option<Search>,
     tasks: Tasks,
     online: Option<Online>,
+    subscriptions: Option<subscriptions::Subscriptions>,
     notices: Vec<String>,
     connectivity: Connectivity,
     deny: DenyList,

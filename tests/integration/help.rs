@@ -230,10 +230,12 @@ impl World {
         let (command, sub) = (called[2].to_owned(), called.get(3).map_or("", |sub| sub.as_str()));
         let at = self.folder.path().join(format!("run-{number}"));
         copied(&self.template, &at);
-        let online =
-            ["bitswap", "cluster", "connect", "doctor", "peers", "ping", "provide", "routing", "swarm", "task"]
-                .contains(&command.as_str())
-                || example.contains("--heal");
+        let online = [
+            "bitswap", "cluster", "connect", "doctor", "events", "pubsub", "peers", "ping", "provide", "routing",
+            "swarm", "task",
+        ]
+        .contains(&command.as_str())
+            || example.contains("--heal");
         let filled = self.filled(&page.command, example, online);
         let mut shell = Command::new("bash");
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("IPFS_KIT_")) {

@@ -511,6 +511,12 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     // It fails: the exit code is 1, and what is known is printed all the same.
     let failed = run(leecher, "task submit", &["word-count", "--wait"]);
     assert!(failed["error"].is_string(), "{failed}");
+    run(leecher, "events", &["--after", "0", "-n", "1"]);
+    let subscriber = crate::events::Follower::start(leecher, &["pubsub", "sub", "news", "-n", "1"]);
+    run(leecher, "pubsub ls", &[]);
+    run(leecher, "pubsub peers", &[]);
+    run(leecher, "pubsub pub", &["news"]);
+    printed.take("pubsub sub", &subscriber.output());
 }
 
 fn demo(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {

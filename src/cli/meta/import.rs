@@ -10,10 +10,12 @@ use clap::{Args, ValueEnum};
 use futures::{StreamExt, stream::FuturesOrdered};
 use jiff::{Timestamp, tz::TimeZone};
 
-use super::show::printable;
 use crate::{
     base::time,
-    cli::output::{Context, Failure},
+    cli::{
+        output::{Context, Failure},
+        printable::printable,
+    },
     http::{
         Client,
         client::ClientError,

@@ -12,11 +12,12 @@ use serde_json::json;
 
 pub use self::write::extend;
 use self::{
-    show::{line, lines, printable, rebase, whole},
+    show::{line, lines, rebase, whole},
     write::{PutArgs, RemoveOutput},
 };
 use super::{
     output::{Context, Failure},
+    printable::printable,
     reach::{self, Need},
     schema::json_help,
 };

@@ -1,7 +1,10 @@
 //! Records as text.
 
 use crate::{
-    cli::output::{Context, Failure, bytes},
+    cli::{
+        output::{Context, Failure, bytes},
+        printable::printable,
+    },
     http::model::MetaRecord,
 };
 
@@ -53,11 +56,4 @@ pub fn whole(record: &MetaRecord) -> String {
 
 pub fn lines(records: &[MetaRecord], text: fn(&MetaRecord) -> String) -> String {
     records.iter().map(text).collect::<Vec<_>>().join("\n")
-}
-
-/// Escapes control characters, with which another member's text could forge lines or steer the terminal.
-pub fn printable(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    text.chars().for_each(|c| if c.is_control() { out.extend(c.escape_default()) } else { out.push(c) });
-    out
 }

@@ -14,6 +14,8 @@ mod pins;
 mod pool;
 mod repo;
 mod repo_transfer;
+#[cfg(not(fuzzing))]
+mod subscriptions;
 mod transport;
 mod upload;
 

@@ -7,6 +7,7 @@ pub mod cluster_config;
 pub mod cluster_pins;
 pub mod content;
 pub mod doctor;
+mod events;
 pub mod jobs;
 pub mod members;
 pub mod metadata;

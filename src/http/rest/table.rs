@@ -21,6 +21,7 @@ pub(in crate::http) const GROUPS: &[Group] = &[
     ("Cluster settings", cluster_settings),
     ("Tasks", tasks),
     ("Metadata", super::metadata::rows),
+    ("Events", super::events::rows),
     ("Operations", monitoring),
     ("Operations", crate::http::openapi::rows),
 ];

@@ -26,6 +26,7 @@ pub mod peering;
 mod pin;
 pub mod ping;
 pub mod provide;
+pub(crate) mod pubsub;
 mod read;
 mod refs;
 mod repo;

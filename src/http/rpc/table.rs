@@ -29,6 +29,7 @@ pub(in crate::http) const GROUPS: &[Group] = &[
     ("Settings and statistics", super::stats::rows),
     ("Settings and statistics", super::commands::rows),
     ("Peers", peers),
+    ("Pubsub", super::pubsub::rows),
     ("Network settings", network_settings),
     ("Routing and Bitswap", routing),
 ];

@@ -23,6 +23,8 @@ use crate::base::{Multiaddr, PeerId};
 pub(in super::super) enum Command {
     /// Subscribes to a topic.
     Subscribe { topic: String, queue: mpsc::Sender<Incoming>, reply: oneshot::Sender<Result<(), NetError>> },
+    /// Unsubscribes from topics whose receiver was dropped.
+    Cleanup,
     /// Publishes a message.
     Publish { topic: String, data: Vec<u8>, reply: oneshot::Sender<Result<(), NetError>> },
     /// Lists the connected subscribers of a topic.
@@ -83,6 +85,7 @@ impl Driver {
             Command::Subscribe { topic, queue, reply } => {
                 let _ = reply.send(self.subscribe(gossip, topic, queue));
             }
+            Command::Cleanup => self.cleanup(swarm),
             Command::Publish { topic, data, reply } => {
                 let bytes = data.len();
                 let done = match gossip.publish(IdentTopic::new(&topic), data) {
@@ -168,6 +171,7 @@ impl Driver {
                 author,
                 via,
                 data: Bytes::from(message.data),
+                sequence: message.sequence_number.unwrap_or_default(),
                 validation: validation(message_id),
             }),
             Err(mpsc::error::TrySendError::Full(())) => {

@@ -30,6 +30,8 @@ pub struct Incoming {
     pub via: PeerId,
     /// The payload.
     pub data: Bytes,
+    /// The author's sequence number.
+    pub(crate) sequence: u64,
     validation: PendingValidation,
 }
 
@@ -69,6 +71,12 @@ impl Gossip {
         let topic = topic.to_owned();
         self.request(|reply| Command::Subscribe { topic, queue, reply }).await??;
         Ok(receiver)
+    }
+
+    /// Ends a subscription at once. Peers hear of a receiver that is merely dropped up to a minute later.
+    pub(crate) async fn unsubscribe(&self, receiver: mpsc::Receiver<Incoming>) {
+        drop(receiver);
+        let _ = self.commands.send(service::Command::Gossip(Command::Cleanup)).await;
     }
 
     /// Signs and publishes a message; the node need not be subscribed itself.

@@ -3,15 +3,16 @@
 use std::{
     collections::BTreeMap,
     ops::Bound,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 
 use tokio::{
     runtime::Handle,
-    sync::{OwnedSemaphorePermit, Semaphore, oneshot},
+    sync::{OwnedSemaphorePermit, Semaphore, broadcast, oneshot},
 };
 
+use super::PinEvent;
 use crate::{
     base::time,
     store::{Batch, Durability, Kv, StoreError},
@@ -68,6 +69,10 @@ impl<'a> Transaction<'a> {
         self.changed.insert((table, key), None);
     }
 
+    fn events(&self) -> Vec<PinEvent> {
+        self.changed.iter().filter_map(|((table, key), value)| PinEvent::of_row(table, key, value.as_deref())).collect()
+    }
+
     fn commit(self) -> Result<(), StoreError> {
         if self.changed.is_empty() {
             return Ok(());
@@ -88,6 +93,8 @@ pub(super) struct GroupCommit {
     state: Arc<dyn Kv>,
     queue: Mutex<Queue>,
     permits: Arc<Semaphore>,
+    /// Made for the first subscriber, since it takes the memory for all its slots.
+    pub(super) events: OnceLock<broadcast::Sender<PinEvent>>,
 }
 
 #[derive(Default)]
@@ -104,7 +111,12 @@ struct Queue {
 
 impl GroupCommit {
     pub(super) fn new(state: Arc<dyn Kv>) -> Self {
-        GroupCommit { state, queue: Mutex::default(), permits: Arc::new(Semaphore::new(MAX_WAITING)) }
+        GroupCommit {
+            state,
+            queue: Mutex::default(),
+            permits: Arc::new(Semaphore::new(MAX_WAITING)),
+            events: OnceLock::new(),
+        }
     }
 
     /// Runs one change; durable on return. A change that fails must not have written to its transaction.
@@ -151,7 +163,11 @@ impl GroupCommit {
         if writes && on_runtime {
             wake_another_worker();
         }
+        let events = self.events.get().filter(|to| to.receiver_count() > 0).map(|to| (to, tx.events()));
         let outcome = tx.commit();
+        if let (Ok(()), Some((to, events))) = (&outcome, events) {
+            events.into_iter().for_each(|event| drop(to.send(event)));
+        }
         // Update the state before replying: a caller may start the next group at once.
         let more = {
             let mut queue = self.lock();

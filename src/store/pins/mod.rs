@@ -1,5 +1,6 @@
 //! Pins and holds: the garbage-collection roots of a repo. Start with [`Pins::add`].
 
+mod events;
 mod group_commit;
 mod temporary;
 #[cfg(test)]
@@ -10,6 +11,7 @@ use std::{ops::Bound, sync::Arc};
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::events::PinEvent;
 pub use self::temporary::TemporaryPin;
 use self::{
     group_commit::{GroupCommit, Transaction},

@@ -1,0 +1,113 @@
+//! Sans-IO: the latest events of each topic, which all readers share. A flood in one topic displaces none of another.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use super::event::{Event, Notice, Topic};
+
+/// Events that are kept of each topic.
+pub const KEPT: usize = 4_096;
+
+/// An event as a line of JSON, made once for all readers.
+#[derive(Clone, Debug)]
+pub struct Encoded {
+    pub id: u64,
+    pub json: Arc<str>,
+}
+
+impl From<Event> for Encoded {
+    fn from(event: Event) -> Self {
+        Encoded { id: event.id, json: serde_json::to_string(&event).expect("plain data becomes JSON").into() }
+    }
+}
+
+struct Ring {
+    events: VecDeque<Encoded>,
+    /// How many were displaced.
+    dropped: u64,
+    /// Every event with a greater id is here.
+    complete_after: u64,
+}
+
+pub struct Backlog {
+    rings: [Ring; Topic::ALL.len()],
+    last_id: u64,
+}
+
+/// How far a reader has come.
+pub struct Position {
+    /// It has read everything up to this id.
+    pub id: u64,
+    /// For each of its topics, how many events are behind it; `None` if it resumes before the oldest.
+    read: Vec<(Topic, Option<u64>)>,
+}
+
+impl Position {
+    pub fn topics(&self) -> impl Iterator<Item = Topic> {
+        self.read.iter().map(|(topic, _)| *topic)
+    }
+}
+
+impl Backlog {
+    /// Ids count up from the time in microseconds: they exceed those of an earlier run, and JavaScript can hold them.
+    pub fn new(now_ms: u64) -> Self {
+        Backlog::after(now_ms * 1_000)
+    }
+
+    fn after(last_id: u64) -> Self {
+        Backlog {
+            rings: Topic::ALL.map(|_| Ring { events: VecDeque::new(), dropped: 0, complete_after: last_id }),
+            last_id,
+        }
+    }
+
+    /// Forgets all events, so that no id so far can be resumed from. There must be no [`Position`].
+    pub fn restart(&mut self) {
+        *self = Backlog::after(self.last_id + 1);
+    }
+
+    pub fn append(&mut self, notice: Notice, now_ms: u64) {
+        let ring = &mut self.rings[notice.topic as usize];
+        if ring.events.len() == KEPT
+            && let Some(oldest) = ring.events.pop_front()
+        {
+            (ring.dropped, ring.complete_after) = (ring.dropped + 1, oldest.id);
+        }
+        self.last_id += 1;
+        ring.events.push_back(notice.at(self.last_id, now_ms).into());
+    }
+
+    /// The position `after` an id, or else at the end.
+    pub fn position(&self, topics: &[Topic], after: Option<u64>) -> Position {
+        // An id from the future is another node's.
+        let id = after.map_or(self.last_id, |id| if id > self.last_id { 0 } else { id });
+        let read = |topic: Topic| {
+            let ring = &self.rings[topic as usize];
+            let behind = ring.dropped + ring.events.partition_point(|event| event.id <= id) as u64;
+            (topic, (id >= ring.complete_after).then_some(behind))
+        };
+        Position { id, read: Topic::ALL.into_iter().filter(|topic| topics.contains(topic)).map(read).collect() }
+    }
+
+    /// The next event at a position, which it advances.
+    pub fn next(&self, position: &mut Position, now_ms: u64) -> Option<Encoded> {
+        let mut oldest: Option<(&Encoded, &mut u64)> = None;
+        for (topic, read) in &mut position.read {
+            let ring = &self.rings[*topic as usize];
+            if *read < Some(ring.dropped) {
+                let count = read.replace(ring.dropped).map(|read| ring.dropped - read);
+                let why = if count.is_some() { "this reader was too slow" } else { "they are no longer kept" };
+                return Some(Notice::missed(*topic, count, why).at(position.id, now_ms).into());
+            }
+            if let Some(read) = read
+                && let Some(event) = ring.events.get((*read - ring.dropped) as usize)
+                && oldest.as_ref().is_none_or(|(other, _)| event.id < other.id)
+            {
+                oldest = Some((event, read));
+            }
+        }
+        position.id = oldest.as_ref().map_or(self.last_id, |(event, _)| event.id);
+        let (event, read) = oldest?;
+        *read += 1;
+        Some(event.clone())
+    }
+}

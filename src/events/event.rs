@@ -1,0 +1,137 @@
+//! Sans-IO: events, their topics and their types.
+
+use std::str::FromStr;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// What a reader can choose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "EventTopic")]
+pub enum Topic {
+    Peers,
+    Members,
+    Pins,
+    Tasks,
+    Alerts,
+}
+
+impl Topic {
+    pub const ALL: [Topic; 5] = [Topic::Peers, Topic::Members, Topic::Pins, Topic::Tasks, Topic::Alerts];
+    pub const NAMES: [&str; 5] = ["peers", "members", "pins", "tasks", "alerts"];
+
+    pub fn name(self) -> &'static str {
+        Topic::NAMES[self as usize]
+    }
+}
+
+impl FromStr for Topic {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        let found = Topic::ALL.into_iter().find(|topic| topic.name() == name);
+        found.ok_or_else(|| format!("there are no events of '{name}'; use {}", Topic::NAMES.join(", ")))
+    }
+}
+
+/// Something that happened on a node or in its cluster.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Event<D = Details> {
+    /// Position in this node's events, after which a reader can resume
+    pub id: u64,
+    /// When this node learned of it, as `2026-12-31T10:00:00.000Z`
+    pub time: String,
+    /// What happened, such as `pin.added`; `missed` stands for events that were lost
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The facts in a line of text
+    pub message: String,
+    /// The facts by name, which depend on the type
+    pub data: D,
+}
+
+/// The facts of an event; those that its type does not have are left out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "EventData")]
+pub struct Details {
+    /// The peer, the member, or the worker of a task
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peer: Option<String>,
+    /// The member's role
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
+    /// The member's state
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<String>,
+    /// The root of a pin, or the result of a task
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cid: Option<String>,
+    /// The name of a pin or an alert
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The task's id
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
+    /// The task's kind
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    /// Why a task or its attempt failed
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// The topic whose events were missed
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic: Option<Topic>,
+    /// How many were missed, if that is known
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
+    /// The longest time from a heartbeat to the next event, in milliseconds
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interval_ms: Option<u64>,
+}
+
+/// An event before it has an id and a time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Notice {
+    pub topic: Topic,
+    pub kind: String,
+    pub message: String,
+    pub data: Details,
+}
+
+impl Notice {
+    /// A notice whose message lists its facts.
+    pub fn new(topic: Topic, kind: &str, data: Details) -> Self {
+        let facts = [&data.task, &data.kind, &data.peer, &data.role, &data.state, &data.cid, &data.name, &data.error];
+        let message = facts.into_iter().flatten().map(String::as_str).collect::<Vec<_>>().join(" ");
+        Notice { topic, kind: kind.into(), message, data }
+    }
+
+    pub fn missed(topic: Topic, count: Option<u64>, why: &str) -> Self {
+        let message = match count {
+            Some(count) => format!("{count} events of {} are missing: {why}", topic.name()),
+            None => format!("events of {} may be missing: {why}", topic.name()),
+        };
+        Notice {
+            topic,
+            kind: "missed".into(),
+            message,
+            data: Details { topic: Some(topic), count, ..Details::default() },
+        }
+    }
+
+    pub fn at(self, id: u64, now_ms: u64) -> Event {
+        Event { id, time: timestamp(now_ms), kind: self.kind, message: self.message, data: self.data }
+    }
+}
+
+impl Event {
+    pub(super) fn heartbeat(id: u64, now_ms: u64, interval_ms: u64) -> Self {
+        let data = Details { interval_ms: Some(interval_ms), ..Details::default() };
+        Event { id, time: timestamp(now_ms), kind: "heartbeat".into(), message: String::new(), data }
+    }
+}
+
+fn timestamp(ms: u64) -> String {
+    format!("{:.3}", jiff::Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default())
+}

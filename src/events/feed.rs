@@ -1,0 +1,153 @@
+//! `/ipfs-kit/events/1.0.0`: a master sends the changes of tasks and pins to members that have readers but no log.
+//!
+//! The member sends its certificate. Each frame of the master is a list of [`Notice`]s; the first is empty, and so are
+//! its heartbeats. A master refuses by resetting the stream.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    pin::pin,
+    time::Duration,
+};
+
+use futures::{
+    StreamExt,
+    future::{self, AbortHandle, abortable},
+    stream::FuturesUnordered,
+};
+use tokio::time::{MissedTickBehavior, timeout};
+
+use super::event::{Details, Notice, Topic};
+use crate::{
+    base::{PeerId, Role, frame},
+    cluster::{Certificate, Cluster, TaskState, changes::Change},
+    net::{Class, Inbound, Net, Stream},
+};
+
+const PROTOCOL: &str = "/ipfs-kit/events/1.0.0";
+const MAX_CERTIFICATE_BYTES: usize = 4 * 1024;
+/// Most changes in a frame, and its largest size.
+const BATCH: usize = 64;
+const MAX_FRAME_BYTES: usize = 256 * 1024;
+/// Streams whose certificates are awaited; a further one displaces the oldest.
+const MAX_HANDSHAKES: usize = 64;
+/// Members that one master feeds, with one stream each.
+const MAX_MEMBERS: usize = 256;
+const HEARTBEAT: Duration = Duration::from_secs(2);
+/// Time limit for each step of either side.
+const LIMIT: Duration = Duration::from_secs(10);
+
+pub fn missed(why: &str) -> Vec<Notice> {
+    [Topic::Tasks, Topic::Pins].map(|topic| Notice::missed(topic, None, why)).into()
+}
+
+pub fn notices(change: Change) -> Vec<Notice> {
+    match change {
+        Change::Members => Vec::new(),
+        Change::Missed => missed("the cluster's log has moved on too fast"),
+        Change::Pin { cid, pinned } => {
+            let kind = if pinned { "cluster_pin.added" } else { "cluster_pin.removed" };
+            vec![Notice::new(Topic::Pins, kind, Details { cid: Some(cid.to_string()), ..Details::default() })]
+        }
+        Change::Task { id, state, worker, record } => {
+            let (what, has_failed) = match (state, worker) {
+                (TaskState::Pending, None) => ("submitted", false),
+                (TaskState::Pending, Some(_)) => ("requeued", true),
+                _ => (state.as_str(), state == TaskState::Failed),
+            };
+            let mut data =
+                Details { task: Some(id.to_string()), peer: worker.map(|peer| peer.to_string()), ..Details::default() };
+            if let Some(record) = record {
+                data.cid = record.result.filter(|_| state == TaskState::Completed).map(|cid| cid.to_string());
+                data.error = record.error.filter(|_| has_failed);
+                data.kind = Some(record.spec.kind);
+            }
+            vec![Notice::new(Topic::Tasks, &format!("task.{what}"), data)]
+        }
+    }
+}
+
+/// Asks a master for its feed; `None` if it is unreachable, refuses, or is of a build without one.
+pub async fn open(net: &Net, cluster: &Cluster, master: PeerId) -> Option<Stream> {
+    request(net, master, &cluster.membership()?.certificate).await
+}
+
+pub(super) async fn request(net: &Net, master: PeerId, certificate: &Certificate) -> Option<Stream> {
+    let opening = async {
+        let (_, mut stream) = net.streams().open(master, &[PROTOCOL], Class::Bulk).await.ok()?;
+        frame::write(&mut stream, certificate).await.ok()?;
+        receive(&mut stream).await.map(|_| stream)
+    };
+    timeout(LIMIT, opening).await.ok()?
+}
+
+/// The next frame; `None` when the feed has ended.
+pub async fn receive(stream: &mut Stream) -> Option<Vec<Notice>> {
+    timeout(LIMIT, frame::read(stream, MAX_FRAME_BYTES)).await.ok()?.ok()?
+}
+
+/// Serves feeds whenever this node is a master.
+pub async fn serve(net: Net, cluster: Cluster) {
+    let mut roles = cluster.watch_role();
+    while roles.wait_for(|role| *role == Some(Role::Master)).await.is_ok() {
+        tokio::select! {
+            _ = roles.changed() => {}
+            () = accept(&net, &cluster) => return,
+        }
+    }
+}
+
+async fn accept(net: &Net, cluster: &Cluster) {
+    let mut inbound = net.streams().accept(&[PROTOCOL], Class::Bulk, MAX_HANDSHAKES);
+    let (mut handshakes, mut latest) = (FuturesUnordered::new(), VecDeque::<AbortHandle>::new());
+    let (mut feeds, mut members) = (FuturesUnordered::new(), HashMap::new());
+    loop {
+        tokio::select! {
+            next = inbound.recv() => {
+                let Some(Inbound { peer, stream, .. }) = next else { return };
+                let (handshake, handle) = abortable(timeout(LIMIT, admit(cluster, peer, stream)));
+                handshakes.push(handshake);
+                latest.push_back(handle);
+                latest.drain(..latest.len().saturating_sub(MAX_HANDSHAKES)).for_each(|oldest| oldest.abort());
+            }
+            Some(handshake) = handshakes.next() => {
+                let Ok(Ok(Some((certificate, stream)))) = handshake else { continue };
+                let peer = certificate.peer;
+                members.remove(&peer).iter().for_each(AbortHandle::abort);
+                if members.len() < MAX_MEMBERS {
+                    let (feed, handle) = abortable(future::join(future::ready(peer), send(cluster, certificate, stream)));
+                    members.insert(peer, handle);
+                    feeds.push(feed);
+                }
+            }
+            Some(ended) = feeds.next() => if let Ok((peer, _)) = ended { members.remove(&peer); },
+        }
+    }
+}
+
+async fn admit(cluster: &Cluster, peer: PeerId, mut stream: Stream) -> Option<(Certificate, Stream)> {
+    let certificate = frame::read(&mut stream, MAX_CERTIFICATE_BYTES).await.ok()??;
+    cluster.verify_member(peer, &certificate).await.ok()?;
+    Some((certificate, stream))
+}
+
+/// Ends when the member is gone, too slow, or no member any more.
+async fn send(cluster: &Cluster, certificate: Certificate, mut stream: Stream) -> Option<()> {
+    let (mut changes, mut next) = (pin!(cluster.changes()?.ready_chunks(BATCH)), Vec::<Notice>::new());
+    let mut heartbeats = tokio::time::interval(HEARTBEAT);
+    heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        timeout(LIMIT, frame::write(&mut stream, &std::mem::take(&mut next))).await.ok()?.ok()?;
+        tokio::select! {
+            changes = changes.next() => next.extend(changes?.into_iter().flat_map(notices)),
+            _ = heartbeats.tick() => cluster.verify_member(certificate.peer, &certificate).await.ok()?,
+        }
+    }
+}
+
+/// Fuzz target: whatever a master sends, each event is one line.
+#[cfg(any(fuzzing, test))]
+pub(crate) fn fuzz(data: &[u8]) {
+    for notice in crate::base::cbor::from_slice::<Vec<Notice>>(data, MAX_FRAME_BYTES).unwrap_or_default() {
+        assert!(!super::Encoded::from(notice.at(1, 0)).json.contains(['\r', '\n']));
+    }
+}

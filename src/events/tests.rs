@@ -1,0 +1,104 @@
+//! Slow and returning readers, and who gets a master's feed.
+
+use super::{backlog::KEPT, event::Details, *};
+use crate::{base::Role, node::Node};
+
+const HEARTBEAT: Duration = Duration::from_secs(15);
+
+fn hub() -> Events {
+    let tasks = Tasks::new();
+    let events = Events::new(&tasks);
+    let hub = events.clone();
+    tasks.spawn("sources", async move {
+        loop {
+            let sources = async {
+                hub.sources_are_ready();
+                std::future::pending().await
+            };
+            hub.while_read(sources).await;
+        }
+    });
+    events
+}
+
+fn publish(events: &Events, topic: Topic, kind: impl ToString) {
+    events.publish(Notice::new(topic, &kind.to_string(), Details::default()));
+}
+
+async fn next(reader: &mut Reader) -> Event {
+    serde_json::from_str(&reader.next().await.unwrap().json).unwrap()
+}
+
+async fn subscribe(events: &Events, topics: &[Topic], after: Option<u64>) -> Reader {
+    let mut reader = events.subscribe(topics, after, HEARTBEAT).await.unwrap();
+    assert_eq!(next(&mut reader).await.kind, "heartbeat");
+    reader
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_reader_is_told_what_it_missed_and_others_miss_nothing() {
+    let events = hub();
+    let (mut slow, mut fast) = (subscribe(&events, &[], None).await, subscribe(&events, &[Topic::Tasks], None).await);
+    publish(&events, Topic::Alerts, "rare");
+    for number in 0..KEPT + 7 {
+        publish(&events, Topic::Tasks, number);
+        assert_eq!(next(&mut fast).await.kind, number.to_string());
+    }
+    let missed = next(&mut slow).await;
+    assert_eq!((&*missed.kind, missed.data.topic, missed.data.count), ("missed", Some(Topic::Tasks), Some(7)));
+    assert_eq!(next(&mut slow).await.kind, "rare");
+    for number in 7..KEPT + 7 {
+        assert_eq!(next(&mut slow).await.kind, number.to_string());
+    }
+    let began = time::now();
+    assert_eq!((&*next(&mut slow).await.kind, time::now() - began), ("heartbeat", HEARTBEAT));
+    events.0.tasks.stop();
+    assert!(slow.next().await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_resumes_or_is_told_that_it_cannot() {
+    let events = hub();
+    let id = next(&mut subscribe(&events, &[], None).await).await.id;
+    publish(&events, Topic::Pins, "meanwhile");
+    tokio::time::sleep(LINGER / 2).await;
+    let resumed = next(&mut subscribe(&events, &[], Some(id)).await).await;
+    assert_eq!(resumed.kind, "meanwhile");
+
+    tokio::time::sleep(LINGER * 2).await;
+    assert!(!events.0.demand.borrow().is_met, "the sources have stopped");
+    for after in [resumed.id, 0, u64::MAX] {
+        let missed = next(&mut subscribe(&events, &[Topic::Pins], Some(after)).await).await;
+        assert_eq!((&*missed.kind, missed.data.count), ("missed", None), "{after}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_are_limited() {
+    let events = hub();
+    let mut readers: Vec<_> = (0..MAX_READERS).map(|_| Reader::new(events.clone(), &[], None, HEARTBEAT)).collect();
+    assert!(events.subscribe(&[], None, HEARTBEAT).await.is_err());
+    readers.pop();
+    assert!(events.subscribe(&[], None, HEARTBEAT).await.is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_feeds_members_only_and_only_until_they_leave() {
+    let folder = tempfile::tempdir().unwrap();
+    let start = |name| {
+        Node::builder().repo(folder.path().join(name)).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]).start()
+    };
+    let nodes = [start("master").await.unwrap(), start("member").await.unwrap()];
+    let [master, member] = nodes.each_ref().map(|node| node.online().unwrap());
+    master.cluster.init().await.unwrap();
+    let token = master.cluster.token_create(Role::Worker, LINGER * 10).await.unwrap();
+    member.cluster.join(master.net.peers().listen_addrs(), &token, Role::Worker).await.unwrap();
+    let [of_master, own] = [master, member].map(|node| node.cluster.membership().unwrap().certificate);
+
+    let mut stream = feed::request(&member.net, of_master.peer, &own).await.unwrap();
+    assert!(feed::request(&member.net, of_master.peer, &of_master).await.is_none());
+    member.cluster.leave(true).await.unwrap();
+    tokio::time::timeout(LINGER, async { while feed::receive(&mut stream).await.is_some() {} }).await.unwrap();
+    assert!(feed::request(&member.net, of_master.peer, &own).await.is_none());
+    tokio::join!(nodes[0].stop(), nodes[1].stop());
+}

@@ -1,0 +1,30 @@
+//! What callers can subscribe to on a node with a network: its events, and their own pubsub topics.
+
+use super::{Node, NodeError, Online};
+use crate::{base::Tasks, events::Events, pubsub::Pubsub, store::Repo};
+
+pub(super) struct Subscriptions {
+    events: Events,
+    pubsub: Pubsub,
+}
+
+impl Subscriptions {
+    pub(super) fn start(online: &Online, repo: &Repo, tasks: &Tasks) -> Self {
+        let events = Events::start(online.net.clone(), repo.pins().clone(), online.cluster.clone(), tasks);
+        Subscriptions { events, pubsub: Pubsub::new(online.net.clone(), tasks) }
+    }
+}
+
+impl Node {
+    fn subscriptions(&self) -> Result<&Subscriptions, NodeError> {
+        self.inner.subscriptions.as_ref().ok_or_else(|| NodeError::Offline { repo: self.inner.config.repo.clone() })
+    }
+
+    pub(crate) fn events(&self) -> Result<&Events, NodeError> {
+        Ok(&self.subscriptions()?.events)
+    }
+
+    pub(crate) fn pubsub(&self) -> Result<&Pubsub, NodeError> {
+        Ok(&self.subscriptions()?.pubsub)
+    }
+}

@@ -1,0 +1,38 @@
+//! Sans-IO: errors of users' topics.
+
+use super::{
+    MAX_TOPIC_BYTES, MAX_TOPICS, RESERVED,
+    budget::{MESSAGES_PER_SECOND, MIB_PER_SECOND},
+};
+use crate::{
+    base::{HasKind, Kind},
+    net::NetError,
+};
+
+#[derive(Debug, thiserror::Error)]
+pub enum PubsubError {
+    #[error("topics that begin with '{RESERVED}' belong to the cluster; choose another name")]
+    Reserved,
+    #[error("a topic has 1 to {MAX_TOPIC_BYTES} bytes, not {bytes}")]
+    Name { bytes: usize },
+    #[error("this node subscribes to {MAX_TOPICS} topics already; 'ipfs-kit pubsub ls' lists them")]
+    TooManyTopics,
+    #[error(
+        "a node publishes at most {MESSAGES_PER_SECOND} messages or {MIB_PER_SECOND} MiB a second; try again later"
+    )]
+    TooFast,
+    #[error("this subscriber was too slow and has missed {count} messages; subscribe again")]
+    Missed { count: u64 },
+    #[error(transparent)]
+    Net(#[from] NetError),
+}
+
+impl HasKind for PubsubError {
+    fn kind(&self) -> Kind {
+        match self {
+            PubsubError::Reserved | PubsubError::Name { .. } => Kind::Invalid,
+            PubsubError::TooManyTopics | PubsubError::TooFast | PubsubError::Missed { .. } => Kind::Busy,
+            PubsubError::Net(error) => error.kind(),
+        }
+    }
+}

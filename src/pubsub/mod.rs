@@ -1,0 +1,190 @@
+//! Users' own gossipsub topics, each with any number of subscribers on this node.
+//!
+//! They share connections and queues with the cluster's topics. Invariants: users can neither read nor write those, and
+//! the number of their topics and the rate of their messages (`budget`) leave room for them. Start with [`Pubsub`].
+
+mod budget;
+mod error;
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt, TryStreamExt};
+use tokio::sync::{Mutex, broadcast, mpsc};
+use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError::Lagged};
+
+use self::budget::Budget;
+pub use self::error::PubsubError;
+use crate::{
+    base::{PeerId, Tasks, time},
+    net::{Incoming, Net, NetError},
+};
+
+/// Begins the topics of clusters and of metadata.
+const RESERVED: &str = "ipfs-kit/";
+/// Peers ignore the subscriptions of a node with over 100 topics, those of its cluster included.
+const MAX_TOPICS: usize = 64;
+const MAX_TOPIC_BYTES: usize = 512;
+/// Messages that a subscriber may be behind.
+const QUEUE: usize = 256;
+/// The longest time that a publisher waits for the budget.
+const MAX_WAIT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Debug)]
+pub struct Message {
+    /// The peer that signed it.
+    pub from: PeerId,
+    /// Grows with each message of that peer.
+    pub sequence: u64,
+    pub data: Bytes,
+}
+
+/// The topics of a node's users. Cheap to clone.
+#[derive(Clone)]
+pub struct Pubsub(Arc<Shared>);
+
+struct Shared {
+    net: Net,
+    tasks: Tasks,
+    /// Locked while a topic is joined or left.
+    topics: Mutex<BTreeMap<String, broadcast::Sender<Message>>>,
+    /// Separate, so that a flood from others does not silence this node.
+    published: std::sync::Mutex<Budget>,
+    forwarded: std::sync::Mutex<Budget>,
+    sequence: AtomicU64,
+}
+
+fn check(topic: &str) -> Result<(), PubsubError> {
+    match topic.len() {
+        _ if topic.starts_with(RESERVED) => Err(PubsubError::Reserved),
+        1..=MAX_TOPIC_BYTES => Ok(()),
+        bytes => Err(PubsubError::Name { bytes }),
+    }
+}
+
+fn spend(budget: &std::sync::Mutex<Budget>, data: &[u8], max_wait: Duration) -> Option<Duration> {
+    budget.lock().unwrap_or_else(PoisonError::into_inner).spend(data.len(), time::since_boot(), max_wait)
+}
+
+impl Pubsub {
+    pub fn new(net: Net, tasks: &Tasks) -> Self {
+        let (topics, published, forwarded) = Default::default();
+        let sequence = AtomicU64::new(time::unix_ms() * 1_000_000);
+        Pubsub(Arc::new(Shared { net, tasks: tasks.clone(), topics, published, forwarded, sequence }))
+    }
+
+    /// Sends a message to the topic's subscribers, on this node too. As in Kubo, it is no error that there are none.
+    pub async fn publish(&self, topic: &str, data: Bytes) -> Result<(), PubsubError> {
+        check(topic)?;
+        let wait = spend(&self.0.published, &data, MAX_WAIT).ok_or(PubsubError::TooFast)?;
+        if !wait.is_zero() {
+            tokio::time::sleep(wait).await;
+        }
+        match self.0.net.gossip().publish(topic, data.to_vec()).await {
+            Ok(()) | Err(NetError::NoPeers { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+        if let Some(subscribers) = self.0.topics.lock().await.get(topic) {
+            let sequence = self.0.sequence.fetch_add(1, Ordering::Relaxed);
+            let _ = subscribers.send(Message { from: self.0.net.local_peer(), sequence, data });
+        }
+        Ok(())
+    }
+
+    /// The topic's messages until the node stops. It leaves the topic with its last subscriber.
+    pub async fn subscribe(
+        &self,
+        topic: &str,
+    ) -> Result<impl Stream<Item = Result<Message, PubsubError>> + Send + use<>, PubsubError> {
+        check(topic)?;
+        let mut topics = self.0.topics.lock().await;
+        let receiver = match topics.get(topic) {
+            Some(subscribers) => subscribers.subscribe(),
+            None if topics.len() >= MAX_TOPICS => return Err(PubsubError::TooManyTopics),
+            None => {
+                let incoming = self.0.net.gossip().subscribe(topic, QUEUE).await?;
+                let (subscribers, receiver) = broadcast::channel(QUEUE);
+                topics.insert(topic.into(), subscribers.clone());
+                self.0.tasks.spawn("pubsub topic", self.clone().deliver(topic.into(), incoming, subscribers));
+                receiver
+            }
+        };
+        let tasks = self.0.tasks.clone();
+        let messages = BroadcastStream::new(receiver).map_err(|Lagged(count)| PubsubError::Missed { count });
+        Ok(messages.take_until(async move { tasks.stopped().await }))
+    }
+
+    async fn deliver(self, topic: String, mut incoming: mpsc::Receiver<Incoming>, to: broadcast::Sender<Message>) {
+        loop {
+            tokio::select! {
+                Some(message) = incoming.recv() => {
+                    let (from, sequence, data) = (message.author, message.sequence, message.data.clone());
+                    match spend(&self.0.forwarded, &data, Duration::ZERO) {
+                        Some(_) => message.accept(),
+                        None => message.ignore(),
+                    }
+                    let _ = to.send(Message { from, sequence, data });
+                }
+                () = to.closed() => {
+                    let mut topics = self.0.topics.lock().await;
+                    if to.receiver_count() == 0 {
+                        self.0.net.gossip().unsubscribe(incoming).await;
+                        topics.remove(&topic);
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    /// The topics with subscribers on this node, sorted.
+    pub async fn topics(&self) -> Vec<String> {
+        self.0.topics.lock().await.keys().cloned().collect()
+    }
+
+    /// The connected peers that subscribe to the topic; without one, all that speak pubsub.
+    pub async fn peers(&self, topic: Option<&str>) -> Result<Vec<PeerId>, PubsubError> {
+        let Some(topic) = topic else {
+            let connected = self.0.net.peers().connected().into_iter();
+            let speaking = connected.filter(|info| info.protocols.iter().any(|name| name.starts_with("/meshsub/")));
+            return Ok(speaking.map(|info| info.peer).collect());
+        };
+        check(topic)?;
+        Ok(self.0.net.gossip().subscribers(topic).await)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::Node;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_slow_subscriber_is_told_what_it_missed_and_topics_are_limited() {
+        let (folder, swarm) = (tempfile::tempdir().unwrap(), vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
+        let node = Node::builder().repo(folder.path()).swarm(swarm).start().await.unwrap();
+        let pubsub = node.pubsub().unwrap();
+        let (mut slow, mut fast) =
+            (pubsub.subscribe("0").await.unwrap().boxed(), pubsub.subscribe("0").await.unwrap().boxed());
+        for number in 0..QUEUE + 3 {
+            pubsub.publish("0", number.to_string().into()).await.unwrap();
+            assert_eq!(fast.next().await.unwrap().unwrap().data, number.to_string());
+        }
+        assert!(matches!(slow.next().await, Some(Err(PubsubError::Missed { count: 3 }))));
+
+        let mut others = Vec::new();
+        for number in 1..MAX_TOPICS {
+            others.push(pubsub.subscribe(&number.to_string()).await.unwrap());
+        }
+        assert!(matches!(pubsub.subscribe("more").await, Err(PubsubError::TooManyTopics)));
+        node.stop().await;
+        assert!(fast.next().await.is_none());
+    }
+}

@@ -1,0 +1,40 @@
+//! Reports the changes of pins once they are durable, whichever call has made them.
+
+use tokio::sync::broadcast;
+
+use super::{CLUSTER_COPIES, HOLDS, PINS, Pin, Pins, pin, read_cid};
+use crate::base::Cid;
+
+/// Events that a subscriber may be behind.
+const QUEUE: usize = 4_096;
+
+#[derive(Clone, Debug)]
+pub(crate) enum PinEvent {
+    /// Also for a new name or kind.
+    Added(Pin),
+    Removed(Cid),
+    /// This node has a complete copy of a pin of its cluster.
+    CopyAdded(Cid),
+    CopyRemoved(Cid),
+}
+
+impl PinEvent {
+    /// The event for a row that is written or deleted.
+    pub(super) fn of_row(table: &str, key: &[u8], value: Option<&[u8]>) -> Option<PinEvent> {
+        match (table, value) {
+            (PINS, Some(value)) => pin(read_cid(key).ok()?, value).ok().map(PinEvent::Added),
+            (PINS, None) => read_cid(key).ok().map(PinEvent::Removed),
+            (HOLDS, _) if key.starts_with(CLUSTER_COPIES.as_bytes()) => {
+                let cid = read_cid(key.splitn(2, |byte| *byte == 0).nth(1)?).ok()?;
+                Some(if value.is_some() { PinEvent::CopyAdded(cid) } else { PinEvent::CopyRemoved(cid) })
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Pins {
+    pub(crate) fn subscribe(&self) -> broadcast::Receiver<PinEvent> {
+        self.group.events.get_or_init(|| broadcast::Sender::new(QUEUE)).subscribe()
+    }
+}
