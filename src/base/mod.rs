@@ -15,6 +15,7 @@ pub mod frame;
 pub(crate) mod fuzz;
 pub mod ids;
 pub(crate) mod ipns;
+pub(crate) mod latencies;
 pub mod pace;
 pub mod random;
 pub mod role;

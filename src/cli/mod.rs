@@ -9,6 +9,8 @@
 mod add;
 mod args;
 mod auth;
+mod backend;
+mod benchmark;
 mod bitswap;
 mod block;
 mod bootstrap;
@@ -36,6 +38,7 @@ mod ipfs;
 mod job;
 mod key;
 mod list_pins;
+mod log;
 mod ls;
 mod members;
 mod meta;
@@ -55,11 +58,13 @@ mod recovery;
 mod refs;
 mod repo;
 mod resolve;
+mod route;
 mod routing;
 mod schema;
 mod several;
 mod shape;
 mod stat;
+mod status;
 mod swarm;
 mod task;
 mod throw_away;
@@ -71,10 +76,7 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::Subcommand;
 
-use crate::{
-    config::{Log, LogFormat},
-    work,
-};
+use crate::work;
 
 use args::Cli;
 use output::{Context, Failure};
@@ -87,7 +89,19 @@ pub enum Command {
     /// Show, change and check settings
     Config(config::ConfigArgs),
     /// Run this node until Ctrl-C or SIGTERM
-    Daemon(daemon::DaemonArgs),
+    Daemon(Box<daemon::DaemonArgs>),
+    /// Show the running daemon
+    Status(status::StatusArgs),
+    /// Stop the daemon
+    Shutdown(status::ShutdownArgs),
+    /// Follow the daemon's log and change its levels
+    Log(log::LogArgs),
+    /// Check and restart the daemon's backends
+    Backend(backend::BackendArgs),
+    /// Rank the sources of content
+    Route(route::RouteArgs),
+    /// Measure the node's machine
+    Benchmark(benchmark::BenchmarkArgs),
     /// Create, list and revoke the tokens of the API
     Auth(auth::AuthArgs),
     /// Add files and folders and print their CIDs
@@ -172,7 +186,13 @@ impl Command {
             Command::Init(args) => init::run(args, context).await,
             Command::Auth(args) => auth::run(args, context).await,
             Command::Config(args) => config::run(args, context).await,
-            Command::Daemon(args) => daemon::run(args, context).await,
+            Command::Daemon(args) => daemon::run(*args, context).await,
+            Command::Status(_) => status::show(context).await,
+            Command::Shutdown(_) => status::shutdown(context).await,
+            Command::Log(args) => log::run(args, context).await,
+            Command::Backend(args) => backend::run(args, context).await,
+            Command::Route(args) => route::run(args, context).await,
+            Command::Benchmark(args) => benchmark::run(args, context).await,
             Command::Add(args) => add::run(*args, context).await,
             Command::Cat(args) => cat::run(args, context).await,
             Command::Dag(args) => dag::run(args, context).await,
@@ -239,7 +259,8 @@ pub fn main() -> ExitCode {
         }
     };
     let context = Context::new(cli.common);
-    let outcome = start_log(&cli.command, &context).and_then(|()| runtime.block_on(cli.command.run(&context)));
+    start_log(&cli.command, &context);
+    let outcome = runtime.block_on(cli.command.run(&context));
     match &outcome {
         Err(Failure::Stopped) => runtime.shutdown_timeout(CLEANUP_LIMIT),
         _ => runtime.shutdown_background(),
@@ -256,10 +277,10 @@ pub fn main() -> ExitCode {
 }
 
 /// Sends warnings to standard error, with `--verbose` debug messages too. The daemon has settings for its log.
-fn start_log(command: &Command, context: &Context) -> Result<(), Failure> {
+fn start_log(command: &Command, context: &Context) {
     if matches!(command, Command::Daemon(_)) {
-        return Ok(());
+        return;
     }
     let filter = if context.common.verbose { "warn,ipfs_kit=debug" } else { "warn" };
-    output::log(&Log { level: "warn".into(), format: LogFormat::Text, file: None }, filter)
+    output::log(filter);
 }

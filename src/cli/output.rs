@@ -6,21 +6,13 @@ use std::{
     marker::PhantomData,
     path::PathBuf,
     process::ExitCode,
-    sync::{
-        Mutex, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::OnceLock,
     time::Duration,
 };
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Serialize;
-use tracing_subscriber::{
-    Layer,
-    fmt::writer::BoxMakeWriter,
-    layer::{self, SubscriberExt},
-    util::SubscriberInitExt,
-};
+use tracing_subscriber::EnvFilter;
 
 use super::{
     args::{Common, Format},
@@ -30,7 +22,7 @@ use super::{
 use crate::{
     base::{HasKind, cid},
     config::{
-        Config, ConfigError, DEFAULT_TIMEOUT, Log, LogFormat, Settings, repo,
+        Config, ConfigError, DEFAULT_TIMEOUT, Settings, repo,
         settings::{SYSTEM_FOLDER, Search},
         value::Value,
     },
@@ -87,6 +79,11 @@ impl Context {
     /// The context of a command with these global options.
     pub fn new(common: Common) -> Self {
         Context { common, settings: OnceLock::new() }
+    }
+
+    /// The same context with other settings.
+    pub fn with_settings(&self, settings: Settings) -> Self {
+        Context { common: self.common.clone(), settings: OnceLock::from(Ok(settings)) }
     }
 
     /// Where settings files are looked for.
@@ -352,41 +349,18 @@ pub fn bytes(n: u64) -> String {
     format!("{value:.1} {}", UNITS[unit])
 }
 
-/// Sends the log to standard error or to a file. The filter is `RUST_LOG` unless that is unset or empty, else `filter`.
-pub fn log(log: &Log, filter: &str) -> Result<(), Failure> {
-    let given = std::env::var("RUST_LOG").ok().filter(|given| !given.is_empty());
-    let filter = given
-        .and_then(|given| tracing_subscriber::EnvFilter::try_new(given).ok())
-        .unwrap_or_else(|| tracing_subscriber::EnvFilter::new(filter));
-    let to = match &log.file {
-        None => BoxMakeWriter::new(std::io::stderr),
-        Some(path) => {
-            let opened = std::fs::OpenOptions::new().create(true).append(true).open(path);
-            let file = opened.map_err(|e| Failure::new(format!("logging.file {}: {e}", path.display())))?;
-            BoxMakeWriter::new(Mutex::new(file))
-        }
-    };
-    let lines = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(to)
-        // Otherwise it panics when standard error is closed.
-        .log_internal_errors(false)
-        .with_ansi(log.file.is_none() && std::io::stderr().is_terminal());
-    let once = MdnsErrorOnce(AtomicBool::new(false));
-    let _ = match log.format {
-        LogFormat::Text => lines.finish().with(once).try_init(),
-        LogFormat::Json => lines.json().flatten_event(true).finish().with(once).try_init(),
-    };
-    Ok(())
+/// The filter in `RUST_LOG`, unless that is unset, empty or invalid.
+pub fn filter_of_environment() -> Option<EnvFilter> {
+    EnvFilter::try_new(std::env::var("RUST_LOG").ok().filter(|given| !given.is_empty())?).ok()
 }
 
-/// Passes the first error of libp2p's mDNS only: where multicast is refused, every query fails.
-struct MdnsErrorOnce(AtomicBool);
-
-impl<S: tracing::Subscriber> Layer<S> for MdnsErrorOnce {
-    fn event_enabled(&self, event: &tracing::Event<'_>, _: layer::Context<'_, S>) -> bool {
-        let about = event.metadata();
-        let repeats = *about.level() == tracing::Level::ERROR && about.target().starts_with("libp2p_mdns");
-        !repeats || !self.0.swap(true, Ordering::Relaxed)
-    }
+/// Sends a command's log to standard error; `RUST_LOG` replaces `filter`.
+pub fn log(filter: &str) {
+    let _ = tracing_subscriber::fmt()
+        .with_env_filter(filter_of_environment().unwrap_or_else(|| EnvFilter::new(filter)))
+        .with_writer(std::io::stderr)
+        // Otherwise it panics when standard error is closed.
+        .log_internal_errors(false)
+        .with_ansi(std::io::stderr().is_terminal())
+        .try_init();
 }

@@ -21,6 +21,7 @@ mod names;
 mod origin;
 pub mod repo;
 mod retrieval;
+mod serving;
 pub mod settings;
 mod task_programs;
 mod tree;
@@ -37,6 +38,7 @@ pub(crate) use access::AccessOptions;
 pub use cluster_keys::{LIVE, cluster_keys};
 pub use error::ConfigError;
 pub use retrieval::Retrieval;
+pub(crate) use serving::{DEFAULT_HEARTBEAT, Rotation, ServingOptions};
 pub use settings::Settings;
 pub use task_programs::TaskPrograms;
 

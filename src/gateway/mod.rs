@@ -38,7 +38,12 @@ use crate::{
 const URL_FILE: &str = "gateway";
 
 /// Serves until the node stops, and returns the URL. `None` when the gateway is off or its default port is taken.
-pub(crate) async fn start(node: &Node, options: GatewayOptions) -> Result<Option<String>, StartError> {
+/// `accept` runs the accept loop.
+pub(crate) async fn start(
+    node: &Node,
+    options: GatewayOptions,
+    accept: impl FnOnce(Server, web::Handler),
+) -> Result<Option<String>, StartError> {
     let file = node.repo().dir().join(URL_FILE);
     // A killed daemon leaves it behind.
     let _ = std::fs::remove_file(&file);
@@ -61,8 +66,7 @@ pub(crate) async fn start(node: &Node, options: GatewayOptions) -> Result<Option
     });
     let gateway = Arc::new(Gateway::new(node.clone(), options));
     let handler = web::handler(move |request, connection| gateway.clone().handle(request, connection));
-    Server::new(listener, ServerOptions { tls, tunnels: true, ..ServerOptions::default() })
-        .spawn(handler, node.tasks());
+    accept(Server::new(listener, ServerOptions { tls, tunnels: true, ..ServerOptions::default() }), handler);
     Ok(Some(url))
 }
 

@@ -12,6 +12,7 @@ mod compat;
 pub mod error;
 pub mod guard;
 mod gzip;
+pub(crate) mod log;
 pub mod model;
 mod openapi;
 pub mod params;
@@ -19,6 +20,7 @@ pub mod reply;
 pub mod rest;
 pub(crate) mod route;
 pub mod rpc;
+pub(crate) mod serving;
 mod socket;
 mod unread;
 
@@ -61,20 +63,19 @@ fn embedded_router(node: Node, requires_token: bool) -> Router {
 /// Serves `router` on `listener` until `tasks` are stopped. Pending requests then have [`SHUTDOWN_GRACE`] to finish
 /// before they fail, and connections that stay open are abandoned.
 pub fn serve(listener: TcpListener, router: Router, tasks: &Tasks) {
-    serve_on(listener.into(), None, router, tasks);
+    server(listener.into(), None).spawn(handler(router, tasks), tasks);
 }
 
-/// As [`serve`], on any listener.
-pub(crate) fn serve_on(listener: web::Listener, tls: Option<web::Tls>, router: Router, tasks: &Tasks) {
-    web::Server::new(listener, server_options(tls)).spawn(handler(router, tasks), tasks);
-}
-
-fn server_options(tls: Option<web::Tls>) -> web::ServerOptions {
+/// A listener with the API's limits.
+pub(crate) fn server(listener: web::Listener, tls: Option<web::Tls>) -> web::Server {
     // The reader of `cat` may be a pager.
-    web::ServerOptions { tls, stall_timeout: None, buffer_bytes: BUFFER_BYTES, ..Default::default() }
+    web::Server::new(
+        listener,
+        web::ServerOptions { tls, stall_timeout: None, buffer_bytes: BUFFER_BYTES, ..Default::default() },
+    )
 }
 
-fn handler(router: Router, tasks: &Tasks) -> web::Handler {
+pub(crate) fn handler(router: Router, tasks: &Tasks) -> web::Handler {
     let (router, group): (Router, _) = (router.with_state(()), tasks.clone());
     web::handler(move |mut request: Request, connection: web::Connection| {
         request.extensions_mut().insert(connection);

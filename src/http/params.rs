@@ -76,7 +76,12 @@ impl Params {
 
     /// All `arg` values.
     pub fn args(&self) -> impl Iterator<Item = &str> {
-        self.pairs.iter().filter(|(n, _)| n == "arg").map(|(_, v)| v.as_str())
+        self.texts("arg")
+    }
+
+    /// All values of a parameter that may repeat.
+    pub(crate) fn texts(&self, name: &'static str) -> impl Iterator<Item = &str> {
+        self.pairs.iter().filter(move |(n, _)| n == name).map(|(_, v)| v.as_str())
     }
 
     /// Appends arguments to those of the query.

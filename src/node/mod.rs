@@ -8,6 +8,7 @@ mod bootstrap;
 mod builder;
 mod cluster_settings;
 mod dht_store;
+pub(crate) mod diagnostics;
 mod error;
 mod job;
 mod metadata;

@@ -17,6 +17,8 @@ const ELSEWHERE: [&str; 22] = [
     "job run",
     "task cancel",
     "swarm disconnect",
+    "log tail",
+    "shutdown",
     "routing get",
     "routing put",
     "routing provide",
@@ -232,7 +234,7 @@ impl World {
         copied(&self.template, &at);
         let online = [
             "bitswap", "cluster", "connect", "doctor", "events", "pubsub", "peers", "ping", "provide", "routing",
-            "swarm", "task",
+            "swarm", "task", "backend", "log", "route", "status",
         ]
         .contains(&command.as_str())
             || example.contains("--heal");

@@ -409,7 +409,8 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let backup = at("backup").to_str().unwrap().to_owned();
     printed.run(&["--api-url", &lonely.api], "cluster backup", &[&backup]);
     assert!(lonely.fails(&["cluster", "backup", &backup]).contains("exists"));
-    let repo = lonely.stop();
+    printed.run(&["--api-url", &lonely.api], "shutdown", &[]);
+    let repo = lonely.kill();
     printed.run(&["--repo", repo.to_str().unwrap()], "cluster recover", &["--confirm"]);
     let restored = printed.run(&["--repo", at("restored").to_str().unwrap()], "cluster restore", &[&backup]);
     assert_eq!((&restored["epoch"], restored["removed"].as_array().unwrap().len()), (&2.into(), 1), "{restored}");
@@ -449,6 +450,14 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     }
     run(leecher, "swarm unban", &[unrelated]);
     run(leecher, "doctor", &[]);
+    run(leecher, "status", &[]);
+    run(leecher, "backend health", &[]);
+    run(leecher, "backend restart", &["ipfs"]);
+    run(leecher, "route stats", &[]);
+    run(leecher, "benchmark", &["--duration", "0.1"]);
+    run(leecher, "log ls", &[]);
+    run(leecher, "log level", &["api", "debug"]);
+    run(leecher, "log tail", &["-n", "1"]);
     run(leecher, "bitswap stat", &[]);
     run(leecher, "bitswap wantlist", &[]);
     run(leecher, "bitswap ledger", &[&worker.peer]);
@@ -484,6 +493,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let added = text(&worker.json(&["cluster-add", &write(&at("flat"), "flat")]), "cid");
     assert_eq!(worker.json(&["cluster-status", &added])["cid"], added.as_str());
     run(worker, "cluster pin recover", &[]);
+    run(leecher, "route optimize", &[&cid]);
     assert_ne!(run(leecher, "meta locations", &[&cid])["locations"][0]["peer"], leecher.peer.as_str());
     assert_ne!(run(leecher, "meta sync", &[])["members"], 0);
     run(master, "cluster config set", &["pins.repair_delay", "60"]);

@@ -39,6 +39,7 @@ mod repo;
 mod retrieval;
 mod rolling;
 mod rpc;
+mod serving;
 mod several;
 mod stalls;
 mod steering;

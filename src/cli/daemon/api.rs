@@ -1,15 +1,14 @@
 //! The listeners of the daemon's API, and the file that tells commands their address.
 
-use std::path::Path;
+use std::{path::Path, sync::Arc};
 
 use tokio::net::{TcpListener, UnixListener};
 
-use super::DaemonArgs;
 use crate::{
     base::Multiaddr,
     cli::output::{Context, Failure},
     config::repo,
-    http,
+    http::{self, serving::Serving},
     node::Node,
 };
 
@@ -21,14 +20,12 @@ pub(super) struct Api {
 }
 
 impl Api {
-    pub(super) async fn bind(args: &DaemonArgs, node: &Node, context: &Context) -> Result<Api, Failure> {
+    pub(super) async fn bind(node: &Node, context: &Context) -> Result<Api, Failure> {
         let api = node.config().api;
         let listener = TcpListener::bind(api).await.map_err(|e| {
-        Failure::new(format!(
-            "the API cannot listen on {}: {e}; choose another address with --api 127.0.0.1:PORT or the setting api.address",
-            args.api.clone().unwrap_or_else(|| api.to_string())
-        ))
-    })?;
+            let remedy = "choose another address with --api HOST:PORT or the setting api.address";
+            Failure::new(format!("the API cannot listen on {api}: {e}; {remedy}"))
+        })?;
         let bound = listener.local_addr().map_err(|e| Failure::new(format!("the API's address: {e}")))?;
         let api = http::Api::open(node, context.settings()?.access(node.config()), bound)?;
         api.notices().iter().for_each(|notice| context.note(notice));
@@ -36,12 +33,11 @@ impl Api {
     }
 
     /// Starts to answer requests; returns the address.
-    pub(super) fn serve(self, node: &Node) -> Result<Multiaddr, Failure> {
+    pub(super) fn serve(self, node: &Node, serving: &Arc<Serving>) -> Result<Multiaddr, Failure> {
         let (router, address) = (self.api.router(), self.api.address());
-        if let Some(socket) = self.socket {
-            http::serve_on(socket.into(), None, router.clone(), node.tasks());
-        }
-        http::serve_on(self.listener.into(), self.api.tls(), router, node.tasks());
+        let mut servers = vec![http::server(self.listener.into(), self.api.tls())];
+        servers.extend(self.socket.map(|socket| http::server(socket.into(), None)));
+        serving.serve(&servers, &http::handler(router, node.tasks()), node.tasks());
         write_api_file(node.repo().dir(), &address)?;
         Ok(address)
     }

@@ -1,6 +1,7 @@
 //! The flags of `daemon`, and the configuration that they give.
 
 use clap::{Args, builder::PossibleValuesParser};
+use tracing::level_filters::LevelFilter;
 
 use super::ready::ReadyOutput;
 use crate::{
@@ -8,7 +9,8 @@ use crate::{
         output::{Context, Failure},
         schema::json_help,
     },
-    config::{Config, DEFAULT_API, address},
+    config::{Config, DEFAULT_API, Settings, address},
+    http::log::level_named,
     net::Profile,
 };
 
@@ -28,12 +30,40 @@ a public address, 'lowpower' for small ones. With 'local' it stays in the local 
 Examples:
   ipfs-kit daemon
   ipfs-kit --repo /data/ipfs daemon --api 127.0.0.1:0 --swarm /ip4/0.0.0.0/tcp/0
+  ipfs-kit daemon --port 0 --workers 4 --max-body-mb 50 --worker-restart-timeout 45
   ipfs-kit daemon --join 192.168.1.7:4001 --token ipk1_... --role worker
 Other settings come from the environment and a settings file: see 'ipfs-kit config --help'."))]
 pub struct DaemonArgs {
     /// Listen address of the API, HOST:PORT or a multiaddress; port 0 = any free port
     #[arg(long, value_name = "ADDR", help = format!("Listen address of the API, HOST:PORT or a multiaddress; port 0 = any free port [default: {DEFAULT_API}]"))]
     pub api: Option<String>,
+    /// The host of the API's address alone; beyond loopback, callers need tokens
+    #[arg(long)]
+    pub host: Option<String>,
+    /// The port of the API's address alone
+    #[arg(long)]
+    pub port: Option<u16>,
+    /// Acceptors of the API; 0 = one for each core [default: 1]
+    #[arg(long, value_name = "N")]
+    pub workers: Option<String>,
+    /// Largest body of a request, in MiB; 0 = no limit [default: 0]
+    #[arg(long, value_name = "N")]
+    pub max_body_mb: Option<f64>,
+    /// Time between heartbeats of event streams: seconds, or 500ms, 2m [default: 15s]
+    #[arg(long, value_name = "TIME")]
+    pub heartbeat_interval: Option<String>,
+    /// Time for requests in flight when workers stop or restart [default: 30s; at a stop, only while they move data]
+    #[arg(long, value_name = "TIME")]
+    pub worker_restart_timeout: Option<String>,
+    /// error, warn, info, debug or trace [default: info]
+    #[arg(long, value_name = "LEVEL", value_parser = level_named)]
+    pub log_level: Option<LevelFilter>,
+    /// The same as --log-level debug
+    #[arg(long, conflicts_with = "log_level")]
+    pub debug: bool,
+    /// Start nothing; the same as 'ipfs-kit status'
+    #[arg(long)]
+    pub status: bool,
     /// Listen address of the gateway, as for --api, or 'off' [default: 127.0.0.1:8080, if that port is free]
     #[arg(long, value_name = "ADDR")]
     pub gateway: Option<String>,
@@ -61,11 +91,40 @@ pub struct DaemonArgs {
 }
 
 impl DaemonArgs {
+    pub(super) fn level(&self) -> Option<LevelFilter> {
+        self.log_level.or(self.debug.then_some(LevelFilter::DEBUG))
+    }
+
+    /// The settings, with those that flags override.
+    pub(super) fn settings(&self, context: &Context) -> Result<Settings, Failure> {
+        let mut settings = context.settings()?.clone();
+        let flags = [
+            ("api.workers", "--workers", self.workers.clone()),
+            (
+                "api.max_body",
+                "--max-body-mb",
+                self.max_body_mb.map(|mib| (mib * f64::from(1 << 20)).ceil().to_string()),
+            ),
+            ("api.heartbeat_interval", "--heartbeat-interval", self.heartbeat_interval.clone()),
+            ("api.drain_timeout", "--worker-restart-timeout", self.worker_restart_timeout.clone()),
+            ("logging.level", "--log-level", self.level().map(|level| level.to_string())),
+        ];
+        for (name, flag, text) in flags {
+            text.map(|text| settings.read_flag(name, flag, &text)).transpose()?;
+        }
+        Ok(settings)
+    }
+
     pub(super) fn config(&self, context: &Context) -> Result<Config, Failure> {
         let mut config = context.config()?;
         if let Some(api) = &self.api {
             config.api = address::api_listen(api)?;
         }
+        if let Some(host) = &self.host {
+            let named = |_| address::api_listen(&format!("{host}:0")).map(|address| address.ip());
+            config.api.set_ip(host.parse().or_else(named)?);
+        }
+        config.api.set_port(self.port.unwrap_or(config.api.port()));
         if !self.swarm.is_empty() {
             config.swarm = Some(self.swarm.iter().map(|text| address::swarm(text)).collect::<Result<_, _>>()?);
         }

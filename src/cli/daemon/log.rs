@@ -1,44 +1,62 @@
-//! The daemon's log.
+//! Starts the daemon's log.
 
-use crate::{
-    cli::output::{self, Failure},
-    config::Config,
+use std::{
+    io::IsTerminal,
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
-/// Sends the log where the settings say.
-pub(super) fn start(config: &Config) -> Result<(), Failure> {
-    let mut log = config.log.clone();
-    log.file = log.file.map(|path| config.path(&path, std::env::var_os("HOME")));
-    if let Some(folder) = log.file.as_ref().and_then(|file| file.parent()) {
-        std::fs::create_dir_all(folder)
-            .map_err(|e| Failure::new(format!("logging.file: {}: {e}", folder.display())))?;
-    }
-    output::log(&log, &filter(&log.level))
-}
+use tracing_subscriber::{
+    Layer,
+    fmt::writer::BoxMakeWriter,
+    layer::{self, SubscriberExt},
+    util::SubscriberInitExt,
+};
 
-/// The log filter, with fewer messages of libraries.
-fn filter(level: &str) -> String {
-    match level {
-        "error" => "error,yamux=off".to_owned(),
-        level => format!(
-            "{level},libp2p=warn,libp2p_autonat=error,libp2p_gossipsub=error,openraft=error,quinn_proto=error,quinn_udp=error,sled=warn,yamux=off"
-        ),
-    }
-}
+use super::{DaemonArgs, log_file::LogFile};
+use crate::{
+    cli::output::{self, Failure},
+    config::{Config, LogFormat, Rotation},
+    http::log::{Levels, LogControl, level_named},
+};
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// yamux has a warning for a peer that goes away, and an error for each that breaks its protocol.
-    #[test]
-    fn peers_cannot_fill_the_log_through_the_multiplexer() {
-        for level in ["error", "warn", "info"] {
-            let log = tracing_subscriber::fmt().with_env_filter(filter(level)).finish();
-            tracing::subscriber::with_default(log, || {
-                assert!(tracing::enabled!(target: "ipfs_kit::net", tracing::Level::ERROR));
-                assert!(!tracing::enabled!(target: "yamux::connection", tracing::Level::ERROR), "{level}");
-            });
+/// Sends the log where the settings say. Its level is that of the flags, else of `RUST_LOG`, else of the settings.
+pub(super) fn start(args: &DaemonArgs, config: &Config, rotation: Rotation) -> Result<LogControl, Failure> {
+    let levels = match output::filter_of_environment().filter(|_| args.level().is_none()) {
+        Some(filter) => Levels::of_filter(&filter),
+        None => Levels::all(level_named(&config.log.level).map_err(Failure::new)?),
+    };
+    let to = match config.log.file.as_ref().map(|path| config.path(path, std::env::var_os("HOME"))) {
+        None => BoxMakeWriter::new(std::io::stderr),
+        Some(path) => {
+            let failed = |e| Failure::new(format!("logging.file {}: {e}", path.display()));
+            BoxMakeWriter::new(Mutex::new(LogFile::open(&path, rotation).map_err(failed)?))
         }
+    };
+    let lines = tracing_subscriber::fmt::layer()
+        .with_writer(to)
+        // Otherwise it panics when standard error is closed.
+        .log_internal_errors(false)
+        .with_ansi(config.log.file.is_none() && std::io::stderr().is_terminal());
+    let lines = match config.log.format {
+        LogFormat::Text => lines.boxed(),
+        LogFormat::Json => lines.json().flatten_event(true).boxed(),
+    };
+    let (control, filter) = LogControl::new(levels);
+    let _ =
+        tracing_subscriber::registry().with(filter).with(lines).with(MdnsErrorOnce(AtomicBool::new(false))).try_init();
+    Ok(control)
+}
+
+/// Passes the first error of libp2p's mDNS only: where multicast is refused, every query fails.
+struct MdnsErrorOnce(AtomicBool);
+
+impl<S: tracing::Subscriber> Layer<S> for MdnsErrorOnce {
+    fn event_enabled(&self, event: &tracing::Event<'_>, _: layer::Context<'_, S>) -> bool {
+        let about = event.metadata();
+        let repeats = *about.level() == tracing::Level::ERROR && about.target().starts_with("libp2p_mdns");
+        !repeats || !self.0.swap(true, Ordering::Relaxed)
     }
 }

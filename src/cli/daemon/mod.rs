@@ -4,11 +4,12 @@ mod api;
 mod args;
 mod joining;
 mod log;
+mod log_file;
 mod node;
 mod ready;
 mod signals;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::future::OptionFuture;
 
@@ -20,7 +21,7 @@ use super::{
     output::{Context, Failure},
     throw_away::ThrowAway,
 };
-use crate::{cluster::Cluster, config::repo, node::Node};
+use crate::{cluster::Cluster, config::repo, http::serving::Serving, node::Node};
 use api::Api;
 use joining::Joiner;
 
@@ -32,13 +33,18 @@ const GIVE_UP_LIMIT: Duration = Duration::from_secs(2);
 const PURGE_INTERVAL: Duration = Duration::from_secs(2);
 
 pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
+    if args.status {
+        return super::status::show(context).await;
+    }
+    let context = &context.with_settings(args.settings(context)?);
     // Before anything is started, so that a signal always stops it in order.
     let mut stop = Stop::listen()?;
     let throw_away = args.throw_away.map(|parent| ThrowAway::follow(parent, &context.repo()?)).transpose()?;
     let mut config = args.config(context)?;
     let joiner = Joiner::new(&args, &config)?;
     config.join = joiner.as_ref().map(Joiner::expected);
-    log::start(&config)?;
+    let log = log::start(&args, &config, context.settings()?.rotation())?;
+    let serving = Serving::new(context.settings()?.serving(), log);
     open_files::raise_limit(&config);
     context.settings()?.notes().iter().for_each(|note| context.note(note));
     if let (Some(role), None, Ok(None)) = (config.role, &config.join, Cluster::role_on_disk(&config.repo)) {
@@ -48,12 +54,18 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
     let folder = config.repo.clone();
     let running = async {
         let node = unless_stopped(&mut stop, node::start(&args, config, context)).await?;
-        if let Err(failure) = unless_stopped(&mut stop, become_ready(&args, &node, joiner, context)).await {
+        // A daemon that still waits for its cluster has an API, and can be shut down by it.
+        let readying = serving.shutdown.run_until_cancelled(become_ready(&args, &node, joiner, &serving, context));
+        if let Err(failure) = unless_stopped(&mut stop, async { readying.await.unwrap_or(Ok(())) }).await {
             let _ = end(node, GIVE_UP_LIMIT).await;
             return Err(failure);
         }
-        let served = serve(&node, &mut stop).await;
-        tracing::info!("stopping");
+        let served = serving.shutdown.run_until_cancelled(serve(&node, &mut stop)).await.unwrap_or(Ok(()));
+        tracing::info!(requests = serving.in_flight(), "stopping");
+        tokio::select! {
+            () = serving.drain() => {}
+            () = stop.wait() => {}
+        }
         served.and(end(node, STOP_LIMIT).await)
     };
     let outcome = running.await;
@@ -75,17 +87,20 @@ async fn become_ready(
     args: &DaemonArgs,
     node: &Node,
     mut joiner: Option<Joiner>,
+    serving: &Arc<Serving>,
     context: &Context,
 ) -> Result<(), Failure> {
-    let api = Api::bind(args, node, context).await?;
+    let api = Api::bind(node, context).await?;
     let gateway = context.settings()?.gateway(node.config(), args.gateway.as_deref())?;
-    let gateway = crate::gateway::start(node, gateway).await?;
+    let gateway =
+        crate::gateway::start(node, gateway, |server, handler| serving.serve_beside(server, handler, node.tasks()))
+            .await?;
     let cluster = &node.online()?.cluster;
     // Requests wait for the first attempt, instead of being told that the node is in no cluster.
     if let Some(joiner) = joiner.as_mut().filter(|_| cluster.membership().is_none()) {
         joiner.attempt(node).await?;
     }
-    let address = api.serve(node)?;
+    let address = api.serve(node, serving)?;
     if let Some(joiner) = joiner {
         joiner.finish(node).await?;
     }

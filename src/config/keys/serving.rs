@@ -4,11 +4,32 @@ use std::path::PathBuf;
 
 use super::Key;
 use crate::config::{
-    LogFormat,
+    DEFAULT_HEARTBEAT, LogFormat,
     value::{Shape, Value, optional, text},
 };
 
 pub(super) const KEYS: &[Key] = &[
+    Key::new(
+        "api.workers",
+        "IPFS_KIT_API_WORKERS",
+        Shape::Number(0, 256),
+        "acceptors of the API; 0 is one for each core",
+    )
+    .default(|| Value::Number(1)),
+    Key::new(
+        "api.heartbeat_interval",
+        "IPFS_KIT_API_HEARTBEAT_INTERVAL",
+        Shape::Time { min_ms: 50, max_ms: 3_600_000, zero: false },
+        "the time between heartbeats of event streams",
+    )
+    .default(|| Value::Time(DEFAULT_HEARTBEAT)),
+    Key::new(
+        "api.drain_timeout",
+        "IPFS_KIT_API_DRAIN_TIMEOUT",
+        Shape::Time { min_ms: 0, max_ms: 3_600_000, zero: false },
+        "how long requests in flight may run on when the API's workers stop or restart",
+    )
+    .unset("30s; at a stop, only while they move data"),
     Key::new(
         "logging.level",
         "IPFS_KIT_LOG",
@@ -49,4 +70,13 @@ pub(super) const KEYS: &[Key] = &[
         },
         |config| optional(config.log.file.as_ref().map(|path| path.display().to_string())),
     ),
+    Key::new(
+        "logging.max_size",
+        "IPFS_KIT_LOGGING_MAX_SIZE",
+        Shape::Bytes(0, 1 << 40),
+        "the size at which that file is rotated; 0 is never",
+    )
+    .default(|| Value::Bytes(50_000_000)),
+    Key::new("logging.keep", "IPFS_KIT_LOGGING_KEEP", Shape::Number(1, 1_000), "how many rotated log files are kept")
+        .default(|| Value::Number(5)),
 ];

@@ -14,12 +14,12 @@ use axum::{
 use futures::stream;
 
 use crate::{
+    config::DEFAULT_HEARTBEAT,
     events::{Encoded, Event, Reader, Topic},
-    http::{Caller, HttpError, Route, Scope, params::Params},
+    http::{Caller, HttpError, Route, Scope, params::Params, serving::Daemon},
     node::Node,
 };
 
-const HEARTBEAT: Duration = Duration::from_secs(15);
 /// The largest message of a WebSocket's client, and the buffer for it. Clients have nothing to say but pings.
 const MAX_RECEIVED_BYTES: usize = 512;
 /// Time limit for sending the frame that closes a WebSocket.
@@ -43,13 +43,24 @@ pub(super) fn rows() -> Vec<Route> {
     ]
 }
 
-async fn subscribe(node: &Node, params: &Params, last_id: Option<u64>) -> Result<Reader, HttpError> {
+async fn subscribe(
+    node: &Node,
+    daemon: Option<Daemon>,
+    params: &Params,
+    last_id: Option<u64>,
+) -> Result<Reader, HttpError> {
     let names = params.text("topics").unwrap_or_default().split(',').map(str::trim).filter(|name| !name.is_empty());
     let topics: Vec<Topic> = names.map(str::parse).collect::<Result<_, _>>().map_err(HttpError::usage)?;
-    Ok(node.events()?.subscribe(&topics, last_id.or(params.number("after")?), HEARTBEAT).await?)
+    let heartbeat = daemon.map_or(DEFAULT_HEARTBEAT, |daemon| daemon.serving.options.heartbeat_interval);
+    Ok(node.events()?.subscribe(&topics, last_id.or(params.number("after")?), heartbeat).await?)
 }
 
-async fn follow(State(node): State<Node>, params: Params, headers: HeaderMap) -> Result<Response, HttpError> {
+async fn follow(
+    daemon: Result<Daemon, HttpError>,
+    State(node): State<Node>,
+    params: Params,
+    headers: HeaderMap,
+) -> Result<Response, HttpError> {
     // Events have no name, so that an `EventSource` passes all of them to `onmessage`.
     let (media_type, framed): (_, fn(Encoded) -> String) = match params.text("format") {
         None | Some("sse") => ("text/event-stream", |event| format!("id: {}\ndata: {}\n\n", event.id, event.json)),
@@ -62,7 +73,7 @@ async fn follow(State(node): State<Node>, params: Params, headers: HeaderMap) ->
             .and_then(|id| id.parse().ok())
             .ok_or_else(|| HttpError::usage("Last-Event-ID is no event's id"))
     });
-    let reader = subscribe(&node, &params, last_id.transpose()?).await?;
+    let reader = subscribe(&node, daemon.ok(), &params, last_id.transpose()?).await?;
     let events = stream::unfold(reader, move |mut reader| async move {
         Some((Ok::<_, Infallible>(framed(reader.next().await?)), reader))
     });
@@ -72,6 +83,7 @@ async fn follow(State(node): State<Node>, params: Params, headers: HeaderMap) ->
 }
 
 async fn websocket(
+    daemon: Result<Daemon, HttpError>,
     State(node): State<Node>,
     params: Params,
     caller: Caller,
@@ -82,7 +94,7 @@ async fn websocket(
         .read_buffer_size(MAX_RECEIVED_BYTES)
         .max_frame_size(MAX_RECEIVED_BYTES)
         .max_message_size(MAX_RECEIVED_BYTES);
-    let (reader, tasks) = (subscribe(&node, &params, None).await?, node.tasks().clone());
+    let (reader, tasks) = (subscribe(&node, daemon.ok(), &params, None).await?, node.tasks().clone());
     Ok(upgrade.on_upgrade(move |socket| async move {
         // Boxed, or each future that it passes through would have room for a copy.
         let mut socket = Box::new(socket);

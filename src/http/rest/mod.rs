@@ -2,10 +2,12 @@
 //! route's handler is in one file with the types of its request and reply; start reading at `table.rs`.
 
 pub(crate) mod auth;
+mod by_get;
 pub mod cluster;
 pub mod cluster_config;
 pub mod cluster_pins;
 pub mod content;
+pub(crate) mod diagnostics;
 pub mod doctor;
 mod events;
 pub mod jobs;
@@ -13,6 +15,7 @@ pub mod members;
 pub mod metadata;
 pub mod operations;
 pub mod peers;
+pub(crate) mod process;
 pub mod repo;
 mod table;
 pub mod tasks;

@@ -22,8 +22,11 @@ pub(in crate::http) const GROUPS: &[Group] = &[
     ("Tasks", tasks),
     ("Metadata", super::metadata::rows),
     ("Events", super::events::rows),
+    ("Operations", super::process::rows),
+    ("Operations", super::diagnostics::rows),
     ("Operations", monitoring),
     ("Operations", crate::http::openapi::rows),
+    ("Reading by GET", super::by_get::rows),
 ];
 
 fn node() -> Vec<Route> {
@@ -152,7 +155,7 @@ fn tasks() -> Vec<Route> {
 
 fn monitoring() -> Vec<Route> {
     vec![
-        Route::get("/health", Read, "Check that the node serves", operations::health)
+        Route::get("/health", Read, "Check that the node serves", super::process::health)
             .note(r#"A caller without this scope, or without a token, gets 200 and `{"status":"ok"}` only."#)
             .liveness(),
         Route::get("/metrics", Read, "Read the metrics, as OpenMetrics text", operations::metrics)

@@ -28,6 +28,8 @@ pub(in crate::http) const GROUPS: &[Group] = &[
     ("Settings and statistics", super::config::rows),
     ("Settings and statistics", super::stats::rows),
     ("Settings and statistics", super::commands::rows),
+    ("Log", super::log::rows),
+    ("Cluster, with Kubo's arguments", super::cluster::rows),
     ("Peers", peers),
     ("Pubsub", super::pubsub::rows),
     ("Network settings", network_settings),

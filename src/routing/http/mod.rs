@@ -134,7 +134,7 @@ impl HttpRouting {
         is_endpoint(id).then(|| {
             let named = self.services().into_iter().map(|service| service.endpoint).find(|named| named.id() == *id);
             let known = named.or_else(|| self.providers().peek(id).cloned());
-            known.map_or_else(|| "a former HTTP source".into(), |endpoint| endpoint.to_string())
+            known.map_or_else(|| "a former HTTP source".into(), |endpoint| endpoint.origin().to_owned())
         })
     }
 

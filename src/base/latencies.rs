@@ -1,0 +1,68 @@
+//! Sans-IO: a histogram of durations in constant memory. Its percentiles are at most 9 % too high.
+
+use std::time::Duration;
+
+/// Buckets for each doubling of the duration.
+const STEPS: f64 = 8.0;
+/// From a microsecond to over an hour.
+const BUCKETS: usize = 256;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Latencies {
+    buckets: Vec<u64>,
+    sum: Duration,
+}
+
+impl Default for Latencies {
+    fn default() -> Self {
+        Latencies { buckets: vec![0; BUCKETS], sum: Duration::ZERO }
+    }
+}
+
+impl Latencies {
+    pub fn record(&mut self, took: Duration) {
+        let bucket = ((took.as_secs_f64() * 1e6).log2() * STEPS).ceil() as usize;
+        self.buckets[bucket.min(BUCKETS - 1)] += 1;
+        self.sum += took;
+    }
+
+    pub fn merge(&mut self, other: &Latencies) {
+        self.buckets.iter_mut().zip(&other.buckets).for_each(|(own, other)| *own += other);
+        self.sum += other.sum;
+    }
+
+    pub fn count(&self) -> u64 {
+        self.buckets.iter().sum()
+    }
+
+    /// Zero without a sample, as are the percentiles.
+    pub fn mean(&self) -> Duration {
+        self.sum.div_f64(self.count().max(1) as f64)
+    }
+
+    pub fn percentile(&self, percent: u64) -> Duration {
+        let (rank, mut seen) = ((self.count() * percent).div_ceil(100).max(1), 0);
+        let bucket = self.buckets.iter().position(|count| {
+            seen += count;
+            seen >= rank
+        });
+        bucket.map_or(Duration::ZERO, |bucket| Duration::from_micros((bucket as f64 / STEPS).exp2() as u64))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_of_merged_histograms_are_close_to_the_true_ones() {
+        let [mut low, mut high] = [(); 2].map(|()| Latencies::default());
+        assert_eq!((low.mean(), low.percentile(50)), (Duration::ZERO, Duration::ZERO));
+        (0..500).for_each(|ms| low.record(Duration::from_millis(ms)));
+        (500..=1000).for_each(|ms| high.record(Duration::from_millis(ms)));
+        low.merge(&high);
+        assert_eq!((low.count(), low.mean().as_millis()), (1001, 500));
+        assert!((500..546).contains(&low.percentile(50).as_millis()));
+        assert!((990..1080).contains(&low.percentile(99).as_millis()));
+    }
+}

@@ -1,0 +1,37 @@
+//! Control of the daemon's log while it runs: its levels, and readers that follow it. The routes are in `rpc::log`.
+
+mod levels;
+mod tail;
+
+use std::sync::{Mutex, PoisonError};
+
+use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
+
+pub(crate) use levels::{Levels, level_named, subsystems};
+pub(crate) use tail::{LogEntry, Tail};
+
+/// The handle of a running log.
+pub(crate) struct LogControl {
+    pub tail: Tail,
+    levels: Mutex<Levels>,
+    filter: reload::Handle<EnvFilter, Registry>,
+}
+
+impl LogControl {
+    /// The handle, and the layer that it controls.
+    pub fn new(levels: Levels) -> (LogControl, impl Layer<Registry>) {
+        let ((layer, filter), tail) = (reload::Layer::new(levels.filter()), Tail::new());
+        (LogControl { tail: tail.clone(), levels: Mutex::new(levels), filter }, tail.and_then(layer))
+    }
+
+    pub fn levels(&self) -> Levels {
+        self.levels.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub fn change(&self, change: impl FnOnce(&mut Levels)) {
+        let mut levels = self.levels.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut levels);
+        // It fails only without a subscriber, and then nothing is logged.
+        let _ = self.filter.reload(levels.filter());
+    }
+}

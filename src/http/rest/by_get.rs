@@ -1,0 +1,25 @@
+//! The routes of `/api/v0` that clients of the Python package `ipfs_kit_py` call by GET. None changes anything, and the guard
+//! refuses them to browsers.
+
+use axum::http::Method;
+
+use crate::http::{Route, rpc};
+
+const PATHS: &[&str] = &[
+    "/api/v0/cat",
+    "/api/v0/ls",
+    "/api/v0/pin/ls",
+    "/api/v0/swarm/peers",
+    "/api/v0/name/resolve",
+    "/api/v0/cluster/peers",
+    "/api/v0/cluster/pins",
+    "/api/v0/cluster/status",
+];
+
+pub(super) fn rows() -> Vec<Route> {
+    let by_get = |mut row: Route| {
+        (row.method, row.body) = (Method::GET, None);
+        row.note("Not for browsers.")
+    };
+    rpc::GROUPS.iter().flat_map(|(_, rows)| rows()).filter(|row| PATHS.contains(&row.path)).map(by_get).collect()
+}

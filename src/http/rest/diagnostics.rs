@@ -1,0 +1,191 @@
+//! The routes of `backend`, `route` and `benchmark`, and a listing of the files tree, at the paths that clients of the Python
+//! package `ipfs_kit_py` call.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use axum::{Json as Reply, extract::State, http::HeaderMap};
+use futures::{StreamExt, TryStreamExt};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+use super::Json;
+use crate::{
+    base::{Cid, Kind, cid},
+    content::mfs::{FilesEntry, FilesPath},
+    http::{HttpError, Route, Scope, params::Params, serving::Daemon},
+    node::{
+        Node,
+        diagnostics::{Backend, Benchmark, BenchmarkOptions, ContentRoute, RouteStats},
+    },
+};
+
+/// The most CIDs of one request.
+const MAX_CIDS: usize = 256;
+/// The most entries of a listing.
+const MAX_ENTRIES: usize = 100_000;
+/// How long sources are searched, unless the request's time limit is shorter.
+const SEARCH_LIMIT: Duration = Duration::from_secs(10);
+
+/// Limits the concurrent calls of a costly route; further ones wait.
+struct Pool {
+    name: &'static str,
+    size: usize,
+    permits: Semaphore,
+}
+
+impl Pool {
+    const fn new(name: &'static str, size: usize) -> Pool {
+        Pool { name, size, permits: Semaphore::const_new(size) }
+    }
+}
+
+static BACKENDS: Pool = Pool::new("backend_pool", 2);
+static ROUTES: Pool = Pool::new("route_pool", 2);
+static LISTINGS: Pool = Pool::new("vfs_pool", 4);
+static BENCHMARKS: Pool = Pool::new("benchmark_pool", 1);
+
+/// The concurrent calls of a costly route.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct PoolStatus {
+    active: usize,
+    max_workers: usize,
+}
+
+pub(super) fn pools() -> BTreeMap<&'static str, PoolStatus> {
+    let status =
+        |pool: &Pool| PoolStatus { active: pool.size - pool.permits.available_permits(), max_workers: pool.size };
+    [&BACKENDS, &ROUTES, &LISTINGS, &BENCHMARKS].map(|pool| (pool.name, status(pool))).into()
+}
+
+/// The result of checking all backends.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct BackendsReply {
+    /// Whether none has failed
+    pub healthy: bool,
+    pub backends: Vec<Backend>,
+}
+
+/// A backend that was restarted.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct RestartReply {
+    /// Name of the backend
+    pub name: String,
+    /// What was done
+    pub done: String,
+}
+
+/// The sources of each CID.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct RoutesReply {
+    pub routes: Vec<ContentRoute>,
+}
+
+/// A directory of the files tree.
+#[derive(Debug, Serialize, JsonSchema)]
+struct VfsListing {
+    path: String,
+    entries: Vec<VfsEntry>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct VfsEntry {
+    name: String,
+    cid: String,
+    #[serde(rename = "type")]
+    kind: &'static str,
+    /// Bytes of a file
+    size: u64,
+}
+
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::get("/api/backends/health", Scope::Read, "Check all backends at once", health)
+            .note("As `backend health`."),
+        Route::post("/api/backends/restart", Scope::Admin, "Restart a backend", restart)
+            .text("name", "A name from the check, or a peer ID")
+            .required(),
+        Route::get("/api/routes/optimize", Scope::Read, "Rank the sources of CIDs", optimize)
+            .text("cids", "Up to 256, separated by commas")
+            .required()
+            .duration("timeout", "Time for the search, 10 s at most"),
+        Route::get("/api/routes/stats", Scope::Read, "Show all observed sources", stats).note("As `route stats`."),
+        Route::get("/api/vfs/list", Scope::Read, "List a directory of the files tree", list)
+            .text("path", "`/` by default"),
+        Route::post("/api/benchmark", Scope::Admin, "Measure this machine", benchmark)
+            .duration("duration", "Replaces that of the body")
+            .number("workers", "Replaces that of the body")
+            .note("The body may be left out. It answers when the run has ended."),
+    ]
+}
+
+async fn health(
+    State(node): State<Node>,
+    daemon: Result<Daemon, HttpError>,
+) -> Result<Reply<BackendsReply>, HttpError> {
+    let _permit = BACKENDS.permits.acquire().await;
+    let mut backends = node.check_backends().await?;
+    if let Ok(Daemon { serving, .. }) = daemon {
+        let (alive, all) = (serving.workers().iter().filter(|worker| worker.alive).count(), serving.worker_count());
+        backends.push(Backend::known("api", alive == all, format!("{alive} of {all} workers accept connections")));
+    }
+    Ok(Reply(BackendsReply { healthy: !backends.iter().any(Backend::has_failed), backends }))
+}
+
+async fn restart(
+    State(node): State<Node>,
+    daemon: Result<Daemon, HttpError>,
+    params: Params,
+) -> Result<Reply<RestartReply>, HttpError> {
+    let name = params.text("name").ok_or_else(|| HttpError::invalid("'name' is required: the backend to restart"))?;
+    let done = if name == "api" {
+        daemon?.serving.restart();
+        "new workers accept connections, and the old ones finish their requests".to_owned()
+    } else {
+        node.restart_backend(name).await?
+    };
+    Ok(Reply(RestartReply { name: name.to_owned(), done }))
+}
+
+async fn optimize(State(node): State<Node>, params: Params) -> Result<Reply<RoutesReply>, HttpError> {
+    let named = params.texts("cids").flat_map(|list| list.split(',')).map(str::trim).filter(|text| !text.is_empty());
+    let cids: Vec<Cid> = named.map(cid::parse).collect::<Result<_, _>>()?;
+    if !(1..=MAX_CIDS).contains(&cids.len()) {
+        return Err(HttpError::invalid(format!("'cids' needs 1 to {MAX_CIDS} CIDs, separated by commas")));
+    }
+    let limit = params.timeout()?.map_or(SEARCH_LIMIT, |limit| limit.min(SEARCH_LIMIT));
+    let _permit = ROUTES.permits.acquire().await;
+    let routes = futures::future::try_join_all(cids.into_iter().map(|cid| node.rank_sources(cid, limit))).await?;
+    Ok(Reply(RoutesReply { routes }))
+}
+
+async fn stats(State(node): State<Node>) -> Result<Reply<RouteStats>, HttpError> {
+    Ok(Reply(node.route_stats()?))
+}
+
+async fn list(State(node): State<Node>, params: Params) -> Result<Reply<VfsListing>, HttpError> {
+    let path = FilesPath::parse(params.text("path").unwrap_or("/"))?;
+    let _permit = LISTINGS.permits.acquire().await;
+    let entry =
+        |FilesEntry { name, cid, kind, size }| VfsEntry { name, cid: cid.to_string(), kind: kind.as_str(), size };
+    let entries: Vec<_> =
+        node.content().files().ls(&path, true).await?.take(MAX_ENTRIES + 1).map_ok(entry).try_collect().await?;
+    if entries.len() > MAX_ENTRIES {
+        return Err(HttpError::invalid(format!("{path} has over {MAX_ENTRIES} entries; list it by /api/v0/files/ls")));
+    }
+    Ok(Reply(VfsListing { path: path.to_string(), entries }))
+}
+
+async fn benchmark(
+    State(node): State<Node>,
+    params: Params,
+    headers: HeaderMap,
+    body: Result<Json<BenchmarkOptions>, HttpError>,
+) -> Result<Reply<Benchmark>, HttpError> {
+    let mut options = if headers.contains_key("content-type") { body?.0 } else { BenchmarkOptions::default() };
+    options.duration = params.time("duration")?.map_or(options.duration, |duration| duration.as_secs_f64());
+    options.workers = params.number("workers")?.unwrap_or(options.workers);
+    let busy = |_| HttpError::new(Kind::Busy, "another benchmark runs, which would distort this one; try again later");
+    let _permit = BENCHMARKS.permits.try_acquire().map_err(busy)?;
+    Ok(Reply(node.benchmark(options).await?))
+}

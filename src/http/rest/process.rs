@@ -1,0 +1,166 @@
+//! The daemon's process: `/health`, `/status`, `/workers`, `/performance` and Kubo's `shutdown`.
+
+use std::collections::BTreeMap;
+
+use axum::{
+    Json,
+    extract::State,
+    http::header,
+    response::{IntoResponse, Response},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    diagnostics::{self, PoolStatus},
+    operations::{self, HealthReply},
+};
+use crate::{
+    http::{
+        HttpError, Route, Scope,
+        serving::{Daemon, RequestStatistics, WorkerStatus},
+    },
+    node::Node,
+};
+
+/// The process that has answered.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Process {
+    /// Its process ID
+    pub pid: u32,
+    /// Number of the worker that has accepted this connection
+    pub worker_id: usize,
+    /// How many workers accept connections
+    pub workers: usize,
+    /// Whether there are several; all run in this process
+    pub multiprocess_mode: bool,
+}
+
+/// The node's identity and process.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ProcessHealth {
+    #[serde(flatten)]
+    pub node: HealthReply,
+    pub process: Process,
+}
+
+/// The daemon at a glance.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct DaemonStatus {
+    #[serde(flatten)]
+    pub health: ProcessHealth,
+    /// Seconds since the daemon's start
+    pub uptime: u64,
+    /// `master`, `worker` or `leecher`; null outside a cluster
+    pub role: Option<String>,
+    /// Connected peers
+    pub peers: usize,
+    /// Stored blocks
+    pub blocks: u64,
+    /// Their bytes
+    pub block_bytes: u64,
+    pub requests: RequestStatistics,
+    pub workers: Vec<WorkerStatus>,
+}
+
+/// The workers of the API.
+#[derive(Debug, Serialize, JsonSchema)]
+struct Workers {
+    process: Process,
+    workers: Vec<WorkerStatus>,
+}
+
+/// The daemon's load.
+#[derive(Debug, Serialize, JsonSchema)]
+struct Performance {
+    /// Seconds since the daemon's start
+    uptime: u64,
+    /// Processor time since then
+    cpu_seconds: f64,
+    /// Resident memory; null where the system does not tell
+    memory_bytes: Option<u64>,
+    requests: RequestStatistics,
+    workers: Concurrency,
+    /// The limits of the diagnostic routes
+    pools: BTreeMap<&'static str, PoolStatus>,
+}
+
+/// What runs in the process.
+#[derive(Debug, Serialize, JsonSchema)]
+struct Concurrency {
+    /// Acceptors of the API
+    api_workers: usize,
+    /// Requests whose response has not ended
+    active_requests: usize,
+    /// Threads that all services share
+    runtime_threads: usize,
+    /// Asynchronous tasks on them
+    runtime_tasks: usize,
+}
+
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::get("/status", Scope::Read, "Show the daemon at a glance", status).note("As `status`."),
+        Route::get("/workers", Scope::Read, "List the workers of the API", workers),
+        Route::get("/performance", Scope::Read, "Show request statistics and load", performance),
+        Route::get("/api/stats", Scope::Read, "The same as /performance", performance),
+        Route::post("/api/v0/shutdown", Scope::Admin, "Stop the daemon", shutdown)
+            .note("As SIGTERM; it answers at once."),
+    ]
+}
+
+fn process(daemon: Option<&Daemon>) -> Process {
+    let (worker_id, workers) = daemon.map_or((0, 1), |daemon| (daemon.worker, daemon.serving.worker_count()));
+    Process { pid: std::process::id(), worker_id, workers, multiprocess_mode: workers > 1 }
+}
+
+pub(super) async fn health(node: State<Node>, daemon: Result<Daemon, HttpError>) -> Json<ProcessHealth> {
+    Json(ProcessHealth { node: operations::health(node).await.0, process: process(daemon.as_ref().ok()) })
+}
+
+async fn status(node: State<Node>, daemon: Daemon) -> Result<Json<DaemonStatus>, HttpError> {
+    let (online, stored, serving) = (node.online()?, node.repo().blocks().stat(), daemon.serving.clone());
+    Ok(Json(DaemonStatus {
+        health: health(node.clone(), Ok(daemon)).await.0,
+        uptime: serving.uptime().as_secs(),
+        role: online.cluster.membership().map(|member| member.role.to_string()),
+        peers: online.net.peers().connected().len(),
+        blocks: stored.blocks,
+        block_bytes: stored.bytes,
+        requests: serving.statistics(),
+        workers: serving.workers(),
+    }))
+}
+
+async fn workers(daemon: Daemon) -> Json<Workers> {
+    Json(Workers { process: process(Some(&daemon)), workers: daemon.serving.workers() })
+}
+
+async fn performance(Daemon { serving, .. }: Daemon) -> Json<Performance> {
+    let runtime = tokio::runtime::Handle::current().metrics();
+    let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    Json(Performance {
+        uptime: serving.uptime().as_secs(),
+        cpu_seconds: cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9,
+        memory_bytes: resident_bytes(),
+        requests: serving.statistics(),
+        workers: Concurrency {
+            api_workers: serving.worker_count(),
+            active_requests: serving.in_flight(),
+            runtime_threads: runtime.num_workers(),
+            runtime_tasks: runtime.num_alive_tasks(),
+        },
+        pools: diagnostics::pools(),
+    })
+}
+
+fn resident_bytes() -> Option<u64> {
+    let pages: u64 = std::fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse().ok()?;
+    Some(pages * rustix::param::page_size() as u64)
+}
+
+async fn shutdown(daemon: Daemon) -> Response {
+    daemon.serving.shutdown.cancel();
+    // Kubo's clients need the type even of an empty reply.
+    [(header::CONTENT_TYPE, "application/json")].into_response()
+}

@@ -1,0 +1,92 @@
+//! `/api/v0/cluster`: the cluster's pins and members with Kubo's arguments, for clients of the Python package `ipfs_kit_py`.
+
+use axum::{Json, extract::State};
+use futures::{StreamExt, TryStreamExt, stream};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::{content, form::Args, resolve_all};
+use crate::{
+    base::{Cid, Kind, cid},
+    http::{
+        HttpError, Route, Scope,
+        params::Params,
+        rest::{
+            self,
+            cluster_pins::{self, ClusterPinsReply, PinsRequest, ReplicasReply},
+        },
+    },
+    node::Node,
+};
+
+/// Concurrent questions to the leader for one request.
+const CONCURRENT_CALLS: usize = 8;
+
+/// Where the copies of pins are.
+#[derive(Debug, Serialize, JsonSchema)]
+struct PinStatusPage {
+    pins: Vec<ReplicasReply>,
+    /// For the next page; null at the end
+    next: Option<String>,
+}
+
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::post("/api/v0/cluster/peers", Scope::Read, "List masters and workers", rest::cluster::peers),
+        Route::post("/api/v0/cluster/pins", Scope::Read, "List a page of the cluster's pins", cluster_pins::list)
+            .text("after", "`next` of the page before"),
+        Route::post("/api/v0/cluster/status", Scope::Read, "Show where the copies of pins are", status)
+            .args("CIDs or paths; without any, a page of all pins")
+            .optional()
+            .text("after", "`next` of the page before"),
+        Route::post("/api/v0/cluster/pin/add", Scope::Write, "Pin in the cluster", add)
+            .args("CIDs or paths")
+            .number("replication", "Number of copies; by default that of the cluster's settings")
+            .number("replication-min", "Their minimum")
+            .number("replication-max", "Their maximum"),
+        Route::post("/api/v0/cluster/pin/rm", Scope::Write, "Remove pins of the cluster", remove).args("CIDs or paths"),
+    ]
+}
+
+async fn roots(node: &Node, params: &Params) -> Result<Vec<Cid>, HttpError> {
+    params.arg("ipfs-path")?;
+    let content = &content(node, params)?;
+    Ok(resolve_all(params, |path| async move { content.resolve(&path).await })?.try_collect().await?)
+}
+
+async fn request(node: &Node, params: &Params) -> Result<rest::Json<PinsRequest>, HttpError> {
+    Ok(rest::Json(PinsRequest {
+        cids: roots(node, params).await?.iter().map(Cid::to_string).collect(),
+        copies: params.number("replication")?,
+        min_copies: params.number("replication-min")?,
+        max_copies: params.number("replication-max")?,
+    }))
+}
+
+async fn add(node: State<Node>, Args(params): Args) -> Result<Json<ClusterPinsReply>, HttpError> {
+    let request = request(&node, &params).await?;
+    cluster_pins::add(node, request).await
+}
+
+async fn remove(node: State<Node>, Args(params): Args) -> Result<Json<ClusterPinsReply>, HttpError> {
+    let request = request(&node, &params).await?;
+    cluster_pins::remove(node, request).await
+}
+
+async fn status(node: State<Node>, params: Params) -> Result<Json<PinStatusPage>, HttpError> {
+    let (cluster, are_named) = (&node.online()?.cluster, params.args().next().is_some());
+    let (cids, next) = if are_named {
+        (roots(&node, &params).await?, None)
+    } else {
+        let Json(page) = cluster_pins::list(node.clone(), params).await?;
+        (page.cids.iter().map(|text| cid::parse(text)).collect::<Result<_, _>>()?, page.next)
+    };
+    let look = |cid: Cid| async move {
+        match cluster.pin_status(cid).await? {
+            None if are_named => Err(HttpError::new(Kind::NotFound, format!("the cluster does not pin {cid}"))),
+            status => Ok(status.map(ReplicasReply::from)),
+        }
+    };
+    let found: Vec<_> = stream::iter(cids).map(look).buffered(CONCURRENT_CALLS).try_collect().await?;
+    Ok(Json(PinStatusPage { pins: found.into_iter().flatten().collect(), next }))
+}

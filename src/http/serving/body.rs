@@ -1,0 +1,65 @@
+//! Bodies that a stopping daemon waits for while they move, and those that it ends.
+
+use std::{
+    pin::Pin,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    task::{Context, Poll, ready},
+};
+
+use axum::body::Body;
+use bytes::Bytes;
+use futures::stream;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use tokio_util::sync::CancellationToken;
+
+use super::Serving;
+use crate::http::{HttpError, reply};
+
+struct Watched {
+    body: Body,
+    serving: Arc<Serving>,
+}
+
+/// Tells `serving` of each piece of the body.
+pub(super) fn watched(body: Body, serving: &Arc<Serving>) -> Body {
+    if body.is_end_stream() { body } else { Body::new(Watched { body, serving: serving.clone() }) }
+}
+
+impl HttpBody for Watched {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        // All threads share it, and a read leaves it in their caches.
+        if !self.serving.moved.load(Relaxed) {
+            self.serving.moved.store(true, Relaxed);
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// Ends the body at `end`, with the reason in a trailer.
+pub(super) fn until(body: Body, end: &CancellationToken) -> Body {
+    // Such as the single reply of a route that can also poll.
+    if body.size_hint().exact().is_some() {
+        return body;
+    }
+    let frames = stream::unfold(Some((body, end.child_token())), |state| async move {
+        let (mut body, end) = state?;
+        match end.run_until_cancelled(body.frame()).await {
+            Some(frame) => Some((frame?, Some((body, end)))),
+            None => Some((reply::failed(HttpError::stopping(), true).await.map_err(axum::Error::new), None)),
+        }
+    });
+    Body::new(StreamBody::new(frames))
+}

@@ -1,0 +1,228 @@
+//! Checks and restarts the backends: the services that content is stored in or comes from.
+
+use std::{io::Write, time::Duration};
+
+use futures::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, join_all},
+    stream,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{DiagnosisError, failed, invalid};
+use crate::{
+    base::{Kind, PeerId, spawn_blocking, time},
+    cluster::ClusterError,
+    net::PeerEvent,
+    node::{Node, NodeError, Online},
+    routing::{Observation, http::Service},
+    store::Repo,
+};
+
+/// Time limit of a check, and of the dials of a restart.
+const LIMIT: Duration = Duration::from_secs(15);
+const CONCURRENT_DIALS: usize = 32;
+/// With less room than this, the next file may not fit.
+const MIN_ROOM_BYTES: u64 = 1 << 20;
+
+/// The result of a backend's check.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Backend {
+    /// `storage`, `ipfs`, `dht`, `cluster`, `api`, or the URL of a gateway or router
+    pub name: String,
+    /// `ok`, `failed`, or `idle` when it has nothing to work with
+    pub status: String,
+    /// What was found
+    pub detail: String,
+    /// How long the check took
+    pub time_ms: u64,
+}
+
+enum Finding {
+    Works(String),
+    Idle(&'static str),
+    Fails(String),
+}
+
+type Checked = Result<Finding, DiagnosisError>;
+
+impl Backend {
+    /// A backend whose state needs no check.
+    pub fn known(name: &str, works: bool, detail: String) -> Backend {
+        Backend::new(name, if works { Finding::Works(detail) } else { Finding::Fails(detail) }, Duration::ZERO)
+    }
+
+    fn new(name: &str, finding: Finding, took: Duration) -> Backend {
+        let (status, detail) = match finding {
+            Finding::Works(detail) => ("ok", detail),
+            Finding::Idle(detail) => ("idle", detail.to_owned()),
+            Finding::Fails(detail) => ("failed", detail),
+        };
+        Backend { name: name.to_owned(), status: status.to_owned(), detail, time_ms: took.as_millis() as u64 }
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.status == "failed"
+    }
+}
+
+impl Node {
+    /// Checks all backends at once.
+    pub(crate) async fn check_backends(&self) -> Result<Vec<Backend>, NodeError> {
+        let online = self.online()?;
+        let services = online.exchange.http().services();
+        let mut checks = vec![
+            check("storage", storage(self.repo()).boxed()),
+            check("ipfs", swarm(online).boxed()),
+            check("dht", dht(online).boxed()),
+            check("cluster", cluster(online).boxed()),
+        ];
+        for service in &services {
+            checks.push(check(
+                service.endpoint.origin(),
+                probe(online, service).map(|found| found.map(Finding::Works)).boxed(),
+            ));
+        }
+        Ok(join_all(checks).await)
+    }
+
+    /// Makes a backend, or a single peer, start afresh instead of waiting for its next retry; says what was done.
+    pub(crate) async fn restart_backend(&self, name: &str) -> Result<String, DiagnosisError> {
+        let online = self.online().map_err(failed)?;
+        let mut probed = Vec::new();
+        // One host may be both a router and a gateway.
+        for service in online.exchange.http().services() {
+            if service.endpoint.origin() == name.trim_end_matches('/') {
+                probed.push(probe(online, &service).await?);
+            }
+        }
+        match name {
+            _ if !probed.is_empty() => Ok(probed.join("; ")),
+            "ipfs" => Ok(restart_swarm(online).await),
+            "dht" => {
+                online.net.dht().bootstrap().await.map_err(failed)?;
+                online.routing.reprovide();
+                Ok("the routing table is refreshed, and all roots are being announced again".into())
+            }
+            "cluster" => {
+                online.cluster.retry_pins().await.map_err(failed)?;
+                Ok("all members try their failed copies again".into())
+            }
+            "storage" => Err(invalid("the storage restarts only with the daemon; 'ipfs-kit repo verify' checks it")),
+            _ => match name.parse() {
+                Ok(peer) => reconnect(online, peer).await,
+                Err(_) => {
+                    Err(invalid(format!("there is no backend '{name:.80}'; 'ipfs-kit backend health' lists them")))
+                }
+            },
+        }
+    }
+}
+
+async fn check(name: &str, checking: BoxFuture<'_, Checked>) -> Backend {
+    let began = time::now();
+    let finding = match tokio::time::timeout(LIMIT, checking).await {
+        Ok(checked) => checked.unwrap_or_else(|error| Finding::Fails(error.to_string())),
+        Err(_) => Finding::Fails(format!("no answer within {LIMIT:?}")),
+    };
+    Backend::new(name, finding, began.elapsed())
+}
+
+async fn storage(repo: &Repo) -> Checked {
+    let (blocks, scratch) = (repo.blocks(), repo.scratch().map_err(failed)?);
+    blocks.sync().await.map_err(failed)?;
+    let probe = spawn_blocking(move || {
+        let mut file = tempfile::tempfile_in(scratch)?;
+        file.write_all(&[0; 4096]).and_then(|()| file.sync_data())
+    });
+    probe.await.unwrap_or_else(|error| Err(error.into())).map_err(failed)?;
+    let below_limit = blocks.limit().unwrap_or(u64::MAX).saturating_sub(blocks.stat().disk_bytes);
+    Ok(match below_limit.min(repo.free_bytes().map_err(failed)?) {
+        ..MIN_ROOM_BYTES => {
+            Finding::Fails("it is full; run 'ipfs-kit repo gc', raise storage.max or free the disk".into())
+        }
+        room => Finding::Works(format!("a write was synced; room for {} MiB", room >> 20)),
+    })
+}
+
+async fn swarm(Online { net, routing, .. }: &Online) -> Checked {
+    let connected = net.peers().connected();
+    let expects_peers = !net.discovery().bootstrap_peers().is_empty() || !net.discovery().peering().is_empty();
+    let usable = connected.iter().filter(|info| routing.usable(&info.peer)).count();
+    Ok(match connected.len() {
+        0 if expects_peers => Finding::Fails("no bootstrap or peering peer is reached; see 'ipfs-kit doctor'".into()),
+        0 => Finding::Idle("no peer is connected"),
+        _ if usable == 0 => Finding::Fails("all connected peers have failed lately; see 'ipfs-kit route stats'".into()),
+        all => Finding::Works(format!("{usable} of {all} connected peers are usable")),
+    })
+}
+
+async fn dht(Online { net, .. }: &Online) -> Checked {
+    if net.dht().is_alone() {
+        return Ok(Finding::Idle("no DHT server is known"));
+    }
+    Ok(match net.dht().closest_peers(&net.local_peer().to_bytes()).await.map_err(failed)?.len() {
+        0 => Finding::Fails("no DHT server answers".into()),
+        servers => Finding::Works(format!("servers found by a lookup: {servers}")),
+    })
+}
+
+async fn cluster(online: &Online) -> Checked {
+    let status = match online.cluster.status().await {
+        Err(ClusterError::NotMember) => return Ok(Finding::Idle("this node is in no cluster")),
+        status => status.map_err(failed)?,
+    };
+    Ok(match status.leader {
+        Some(leader) => Finding::Works(format!("the leader {leader} answers")),
+        None => Finding::Fails("there is no leader; see 'ipfs-kit cluster status'".into()),
+    })
+}
+
+/// An answer ends the service's backoff.
+async fn probe(online: &Online, service: &Service) -> Result<String, DiagnosisError> {
+    let kind = service.kind;
+    let problem = match online.exchange.http().probe(service).await {
+        Ok(_) if online.routing.usable(&service.endpoint.id()) => return Ok(format!("the {kind} answers")),
+        Ok(_) => "it answers, but is banned; see 'ipfs-kit route stats'".to_owned(),
+        Err(failure) => failure.to_string(),
+    };
+    Err(DiagnosisError { kind: Kind::Offline, message: format!("the {kind}: {problem}") })
+}
+
+/// This observation ends a backoff and leaves score and ban as they are.
+fn end_backoff(online: &Online, peer: PeerId) {
+    online.routing.note(peer, Observation::DontHave);
+}
+
+/// Open connections stay: those between masters carry the cluster's log.
+async fn restart_swarm(online: &Online) -> String {
+    let (peers, discovery) = (online.net.peers(), online.net.discovery());
+    let mut waiting = online.routing.scores();
+    waiting.retain(|(_, score)| score.retry_at_ms.is_some());
+    waiting.iter().for_each(|(peer, _)| end_backoff(online, *peer));
+    let bootstrap = discovery.bootstrap_peers().into_iter().map(|address| peers.connect(address).map(drop).boxed());
+    let peering =
+        discovery.peering().into_iter().map(|(peer, addrs)| peers.connect_peer(peer, addrs).map(drop).boxed());
+    let dials: Vec<BoxFuture<'_, ()>> = bootstrap.chain(peering).collect();
+    let dialled = dials.len();
+    let dialling = stream::iter(dials).buffer_unordered(CONCURRENT_DIALS).count().boxed();
+    let _ = tokio::time::timeout(LIMIT, dialling).await;
+    let (ended, connected) = (waiting.len(), peers.connected().len());
+    format!("backoffs ended: {ended}; bootstrap and peering peers dialled: {dialled}; peers connected: {connected}")
+}
+
+async fn reconnect(online: &Online, peer: PeerId) -> Result<String, DiagnosisError> {
+    let peers = online.net.peers();
+    let mut events = peers.subscribe();
+    peers.disconnect(peer);
+    let closed = async {
+        while peers.is_connected(&peer) && events.recv().await.is_ok_and(|event| event != PeerEvent::Disconnected(peer))
+        {
+        }
+    };
+    let _ = tokio::time::timeout(LIMIT, closed).await;
+    online.net.dht().connect(peer).await.map_err(failed)?;
+    end_backoff(online, peer);
+    Ok("it is connected anew, and its backoff has ended".into())
+}

@@ -1,0 +1,33 @@
+//! What operators ask a node about itself: whether its backends work, where content would come from, how fast its machine is.
+
+mod backends;
+mod benchmark;
+mod sources;
+
+pub(crate) use backends::Backend;
+pub(crate) use benchmark::{Benchmark, BenchmarkOptions, Measurement};
+pub(crate) use sources::{ContentRoute, RouteStats, Source};
+
+use crate::base::{HasKind, Kind};
+
+/// An error of any service that a diagnosis uses, or a refusal of its arguments.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct DiagnosisError {
+    kind: Kind,
+    message: String,
+}
+
+impl HasKind for DiagnosisError {
+    fn kind(&self) -> Kind {
+        self.kind
+    }
+}
+
+fn failed(error: impl HasKind) -> DiagnosisError {
+    DiagnosisError { kind: error.kind(), message: error.to_string() }
+}
+
+fn invalid(message: impl Into<String>) -> DiagnosisError {
+    DiagnosisError { kind: Kind::Invalid, message: message.into() }
+}
