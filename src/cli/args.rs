@@ -7,7 +7,7 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 
-use super::{Command, flat_names, schema};
+use super::{Subject, flat_names, help, schema};
 use crate::{
     base::Role,
     config::{duration, settings::FILE_VARIABLE},
@@ -41,7 +41,7 @@ pub struct Cli {
     #[command(flatten)]
     pub common: Common,
     #[command(subcommand)]
-    pub command: Command,
+    pub(super) command: Subject,
 }
 
 impl Cli {
@@ -52,7 +52,8 @@ impl Cli {
             return cli;
         }
         // Again, because the error may be a request for help.
-        let strict_error = match Cli::try_parse_from(words) {
+        let matches = help::by_subject(Cli::command()).try_get_matches_from(words);
+        let strict_error = match matches.and_then(|found| Cli::from_arg_matches(&found)) {
             Ok(cli) => return cli,
             Err(error) => error,
         };

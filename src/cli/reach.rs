@@ -6,10 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{
-    output::{Context, Failure},
-    waiting::Watch,
-};
+use super::output::{Context, Failure, waiting::Watch};
 use crate::{
     config::repo,
     http::{Client, ClientError, access::redact},

@@ -64,7 +64,8 @@ fn pages() -> Vec<Page> {
     let (mut pages, mut open) = (Vec::new(), vec![Vec::new()]);
     while let Some(command) = open.pop() {
         let text = help(&command);
-        let names = section(&text, "Commands:").into_iter().filter(|line| !line.starts_with(' '));
+        let titles = text.lines().filter(|line| line.ends_with("Commands:"));
+        let names = titles.flat_map(|title| section(&text, title)).filter(|line| !line.starts_with(' '));
         let below: Vec<String> = names.map(|line| line.split(' ').next().unwrap().to_owned()).collect();
         let below: Vec<String> = below.into_iter().filter(|name| name != "help").collect();
         open.extend(below.iter().map(|name| [command.as_slice(), std::slice::from_ref(name)].concat()));

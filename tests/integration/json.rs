@@ -140,7 +140,7 @@ fn text(value: &Value, key: &str) -> String {
 fn leaves(words: &[String], out: &mut BTreeSet<String>) {
     let help = binary().args(words).arg("--help").output().unwrap();
     let help = String::from_utf8(help.stdout).unwrap();
-    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let listed = help.split("Commands:\n").skip(1).flat_map(|rest| rest.lines().take_while(|line| !line.is_empty()));
     let below: Vec<&str> = listed
         .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next())

@@ -1,0 +1,334 @@
+//! `cluster`: creates a cluster, shows its state, makes tokens and changes its members.
+
+mod members;
+pub mod pins;
+mod recovery;
+mod settings;
+
+use std::{collections::BTreeSet, time::Duration};
+
+use clap::{Args, Subcommand, ValueEnum};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::json;
+
+use self::{
+    members::MemberCommand, pins::ClusterPinCommand, recovery::RecoveryCommand, settings::ClusterConfigCommand,
+};
+use super::{
+    output::{Context, Failure, bytes},
+    reach::{self, Need},
+    schema::json_help,
+    tasks::task::with_waiting_line,
+};
+use crate::{
+    base::{Role, time},
+    config::duration,
+    http::{
+        Client,
+        model::{
+            AlertsReply, ClusterReply, ClusterResources, InitRequest, ListedToken, MemberReply, MemberResourcesReply,
+            TokenReply, TokenRequest, TokensReply,
+        },
+    },
+};
+
+/// The leader looks for problems once in this time.
+const ALERTS_PAUSE: Duration = Duration::from_secs(1);
+
+/// Creates a cluster, shows its state, makes join tokens and changes its members.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit cluster init                          on the first machine, where 'ipfs-kit daemon' runs
+  ipfs-kit cluster token create --role worker    prints TOKEN
+  ipfs-kit daemon --join ADDR --token TOKEN      on the machine that is to join
+  ipfs-kit cluster status                        on any of them")]
+pub struct ClusterArgs {
+    #[command(subcommand)]
+    pub command: ClusterCommand,
+}
+
+/// The subcommands of `cluster`.
+#[derive(Subcommand, Debug)]
+pub enum ClusterCommand {
+    /// Create a cluster with the running daemon as its first master
+    #[command(after_help = json_help::<ClusterReply>("Examples:
+  ipfs-kit cluster init
+  ipfs-kit cluster init --timing wan     masters far apart"))]
+    Init {
+        /// Raft's timeouts: for masters on one network or far apart
+        #[arg(long, value_enum, default_value_t = TimingName::Lan)]
+        timing: TimingName,
+    },
+    /// Show the leader and the members
+    #[command(after_help = json_help::<ClusterReply>("Examples:
+  ipfs-kit cluster status
+  ipfs-kit cluster status --format json | jq -r .leader"))]
+    Status,
+    /// Show problems that need an operator, and since when there are any
+    #[command(after_help = json_help::<AlertsReply>("The leader logs them too, and /metrics counts them as cluster_alerts.
+
+Examples:
+  ipfs-kit cluster alerts"))]
+    Alerts {
+        /// Show them again whenever one opens or closes, until Ctrl-C
+        #[arg(long)]
+        watch: bool,
+    },
+    /// Show the load, memory and disk space of masters and workers
+    #[command(after_help = json_help::<ClusterResources>("Examples:
+  ipfs-kit cluster resources
+  ipfs-kit cluster resources --role worker"))]
+    Resources,
+    /// List the masters and workers
+    #[command(after_help = json_help::<PeersOutput>("Examples:
+  ipfs-kit cluster peers
+  ipfs-kit cluster peers --role master"))]
+    Peers,
+    #[command(flatten)]
+    Members(MemberCommand),
+    #[command(flatten)]
+    Recovery(RecoveryCommand),
+    /// Pin content in the cluster, with copies on several members
+    #[command(after_help = "Examples:
+  ipfs-kit cluster pin add CID --wait")]
+    Pin {
+        #[command(subcommand)]
+        command: ClusterPinCommand,
+    },
+    /// Show and change settings of the whole cluster
+    #[command(after_help = "Examples:
+  ipfs-kit cluster config show")]
+    Config {
+        #[command(subcommand)]
+        command: ClusterConfigCommand,
+    },
+    /// Make, list and revoke join tokens
+    #[command(after_help = "Examples:
+  ipfs-kit cluster token create --role worker")]
+    Token {
+        #[command(subcommand)]
+        command: TokenCommand,
+    },
+}
+
+/// The subcommands of `cluster token`.
+#[derive(Subcommand, Debug)]
+pub enum TokenCommand {
+    /// Make a token for joining the cluster; needs a master's daemon
+    #[command(after_help = json_help::<TokenReply>("Examples:
+  ipfs-kit cluster token create --role worker
+  ipfs-kit cluster token create --role master --ttl 1h"))]
+    Create {
+        /// Role of the joining node: master, worker or leecher
+        #[arg(long, value_name = "ROLE")]
+        role: Role,
+        /// How long the token is valid
+        #[arg(long, default_value = "24h", value_name = "TIME", value_parser = duration::parse)]
+        ttl: Duration,
+    },
+    /// List the tokens that have not expired, without their secrets
+    #[command(after_help = json_help::<TokensReply>("Examples:
+  ipfs-kit cluster token list"))]
+    List,
+    /// Revoke a token; nodes that joined with it stay members
+    #[command(after_help = json_help::<ListedToken>("Examples:
+  ipfs-kit cluster token revoke TOKEN"))]
+    Revoke {
+        /// The token, or its ID as 'cluster token list' shows it
+        #[arg(value_name = "TOKEN")]
+        token: String,
+    },
+}
+
+/// The values of `--timing`.
+#[derive(ValueEnum, Debug, Clone, Copy)]
+pub enum TimingName {
+    /// Masters up to 150 ms of round trip apart
+    Lan,
+    /// Masters up to 400 ms apart
+    Wan,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct PeersOutput {
+    peers: Vec<ClusterPeer>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ClusterPeer {
+    /// Peer ID of a master or worker, lost ones too
+    id: String,
+    /// Its node ID in the cluster
+    node: String,
+    /// `master` or `worker`
+    #[schemars(with = "String")]
+    role: Role,
+    /// `alive`, `suspect`, `lost` or `draining`
+    state: String,
+    /// Whether it votes in Raft
+    voter: bool,
+    /// Multiaddresses on which it listens, as far as known
+    addresses: Vec<String>,
+}
+
+pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
+    if let ClusterCommand::Recovery(command) = args.command {
+        return recovery::run(command, context).await;
+    }
+    let node = reach::node(context, Need::Daemon).await?;
+    let client = node.client();
+    let listed = |role: Role| context.common.role.is_none_or(|only| only == role);
+    match args.command {
+        ClusterCommand::Init { timing } => {
+            let timing = match timing {
+                TimingName::Lan => "lan",
+                TimingName::Wan => "wan",
+            };
+            let request = InitRequest { timing: Some(timing.into()) };
+            with_waiting_line(context, "the cluster's log", client.cluster_init(&request)).await?;
+            let created = client.cluster().await?;
+            context.show(&created, || {
+                format!(
+                    "cluster {} created; this node is its first master\n\
+                     to add nodes: ipfs-kit cluster token create --role worker",
+                    created.status.cluster
+                )
+            })
+        }
+        ClusterCommand::Status => {
+            let cluster = with_waiting_line(context, "a master's answer", client.cluster()).await?;
+            context.show(&cluster, || text(&cluster))
+        }
+        ClusterCommand::Peers => {
+            let mut status = with_waiting_line(context, "a master's answer", client.cluster_status()).await?;
+            status.members.retain(|member| listed(member.role));
+            let output = PeersOutput::from(status.members);
+            context.show(&output, || output.text())
+        }
+        ClusterCommand::Members(command) => members::run(command, client, context).await,
+        ClusterCommand::Recovery(_) => Ok(()),
+        ClusterCommand::Pin { command } => pins::pin(command, client, context).await,
+        ClusterCommand::Config { command } => settings::run(command, client, context).await,
+        ClusterCommand::Resources => {
+            let reading = client.get_json("/api/v1/cluster/resources", &[]);
+            let mut output: ClusterResources = with_waiting_line(context, "the leader's answer", reading).await?;
+            output.members.retain(|member| listed(member.role));
+            context.show(&output, || output.members.iter().map(resources).collect::<Vec<_>>().join("\n"))
+        }
+        ClusterCommand::Alerts { watch } => {
+            let reading = client.get_json("/api/v1/cluster/alerts", &[]);
+            let output: AlertsReply = with_waiting_line(context, "the leader's answer", reading).await?;
+            context.show(&output, || alerts(&output))?;
+            if watch { watch_alerts(client, context, output).await } else { Ok(()) }
+        }
+        ClusterCommand::Token { command: TokenCommand::List } => {
+            let reading = client.get_json("/api/v1/cluster/tokens", &[]);
+            let output: TokensReply = with_waiting_line(context, "the leader's answer", reading).await?;
+            context.show(&output, || output.tokens.iter().map(token).collect::<Vec<_>>().join("\n"))
+        }
+        ClusterCommand::Token { command: TokenCommand::Revoke { token: text } } => {
+            let body = json!({"token": text});
+            let revoking = client.post_json("/api/v1/cluster/token/revoke", &body);
+            let output: ListedToken = with_waiting_line(context, "the cluster's log", revoking).await?;
+            context.show(&output, || token(&output))
+        }
+        ClusterCommand::Token { command: TokenCommand::Create { role, ttl } } => {
+            let request = TokenRequest { role, ttl_seconds: Some(ttl.as_secs()) };
+            let token = with_waiting_line(context, "a token", client.token_create(&request)).await?;
+            context.show(&token, || token.token.clone())
+        }
+    }
+}
+
+/// Shows the alerts whenever they are others than those `shown`; it outlasts an election.
+async fn watch_alerts(client: &Client, context: &Context, mut shown: AlertsReply) -> Result<(), Failure> {
+    let open = |reply: &AlertsReply| -> BTreeSet<_> {
+        reply.alerts.iter().map(|alert| (alert.name.clone(), alert.peer.clone())).collect()
+    };
+    loop {
+        tokio::time::sleep(ALERTS_PAUSE).await;
+        match client.get_json("/api/v1/cluster/alerts", &[]).await {
+            Ok(now) if open(&now) == open(&shown) => {}
+            Ok(now) => {
+                shown = now;
+                context.show(&shown, || format!("\n{}", alerts(&shown)))?;
+            }
+            Err(error) => context.note(&error.to_string()),
+        }
+    }
+}
+
+fn alerts(reply: &AlertsReply) -> String {
+    if reply.alerts.is_empty() {
+        return "no alerts".into();
+    }
+    let lines = reply.alerts.iter().map(|alert| format!("since {}: {}", time::utc(alert.since_ms), alert.message));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+fn resources(member: &MemberResourcesReply) -> String {
+    let MemberResourcesReply { peer, role, tasks, load, cores, memory_free, disk_free, disk_trend, .. } = member;
+    let trend = disk_trend.map(|trend| {
+        let sign = if trend < 0 { '-' } else { '+' };
+        format!(" ({sign}{} an hour)", bytes(trend.unsigned_abs()))
+    });
+    format!(
+        "{peer} {role}: {tasks} tasks, load {load:.2} of {cores}, memory {} free, disk {} free{}",
+        bytes(*memory_free),
+        bytes(*disk_free),
+        trend.unwrap_or_default()
+    )
+}
+
+fn token(token: &ListedToken) -> String {
+    let state = if token.revoked { "revoked, expires" } else { "expires" };
+    format!("{} {} {state} {}", token.id, token.role, time::utc(token.expires_ms))
+}
+
+fn text(cluster: &ClusterReply) -> String {
+    let status = &cluster.status;
+    let warnings: String = cluster.warnings.iter().skip(1).map(|warning| format!("\nwarning    {warning}")).collect();
+    let health = match &cluster.warnings[..] {
+        [] => "ok".into(),
+        [only] => format!("needs attention: {only}"),
+        [first, more @ ..] => format!("needs attention: {first} (and {} more below)", more.len()),
+    };
+    format!(
+        "health     {health}\ncluster    {}\nthis node  {} ({})\nleader     {}\nterm       {}\ncommitted  {}\napplied    {}\nfeatures   level {}\nmembers\n{}{warnings}",
+        status.cluster,
+        status.me.peer,
+        status.me.role,
+        status.leader.as_deref().unwrap_or("unknown"),
+        status.term,
+        status.committed,
+        status.applied,
+        cluster.feature_level,
+        PeersOutput::from(status.members.clone()).text()
+    )
+}
+
+impl From<Vec<MemberReply>> for PeersOutput {
+    fn from(members: Vec<MemberReply>) -> Self {
+        let peer = |MemberReply { peer: id, node, role, state, voter, addresses }| ClusterPeer {
+            id,
+            node,
+            role,
+            state,
+            voter,
+            addresses,
+        };
+        PeersOutput { peers: members.into_iter().map(peer).collect() }
+    }
+}
+
+impl PeersOutput {
+    fn text(&self) -> String {
+        let line = |peer: &ClusterPeer| {
+            let ClusterPeer { id, role, state, voter, addresses, .. } = peer;
+            let voter = if *voter { " voter" } else { "" };
+            format!("  {id} {role} {state}{voter} {}", addresses.join(" ")).trim_end().to_owned()
+        };
+        self.peers.iter().map(line).collect::<Vec<_>>().join("\n")
+    }
+}

@@ -1,0 +1,145 @@
+//! The subcommands of `cluster` for the loss of masters: `backup`, `recover` and `restore`.
+
+use std::{
+    io::Write,
+    path::{Path, PathBuf},
+};
+
+use clap::Subcommand;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::TimingName;
+use crate::{
+    cli::{
+        output::{
+            self, Context, Failure,
+            part_file::{PRIVATE, PartFile},
+        },
+        reach::{self, Need},
+        schema::json_help,
+    },
+    cluster::{Cluster, ClusterError, Recovery, Timing},
+    store::Repo,
+};
+
+/// Recovery from the loss of masters.
+#[derive(Subcommand, Debug)]
+pub enum RecoveryCommand {
+    /// Write the cluster's state and key into a new file; needs a master's daemon
+    #[command(after_help = json_help::<BackupOutput>("The file lets any node join as a master: keep it secret. It has members, settings, pins and tasks, but no content.
+
+Examples:
+  ipfs-kit cluster backup monday.cluster"))]
+    Backup {
+        /// The new file
+        file: PathBuf,
+    },
+    /// Continue with this master alone, after the majority of the masters was lost for good
+    #[command(after_help = json_help::<RecoveryOutput>("Stop this master's daemon first, and never start the lost masters together again: they would continue as the old cluster.
+Changes that only they had are gone. Then start the daemon, and let other masters join.
+
+Examples:
+  ipfs-kit cluster recover --confirm
+  ipfs-kit cluster recover --confirm --timing wan     masters are too far apart to keep a leader"))]
+    Recover {
+        /// Confirm that the other masters are lost for good
+        #[arg(long)]
+        confirm: bool,
+        /// Raft's timeouts from now on [default: unchanged]
+        #[arg(long, value_enum)]
+        timing: Option<TimingName>,
+    },
+    /// Make this node the first master of the cluster in a backup, after all masters were lost
+    #[command(after_help = json_help::<RecoveryOutput>("The repo must be in no cluster, and no daemon may run on it. Workers find the new master when they are started with
+'daemon --join ADDR' and a new token.
+
+Examples:
+  ipfs-kit cluster restore monday.cluster"))]
+    Restore {
+        /// A file that 'cluster backup' wrote
+        file: PathBuf,
+    },
+}
+
+#[derive(Serialize, JsonSchema)]
+struct BackupOutput {
+    /// The file
+    file: String,
+    /// Its size in bytes
+    size: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct RecoveryOutput {
+    /// ID of the cluster
+    cluster: String,
+    /// Its new epoch, the first part of the node IDs of members that join from now on
+    epoch: u16,
+    /// Peer ID of a master that is no member any more
+    removed: Vec<String>,
+}
+
+pub async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Failure> {
+    match command {
+        RecoveryCommand::Backup { file } => backup(&file, context).await,
+        RecoveryCommand::Recover { confirm: false, .. } => {
+            let why =
+                "this ends the membership of all other masters; if they are lost for good, repeat it with --confirm";
+            Err(Failure::new(why))
+        }
+        RecoveryCommand::Recover { confirm: true, timing } => {
+            reach::require_repo(&context.repo()?)?;
+            let repo = open(context).await?;
+            let recovered = match timing {
+                None => Cluster::recover(&repo).await,
+                Some(TimingName::Lan) => Cluster::recover_with(&repo, Timing::LAN).await,
+                Some(TimingName::Wan) => Cluster::recover_with(&repo, Timing::WAN).await,
+            };
+            finish(repo, recovered, context).await
+        }
+        RecoveryCommand::Restore { file } => {
+            let repo = open(context).await?;
+            let restored = Cluster::restore(&repo, &file).await;
+            finish(repo, restored, context).await
+        }
+    }
+}
+
+async fn backup(file: &Path, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    let failed = |e: std::io::Error| Failure::new(format!("{}: {e}", file.display()));
+    if file.exists() {
+        return Err(Failure::new(format!("{} exists; choose another name", file.display())));
+    }
+    let part = PartFile::new(file, PRIVATE).map_err(failed)?;
+    // The master writes a snapshot before it sends the first byte.
+    let client = node.client().clone().with_timeout(context.timeout_or(None));
+    let mut reply = client.get_bytes("/api/v1/cluster/backup").await?;
+    let mut size = 0;
+    while let Some(piece) = reply.next().await? {
+        part.file().write_all(&piece).map_err(failed)?;
+        size += piece.len() as u64;
+    }
+    part.commit(false).map_err(failed)?;
+    let output = BackupOutput { file: file.display().to_string(), size };
+    context.show(&output, || format!("{}: {}", output.file, output::bytes(output.size)))
+}
+
+/// Opens the repo, which no daemon may use.
+async fn open(context: &Context) -> Result<Repo, Failure> {
+    let config = context.config()?;
+    let opening = crate::base::spawn_blocking(move || Repo::open(&config.repo, config.store));
+    Ok(opening.await.map_err(|e| Failure::new(e.to_string()))??)
+}
+
+async fn finish(repo: Repo, done: Result<Recovery, ClusterError>, context: &Context) -> Result<(), Failure> {
+    repo.close().await;
+    let Recovery { cluster, epoch, removed } = done?;
+    let removed = removed.iter().map(ToString::to_string).collect();
+    let output = RecoveryOutput { cluster: cluster.to_string(), epoch, removed };
+    context.show(&output, || {
+        let removed = output.removed.iter().map(|peer| format!("\nremoved {peer}")).collect::<String>();
+        format!("this node is the only master of cluster {} now; start its daemon{removed}", output.cluster)
+    })
+}

@@ -1,0 +1,164 @@
+//! `cluster config`: the settings of the cluster, their changes, and the masters' votes on them.
+
+use clap::Subcommand;
+use serde_json::json;
+
+use crate::{
+    base::time,
+    cli::{
+        output::{Context, Failure},
+        schema::json_help,
+        tasks::task::with_waiting_line,
+    },
+    config::{LIVE, keys},
+    http::{
+        Client,
+        model::{HistoryReply, ProposalReply, RollbackReply, SettingReply, SettingsReply},
+    },
+};
+
+/// The subcommands of `cluster config`. Those that change something need a master's daemon.
+#[derive(Subcommand, Debug)]
+pub enum ClusterConfigCommand {
+    /// Show the settings of the cluster
+    #[command(after_help = json_help::<SettingsReply>("Examples:
+  ipfs-kit cluster config show"))]
+    Show,
+    /// Change a setting on all members at once
+    #[command(after_help = json_help::<SettingReply>("Besides the settings of the cluster, those of 'ipfs-kit config show' that are numbers, sizes, times, or true or false,
+but for import.…, can be set for all members. What a member's own file, environment or flag says goes first there.
+
+Examples:
+  ipfs-kit cluster config set pins.max_copies 4
+  ipfs-kit cluster config set pins.copy_rate 50MiB
+  ipfs-kit cluster config set storage.gc_interval 30m
+  ipfs-kit cluster config set storage.gc_interval default"))]
+    Set {
+        /// Name of the setting
+        key: String,
+        /// New value, or 'default'
+        value: String,
+    },
+    /// Propose a value to the other masters; it holds once a majority agrees
+    #[command(after_help = json_help::<ProposalReply>("Settings marked as guarded are changed only in this way while there are several masters.
+
+Examples:
+  ipfs-kit cluster config propose pins.min_copies 2"))]
+    Propose {
+        /// Name of the setting
+        key: String,
+        /// New value, or 'default'
+        value: String,
+    },
+    /// Agree or disagree with a proposal, for this master
+    #[command(after_help = json_help::<ProposalReply>("Examples:
+  ipfs-kit cluster config vote 1
+  ipfs-kit cluster config vote 1 --against"))]
+    Vote {
+        /// Number of the proposal, as 'cluster config show' lists it
+        proposal: u64,
+        /// Disagree
+        #[arg(long)]
+        against: bool,
+    },
+    /// Show the latest changes and the masters that made them
+    #[command(after_help = json_help::<HistoryReply>("Examples:
+  ipfs-kit cluster config history"))]
+    History,
+    /// Restore the values of an earlier revision
+    #[command(after_help = json_help::<RollbackReply>("Examples:
+  ipfs-kit cluster config rollback 1"))]
+    Rollback {
+        /// The revision, as 'cluster config history' lists it; 0 is before the first change
+        revision: u64,
+    },
+}
+
+/// A value as users write it, such as 10MiB.
+fn shown(key: &str, value: u64) -> String {
+    let value_of_member = keys::find(key).and_then(|key| key.shape.value(value));
+    value_of_member.map_or_else(|| value.to_string(), |value| value.to_string())
+}
+
+fn line(setting: &SettingReply) -> String {
+    let origin = setting.revision.map_or("default".into(), |revision| format!("revision {revision}"));
+    let guarded = if setting.guarded { ", guarded" } else { "" };
+    let is_unset = setting.revision.is_none() && keys::find(&setting.key).is_some();
+    let value = if is_unset { "each member's own".into() } else { shown(&setting.key, setting.value) };
+    format!("{} {value} ({origin}{guarded}): {}", setting.key, setting.about)
+}
+
+fn proposal(reply: &ProposalReply) -> String {
+    let ProposalReply { proposal, key, value, agree, disagree, state, .. } = reply;
+    let votes = format!("{} for it, {} against", agree.len(), disagree.len());
+    format!(
+        "proposal {proposal}: {key} {} ({state}, {votes})",
+        value.map_or("default".into(), |value| shown(key, value))
+    )
+}
+
+fn lines(settings: &[SettingReply]) -> String {
+    settings.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
+fn all(reply: &SettingsReply) -> String {
+    let proposals: String = reply.proposals.iter().map(|open| format!("\n{}", proposal(open))).collect();
+    lines(&reply.settings) + &proposals
+}
+
+fn history(reply: &HistoryReply) -> String {
+    let value = |key: &str, value: Option<u64>| value.map_or("default".into(), |value| shown(key, value));
+    let mut lines = Vec::new();
+    for change in &reply.changes {
+        for setting in &change.settings {
+            let (before, after) = (value(&setting.key, setting.before), value(&setting.key, setting.after));
+            let at = time::utc(change.time_ms);
+            lines.push(format!("{} {at} (node {}) {}: {before} -> {after}", change.revision, change.node, setting.key));
+        }
+    }
+    if lines.is_empty() { "no setting was changed yet".into() } else { lines.join("\n") }
+}
+
+pub async fn run(command: ClusterConfigCommand, client: &Client, context: &Context) -> Result<(), Failure> {
+    const ROUTE: &str = "/api/v1/cluster/config";
+    let log = "the cluster's log";
+    match command {
+        ClusterConfigCommand::Show => {
+            let reading = client.get_json(ROUTE, &[]);
+            let reply = with_waiting_line(context, "the leader's answer", reading).await?;
+            context.show(&reply, || all(&reply))
+        }
+        ClusterConfigCommand::Set { key, value } => {
+            let body = json!({"key": key, "value": value});
+            let reply: SettingReply = with_waiting_line(context, log, client.post_json(ROUTE, &body)).await?;
+            context.show(&reply, || line(&reply))?;
+            if keys::find(&reply.key).is_some() && !LIVE.contains(&reply.key.as_str()) {
+                context.note("note: a member adopts it when its daemon starts again");
+            }
+            Ok(())
+        }
+        ClusterConfigCommand::Propose { key, value } => {
+            let body = json!({"key": key, "value": value});
+            let proposing = client.post_json("/api/v1/cluster/config/propose", &body);
+            let reply = with_waiting_line(context, log, proposing).await?;
+            context.show(&reply, || proposal(&reply))
+        }
+        ClusterConfigCommand::Vote { proposal: number, against } => {
+            let body = json!({"proposal": number, "agree": !against});
+            let voting = client.post_json("/api/v1/cluster/config/vote", &body);
+            let reply = with_waiting_line(context, log, voting).await?;
+            context.show(&reply, || proposal(&reply))
+        }
+        ClusterConfigCommand::History => {
+            let reading = client.get_json("/api/v1/cluster/config/history", &[]);
+            let reply = with_waiting_line(context, "the leader's answer", reading).await?;
+            context.show(&reply, || history(&reply))
+        }
+        ClusterConfigCommand::Rollback { revision } => {
+            let body = json!({"revision": revision});
+            let restoring = client.post_json("/api/v1/cluster/config/rollback", &body);
+            let reply: RollbackReply = with_waiting_line(context, log, restoring).await?;
+            context.show(&reply, || lines(&reply.settings))
+        }
+    }
+}

@@ -1,0 +1,349 @@
+//! `add`: adds files and folders.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use futures::{StreamExt, stream};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::meta;
+use crate::{
+    cli::{
+        cluster,
+        output::{
+            Context, Failure, bytes,
+            progress::{Progress, ProgressArg, ProgressMode},
+        },
+        reach::{self, Need},
+        schema::json_help,
+        several::{Errors, FastProvide, MAX_CONCURRENT, Parallel},
+    },
+    content::{IgnoreRules, WalkOptions},
+    http::{
+        client::{AddOptions, Added},
+        model::MetaRecord,
+    },
+};
+
+/// Adds files and folders, pins them and prints their CIDs. CIDs equal Kubo's.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<AddOutput>("Examples:
+  ipfs-kit add notes.txt              one file
+  ipfs-kit add -r photos videos       two folders with all below them
+  ipfs-kit add notes.txt --title Notes --tag draft     found by 'meta query tag=draft'
+  ipfs-kit add -w notes.txt           a folder with the file in it, so that its name is kept
+  ipfs-kit add notes.txt --to-files /drafts/     into the files tree (MFS), too
+  ipfs-kit add --hidden -r project    files whose names begin with a dot too
+  ipfs-kit add -r --ignore '*.log' --ignore-rules-path .gitignore project
+  ipfs-kit add -n --profile unixfs-v1-2025 film.mkv     only its CID
+  tar c photos | ipfs-kit add         standard input"))]
+pub struct AddArgs {
+    /// Files and folders; - is standard input
+    #[arg(value_name = "PATH", default_value = "-")]
+    pub paths: Vec<PathBuf>,
+    /// Add folders with everything in them
+    #[arg(short, long)]
+    pub recursive: bool,
+    /// Add files whose names begin with a dot too
+    #[arg(short = 'H', long)]
+    pub hidden: bool,
+    /// Leave out files and folders by a gitignore rule, which applies to names, not paths
+    #[arg(long, value_name = "RULE")]
+    pub ignore: Vec<String>,
+    /// A file with such rules, one a line
+    #[arg(long, value_name = "FILE")]
+    pub ignore_rules_path: Option<PathBuf>,
+    /// Add empty folders too [default: true]
+    #[arg(short = 'E', long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub empty_dirs: Option<bool>,
+    /// Follow symbolic links among the PATHs
+    #[arg(long)]
+    pub dereference_args: bool,
+    /// Follow all symbolic links
+    #[arg(long)]
+    pub dereference_symlinks: bool,
+    /// File name for standard input
+    #[arg(long, value_name = "NAME")]
+    pub stdin_name: Option<String>,
+    #[command(flatten)]
+    pub parallel: Parallel,
+    #[command(flatten)]
+    pub provide: FastProvide,
+    #[command(flatten)]
+    pub print: PrintOptions,
+    #[command(flatten)]
+    pub store: StoreOptions,
+    #[command(flatten)]
+    pub cids: CidOptions,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct AddOutput {
+    #[serde(flatten)]
+    #[schemars(required)]
+    last: Option<Root>,
+    /// Whether it is pinned now
+    pinned: bool,
+    /// The keys above for each PATH; above they are those of the last one
+    roots: Vec<Root>,
+}
+
+#[derive(Serialize, JsonSchema, Clone)]
+struct Root {
+    /// CID of the file or folder
+    cid: String,
+    /// Its name; empty for standard input
+    name: String,
+    /// Size of all its files in bytes
+    size: u64,
+    /// Number of its files and symbolic links
+    files: u64,
+}
+
+/// Options for the text form.
+#[derive(Args, Debug)]
+pub struct PrintOptions {
+    /// Print only CIDs
+    #[arg(short, long)]
+    pub quiet: bool,
+    /// Print only the last CID
+    #[arg(short = 'Q', long)]
+    pub quieter: bool,
+    /// Print nothing
+    #[arg(long)]
+    pub silent: bool,
+    #[command(flatten)]
+    pub progress: ProgressArg,
+}
+
+/// Options for storing and pinning.
+#[derive(Args, Debug)]
+pub struct StoreOptions {
+    /// Compute CIDs only; store nothing
+    #[arg(short = 'n', long, conflicts_with = "copies")]
+    pub only_hash: bool,
+    /// Put everything into one folder and print that folder's CID
+    #[arg(short, long)]
+    pub wrap_with_directory: bool,
+    /// Pin what is added [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub pin: Option<bool>,
+    /// Do not pin what is added
+    #[arg(long, conflicts_with_all = ["pin", "pin_name"])]
+    pub no_pin: bool,
+    /// Name of the pins
+    #[arg(long, value_name = "NAME")]
+    pub pin_name: Option<String>,
+    /// Pin it in this node's cluster too, whose members copy it; --copies implies it
+    #[arg(long, conflicts_with = "only_hash")]
+    pub cluster: bool,
+    #[command(flatten)]
+    pub copies: cluster::pins::CopyOptions,
+    /// Say in its record, which 'meta query' finds, that it has this tag; may be repeated
+    #[arg(long = "tag", value_name = "TAG", conflicts_with = "only_hash")]
+    pub tags: Vec<String>,
+    /// Title in that record
+    #[arg(long, conflicts_with = "only_hash")]
+    pub title: Option<String>,
+    /// Also copy it into the files tree (MFS): to PATH, or into the directory PATH if it ends with a slash
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["only_hash", "wrap_with_directory"])]
+    pub to_files: Option<String>,
+    /// Record the modes of files and folders
+    #[arg(long)]
+    pub preserve_mode: bool,
+    /// Record the modification times of files and folders
+    #[arg(long)]
+    pub preserve_mtime: bool,
+    /// Record this mode for everything, such as 0644
+    #[arg(long, value_name = "MODE", value_parser = octal)]
+    pub mode: Option<u32>,
+    /// Record this modification time for everything, in seconds since 1970
+    #[arg(long, value_name = "SECONDS", allow_negative_numbers = true)]
+    pub mtime: Option<i64>,
+    /// Nanoseconds of --mtime
+    #[arg(long, value_name = "NANOSECONDS", requires = "mtime", value_parser = clap::value_parser!(u32).range(0..1_000_000_000))]
+    pub mtime_nsecs: Option<u32>,
+    /// Not supported: this node keeps every block in its own store
+    #[arg(long, hide = true)]
+    pub nocopy: bool,
+    /// Not supported: this node keeps every block in its own store
+    #[arg(long, hide = true)]
+    pub fscache: bool,
+}
+
+/// Options that change the CIDs.
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Options that change the CIDs")]
+pub struct CidOptions {
+    /// unixfs-v0-2015 (Kubo's default) or unixfs-v1-2025; the options below change parts of it
+    #[arg(long, value_name = "NAME")]
+    pub profile: Option<String>,
+    /// CID version
+    #[arg(long, value_parser = clap::value_parser!(u8).range(0..=1), value_name = "0|1")]
+    pub cid_version: Option<u8>,
+    /// Hash function, such as sha2-256, blake2b-256, blake3; all but sha2-256 need CID version 1
+    #[arg(long, value_name = "NAME")]
+    pub hash: Option<String>,
+    /// Store leaves as raw blocks, without UnixFS [default: depends on the CID version]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub raw_leaves: Option<bool>,
+    /// Chunker of files: size-BYTES, rabin-MIN-AVG-MAX or buzhash
+    #[arg(short = 's', long, value_name = "CHUNKER")]
+    pub chunker: Option<String>,
+    /// Use the trickle layout, for sequential reading
+    #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub trickle: Option<bool>,
+    /// Maximum number of children of a file's node
+    #[arg(long, value_name = "N")]
+    pub max_file_links: Option<usize>,
+    /// Maximum number of entries of an unsharded folder; 0 = as many as fit
+    #[arg(long, value_name = "N")]
+    pub max_directory_links: Option<usize>,
+    /// Fanout of sharded (HAMT) folders: a power of two, 8 to 1024
+    #[arg(long, value_name = "N")]
+    pub max_hamt_fanout: Option<usize>,
+    /// Store small blocks inline, in their CIDs
+    #[arg(long)]
+    pub inline: bool,
+    /// Maximum size of an inline block in bytes, at most 128 [default: 32]
+    #[arg(long, value_name = "BYTES")]
+    pub inline_limit: Option<usize>,
+}
+
+fn octal(text: &str) -> Result<u32, String> {
+    let digits = text.strip_prefix("0o").unwrap_or(text);
+    u32::from_str_radix(digits, 8).ok().filter(|mode| *mode <= 0o7777).ok_or_else(|| "write it as 0644".into())
+}
+
+pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
+    if args.store.nocopy || args.store.fscache {
+        let why = "this node keeps every block in its own store and has no filestore; leave it out";
+        return Err(Failure::new(format!("--nocopy and --fscache are not supported: {why}")));
+    }
+    args.store.copies.check()?;
+    let options = options(&args, context)?;
+    context.note_stdin(&args.paths);
+    let node = reach::node(context, Need::Repo).await?;
+    let client = node.client().clone().with_timeout(context.timeout_or(None)).without_cid_base();
+    // One request for all paths when one folder wraps them, else one for each.
+    let groups: Vec<&[PathBuf]> = if options.wrap { vec![&args.paths] } else { args.paths.chunks(1).collect() };
+    let flag = match args.print.silent && args.print.progress.progress.is_none() {
+        true => ProgressArg { progress: Some(ProgressMode::No) },
+        false => args.print.progress,
+    };
+    let progress = Progress::new(context, flag, "added", groups.len());
+    let (mut roots, mut errors) = (Vec::new(), Errors::new(groups.len()));
+    let (shown, sent, how) = (&progress, &client, &options);
+    let mut coming = stream::iter(groups.into_iter().enumerate())
+        .map(|(number, paths)| async move { (paths, sent.add_all(paths, how, shown.of(number)).await) })
+        .buffered(concurrency(&args.paths));
+    let adding = async {
+        while let Some((paths, added)) = coming.next().await {
+            shown.item_done(added.is_ok());
+            match added {
+                Ok(added) => roots.extend(added),
+                Err(error) => errors.add(&paths[0].display().to_string(), error),
+            }
+        }
+    };
+    progress.while_counting(adding, client.add_total(&args.paths, &options)).await;
+    drop(coming);
+    drop(progress);
+    if (args.store.cluster || args.store.copies.copies.is_some()) && !roots.is_empty() {
+        let cids: Vec<String> = roots.iter().map(|root| root.cid.clone()).collect();
+        cluster::pins::add(node.client(), &cids, &args.store.copies).await?;
+    }
+    if !(args.store.tags.is_empty() && args.store.title.is_none() || roots.is_empty()) {
+        let record = |root: &Added| MetaRecord {
+            cid: root.cid.clone(),
+            name: Some(root.name.clone()).filter(|name| !name.is_empty()),
+            title: args.store.title.clone(),
+            size: Some(root.size),
+            tags: args.store.tags.iter().cloned().collect(),
+            ..MetaRecord::default()
+        };
+        meta::extend(node.client(), roots.iter().map(record).collect()).await?;
+    }
+    node.close().await;
+    if !errors.all_failed() && !args.print.silent {
+        roots.iter_mut().try_for_each(|root| context.rebase(&mut root.cid))?;
+        let root = |Added { cid, name, size, files }| Root { cid, name, size, files };
+        let roots: Vec<_> = roots.into_iter().map(root).collect();
+        let output = AddOutput { last: roots.last().cloned(), pinned: options.pin && !options.only_hash, roots };
+        context.show(&output, || output.text(&args.print))?;
+    }
+    errors.end()
+}
+
+/// How many paths are added at once.
+fn concurrency(paths: &[PathBuf]) -> usize {
+    /// Adding such files is mostly waiting for syncs, which concurrent requests share.
+    const SMALL_BYTES: u64 = 1 << 20;
+    const CONCURRENT_SMALL: usize = 32;
+    let is_small = |path: &PathBuf| path.metadata().is_ok_and(|found| found.is_file() && found.len() <= SMALL_BYTES);
+    // Only one request can read standard input.
+    if paths.iter().filter(|path| path.as_os_str() == "-").count() > 1 {
+        1
+    } else if paths.iter().all(is_small) {
+        CONCURRENT_SMALL
+    } else {
+        MAX_CONCURRENT
+    }
+}
+
+impl AddOutput {
+    fn text(&self, print: &PrintOptions) -> String {
+        let line = |Root { cid, name, size, .. }: &Root| match (print.quiet || print.quieter, name.is_empty()) {
+            (true, _) => cid.clone(),
+            (false, true) => format!("added {cid} ({})", bytes(*size)),
+            (false, false) => format!("added {cid} {name} ({})", bytes(*size)),
+        };
+        let from = if print.quieter { self.roots.len().saturating_sub(1) } else { 0 };
+        self.roots[from..].iter().map(line).collect::<Vec<_>>().join("\n")
+    }
+}
+
+fn options(args: &AddArgs, context: &Context) -> Result<AddOptions, Failure> {
+    let mut lines = Vec::new();
+    if let Some(path) = &args.ignore_rules_path {
+        let text = std::fs::read(path).map_err(|e| Failure::new(format!("{}: {e}", path.display())))?;
+        lines.extend(String::from_utf8_lossy(&text).split('\n').map(str::to_owned));
+    }
+    lines.extend(args.ignore.iter().cloned());
+    let (rules, unmatched) = IgnoreRules::parse(lines.iter().map(String::as_str));
+    for line in unmatched {
+        context.note(&format!(
+            "note: the rule '{line}' matches nothing: rules apply to the names of files and folders, not to paths"
+        ));
+    }
+    let walk =
+        WalkOptions { recursive: args.recursive, hidden: args.hidden, rules, dereference: args.dereference_symlinks };
+    let (store, cids) = (&args.store, &args.cids);
+    Ok(AddOptions {
+        walk,
+        dereference_args: args.dereference_args,
+        stdin_name: args.stdin_name.clone(),
+        empty_dirs: args.empty_dirs.unwrap_or(true),
+        pin: store.pin.unwrap_or(!store.no_pin),
+        pin_name: store.pin_name.clone(),
+        to_files: store.to_files.clone(),
+        only_hash: store.only_hash,
+        wrap: store.wrap_with_directory,
+        profile: cids.profile.clone(),
+        cid_version: cids.cid_version,
+        hash: cids.hash.clone(),
+        raw_leaves: cids.raw_leaves,
+        chunker: cids.chunker.clone(),
+        trickle: cids.trickle,
+        max_file_links: cids.max_file_links,
+        max_directory_links: cids.max_directory_links,
+        max_hamt_fanout: cids.max_hamt_fanout,
+        inline: cids.inline,
+        inline_limit: cids.inline_limit,
+        preserve_mode: store.preserve_mode,
+        preserve_mtime: store.preserve_mtime,
+        mode: store.mode,
+        mtime: store.mtime.map(|seconds| (seconds, store.mtime_nsecs.unwrap_or(0))),
+    })
+}

@@ -1,0 +1,193 @@
+//! `block`: reads, stores and removes single blocks.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::pin::path_or_stdin;
+use crate::{
+    cli::{
+        output::{self, Context, Failure},
+        reach::{self, Need},
+        schema::json_help,
+        several::BigBlocks,
+    },
+    http::{client::BlockOptions, model::BlockReply},
+    names::ContentPath,
+};
+
+/// Reads, stores and removes single blocks.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit block stat CID
+  echo hello | ipfs-kit block put")]
+pub struct BlockArgs {
+    #[command(subcommand)]
+    pub command: BlockCommand,
+}
+
+/// The subcommands of `block`.
+#[derive(Subcommand, Debug)]
+pub enum BlockCommand {
+    /// Write a block's bytes to standard output
+    Get(GetArgs),
+    /// Store bytes as blocks and print their CIDs
+    Put(PutArgs),
+    /// Show a block's size
+    Stat(StatArgs),
+    /// Remove blocks that are not pinned
+    Rm(RmArgs),
+}
+
+/// Writes a block's bytes to standard output, whatever --format says; fetches the block if it is missing.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit block get CID > block")]
+pub struct GetArgs {
+    /// A CID, or a path below one [default: the line of standard input]
+    #[arg(value_name = "CID[/PATH]")]
+    pub path: Option<String>,
+}
+
+/// Stores bytes as blocks and prints their CIDs. Durable when it returns.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<PutOutput>("Examples:
+  echo hello | ipfs-kit block put
+  ipfs-kit block put --cid-codec dag-cbor --mhtype blake3 value.cbor"))]
+pub struct PutArgs {
+    /// Files, one for each block; - is standard input
+    #[arg(value_name = "FILE", default_value = "-")]
+    pub files: Vec<PathBuf>,
+    /// Codec in the CID; the bytes are stored unchanged [default: raw]
+    #[arg(long, value_name = "CODEC", conflicts_with = "cid_version")]
+    pub cid_codec: Option<String>,
+    /// Hash function [default: sha2-256]
+    #[arg(long, value_name = "FUNCTION")]
+    pub mhtype: Option<String>,
+    /// CID version; 0 implies dag-pb [default: 1]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(0..=1), value_name = "0|1")]
+    pub cid_version: Option<u8>,
+    /// Pin the blocks recursively
+    #[arg(long)]
+    pub pin: bool,
+    #[command(flatten)]
+    pub big: BigBlocks,
+}
+
+/// Shows a block's size; fetches the block if it is missing.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<Block>("Examples:
+  ipfs-kit block stat CID"))]
+pub struct StatArgs {
+    /// A CID, or a path below one [default: the line of standard input]
+    #[arg(value_name = "CID[/PATH]")]
+    pub path: Option<String>,
+}
+
+/// Removes blocks, except those that are pinned or below a pin.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<RmOutput>("Examples:
+  ipfs-kit block rm CID OTHER
+  ipfs-kit block rm --force CID     no error when it is not here"))]
+pub struct RmArgs {
+    /// CIDs, or paths below them
+    #[arg(value_name = "CID[/PATH]", required = true)]
+    pub paths: Vec<String>,
+    /// Ignore blocks that are not in the repo
+    #[arg(short, long)]
+    pub force: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct PutOutput {
+    blocks: Vec<Block>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Block {
+    /// CID of the block
+    cid: String,
+    /// Its size in bytes
+    size: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct RmOutput {
+    /// CID of a block that was removed
+    removed: Vec<String>,
+    kept: Vec<KeptBlock>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct KeptBlock {
+    /// CID of a block that was not removed
+    cid: String,
+    /// Why it was not
+    error: String,
+}
+
+impl From<BlockReply> for Block {
+    fn from(reply: BlockReply) -> Self {
+        Block { cid: reply.key, size: reply.size }
+    }
+}
+
+pub async fn run(args: BlockArgs, context: &Context) -> Result<(), Failure> {
+    match args.command {
+        BlockCommand::Get(args) => get(args, context).await,
+        BlockCommand::Put(args) => put(args, context).await,
+        BlockCommand::Stat(args) => stat(args, context).await,
+        BlockCommand::Rm(args) => remove(args, context).await,
+    }
+}
+
+async fn get(args: GetArgs, context: &Context) -> Result<(), Failure> {
+    let path = path_or_stdin(args.path)?;
+    let node = reach::node(context, Need::Repo).await?;
+    output::write(&node.client().block_get(&path).await?)?;
+    output::flush()?;
+    node.close().await;
+    Ok(())
+}
+
+async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
+    context.note_stdin(&args.files);
+    let node = reach::node(context, Need::Repo).await?;
+    let PutArgs { files, cid_codec, mhtype, cid_version, pin, big } = args;
+    let options = BlockOptions { codec: cid_codec, hash: mhtype, version: cid_version, pin };
+    let client = big.apply(node.client().clone().with_timeout(context.timeout_or(None)));
+    let blocks = client.block_put_files(&files, &options).await?;
+    node.close().await;
+    let output = PutOutput { blocks: blocks.into_iter().map(Block::from).collect() };
+    context.show(&output, || output.blocks.iter().map(|block| block.cid.as_str()).collect::<Vec<_>>().join("\n"))
+}
+
+async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
+    let path = path_or_stdin(args.path)?;
+    let node = reach::node(context, Need::Repo).await?;
+    let block = Block::from(node.client().block_stat(&path).await?);
+    node.close().await;
+    context.show(&block, || format!("Key: {}\nSize: {}", block.cid, block.size))
+}
+
+async fn remove(args: RmArgs, context: &Context) -> Result<(), Failure> {
+    args.paths.iter().try_for_each(|path| ContentPath::parse(path).map(|_| ()))?;
+    let node = reach::node(context, Need::Repo).await?;
+    let answers = node.client().block_rm(&args.paths, args.force).await?;
+    node.close().await;
+    let (removed, kept): (Vec<_>, Vec<_>) = answers.into_iter().partition(|answer| answer.error.is_empty());
+    let output = RmOutput {
+        removed: removed.into_iter().map(|answer| answer.hash).collect(),
+        kept: kept.into_iter().map(|answer| KeptBlock { cid: answer.hash, error: answer.error }).collect(),
+    };
+    context.show(&output, || match context.common.quiet {
+        true => String::new(),
+        false => output.removed.iter().map(|cid| format!("removed {cid}")).collect::<Vec<_>>().join("\n"),
+    })?;
+    for KeptBlock { cid, error } in &output.kept {
+        context.note(&format!("cannot remove {cid}: {error}"));
+    }
+    if output.kept.is_empty() { Ok(()) } else { Err(Failure::new("some blocks not removed")) }
+}

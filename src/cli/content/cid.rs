@@ -1,0 +1,337 @@
+//! `cid`: converts and inspects CIDs, without a node.
+
+use std::io::{IsTerminal, Read};
+
+use clap::{Args, Subcommand};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::{
+    cli::{
+        output::{Context, Failure},
+        schema::json_help,
+    },
+    dag::{
+        cids::{BASES, FORMAT_HELP, Rewrite},
+        codec::names,
+    },
+    http::{
+        model::dag::{CidFormatted, InspectedBase, InspectedCodec, InspectedHash},
+        rpc::cid::{formatted, inspected},
+    },
+};
+
+/// Most bytes of CIDs read from standard input.
+const INPUT_BYTES: u64 = 64 * 1024 * 1024;
+
+/// Converts and inspects CIDs.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit cid inspect CID
+  ipfs-kit cid base32 CID")]
+pub struct CidArgs {
+    #[command(subcommand)]
+    pub command: CidCommand,
+}
+
+/// The subcommands of `cid`.
+#[derive(Subcommand, Debug)]
+pub enum CidCommand {
+    /// Convert CIDs to another version, codec, multibase or format
+    Format(FormatArgs),
+    /// Convert CIDs to version 1 in base32
+    Base32(Base32Args),
+    /// Show the parts of a CID
+    Inspect(InspectArgs),
+    /// List the multibases
+    Bases(BasesArgs),
+    /// List the codecs
+    Codecs(CodecsArgs),
+    /// List the hash functions
+    Hashes(HashesArgs),
+}
+
+/// Converts CIDs to another version, codec, multibase or format.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<FormatOutput>(&format!("Placeholders in a format string: {FORMAT_HELP}
+
+Examples:
+  ipfs-kit cid format --cid-version 1 -b base36 CID
+  ipfs-kit cid format -f '%h %d' CID
+  ipfs-kit refs CID | ipfs-kit cid format -f %P")))]
+pub struct FormatArgs {
+    /// CIDs [default: those on standard input, one a line]
+    #[arg(value_name = "CID")]
+    pub cids: Vec<String>,
+    /// Format string
+    #[arg(short = 'f', value_name = "TEXT", default_value = "%s")]
+    pub template: String,
+    /// Convert to this CID version
+    #[arg(long = "cid-version", value_name = "0|1", default_value = "")]
+    pub version: String,
+    /// Convert to this codec
+    #[arg(long = "mc", value_name = "CODEC", default_value = "")]
+    pub codec: String,
+    /// Write in this multibase
+    #[arg(short = 'b', value_name = "BASE", default_value = "")]
+    pub base: String,
+}
+
+/// Converts CIDs to version 1 in base32.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<FormatOutput>("Examples:
+  ipfs-kit cid base32 CID"))]
+pub struct Base32Args {
+    /// CIDs [default: those on standard input, one a line]
+    #[arg(value_name = "CID")]
+    pub cids: Vec<String>,
+}
+
+/// Shows the parts of a CID.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<InspectOutput>("Examples:
+  ipfs-kit cid inspect CID"))]
+pub struct InspectArgs {
+    /// The CID [default: the one on standard input]
+    #[arg(value_name = "CID")]
+    pub cid: Option<String>,
+}
+
+/// Lists the multibases.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<BasesOutput>("Examples:
+  ipfs-kit cid bases --prefix"))]
+pub struct BasesArgs {
+    /// Show the prefix character of each multibase
+    #[arg(long)]
+    pub prefix: bool,
+    /// Show their numbers
+    #[arg(long)]
+    pub numeric: bool,
+}
+
+/// Lists the codecs that CIDs may name.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<CodecsOutput>("Examples:
+  ipfs-kit cid codecs --supported"))]
+pub struct CodecsArgs {
+    /// Show their numbers
+    #[arg(short, long)]
+    pub numeric: bool,
+    /// List only codecs that this program can read and write
+    #[arg(short, long)]
+    pub supported: bool,
+}
+
+/// Lists the hash functions.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<HashesOutput>("Examples:
+  ipfs-kit cid hashes --numeric"))]
+pub struct HashesArgs {
+    /// Show their numbers
+    #[arg(short, long)]
+    pub numeric: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct FormatOutput {
+    cids: Vec<FormattedCid>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct FormattedCid {
+    /// CID as it was given
+    given: String,
+    /// Converted CID; null when it cannot be converted
+    formatted: Option<String>,
+    /// Why it cannot be converted
+    error: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct InspectOutput {
+    /// CID as it was given
+    cid: String,
+    /// CID version, 0 or 1
+    version: u8,
+    multibase: InspectedBase,
+    multicodec: InspectedCodec,
+    multihash: InspectedHash,
+    /// The same CID as version 0; null when there is none
+    cid_v0: Option<String>,
+    /// The same CID as version 1
+    cid_v1: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct BasesOutput {
+    bases: Vec<Base>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Base {
+    /// Name of a multibase
+    name: &'static str,
+    /// Character that text in this multibase begins with
+    prefix: char,
+    /// Unicode number of that character
+    code: u32,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct CodecsOutput {
+    codecs: Vec<Code>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct HashesOutput {
+    hashes: Vec<Code>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Code {
+    /// Name in the multicodec table
+    name: String,
+    /// Number in the multicodec table
+    code: u64,
+}
+
+pub fn run(args: CidArgs, context: &Context) -> Result<(), Failure> {
+    match args.command {
+        CidCommand::Format(args) => {
+            let rewrite = Rewrite::parse(&args.version, &args.codec, &args.base)?;
+            if !args.template.contains('%') {
+                return Err(Failure::new(format!("the format string '{}' has no % in it; see --help", args.template)));
+            }
+            rewritten(args.cids, &rewrite, &args.template, context)
+        }
+        CidCommand::Base32(args) => rewritten(args.cids, &Rewrite::parse("1", "", "base32")?, "%s", context),
+        CidCommand::Inspect(args) => match given(args.cid.into_iter().collect())?.as_slice() {
+            [cid] => inspect(cid, context),
+            several => Err(Failure::new(format!("inspect takes one CID, not {}", several.len()))),
+        },
+        CidCommand::Bases(args) => bases(&args, context),
+        CidCommand::Codecs(args) => {
+            let wanted = names::CODECS.iter().filter(|(code, _)| !args.supported || names::is_known((*code).into()));
+            let codecs = wanted.map(|(code, name)| Code { name: (*name).to_owned(), code: *code }).collect();
+            let output = CodecsOutput { codecs };
+            context.show(&output, || lines(&output.codecs, args.numeric))
+        }
+        CidCommand::Hashes(args) => {
+            let hashes = names::hashes().into_iter().map(|(code, name)| Code { name, code }).collect();
+            let output = HashesOutput { hashes };
+            context.show(&output, || lines(&output.hashes, args.numeric))
+        }
+    }
+}
+
+/// The arguments, else the lines of standard input; unchecked.
+fn given(cids: Vec<String>) -> Result<Vec<String>, Failure> {
+    if !cids.is_empty() {
+        return Ok(cids);
+    }
+    if std::io::stdin().is_terminal() {
+        return Err(Failure::new("name at least one CID, or send CIDs on standard input, one a line"));
+    }
+    let mut text = String::new();
+    let read = std::io::stdin().lock().take(INPUT_BYTES + 1).read_to_string(&mut text);
+    let read = read.map_err(|e| Failure::new(format!("standard input: {e}")))?;
+    if read as u64 > INPUT_BYTES {
+        let most = crate::cli::output::bytes(INPUT_BYTES);
+        return Err(Failure::new(format!(
+            "standard input: at most {most} are read; send less at a time, as 'split' does"
+        )));
+    }
+    Ok(text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect())
+}
+
+fn rewritten(cids: Vec<String>, rewrite: &Rewrite, template: &str, context: &Context) -> Result<(), Failure> {
+    let cids = given(cids)?;
+    let converted = |text: &String| {
+        let CidFormatted { cid_str: given, formatted, error_msg } = formatted(text, rewrite, template);
+        let error = Some(error_msg).filter(|text| !text.is_empty());
+        FormattedCid { given, formatted: Some(formatted).filter(|_| error.is_none()), error }
+    };
+    let output = FormatOutput { cids: cids.iter().map(converted).collect() };
+    context.show(&output, || {
+        output.cids.iter().filter_map(|cid| cid.formatted.as_deref()).collect::<Vec<_>>().join("\n")
+    })?;
+    let bad: Vec<_> = output.cids.iter().filter_map(|cid| Some((&cid.given, cid.error.as_ref()?))).collect();
+    bad.iter().for_each(|(given, error)| context.note(&format!("{given}: {error}")));
+    if bad.is_empty() { Ok(()) } else { Err(Failure::Silent) }
+}
+
+fn inspect(text: &str, context: &Context) -> Result<(), Failure> {
+    let found = inspected(text);
+    if !found.error_msg.is_empty() {
+        return Err(Failure::new(found.error_msg));
+    }
+    let output = InspectOutput {
+        cid: found.cid,
+        version: found.version,
+        multibase: found.multibase,
+        multicodec: found.multicodec,
+        multihash: found.multihash,
+        cid_v0: Some(found.cid_v0).filter(|text| !text.is_empty()),
+        cid_v1: found.cid_v1,
+    };
+    context.show(&output, || output.text())
+}
+
+impl InspectOutput {
+    fn text(&self) -> String {
+        let implied = self.version == 0;
+        let (codec, hash) = (&self.multicodec, &self.multihash);
+        let base = if implied { "implicit" } else { &self.multibase.prefix };
+        let mark = if implied { ", implicit" } else { "" };
+        let v0 = match &self.cid_v0 {
+            Some(text) => text.clone(),
+            None if codec.name != "dag-pb" => {
+                format!("not possible, requires dag-pb (0x70), got {} (0x{:x})", codec.name, codec.code)
+            }
+            None if hash.name != "sha2-256" => {
+                format!("not possible, requires sha2-256 (0x12), got {} (0x{:x})", hash.name, hash.code)
+            }
+            None => format!("not possible, requires 32-byte digest, got {}", hash.length),
+        };
+        format!(
+            "CID:        {}\nVersion:    {}\nMultibase:  {} ({base})\nMulticodec: {} (0x{:x}{mark})\n\
+             Multihash:  {} (0x{:x}{mark})\n  Length:   {} bytes\n  Digest:   {}\nCIDv0:      {v0}\nCIDv1:      {}",
+            self.cid,
+            self.version,
+            self.multibase.name,
+            codec.name,
+            codec.code,
+            hash.name,
+            hash.code,
+            hash.length,
+            hash.digest,
+            self.cid_v1
+        )
+    }
+}
+
+fn bases(args: &BasesArgs, context: &Context) -> Result<(), Failure> {
+    let base =
+        |(name, base): &(&'static str, multibase::Base)| Base { name, prefix: base.code(), code: base.code().into() };
+    let output = BasesOutput { bases: BASES.iter().map(base).collect() };
+    context.show(&output, || output.bases.iter().map(|base| base.text(args)).collect::<Vec<_>>().join("\n"))
+}
+
+impl Base {
+    fn text(&self, args: &BasesArgs) -> String {
+        let Base { name, prefix, code } = self;
+        let prefix = if prefix.is_control() { ' ' } else { *prefix };
+        match (args.prefix, args.numeric) {
+            (true, true) => format!("{prefix} {code:7}  {name}"),
+            (true, false) => format!("{prefix}  {name}"),
+            (false, true) => format!("{code:7}  {name}"),
+            (false, false) => (*name).to_owned(),
+        }
+    }
+}
+
+fn lines(all: &[Code], numeric: bool) -> String {
+    let line = |Code { name, code }: &Code| if numeric { format!("{code:5}  {name}") } else { name.clone() };
+    all.iter().map(line).collect::<Vec<_>>().join("\n")
+}

@@ -1,0 +1,176 @@
+//! `meta`: writes, reads and searches metadata records about CIDs.
+
+mod export;
+mod import;
+#[cfg(feature = "parquet")]
+mod parquet_file;
+mod show;
+mod write;
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+pub use self::write::extend;
+use self::{
+    show::{line, lines, rebase, whole},
+    write::{PutArgs, RemoveOutput},
+};
+use crate::{
+    cli::{
+        output::{Context, Failure, printable::printable},
+        reach::{self, Need},
+        schema::json_help,
+    },
+    http::{
+        Client,
+        model::{MetaFound, MetaImported, MetaLocations, MetaRecord, MetaRecords, MetaStats, MetaSynced},
+    },
+};
+
+/// Writes and searches metadata records about CIDs. The members of a cluster share them.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit meta put CID --title \"Annual report\" --tag report
+  ipfs-kit meta query 'tag=report time>7d'")]
+pub struct MetaArgs {
+    #[command(subcommand)]
+    command: MetaCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum MetaCommand {
+    /// Write this node's record about a CID, replacing its earlier one
+    #[command(after_help = json_help::<MetaRecord>("Type and size are found out if this node has the content.
+
+Examples:
+  ipfs-kit meta put CID --title \"Annual report\" --tag report --tag finance
+  ipfs-kit meta put CID --name report.pdf --property pages=12"))]
+    Put(Box<PutArgs>),
+    /// Show the records of all nodes about a CID
+    #[command(after_help = json_help::<MetaRecords>("Examples:
+  ipfs-kit meta get CID"))]
+    Get {
+        /// The content that the records describe
+        #[arg(value_name = "CID")]
+        cid: String,
+    },
+    /// Remove this node's records about CIDs
+    #[command(after_help = json_help::<RemoveOutput>("Examples:
+  ipfs-kit meta rm CID"))]
+    Rm {
+        /// The content that the records describe
+        #[arg(value_name = "CID", required = true)]
+        cids: Vec<String>,
+    },
+    /// Find CIDs by what they are
+    #[command(after_help = json_help::<MetaFound>("A condition is FIELD=VALUE, also with != ~ < <= > >=, where ~ finds words; a word alone is looked for in name, title, description, creator and tags.
+Fields: name, title, description, creator, type, size, tag, time, author, cid, and properties by their names. A * in a value stands for any text.
+'and' may be left out; 'or', 'not' and parentheses are known.
+
+Examples:
+  ipfs-kit meta query report
+  ipfs-kit meta query 'type=application/pdf time>7d (tag=report or title~annual)'
+  ipfs-kit meta query 'size>10MiB not type=video/*' --order largest --limit 20"))]
+    Query {
+        /// The conditions; without any, all records match
+        #[arg(value_name = "CONDITION")]
+        conditions: Vec<String>,
+        /// newest, oldest, name or largest first
+        #[arg(long, default_value = "newest")]
+        order: String,
+        /// Most records, at most 10000
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+        limit: u32,
+        /// Say how the records were found
+        #[arg(long)]
+        explain: bool,
+    },
+    /// Count the records
+    #[command(after_help = json_help::<MetaStats>("Examples:
+  ipfs-kit meta stats"))]
+    Stats,
+    /// Show which nodes have copies of a CID; needs the daemon
+    #[command(after_help = json_help::<MetaLocations>("Examples:
+  ipfs-kit meta locations CID"))]
+    Locations {
+        /// The content to find
+        #[arg(value_name = "CID")]
+        cid: String,
+    },
+    /// Compare the records with those of other members now, not within the next seconds; needs the daemon
+    #[command(after_help = json_help::<MetaSynced>("Examples:
+  ipfs-kit meta sync"))]
+    Sync,
+    /// Write all records to standard output, as a JSON value a line or as a table
+    #[command(after_help = "Examples:
+  ipfs-kit meta export > records.jsonl
+  ipfs-kit meta export --csv > records.csv")]
+    Export(export::ExportArgs),
+    /// Import records from such a file, as this node's own
+    #[command(after_help = json_help::<MetaImported>("Reads JSON lines, a JSON array, or a table with commas, semicolons or tabs between its cells. Only 'cid' is needed; unknown columns become properties. Rows about the same CID are merged. Notes on standard error say what was assumed.
+
+Examples:
+  ipfs-kit meta export | ipfs-kit --api-url OTHER meta import"))]
+    Import(import::ImportArgs),
+}
+
+pub async fn run(args: MetaArgs, context: &Context) -> Result<(), Failure> {
+    let online = matches!(args.command, MetaCommand::Locations { .. } | MetaCommand::Sync);
+    let node = reach::node(context, if online { Need::Daemon } else { Need::Repo }).await?;
+    let done = run_on(args.command, node.client(), context).await;
+    node.close().await;
+    done
+}
+
+async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Result<(), Failure> {
+    match command {
+        MetaCommand::Put(args) => write::put(*args, client, context).await,
+        MetaCommand::Get { cid } => {
+            let mut output: MetaRecords = client.get_json("/api/v1/meta", &[("arg", &cid)]).await?;
+            rebase(&mut output.records, context)?;
+            if output.records.is_empty() {
+                return Err(Failure::new(format!(
+                    "this node has no record about {cid}; 'ipfs-kit meta put' writes one"
+                )));
+            }
+            context.show(&output, || lines(&output.records, whole))
+        }
+        MetaCommand::Rm { cids } => write::rm(cids, client, context).await,
+        MetaCommand::Query { conditions, order, limit, explain } => {
+            let (text, limit) = (conditions.join(" "), limit.to_string());
+            let query = [("q", text.as_str()), ("order", &order), ("limit", &limit)];
+            let mut output: MetaFound = client.get_json("/api/v1/meta/query", &query).await?;
+            rebase(&mut output.records, context)?;
+            output.hints.iter().for_each(|hint| context.note(&format!("hint: {}", printable(hint))));
+            if explain {
+                context.note(&format!("index: {}; {} records compared", output.index, output.compared));
+            }
+            context.show(&output, || {
+                lines(&output.records, if context.common.quiet { |record| record.cid.clone() } else { line })
+            })
+        }
+        MetaCommand::Stats => {
+            let output: MetaStats = client.get_json("/api/v1/meta/stats", &[]).await?;
+            context.show(&output, || {
+                format!("{} records, {} removed; digest {}", output.records, output.removed, output.digest)
+            })
+        }
+        MetaCommand::Locations { cid } => {
+            let output: MetaLocations = client.get_json("/api/v1/meta/locations", &[("arg", &cid)]).await?;
+            if output.locations.is_empty() {
+                return Err(Failure::new(format!("no node is known that has a copy of {cid}")));
+            }
+            let lines = || output.locations.iter().map(|at| format!("{} ({})", printable(&at.peer), at.source));
+            context.show(&output, || lines().collect::<Vec<_>>().join("\n"))
+        }
+        MetaCommand::Sync => {
+            // The reply arrives only when all records have.
+            let client = client.clone().with_timeout(context.timeout_or(None));
+            let output: MetaSynced = client.post_json("/api/v1/meta/sync", &json!({})).await?;
+            context
+                .show(&output, || format!("{} new records, by comparing with {} members", output.new, output.members))
+        }
+        MetaCommand::Export(args) => export::run(args, client).await,
+        MetaCommand::Import(args) => import::run(args, client, context).await,
+    }
+}

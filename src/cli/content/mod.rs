@@ -1,0 +1,79 @@
+//! The commands that add, read and keep content.
+
+pub mod add;
+pub mod block;
+pub mod cat;
+pub mod cid;
+pub mod dag;
+pub mod files;
+pub mod get;
+pub mod ipfs;
+pub mod list_pins;
+pub mod ls;
+pub mod meta;
+pub mod pin;
+pub mod refs;
+pub mod resolve;
+pub mod stat;
+pub mod unpin;
+
+use clap::Subcommand;
+
+use super::output::{Context, Failure};
+
+#[derive(Subcommand, Debug)]
+pub enum Command {
+    /// Add files and folders and print their CIDs
+    Add(Box<add::AddArgs>),
+    /// Write the bytes of files to standard output
+    Cat(cat::CatArgs),
+    /// List the entries of folders
+    Ls(ls::LsArgs),
+    /// Show the types and sizes of CIDs
+    Stat(stat::StatArgs),
+    /// Write files and folders to disk
+    Get(get::GetArgs),
+    /// Add, list and check pins
+    Pin(pin::PinArgs),
+    /// Remove pins
+    Unpin(unpin::UnpinArgs),
+    /// List pins
+    ListPins(list_pins::ListPinsArgs),
+    /// Read and change the files tree (MFS), a mutable directory
+    Files(files::FilesArgs),
+    /// Write and search metadata about CIDs
+    Meta(meta::MetaArgs),
+    /// Resolve a path to a CID
+    Resolve(resolve::ResolveArgs),
+    /// Read, store and measure DAGs; export and import archives
+    Dag(dag::DagArgs),
+    /// Read, store and remove single blocks
+    Block(block::BlockArgs),
+    /// List the links of blocks
+    Refs(refs::RefsArgs),
+    /// Convert and inspect CIDs
+    Cid(cid::CidArgs),
+    /// Run add, get or pin with comma-separated arguments
+    Ipfs(ipfs::IpfsArgs),
+}
+
+pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
+    match command {
+        Command::Add(args) => add::run(*args, context).await,
+        Command::Cat(args) => cat::run(args, context).await,
+        Command::Ls(args) => ls::run(args, context).await,
+        Command::Stat(args) => stat::run(args, context).await,
+        Command::Get(args) => get::run(args, context).await,
+        Command::Pin(args) => pin::run(args, context).await,
+        Command::Unpin(args) => unpin::run(args, context).await,
+        Command::ListPins(args) => list_pins::run(args, context).await,
+        Command::Files(args) => files::run(args, context).await,
+        Command::Meta(args) => meta::run(args, context).await,
+        Command::Resolve(args) => resolve::run(args, context).await,
+        Command::Dag(args) => dag::run(args, context).await,
+        Command::Block(args) => block::run(args, context).await,
+        Command::Refs(args) => refs::run(args, context).await,
+        Command::Cid(args) => cid::run(args, context),
+        Command::Ipfs(_) => Err(Failure::new("write 'ipfs' only once, before add, get or pin")),
+    }
+}

@@ -1,0 +1,300 @@
+//! `pin`: adds, lists, updates and verifies pins.
+
+use std::io::{BufRead, IsTerminal};
+
+use clap::{ArgAction, Args, Subcommand};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::{list_pins, unpin};
+use crate::{
+    cli::{
+        output::{
+            Context, Failure, Item, Listing,
+            progress::{Progress, ProgressArg, expected},
+        },
+        reach::{self, Need},
+        schema::json_help,
+        several::Parallel,
+    },
+    http::model::PinVerifyLine,
+    names::ContentPath,
+};
+
+/// Adds, lists, updates and checks pins, whose content garbage collection keeps. 'pin CID' is 'pin add CID'.
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(after_help = json_help::<PinOutput>("Examples:
+  ipfs-kit pin CID
+  ipfs-kit pin add CID --name holidays
+  ipfs-kit pin ls --type recursive --names
+  ipfs-kit pin rm CID"))]
+pub struct PinArgs {
+    #[command(subcommand)]
+    pub command: Option<PinCommand>,
+    #[command(flatten)]
+    pub add: AddPinArgs,
+}
+
+/// The subcommands of `pin`.
+#[derive(Subcommand, Debug)]
+pub enum PinCommand {
+    /// Pin CIDs with all blocks below them; fetches missing blocks
+    #[command(after_help = json_help::<PinOutput>(
+        "Run an interrupted 'pin add' again to continue it.
+
+Examples:
+  ipfs-kit pin add CID
+  ipfs-kit pin add CID CID/notes.txt
+  ipfs-kit pin add CID --name holidays
+  ipfs-kit pin add CID --recursive=false      the block alone, nothing below it
+  ipfs-kit pin ls --quiet | ipfs-kit pin add      what standard input names, one a line"))]
+    Add(AddPinArgs),
+    /// Remove pins
+    #[command(after_help = json_help::<unpin::UnpinOutput>("Removes all of these pins, or none when one of them does not exist.
+
+Examples:
+  ipfs-kit pin rm CID
+  ipfs-kit pin rm CID CID2"))]
+    Rm(unpin::RmArgs),
+    /// List pins and their types
+    #[command(after_help = json_help::<Listing<list_pins::Pin>>("Examples:
+  ipfs-kit pin ls
+  ipfs-kit pin ls --type recursive --names
+  ipfs-kit pin ls --name holi      those whose name contains it
+  ipfs-kit pin ls CID              how this one is pinned"))]
+    Ls(list_pins::LsArgs),
+    /// Replace a recursive pin by one of another root; fetches only what differs
+    #[command(after_help = json_help::<UpdateOutput>("The new pin keeps the name.
+
+Examples:
+  ipfs-kit pin update CID CID2
+  ipfs-kit pin update CID CID2 --unpin=false      keep the old one too"))]
+    Update {
+        /// Root of the recursive pin
+        #[arg(value_name = "FROM")]
+        from: String,
+        /// Root to pin instead
+        #[arg(value_name = "TO")]
+        to: String,
+        /// Remove the old pin
+        #[arg(long, default_value_t = true, default_missing_value = "true", num_args = 0..=1, require_equals = true)]
+        #[arg(action = ArgAction::Set, value_name = "BOOL")]
+        unpin: bool,
+    },
+    /// Check that recursive pins, or the given DAGs, are complete and undamaged
+    #[command(after_help = json_help::<Listing<VerifiedPin>>(
+        "Reads and hashes every block, without the network. The given DAGs need not be pinned.
+The exit code is 1 when something is broken.
+
+Examples:
+  ipfs-kit pin verify
+  ipfs-kit pin verify CID --verbose      this one alone, pinned or not
+  ipfs-kit pin verify --verbose      whole pins too
+  ipfs-kit pin verify --quiet        the CIDs of broken pins alone"))]
+    Verify {
+        /// CIDs, or paths below them [default: all recursive pins]
+        #[arg(value_name = "CID[/PATH]")]
+        paths: Vec<String>,
+    },
+    /// Remote pinning services: not supported
+    #[command(hide = true)]
+    Remote {
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
+        rest: Vec<String>,
+    },
+}
+
+/// Arguments of `pin add`.
+#[derive(Args, Debug)]
+pub struct AddPinArgs {
+    /// CIDs, or paths below them [default: the lines of standard input]
+    #[arg(value_name = "CID[/PATH]")]
+    pub paths: Vec<String>,
+    /// Pin all blocks below them too
+    #[arg(short, long, default_value_t = true, default_missing_value = "true", num_args = 0..=1, require_equals = true)]
+    #[arg(action = ArgAction::Set, value_name = "BOOL")]
+    pub recursive: bool,
+    /// Pin only the block itself: the same as --recursive=false
+    #[arg(long)]
+    pub direct: bool,
+    /// Name of the pins
+    #[arg(short, long)]
+    pub name: Option<String>,
+    #[command(flatten)]
+    pub progress: ProgressArg,
+    #[command(flatten)]
+    pub parallel: Parallel,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct PinOutput {
+    #[serde(flatten)]
+    #[schemars(required)]
+    last: Option<Pinned>,
+    /// The keys above for each pin; above they are those of the last one
+    pins: Vec<Pinned>,
+}
+
+#[derive(Serialize, JsonSchema, Clone)]
+struct Pinned {
+    /// CID that was pinned
+    cid: String,
+    /// `recursive` or `direct`
+    #[serde(rename = "type")]
+    kind: &'static str,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct UpdateOutput {
+    /// CID of the root that was pinned before
+    from: String,
+    /// CID of the root that is pinned now
+    to: String,
+    /// Whether the old pin was removed
+    unpinned: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct VerifiedPin {
+    /// CID of a pin, or of a root that was named: broken ones, with `--verbose` all
+    cid: String,
+    /// Whether every block below it is in the repo and undamaged
+    ok: bool,
+    bad: Vec<BadBlock>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct BadBlock {
+    /// CID of a missing or damaged block
+    cid: String,
+    /// The problem
+    error: String,
+}
+
+impl Item for VerifiedPin {
+    const LIST: &'static str = "pins";
+}
+
+pub async fn run(args: PinArgs, context: &Context) -> Result<(), Failure> {
+    match args.command {
+        None if args.add.paths.is_empty() => {
+            Err(Failure::new("name a CID to pin: 'ipfs-kit pin CID'; 'ipfs-kit pin --help' lists the other commands"))
+        }
+        None => add(args.add, context).await,
+        Some(PinCommand::Add(args)) => add(args, context).await,
+        Some(PinCommand::Rm(args)) => unpin::remove(args, context).await,
+        Some(PinCommand::Ls(args)) => list_pins::list(args, context).await,
+        Some(PinCommand::Update { from, to, unpin }) => update(&from, &to, unpin, context).await,
+        Some(PinCommand::Verify { paths }) => verify(&paths, context).await,
+        Some(PinCommand::Remote { .. }) => Err(Failure::new(
+            "remote pinning services are not supported; pin on another node with 'ipfs-kit --api-url ADDR pin add CID'",
+        )),
+    }
+}
+
+async fn add(args: AddPinArgs, context: &Context) -> Result<(), Failure> {
+    let paths = paths_or_stdin(args.paths)?;
+    let recursive = args.recursive && !args.direct;
+    let node = reach::node(context, Need::Repo).await?;
+    let progress = Progress::new(context, args.progress, "fetched", paths.len());
+    let client = node.client();
+    let pinning = client.pin(&paths, recursive, args.name.as_deref(), |blocks, bytes| progress.blocks(blocks, bytes));
+    let counting = async { if recursive { expected(client, &paths).await } else { None } };
+    let pins = progress.while_counting(pinning, counting).await;
+    // Either all paths are pinned or none.
+    paths.iter().for_each(|_| progress.item_done(pins.is_ok()));
+    drop(progress);
+    let pins = pins?;
+    node.close().await;
+    let kind = if recursive { "recursive" } else { "direct" };
+    let pins: Vec<_> = pins.into_iter().map(|cid| Pinned { cid, kind }).collect();
+    let output = PinOutput { last: pins.last().cloned(), pins };
+    context.show(&output, || output.text())
+}
+
+impl PinOutput {
+    fn text(&self) -> String {
+        self.pins.iter().map(|pin| format!("pinned {} {}ly", pin.cid, pin.kind)).collect::<Vec<_>>().join("\n")
+    }
+}
+
+/// The paths given, else the lines of standard input; each must be one.
+pub fn paths_or_stdin(mut paths: Vec<String>) -> Result<Vec<String>, Failure> {
+    if paths.is_empty() && !std::io::stdin().is_terminal() {
+        let lines = std::io::stdin().lock().lines().collect::<Result<Vec<_>, _>>();
+        let lines = lines.map_err(|e| Failure::new(format!("standard input: {e}")))?;
+        paths = lines.iter().map(|line| line.trim().to_owned()).filter(|line| !line.is_empty()).collect();
+    }
+    if paths.is_empty() {
+        return Err(Failure::new("name at least one CID, or send CIDs on standard input, one a line"));
+    }
+    paths.iter().try_for_each(|path| ContentPath::parse(path).map(drop))?;
+    Ok(paths)
+}
+
+/// The one path given, else the one on standard input.
+pub fn path_or_stdin(path: Option<String>) -> Result<String, Failure> {
+    let mut paths = paths_or_stdin(path.into_iter().collect())?;
+    match paths.len() {
+        1 => Ok(paths.remove(0)),
+        n => Err(Failure::new(format!("standard input has {n} CIDs, but this command takes one: try 'xargs -n 1'"))),
+    }
+}
+
+async fn update(from: &str, to: &str, unpin: bool, context: &Context) -> Result<(), Failure> {
+    ContentPath::parse(from)?;
+    ContentPath::parse(to)?;
+    let node = reach::node(context, Need::Repo).await?;
+    // The reply arrives only when everything is fetched.
+    let client = node.client().clone().with_timeout(context.timeout_or(None));
+    let pins = client.pin_update(from, to, unpin).await?;
+    node.close().await;
+    let (from, to) = (pins.first().map_or(from, String::as_str), pins.last().map_or(to, String::as_str));
+    let output = UpdateOutput { from: from.into(), to: to.into(), unpinned: unpin };
+    context.show(&output, || format!("updated {from} to {to}"))
+}
+
+async fn verify(paths: &[String], context: &Context) -> Result<(), Failure> {
+    paths.iter().try_for_each(|path| ContentPath::parse(path).map(drop))?;
+    let node = reach::node(context, Need::Repo).await?;
+    // Complete pins have no lines.
+    let client = node.client().clone();
+    let client = if context.common.timeout.is_some() { client } else { client.with_node_timeout() };
+    let mut lines = client.pin_verify(paths, context.common.verbose).await?;
+    let mut listing = Listing::new(context);
+    let mut broken = 0;
+    // Pins that were checked before an error are printed, too.
+    let outcome = loop {
+        let line = match lines.next::<PinVerifyLine>().await {
+            Ok(Some(line)) => line,
+            Ok(None) => break Ok(()),
+            Err(error) => break Err(error),
+        };
+        broken += u64::from(!line.ok);
+        let bad = line.bad_nodes.into_iter().map(|node| BadBlock { cid: node.cid, error: node.err }).collect();
+        let pin = VerifiedPin { cid: line.cid, ok: line.ok, bad };
+        listing.item(&pin, || pin.text(context.common.quiet))?;
+    };
+    listing.end()?;
+    node.close().await;
+    outcome?;
+    let of = if paths.is_empty() { "recursive pins" } else { "DAGs named" };
+    match broken {
+        0 => Ok(()),
+        n => Err(Failure::new(format!("{n} of the {of} are broken; 'pin add' fetches what is missing"))),
+    }
+}
+
+impl VerifiedPin {
+    fn text(&self, quiet: bool) -> String {
+        match self.ok {
+            _ if quiet => self.cid.clone(),
+            true => format!("{} ok", self.cid),
+            false => {
+                let bad = self.bad.iter().map(|block| format!("\n  {}: {}", block.cid, block.error));
+                format!("{} broken{}", self.cid, bad.collect::<String>())
+            }
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! `refs`: lists the links of blocks.
+
+use clap::Args;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::pin::paths_or_stdin;
+use crate::{
+    cli::{
+        args::Format,
+        output::{self, Context, Failure},
+        reach::{self, Need},
+        schema::json_help,
+    },
+    http::{client::RefsOptions, model::dag::RefLine},
+};
+
+/// Lists the links of blocks, in depth-first order; fetches missing blocks. 'refs local' lists all blocks in the repo.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<RefsOutput>(
+    "Placeholders in a template: <src>, <dst> and <linkname> (in Kubo, the option is --format).
+
+Examples:
+  ipfs-kit refs CID                      what the block itself links to
+  ipfs-kit refs -r -u CID                every block below it, once
+  ipfs-kit refs -r --edges CID
+  ipfs-kit refs --template '<linkname> <dst>' CID
+  ipfs-kit refs local | wc -l"))]
+pub struct RefsArgs {
+    /// CIDs, or paths below them; or the word local [default: the lines of standard input]
+    #[arg(value_name = "CID[/PATH]")]
+    pub paths: Vec<String>,
+    /// Print each link as this text with its placeholders replaced
+    #[arg(long, value_name = "TEXT", conflicts_with = "edges")]
+    pub template: Option<String>,
+    /// Print each link as 'from -> to'
+    #[arg(short, long)]
+    pub edges: bool,
+    /// Print each CID only once
+    #[arg(short, long)]
+    pub unique: bool,
+    /// Follow the links recursively
+    #[arg(short, long)]
+    pub recursive: bool,
+    /// Maximum depth with -r [default: -1, no limit]
+    #[arg(long, value_name = "LEVELS", allow_negative_numbers = true)]
+    pub max_depth: Option<i64>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct RefsOutput {
+    /// A link, written as the options say
+    refs: Vec<String>,
+    /// Why the links of a root are not complete
+    errors: Vec<String>,
+}
+
+pub async fn run(args: RefsArgs, context: &Context) -> Result<(), Failure> {
+    let local = args.paths == ["local"];
+    let paths = if local { Vec::new() } else { paths_or_stdin(args.paths)? };
+    let node = reach::node(context, Need::Repo).await?;
+    let mut lines = if local {
+        node.client().refs_local().await?
+    } else {
+        let RefsArgs { template: format, edges, unique, recursive, max_depth, .. } = args;
+        let max_depth = max_depth.and_then(|depth| u32::try_from(depth).ok());
+        node.client().refs(&paths, &RefsOptions { recursive, unique, edges, format, max_depth }).await?
+    };
+    let mut output = RefsOutput { refs: Vec::new(), errors: Vec::new() };
+    while let Some(RefLine { reference, err }) = lines.next().await? {
+        match context.common.format {
+            _ if !err.is_empty() => output.errors.push(err),
+            // Printed while they arrive.
+            Format::Text => output::write(format!("{reference}\n").as_bytes())?,
+            _ => output.refs.push(reference),
+        }
+    }
+    output::flush()?;
+    node.close().await;
+    if context.common.format != Format::Text {
+        context.show(&output, String::new)?;
+    }
+    match output.errors.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::new(output.errors.join("; "))),
+    }
+}

@@ -1,0 +1,55 @@
+//! `resolve`: resolves a path to a CID.
+
+use clap::Args;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::pin::path_or_stdin;
+use crate::{
+    cli::{
+        output::{Context, Failure},
+        reach::{self, Need},
+        schema::json_help,
+        tasks::task::with_waiting_line,
+    },
+    http::{Client, client::ClientError},
+};
+
+/// Resolves a path to a CID.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<ResolveOutput>("Examples:
+  ipfs-kit resolve CID/photos/a.jpg
+  ipfs-kit resolve --cid-base base36 /ipfs/CID/photos"))]
+pub struct ResolveArgs {
+    /// A CID or /ipns/NAME, or a path below one [default: the line of standard input]
+    #[arg(value_name = "CID[/PATH]")]
+    pub path: Option<String>,
+    /// Accepted without effect: paths are always resolved to their end
+    #[arg(short, long, hide = true)]
+    pub recursive: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ResolveOutput {
+    /// `/ipfs/CID`, and the rest of the path within that block
+    path: String,
+}
+
+/// The CID of an argument `CID[/PATH]`, for routes that take no paths.
+pub async fn cid_of(client: &Client, context: &Context, argument: String) -> Result<String, ClientError> {
+    if !argument.contains('/') {
+        return Ok(argument);
+    }
+    // As the folder links to it: another version of a CID is another pin.
+    let client = client.clone().without_cid_base();
+    let resolved = with_waiting_line(context, "the folders of the path", client.resolve(&argument)).await?;
+    Ok(resolved.trim_start_matches("/ipfs/").to_owned())
+}
+
+pub async fn run(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
+    let path = path_or_stdin(args.path)?;
+    let node = reach::node(context, Need::Repo).await?;
+    let output = ResolveOutput { path: node.client().resolve(&path).await? };
+    node.close().await;
+    context.show(&output, || output.path.clone())
+}

@@ -1,0 +1,76 @@
+//! `stat`: the type and size of a block.
+
+use clap::Args;
+use futures::{StreamExt, stream};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::pin::paths_or_stdin;
+use crate::{
+    cli::{
+        output::{Context, Failure},
+        reach::{self, Need},
+        schema::json_help,
+        several::{Errors, MAX_CONCURRENT},
+    },
+    http::model::NodeStatReply,
+};
+
+/// Shows the type, sizes and number of links of CIDs. Only one block of each is read.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<StatOutput>("Examples:
+  ipfs-kit stat CID
+  ipfs-kit stat CID CID2/notes.txt
+  ipfs-kit list-pins --quiet | ipfs-kit stat      what standard input names, one a line"))]
+pub struct StatArgs {
+    /// CIDs, or paths below them [default: the lines of standard input]
+    #[arg(value_name = "CID[/PATH]")]
+    pub paths: Vec<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct StatOutput {
+    #[serde(flatten)]
+    #[schemars(required)]
+    last: Option<NodeStatReply>,
+    /// The keys above for each path; above they are those of the last one
+    stats: Vec<NodeStatReply>,
+}
+
+pub async fn run(args: StatArgs, context: &Context) -> Result<(), Failure> {
+    let paths = paths_or_stdin(args.paths)?;
+    let node = reach::node(context, Need::Repo).await?;
+    let client = node.client();
+    let (mut stats, mut errors) = (Vec::new(), Errors::new(paths.len()));
+    let mut coming =
+        stream::iter(&paths).map(|path| async move { (path, client.stat(path).await) }).buffered(MAX_CONCURRENT);
+    while let Some((path, stat)) = coming.next().await {
+        match stat {
+            Ok(stat) => stats.push(stat),
+            Err(error) => errors.add(path, error),
+        }
+    }
+    drop(coming);
+    node.close().await;
+    if !errors.all_failed() {
+        let output = StatOutput { last: stats.last().cloned(), stats };
+        context.show(&output, || output.text())?;
+    }
+    errors.end()
+}
+
+impl StatOutput {
+    fn text(&self) -> String {
+        self.stats.iter().map(text).collect::<Vec<_>>().join("\n\n")
+    }
+}
+
+fn text(stat: &NodeStatReply) -> String {
+    let mut out = format!("{}\nType: {} ({})\n", stat.cid, stat.kind, stat.codec);
+    if let Some(size) = stat.size {
+        out.push_str(&format!("Size: {size}\n"));
+    }
+    let whole = stat.cumulative_size.map_or_else(|| "unknown".into(), |size| size.to_string());
+    out.push_str(&format!("BlockSize: {}\nCumulativeSize: {whole}\nLinks: {}", stat.block_size, stat.links));
+    out
+}

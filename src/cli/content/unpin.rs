@@ -1,0 +1,56 @@
+//! `unpin` and `pin rm`: remove pins.
+
+use clap::{ArgAction, Args};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::pin::paths_or_stdin;
+use crate::cli::{
+    output::{Context, Failure},
+    reach::{self, Need},
+    schema::json_help,
+};
+
+/// Removes pins: all of them, or none when one does not exist. The content stays until garbage is collected.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<UnpinOutput>("Examples:
+  ipfs-kit unpin CID
+  ipfs-kit unpin CID CID2"))]
+pub struct UnpinArgs {
+    /// CIDs, or paths below them [default: the lines of standard input]
+    #[arg(value_name = "CID[/PATH]")]
+    pub paths: Vec<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct UnpinOutput {
+    /// CID of the last pin that was removed
+    cid: String,
+    /// CID of each pin that was removed
+    pins: Vec<String>,
+}
+
+/// Arguments of `pin rm`.
+#[derive(Args, Debug)]
+pub struct RmArgs {
+    /// CIDs, or paths below them [default: the lines of standard input]
+    #[arg(value_name = "CID[/PATH]")]
+    pub paths: Vec<String>,
+    /// Remove recursive pins too; false: only direct ones
+    #[arg(short, long, default_value_t = true, default_missing_value = "true", num_args = 0..=1, require_equals = true)]
+    #[arg(action = ArgAction::Set, value_name = "BOOL")]
+    pub recursive: bool,
+}
+
+pub async fn run(args: UnpinArgs, context: &Context) -> Result<(), Failure> {
+    remove(RmArgs { paths: args.paths, recursive: true }, context).await
+}
+
+pub async fn remove(args: RmArgs, context: &Context) -> Result<(), Failure> {
+    let paths = paths_or_stdin(args.paths)?;
+    let node = reach::node(context, Need::Repo).await?;
+    let removed = node.client().unpin(&paths, args.recursive).await?;
+    node.close().await;
+    let output = UnpinOutput { cid: removed.last().cloned().unwrap_or_default(), pins: removed };
+    context.show(&output, || output.pins.iter().map(|cid| format!("unpinned {cid}")).collect::<Vec<_>>().join("\n"))
+}

@@ -1,0 +1,137 @@
+//! `bitswap`: what the node exchanges with others.
+
+use clap::{Args, Subcommand};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::{
+    cli::{
+        output::{self, Context, Failure},
+        reach::{self, Need},
+        schema::json_help,
+    },
+    http::rpc::bitswap::{KeysReply, LedgerReply, Link, StatReply},
+};
+
+/// Shows what the daemon exchanges with other peers.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit bitswap stat")]
+pub struct BitswapArgs {
+    #[command(subcommand)]
+    pub command: BitswapCommand,
+}
+
+/// The subcommands of `bitswap`.
+#[derive(Subcommand, Debug)]
+pub enum BitswapCommand {
+    /// Show the blocks sent and received since the start
+    #[command(after_help = json_help::<StatOutput>("Examples:
+  ipfs-kit bitswap stat"))]
+    Stat {
+        /// Show sizes with units
+        #[arg(long)]
+        human: bool,
+    },
+    /// List the blocks that the node, or a peer, wants now
+    #[command(after_help = json_help::<WantlistOutput>("Examples:
+  ipfs-kit bitswap wantlist"))]
+    Wantlist {
+        /// The wantlist of this peer
+        #[arg(short, long, value_name = "PEER")]
+        peer: Option<String>,
+    },
+    /// Show the bytes exchanged with a peer
+    #[command(after_help = json_help::<LedgerOutput>("Examples:
+  ipfs-kit bitswap ledger 12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8"))]
+    Ledger {
+        /// Peer ID
+        #[arg(value_name = "PEER")]
+        peer: String,
+    },
+}
+
+#[derive(Serialize, JsonSchema)]
+struct StatOutput {
+    /// Wanted blocks received
+    blocks_received: u64,
+    /// Their bytes
+    bytes_received: u64,
+    /// Blocks received that were stored already
+    duplicate_blocks: u64,
+    /// Blocks sent
+    blocks_sent: u64,
+    /// Their bytes
+    bytes_sent: u64,
+    /// Blocks that the node wants now
+    wants: usize,
+    /// Peers that have sent a wantlist
+    partners: usize,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct WantlistOutput {
+    /// CID of a wanted block
+    cids: Vec<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct LedgerOutput {
+    /// Peer ID
+    id: String,
+    /// Bytes of blocks sent to it
+    bytes_sent: u64,
+    /// Bytes of blocks received from it
+    bytes_received: u64,
+    /// Messages with blocks, both ways
+    exchanges: u64,
+}
+
+pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    let client = node.client();
+    match args.command {
+        BitswapCommand::Stat { human } => {
+            let stat: StatReply = client.call_kubo("/api/v0/bitswap/stat", &[]).await?.json().await?;
+            let output = StatOutput {
+                blocks_received: stat.blocks_received,
+                bytes_received: stat.data_received,
+                duplicate_blocks: stat.dup_blks_received,
+                blocks_sent: stat.blocks_sent,
+                bytes_sent: stat.data_sent,
+                wants: stat.wantlist.len(),
+                partners: stat.peers.len(),
+            };
+            context.show(&output, || output.text(human))
+        }
+        BitswapCommand::Wantlist { peer } => {
+            let query: Vec<_> = peer.iter().map(|peer| ("peer", peer.as_str())).collect();
+            let reply: KeysReply = client.call_kubo("/api/v0/bitswap/wantlist", &query).await?.json().await?;
+            let output = WantlistOutput { cids: reply.keys.into_iter().map(|Link { cid }| cid).collect() };
+            context.show(&output, || output.cids.join("\n"))
+        }
+        BitswapCommand::Ledger { peer } => {
+            let reply = client.call_kubo("/api/v0/bitswap/ledger", &[("arg", &peer)]).await?;
+            let LedgerReply { peer, sent, recv, exchanged, .. } = reply.json().await?;
+            let output = LedgerOutput { id: peer, bytes_sent: sent, bytes_received: recv, exchanges: exchanged };
+            let text = || format!("sent {sent} bytes, received {recv} bytes in {exchanged} messages");
+            context.show(&output, text)
+        }
+    }
+}
+
+impl StatOutput {
+    fn text(&self, human: bool) -> String {
+        let size = |bytes: u64| if human { output::bytes(bytes) } else { format!("{bytes} bytes") };
+        format!(
+            "received: {} blocks, {}, {} blocks twice\nsent:     {} blocks, {}\nwants:    {} blocks\npartners: {}",
+            self.blocks_received,
+            size(self.bytes_received),
+            self.duplicate_blocks,
+            self.blocks_sent,
+            size(self.bytes_sent),
+            self.wants,
+            self.partners
+        )
+    }
+}

@@ -1,0 +1,84 @@
+//! `bootstrap`: the peers at which the node begins to look for others.
+
+use clap::{Args, Subcommand};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::{
+    cli::{
+        output::{Context, Failure},
+        reach::{self, Need},
+        schema::json_help,
+    },
+    http::rpc::bootstrap::BootstrapReply,
+};
+
+/// Shows and changes the list of bootstrap peers.
+///
+/// While the node knows few DHT servers it connects to them. With the profile 'public' the list begins with peers of the public
+/// IPFS network.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit bootstrap list
+  ipfs-kit bootstrap add /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...")]
+pub struct BootstrapArgs {
+    #[command(subcommand)]
+    pub command: Option<BootstrapCommand>,
+}
+
+/// The subcommands of `bootstrap`.
+#[derive(Subcommand, Debug)]
+pub enum BootstrapCommand {
+    /// List the bootstrap peers
+    #[command(after_help = json_help::<BootstrapOutput>("Examples:
+  ipfs-kit bootstrap list"))]
+    List,
+    /// Add peers; 'default' stands for those of the public IPFS network
+    #[command(after_help = json_help::<BootstrapOutput>("Prints the peers that were added.
+
+Examples:
+  ipfs-kit bootstrap add /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo..."))]
+    Add {
+        /// Addresses that end in /p2p/PEER
+        #[arg(value_name = "ADDR", required = true)]
+        peers: Vec<String>,
+    },
+    /// Remove peers
+    #[command(after_help = json_help::<BootstrapOutput>("Prints the peers that were removed.
+
+Examples:
+  ipfs-kit bootstrap rm /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...
+  ipfs-kit bootstrap rm --all"))]
+    Rm {
+        /// Addresses as 'list' prints them, or peer IDs for all addresses of a peer
+        #[arg(value_name = "PEER", required_unless_present = "all")]
+        peers: Vec<String>,
+        /// Remove all
+        #[arg(long, conflicts_with = "peers")]
+        all: bool,
+    },
+}
+
+#[derive(Serialize, JsonSchema)]
+struct BootstrapOutput {
+    /// Address of a bootstrap peer
+    peers: Vec<String>,
+}
+
+pub async fn run(args: BootstrapArgs, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Repo).await?;
+    let given = |peers: &[String]| peers.iter().map(|peer| ("arg", peer.clone())).collect::<Vec<_>>();
+    let (path, query) = match &args.command {
+        None | Some(BootstrapCommand::List) => ("/api/v0/bootstrap/list", Vec::new()),
+        Some(BootstrapCommand::Add { peers }) => ("/api/v0/bootstrap/add", given(peers)),
+        Some(BootstrapCommand::Rm { all, peers }) if *all || *peers == ["all"] => {
+            ("/api/v0/bootstrap/rm/all", Vec::new())
+        }
+        Some(BootstrapCommand::Rm { peers, .. }) => ("/api/v0/bootstrap/rm", given(peers)),
+    };
+    let query: Vec<_> = query.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    let reply = async { node.client().call_kubo(path, &query).await?.json::<BootstrapReply>().await }.await;
+    node.close().await;
+    let output = BootstrapOutput { peers: reply?.peers };
+    context.show(&output, || output.peers.join("\n"))
+}

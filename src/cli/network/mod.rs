@@ -1,0 +1,55 @@
+//! The commands about other peers.
+
+pub mod bitswap;
+pub mod bootstrap;
+pub mod connect;
+pub mod peers;
+pub mod ping;
+pub mod provide;
+pub mod pubsub;
+pub mod route;
+pub mod routing;
+pub mod swarm;
+
+use clap::Subcommand;
+
+use super::output::{Context, Failure};
+
+#[derive(Subcommand, Debug)]
+pub enum Command {
+    /// List the peers this node is connected to
+    Peers(peers::PeersArgs),
+    /// Connect to a peer
+    Connect(connect::ConnectArgs),
+    /// Measure round trips to a peer
+    Ping(ping::PingArgs),
+    /// Show and change this node's connections
+    Swarm(swarm::SwarmArgs),
+    /// Show and change the peers at which the node begins to look for others
+    Bootstrap(bootstrap::BootstrapArgs),
+    /// Query the DHT
+    Routing(routing::RoutingArgs),
+    /// Rank the sources of content
+    Route(route::RouteArgs),
+    /// Show how the node announces its content
+    Provide(provide::ProvideArgs),
+    /// Show what the node exchanges with others
+    Bitswap(bitswap::BitswapArgs),
+    /// Publish and follow messages on topics
+    Pubsub(pubsub::PubsubArgs),
+}
+
+pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
+    match command {
+        Command::Peers(args) => peers::run(args, context).await,
+        Command::Connect(args) => connect::run(args, context).await,
+        Command::Ping(args) => ping::run(args, context).await,
+        Command::Swarm(args) => swarm::run(args, context).await,
+        Command::Bootstrap(args) => bootstrap::run(args, context).await,
+        Command::Routing(args) => routing::run(args, context).await,
+        Command::Route(args) => route::run(args, context).await,
+        Command::Provide(args) => provide::run(args, context).await,
+        Command::Bitswap(args) => bitswap::run(args, context).await,
+        Command::Pubsub(args) => pubsub::run(args, context).await,
+    }
+}

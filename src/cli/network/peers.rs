@@ -1,0 +1,116 @@
+//! `peers`: the connected peers.
+
+use clap::Args;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::{
+    cli::{
+        output::{Context, Failure},
+        reach::{self, Need},
+        schema::json_help,
+    },
+    http::{model::SwarmPeer, rest::peers::PeerScore},
+};
+
+/// Lists the peers this node is connected to.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<PeersOutput>("Examples:
+  ipfs-kit peers
+  ipfs-kit peers --scores        how good they are as providers, and why
+  ipfs-kit peers --format json | jq -r '.peers[].id'"))]
+pub struct PeersArgs {
+    /// Show the reputation of all peers that were observed, the best first
+    #[arg(long)]
+    pub scores: bool,
+    /// Add the round trip of the last ping to each line
+    #[arg(long)]
+    pub latency: bool,
+    /// Add whether the connection is inbound or outbound
+    #[arg(long)]
+    pub direction: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct PeersOutput {
+    peers: Vec<Peer>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Peer {
+    /// Peer ID
+    id: String,
+    /// Remote multiaddress of the connection; empty without one, with `--scores`
+    address: String,
+    /// `inbound` or `outbound`; empty without a connection
+    direction: &'static str,
+    /// Round trip of the last ping, such as `1.2ms`
+    latency: Option<String>,
+    /// Agent version that the peer reports
+    agent_version: Option<String>,
+    /// With `--scores`: reputation from 0 (banned) to 1; 0.5 is neutral
+    #[serde(skip_serializing_if = "Option::is_none")]
+    score: Option<f64>,
+    /// The reasons for the score
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    reasons: Vec<String>,
+}
+
+pub async fn run(args: PeersArgs, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    let mut peers: Vec<_> = node.client().peers().await?.into_iter().map(Peer::from).collect();
+    if args.scores {
+        let scores: Vec<PeerScore> = node.client().get_json("/api/v1/peers/scores", &[]).await?;
+        peers = scores.into_iter().map(|score| scored(score, &mut peers)).collect();
+    }
+    let output = PeersOutput { peers };
+    context.show(&output, || if args.scores { output.scores() } else { output.text(&args) })
+}
+
+/// A peer with its score, and its connection if it has one.
+fn scored(PeerScore { id, score, reasons }: PeerScore, connected: &mut Vec<Peer>) -> Peer {
+    let known = connected.iter().position(|peer| peer.id == id).map(|at| connected.swap_remove(at));
+    let unconnected = || Peer {
+        id,
+        address: String::new(),
+        direction: "",
+        latency: None,
+        agent_version: None,
+        score: None,
+        reasons: Vec::new(),
+    };
+    Peer { score: Some(score), reasons, ..known.unwrap_or_else(unconnected) }
+}
+
+impl From<SwarmPeer> for Peer {
+    fn from(peer: SwarmPeer) -> Self {
+        let known = |text: String| Some(text).filter(|text| !text.is_empty());
+        Peer {
+            id: peer.peer,
+            address: peer.addr,
+            direction: if peer.direction == 1 { "inbound" } else { "outbound" },
+            latency: known(peer.latency),
+            agent_version: known(peer.identify.agent_version),
+            score: None,
+            reasons: Vec::new(),
+        }
+    }
+}
+
+impl PeersOutput {
+    fn scores(&self) -> String {
+        let line =
+            |peer: &Peer| format!("{:.3} {} {}", peer.score.unwrap_or_default(), peer.id, peer.reasons.join("; "));
+        self.peers.iter().map(line).collect::<Vec<_>>().join("\n")
+    }
+
+    fn text(&self, args: &PeersArgs) -> String {
+        let line = |peer: &Peer| {
+            let address = format!("{}/p2p/{}", peer.address, peer.id);
+            let latency = args.latency.then(|| peer.latency.as_deref().unwrap_or("n/a"));
+            let fields = [Some(address.as_str()), latency, args.direction.then_some(peer.direction)];
+            fields.into_iter().flatten().collect::<Vec<_>>().join(" ")
+        };
+        self.peers.iter().map(line).collect::<Vec<_>>().join("\n")
+    }
+}

@@ -1,0 +1,70 @@
+//! `ping`: measures round trips to a peer.
+
+use clap::Args;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::{
+    cli::{
+        output::{Context, Failure, Item, Listing},
+        reach::{self, Need},
+        schema::json_help,
+    },
+    http::rpc::ping::PingLine,
+};
+
+/// Pings a peer once a second; the daemon connects to it if need be.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<Listing<Ping>>("Examples:
+  ipfs-kit ping -n 3 /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...
+  ipfs-kit ping -n 1 192.168.1.7:4001"))]
+pub struct PingArgs {
+    /// A peer ID, a multiaddress or HOST:PORT
+    #[arg(value_name = "PEER")]
+    pub peer: String,
+    /// Number of pings
+    #[arg(short = 'n', long, default_value_t = 10, value_name = "N")]
+    pub count: u32,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Ping {
+    /// Round trip of a ping in milliseconds; null when it failed
+    time_ms: Option<f64>,
+    /// Why it failed
+    error: Option<String>,
+}
+
+impl Item for Ping {
+    const LIST: &'static str = "pings";
+}
+
+pub async fn run(args: PingArgs, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    let (peer, count) = (args.peer, args.count.to_string());
+    let mut lines = node.client().call_kubo("/api/v0/ping", &[("arg", &peer), ("count", &count)]).await?.lines();
+    let mut listing = Listing::live(context);
+    let outcome = loop {
+        match lines.next().await {
+            Ok(Some(PingLine { success: true, text, .. })) if !text.is_empty() => listing.remark(&format!("{text}\n")),
+            Ok(Some(PingLine { success, time, text })) => {
+                let error = Some(text).filter(|_| !success);
+                let ping = Ping { time_ms: success.then_some(time as f64 / 1e6), error };
+                listing.item(&ping, || ping.text())?;
+            }
+            Ok(None) => break Ok(()),
+            Err(error) => break Err(error),
+        }
+    };
+    listing.end()?;
+    Ok(outcome?)
+}
+
+impl Ping {
+    fn text(&self) -> String {
+        match (self.time_ms, &self.error) {
+            (Some(time), _) => format!("Pong received: time={time:.2} ms"),
+            (None, error) => error.clone().unwrap_or_else(|| "Pong failed".into()),
+        }
+    }
+}

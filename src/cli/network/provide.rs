@@ -1,0 +1,75 @@
+//! `provide`: how the node announces its content in the DHT.
+
+use clap::{Args, Subcommand};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    base::time,
+    cli::{
+        output::{Context, Failure},
+        reach::{self, Need},
+        schema::json_help,
+    },
+};
+
+/// Shows how the daemon announces its content, so that others find it.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit provide stat")]
+pub struct ProvideArgs {
+    #[command(subcommand)]
+    pub command: ProvideCommand,
+}
+
+/// The subcommands of `provide`.
+#[derive(Subcommand, Debug)]
+pub enum ProvideCommand {
+    /// Show the progress of announcements
+    #[command(after_help = json_help::<ProvideOutput>("New roots are announced at once, and all again every twelve hours.
+
+Examples:
+  ipfs-kit provide stat"))]
+    Stat {
+        /// Kubo's; everything is always shown
+        #[arg(short, long, hide = true)]
+        all: bool,
+    },
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct ProvideOutput {
+    /// CIDs that wait for their announcement, or for another try
+    queued: u64,
+    /// Announcements since the start that DHT servers have stored
+    announced: u64,
+    /// Those that none has stored
+    failed: u64,
+    /// Whether all roots are being announced again
+    sweeping: bool,
+    /// Roots announced in the current or last round
+    swept: u64,
+    /// When the last round has ended, in milliseconds since 1970
+    last_sweep_ms: Option<u64>,
+}
+
+pub async fn run(args: ProvideArgs, context: &Context) -> Result<(), Failure> {
+    let ProvideCommand::Stat { .. } = args.command;
+    let node = reach::node(context, Need::Daemon).await?;
+    let output: ProvideOutput = node.client().call_kubo("/api/v0/provide/stat", &[]).await?.json().await?;
+    context.show(&output, || output.text())
+}
+
+impl ProvideOutput {
+    fn text(&self) -> String {
+        let round = match (self.sweeping, self.last_sweep_ms) {
+            (true, _) => format!("{} roots so far", self.swept),
+            (false, Some(at)) => format!("{} roots, ended {}", self.swept, time::utc(at)),
+            (false, None) => "none yet".into(),
+        };
+        format!(
+            "announced: {}\nfailed:    {}\nqueued:    {}\nall roots: {round}",
+            self.announced, self.failed, self.queued
+        )
+    }
+}

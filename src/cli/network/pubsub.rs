@@ -1,0 +1,157 @@
+//! `pubsub`: publishes and follows messages on users' own topics.
+
+use std::{io::IsTerminal, path::PathBuf};
+
+use clap::{Args, Subcommand};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::{
+    cli::{
+        args::Format,
+        output::{
+            self, Context, Failure,
+            follow::{self, FollowArgs},
+            printable::printable,
+        },
+        reach::{self, Need},
+        schema::json_help,
+    },
+    http::{
+        Client,
+        client::Lines,
+        model::Strings,
+        rpc::pubsub::{PubsubMessage, decode, encode},
+    },
+};
+
+/// Exchanges messages with the connected peers that subscribe to a topic. They are signed, but neither secret nor stored.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit pubsub sub news --timeout 1s
+  echo hello | ipfs-kit pubsub pub news")]
+pub struct PubsubArgs {
+    #[command(subcommand)]
+    command: PubsubCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum PubsubCommand {
+    /// Publish a file as one message of at most 64 KiB
+    #[command(after_help = json_help::<Published>("Examples:
+  echo hello | ipfs-kit pubsub pub news
+  ipfs-kit pubsub pub news notes.txt"))]
+    Pub {
+        /// The topic
+        topic: String,
+        /// The file; - is standard input
+        #[arg(default_value = "-")]
+        file: PathBuf,
+    },
+    /// Print the messages of a topic, until Ctrl-C or for the time of --timeout
+    #[command(after_help = json_help::<Received>("A pipe gets their bytes with nothing between them. In JSON each message is an object on a line.
+
+Examples:
+  ipfs-kit pubsub sub news --timeout 1s"))]
+    Sub {
+        /// The topic
+        topic: String,
+        #[command(flatten)]
+        until: FollowArgs,
+    },
+    /// List the topics with subscribers on this node
+    #[command(after_help = json_help::<Topics>("Examples:
+  ipfs-kit pubsub ls"))]
+    Ls,
+    /// List the connected peers that subscribe to a topic
+    #[command(after_help = json_help::<Peers>("Examples:
+  ipfs-kit pubsub peers news"))]
+    Peers {
+        /// The topic; without one, all peers that speak pubsub are listed
+        topic: Option<String>,
+    },
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Published {
+    /// The topic of the message
+    topic: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Received {
+    /// Peer ID of its author
+    from: String,
+    /// The payload in base64
+    data: String,
+    /// The payload, if it is UTF-8
+    text: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Topics {
+    /// The topics, sorted
+    topics: Vec<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Peers {
+    /// Peer IDs, sorted
+    peers: Vec<String>,
+}
+
+pub async fn run(args: PubsubArgs, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    let client = node.client();
+    match args.command {
+        PubsubCommand::Pub { topic, file } => {
+            if file.as_os_str() != "-" && !file.exists() {
+                let remedy = "to publish a text, pipe it in: echo TEXT | ipfs-kit pubsub pub TOPIC";
+                return Err(Failure::new(format!("there is no file {}; {remedy}", file.display())));
+            }
+            context.note_stdin(std::slice::from_ref(&file));
+            client.pubsub_publish(&topic, file).await?;
+            context.show(&Published { topic }, String::new)
+        }
+        PubsubCommand::Sub { topic, until } => {
+            until
+                .follow(context, subscribe(client, &topic, context), async |lines| print_next(lines, context).await)
+                .await
+        }
+        PubsubCommand::Ls => {
+            let listed: Strings = client.call_kubo("/api/v0/pubsub/ls", &[]).await?.json().await?;
+            let topics = listed.strings.iter().map(|topic| Ok(String::from_utf8_lossy(&bytes(topic)?).into_owned()));
+            let output = Topics { topics: topics.collect::<Result<_, Failure>>()? };
+            context.show(&output, || output.topics.iter().map(|topic| printable(topic) + "\n").collect())
+        }
+        PubsubCommand::Peers { topic } => {
+            let topic = encode(topic.unwrap_or_default());
+            let listed: Strings = client.call_kubo("/api/v0/pubsub/peers", &[("arg", &topic)]).await?.json().await?;
+            let output = Peers { peers: listed.strings };
+            context.show(&output, || output.peers.join("\n"))
+        }
+    }
+}
+
+fn bytes(multibase: &str) -> Result<Vec<u8>, Failure> {
+    decode(multibase).ok_or_else(|| Failure::new("the daemon's answer is not in base64url"))
+}
+
+async fn subscribe(client: &Client, topic: &str, context: &Context) -> Result<Lines, Failure> {
+    let reply = client.clone().with_timeout(None).call_kubo("/api/v0/pubsub/sub", &[("arg", &encode(topic))]).await?;
+    context.note("waiting for messages");
+    Ok(reply.lines())
+}
+
+async fn print_next(lines: &mut Lines, context: &Context) -> Result<(), Failure> {
+    let message: PubsubMessage = lines.next().await?.ok_or_else(|| Failure::new("the daemon has ended the stream"))?;
+    let data = bytes(&message.data)?;
+    if context.common.format == Format::Text && !std::io::stdout().is_terminal() {
+        return output::write(&data).and_then(|()| output::flush());
+    }
+    let text = str::from_utf8(&data).ok().map(Into::into);
+    let output = Received { from: message.from, data: data_encoding::BASE64.encode(&data), text };
+    follow::show(context, &output, || {
+        String::from_utf8_lossy(&data).lines().map(|line| printable(line) + "\n").collect()
+    })
+}

@@ -1,0 +1,87 @@
+//! `route`: the sources of content, ranked by their reputation.
+
+use clap::{Args, Subcommand};
+
+use crate::{
+    cli::{
+        output::{self, Context, Failure},
+        reach::{self, Need},
+        schema::json_help,
+    },
+    http::rest::diagnostics::RoutesReply,
+    node::diagnostics::{ContentRoute, RouteStats, Source},
+};
+
+/// CIDs in one request.
+const BATCH: usize = 64;
+
+/// Ranks the sources of content by their reputation, and says why.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit route optimize CID
+  ipfs-kit route stats")]
+pub struct RouteArgs {
+    #[command(subcommand)]
+    command: RouteCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum RouteCommand {
+    /// Search the sources of CIDs and list the best first; fetches nothing
+    #[command(after_help = json_help::<RoutesReply>("Examples:
+  ipfs-kit route optimize CID,CID2"))]
+    Optimize {
+        /// CIDs, separated by spaces or commas
+        #[arg(value_name = "CID", required = true, value_delimiter = ',')]
+        cids: Vec<String>,
+    },
+    /// List all observed sources, the best first
+    #[command(after_help = json_help::<RouteStats>("Examples:
+  ipfs-kit route stats"))]
+    Stats,
+}
+
+pub async fn run(args: RouteArgs, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    match args.command {
+        RouteCommand::Optimize { cids } => {
+            let mut output = RoutesReply { routes: Vec::new() };
+            for batch in cids.chunks(BATCH) {
+                let reply: RoutesReply =
+                    node.client().get_json("/api/routes/optimize", &[("cids", &batch.join(","))]).await?;
+                output.routes.extend(reply.routes);
+            }
+            output.routes.iter_mut().try_for_each(|route| context.rebase(&mut route.cid))?;
+            context.show(&output, || output.routes.iter().map(route_text).collect())
+        }
+        RouteCommand::Stats => {
+            let stats: RouteStats = node.client().get_json("/api/routes/stats", &[]).await?;
+            context.show(&stats, || stats_text(&stats))
+        }
+    }
+}
+
+fn route_text(ContentRoute { cid, local, complete, sources }: &ContentRoute) -> String {
+    let remark = match (local, sources.is_empty()) {
+        (true, _) => ": stored here",
+        (false, true) => ": no source was found",
+        (false, false) => "",
+    };
+    format!("{cid}{remark}{}\n{}", if *complete { "" } else { " (the search ran out of time)" }, listed(sources))
+}
+
+fn stats_text(stats: &RouteStats) -> String {
+    let RouteStats { peers, dht_servers, blocks_received, bytes_received, duplicate_blocks, sources } = stats;
+    format!(
+        "peers connected: {peers}; DHT servers: {dht_servers}; blocks received: {blocks_received} ({}), again: {duplicate_blocks}\n{}",
+        output::bytes(*bytes_received),
+        listed(sources)
+    )
+}
+
+fn listed(sources: &[Source]) -> String {
+    sources
+        .iter()
+        .map(|source| format!("  {:.2}  {}  {}\n", source.score, source.id, source.reasons.join("; ")))
+        .collect()
+}

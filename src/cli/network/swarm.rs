@@ -1,0 +1,341 @@
+//! `swarm`: the node's connections and addresses.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use clap::{Args, Subcommand};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::{
+    connect::{self, ConnectArgs, ConnectOutput},
+    peers::{self, PeersArgs, PeersOutput},
+};
+use crate::{
+    cli::{
+        output::{Context, Failure},
+        reach::{self, Need},
+        schema::json_help,
+    },
+    config::duration,
+    http::{
+        model::Strings,
+        rest::peers::{BanReply, BanRequest, ResourceReply, ResourcesReply},
+        rpc::{
+            peering::{PeeringLine, PeeringReply},
+            swarm::{AddrsReply, AutonatReply},
+        },
+    },
+};
+
+/// Shows and changes the connections of the running daemon.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit swarm peers
+  ipfs-kit swarm addrs listen
+  ipfs-kit swarm disconnect 12D3Koo...")]
+pub struct SwarmArgs {
+    #[command(subcommand)]
+    pub command: SwarmCommand,
+}
+
+/// The subcommands of `swarm`.
+#[derive(Subcommand, Debug)]
+pub enum SwarmCommand {
+    /// List the connected peers; the same as 'peers'
+    #[command(after_help = json_help::<PeersOutput>("Examples:
+  ipfs-kit swarm peers"))]
+    Peers(PeersArgs),
+    /// Connect to a peer; the same as 'connect'
+    #[command(after_help = json_help::<ConnectOutput>("Examples:
+  ipfs-kit swarm connect /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo..."))]
+    Connect(ConnectArgs),
+    /// Close all connections to peers
+    #[command(after_help = json_help::<DisconnectOutput>("They may connect again at any time.
+
+Examples:
+  ipfs-kit swarm disconnect 12D3Koo..."))]
+    Disconnect {
+        /// Peer IDs, or multiaddresses with /p2p/PEER
+        #[arg(value_name = "PEER", required = true)]
+        peers: Vec<String>,
+    },
+    /// Show and change the peers that the daemon stays connected to
+    #[command(subcommand)]
+    Peering(PeeringCommand),
+    /// Show and change the IP ranges whose peers are neither dialled nor accepted
+    #[command(after_help = "The changes last until the daemon stops; network.filters is the lasting list.
+
+Examples:
+  ipfs-kit swarm filters ls")]
+    Filters {
+        #[command(subcommand)]
+        command: Option<FiltersCommand>,
+    },
+    /// Ban a peer: it may not connect, and gets no requests
+    #[command(after_help = json_help::<BanOutput>("Examples:
+  ipfs-kit swarm ban 12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8 --for 1h"))]
+    Ban {
+        /// Peer ID
+        #[arg(value_name = "PEER")]
+        peer: String,
+        /// How long, such as 30m or 24h
+        #[arg(long = "for", value_name = "TIME", default_value = "24h", value_parser = duration::parse)]
+        time: Duration,
+    },
+    /// End the ban of a peer, whatever its reason
+    #[command(after_help = json_help::<BanOutput>("Examples:
+  ipfs-kit swarm unban 12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8"))]
+    Unban {
+        /// Peer ID
+        #[arg(value_name = "PEER")]
+        peer: String,
+    },
+    /// Show how many connections and streams there are, and how many there may be
+    #[command(after_help = json_help::<ResourcesReply>("The settings swarm.connections and swarm.known_peers are the limits. Near the first one, connections that are idle and not needed are closed.
+
+Examples:
+  ipfs-kit swarm resources"))]
+    Resources,
+    /// List the known addresses of connected peers, or this node's own
+    #[command(after_help = json_help::<AddrsOutput>("Examples:
+  ipfs-kit swarm addrs             of the connected peers
+  ipfs-kit swarm addrs listen      where this node listens
+  ipfs-kit swarm addrs local       what it announces to others"))]
+    Addrs {
+        /// Which addresses
+        #[arg(value_enum, default_value_t = Whose::Peers)]
+        whose: Whose,
+        /// End each address with /p2p/PEER
+        #[arg(long)]
+        id: bool,
+    },
+}
+
+/// The subcommands of `swarm peering`.
+#[derive(Subcommand, Debug)]
+#[command(after_help = "The list lasts until the daemon stops; discovery.peering is the lasting one.
+
+Examples:
+  ipfs-kit swarm peering ls")]
+pub enum PeeringCommand {
+    /// Stay connected to peers
+    #[command(after_help = json_help::<PeeringOutput>("Examples:
+  ipfs-kit swarm peering add /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo..."))]
+    Add {
+        /// Addresses that end in /p2p/PEER
+        #[arg(value_name = "ADDR", required = true)]
+        peers: Vec<String>,
+    },
+    /// List the peers that the daemon stays connected to
+    #[command(after_help = json_help::<AddrsOutput>("Examples:
+  ipfs-kit swarm peering ls"))]
+    Ls,
+    /// Stop reconnecting to peers; 'swarm disconnect' closes their connections
+    #[command(after_help = json_help::<PeeringOutput>("Examples:
+  ipfs-kit swarm peering rm 12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8"))]
+    Rm {
+        /// Peer IDs
+        #[arg(value_name = "PEER", required = true)]
+        peers: Vec<String>,
+    },
+}
+
+/// The subcommands of `swarm filters`.
+#[derive(Subcommand, Debug)]
+pub enum FiltersCommand {
+    /// Add filters
+    #[command(after_help = json_help::<FiltersOutput>("Examples:
+  ipfs-kit swarm filters add /ip4/10.0.0.0/ipcidr/8"))]
+    Add {
+        /// IP ranges
+        #[arg(value_name = "RANGE", required = true)]
+        ranges: Vec<String>,
+    },
+    /// List the filters
+    #[command(after_help = json_help::<FiltersOutput>("Examples:
+  ipfs-kit swarm filters ls"))]
+    Ls,
+    /// Remove filters
+    #[command(after_help = json_help::<FiltersOutput>("Examples:
+  ipfs-kit swarm filters rm /ip4/10.0.0.0/ipcidr/8
+  ipfs-kit swarm filters rm all"))]
+    Rm {
+        /// IP ranges, or 'all'
+        #[arg(value_name = "RANGE", required = true)]
+        ranges: Vec<String>,
+    },
+}
+
+/// The addresses that `swarm addrs` lists.
+#[derive(clap::ValueEnum, Debug, Clone, Copy)]
+pub enum Whose {
+    /// Known addresses of the connected peers.
+    Peers,
+    /// Addresses on which this node listens.
+    Listen,
+    /// Addresses that this node announces.
+    Local,
+    /// Addresses at which other peers have reached this node.
+    Autonat,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct DisconnectOutput {
+    /// ID of a peer without connections now
+    disconnected: Vec<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct FiltersOutput {
+    /// IP range: of all filters, or of those that were added or removed
+    filters: Vec<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct PeeringOutput {
+    /// ID of a peer whose entry was changed
+    changed: Vec<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct BanOutput {
+    /// Peer ID
+    id: String,
+    /// Whether it is banned now
+    banned: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct AddrsOutput {
+    peers: Vec<PeerAddrs>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct PeerAddrs {
+    /// Peer ID; that of this node with `listen`, `local` and `autonat`
+    id: String,
+    /// Multiaddress without the peer ID
+    addresses: Vec<String>,
+}
+
+pub async fn run(args: SwarmArgs, context: &Context) -> Result<(), Failure> {
+    match args.command {
+        SwarmCommand::Peers(args) => peers::run(args, context).await,
+        SwarmCommand::Connect(args) => connect::run(args, context).await,
+        SwarmCommand::Disconnect { peers } => disconnect(&peers, context).await,
+        SwarmCommand::Addrs { whose, id } => addrs(whose, id, context).await,
+        SwarmCommand::Resources => resources(context).await,
+        SwarmCommand::Peering(command) => peering(command, context).await,
+        SwarmCommand::Filters { command } => filters(command.unwrap_or(FiltersCommand::Ls), context).await,
+        SwarmCommand::Ban { peer, time } => ban("/api/v1/peers/ban", peer, Some(time), context).await,
+        SwarmCommand::Unban { peer } => ban("/api/v1/peers/unban", peer, None, context).await,
+    }
+}
+
+async fn resources(context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    let output: ResourcesReply = node.client().get_json("/api/v1/swarm/resources", &[]).await?;
+    let line = |ResourceReply { name, used, limit, .. }: &ResourceReply| {
+        let limit = limit.map(|limit| format!(" of {limit}")).unwrap_or_default();
+        format!("{} {used}{limit}", name.replace('-', " "))
+    };
+    context.show(&output, || output.resources.iter().map(line).collect::<Vec<_>>().join("\n"))
+}
+
+async fn filters(command: FiltersCommand, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    let (path, ranges) = match command {
+        FiltersCommand::Ls => ("/api/v0/swarm/filters", Vec::new()),
+        FiltersCommand::Add { ranges } => ("/api/v0/swarm/filters/add", ranges),
+        FiltersCommand::Rm { ranges } => ("/api/v0/swarm/filters/rm", ranges),
+    };
+    let query: Vec<_> = ranges.iter().map(|range| ("arg", range.as_str())).collect();
+    let reply: Strings = node.client().call_kubo(path, &query).await?.json().await?;
+    let output = FiltersOutput { filters: reply.strings };
+    context.show(&output, || output.filters.join("\n"))
+}
+
+async fn ban(path: &'static str, peer: String, time: Option<Duration>, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    let request = BanRequest { peer, seconds: time.map(|time| time.as_secs().max(1)) };
+    let BanReply { id, banned } = node.client().post_json(path, &request).await?;
+    let output = BanOutput { id, banned };
+    context.show(&output, || format!("{} is {}", output.id, if banned { "banned" } else { "not banned" }))
+}
+
+async fn peering(command: PeeringCommand, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    let (path, peers) = match command {
+        PeeringCommand::Ls => {
+            let reply: PeeringReply = node.client().call_kubo("/api/v0/swarm/peering/ls", &[]).await?.json().await?;
+            let peers = reply.peers.into_iter().map(|peer| PeerAddrs { id: peer.id, addresses: peer.addrs }).collect();
+            let output = AddrsOutput { peers };
+            return context.show(&output, || output.text(true, false));
+        }
+        PeeringCommand::Add { peers } => ("/api/v0/swarm/peering/add", peers),
+        PeeringCommand::Rm { peers } => ("/api/v0/swarm/peering/rm", peers),
+    };
+    let query: Vec<_> = peers.iter().map(|peer| ("arg", peer.as_str())).collect();
+    let mut lines = node.client().call_kubo(path, &query).await?.lines();
+    let mut changed = Vec::new();
+    while let Some(PeeringLine { id, .. }) = lines.next().await? {
+        changed.push(id);
+    }
+    let output = PeeringOutput { changed };
+    context.show(&output, || output.changed.join("\n"))
+}
+
+async fn disconnect(peers: &[String], context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    let query: Vec<_> = peers.iter().map(|peer| ("arg", peer.as_str())).collect();
+    let reply: Strings = node.client().call_kubo("/api/v0/swarm/disconnect", &query).await?.json().await?;
+    // Kubo's sentences: disconnect PEER success, or disconnect PEER failure: WHY
+    let (done, failed): (Vec<_>, Vec<_>) = reply.strings.into_iter().partition(|line| line.ends_with(" success"));
+    let peers = |lines: &[String]| lines.iter().filter_map(|line| Some(line.split(' ').nth(1)?.to_owned())).collect();
+    let (disconnected, absent): (_, Vec<String>) = (peers(&done), peers(&failed));
+    if !done.is_empty() {
+        context.show(&DisconnectOutput { disconnected }, || done.join("\n"))?;
+    }
+    if absent.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(format!("there is no connection to {}", absent.join(", "))))
+    }
+}
+
+async fn addrs(whose: Whose, with_id: bool, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    let client = node.client();
+    let addrs = match whose {
+        Whose::Peers => client.call_kubo("/api/v0/swarm/addrs", &[]).await?.json::<AddrsReply>().await?.addrs,
+        Whose::Autonat => {
+            let found: AutonatReply = client.call_kubo("/api/v0/swarm/addrs/autonat", &[]).await?.json().await?;
+            BTreeMap::from([(client.id().await?.id, found.reachable)])
+        }
+        Whose::Listen | Whose::Local => {
+            let listen = matches!(whose, Whose::Listen);
+            let path = if listen { "/api/v0/swarm/addrs/listen" } else { "/api/v0/swarm/addrs/local" };
+            let own: Strings = client.call_kubo(path, &[]).await?.json().await?;
+            BTreeMap::from([(client.id().await?.id, own.strings)])
+        }
+    };
+    let peers = addrs.into_iter().map(|(id, addresses)| PeerAddrs { id, addresses }).collect();
+    let output = AddrsOutput { peers };
+    context.show(&output, || output.text(matches!(whose, Whose::Peers), with_id))
+}
+
+impl AddrsOutput {
+    /// One address a line, below the peer's ID where there may be several peers.
+    fn text(&self, several: bool, with_id: bool) -> String {
+        let mut lines = Vec::new();
+        for PeerAddrs { id, addresses } in &self.peers {
+            if several {
+                lines.push(format!("{id} ({})", addresses.len()));
+            }
+            let (indent, end) =
+                (if several { "  " } else { "" }, if with_id { format!("/p2p/{id}") } else { String::new() });
+            lines.extend(addresses.iter().map(|address| format!("{indent}{address}{end}")));
+        }
+        lines.join("\n")
+    }
+}

@@ -1,0 +1,72 @@
+//! `backend`: checks and restarts the services that content is stored in or comes from.
+
+use clap::{Args, Subcommand};
+
+use crate::{
+    cli::{
+        output::{Context, Failure},
+        reach::{self, Need},
+        schema::json_help,
+    },
+    http::rest::diagnostics::{BackendsReply, RestartReply},
+};
+
+/// Checks and restarts the daemon's backends.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit backend health")]
+pub struct BackendArgs {
+    #[command(subcommand)]
+    command: BackendCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum BackendCommand {
+    /// Check all backends at once; the exit code is 1 if one has failed
+    #[command(after_help = json_help::<BackendsReply>("Examples:
+  ipfs-kit backend health"))]
+    Health {
+        /// The default, in the spelling of `ipfs_kit_py`
+        #[arg(long = "parallel", hide = true)]
+        _parallel: bool,
+    },
+    /// Make a backend start afresh, instead of waiting for its next retry
+    #[command(after_help = json_help::<RestartReply>("Backends:
+  ipfs     ends the backoff of all sources, and dials bootstrap and peering peers
+  dht      refreshes the routing table, and announces all roots again
+  cluster  has all members try their failed copies again
+  api      replaces the API's workers; requests in flight finish
+  PEER     connects to this peer anew, and ends its backoff
+  URL      ends the backoff of this gateway
+
+Examples:
+  ipfs-kit backend restart ipfs"))]
+    Restart {
+        /// The backend
+        name: String,
+    },
+}
+
+pub async fn run(args: BackendArgs, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    match args.command {
+        BackendCommand::Health { .. } => {
+            let output: BackendsReply = node.client().get_json("/api/backends/health", &[]).await?;
+            context.show(&output, || text(&output))?;
+            if output.healthy { Ok(()) } else { Err(Failure::Silent) }
+        }
+        BackendCommand::Restart { name } => {
+            let output: RestartReply =
+                node.client().call_kubo("/api/backends/restart", &[("name", &name)]).await?.json().await?;
+            context.show(&output, || format!("{}: {}", output.name, output.done))
+        }
+    }
+}
+
+fn text(BackendsReply { backends, .. }: &BackendsReply) -> String {
+    let width = backends.iter().map(|backend| backend.name.len()).max().unwrap_or(0);
+    let lines = backends
+        .iter()
+        .map(|one| format!("{:width$}  {:6} {:>5} ms  {}", one.name, one.status, one.time_ms, one.detail));
+    lines.collect::<Vec<_>>().join("\n")
+}

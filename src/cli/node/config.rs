@@ -1,0 +1,305 @@
+//! `config`: shows, changes and checks settings.
+
+use std::{
+    io::Write,
+    path::{Path, PathBuf},
+};
+
+use clap::{Args, Subcommand};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::config_kubo::{self, KuboArgs};
+use crate::{
+    cli::{
+        output::{
+            Context, Failure,
+            part_file::{PRIVATE, PartFile},
+        },
+        schema::json_help,
+    },
+    config::{
+        Config, ConfigError, Settings,
+        keys::{self, KEYS, Key},
+        repo::api_file,
+        settings::{self, Origin},
+    },
+};
+
+/// Shows, changes and checks settings.
+///
+/// A flag overrides the environment variable, which overrides the settings file, which overrides the default. The file
+/// is the first of ./ipfs_config.yaml, ./ipfs_config.json, config.yaml and config.json in the repo, in ~/.ipfs_kit and
+/// in /etc/ipfs_kit; --config FILE names another. Restart a running daemon to apply changes.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit config show                              every setting, its value and where that comes from
+  ipfs-kit config set swarm.connections 500
+  ipfs-kit config set swarm.listen /ip4/0.0.0.0/tcp/4001,/ip4/0.0.0.0/udp/4001/quic-v1
+  ipfs-kit config get swarm.connections
+  ipfs-kit config check
+  ipfs-kit config --json Swarm.ConnMgr.HighWater 400  as with Kubo")]
+#[command(subcommand_negates_reqs = true, arg_required_else_help = true)]
+pub struct ConfigArgs {
+    #[command(subcommand)]
+    command: Option<ConfigCommand>,
+    #[command(flatten)]
+    kubo: KuboArgs,
+}
+
+#[derive(Subcommand, Debug)]
+enum ConfigCommand {
+    /// Show the value of a setting
+    #[command(after_help = json_help::<GetOutput>("Examples:
+  ipfs-kit config get timeouts.api"))]
+    Get {
+        /// Name of the setting
+        key: String,
+    },
+    /// Change one setting in the file; the rest of the file does not change
+    #[command(after_help = json_help::<SetOutput>(
+        "Changes the settings file in use, else config.yaml in the repo. The file is replaced atomically.
+
+Examples:
+  ipfs-kit config set logging.level debug
+  ipfs-kit --config site.yaml config set storage.segment_size 512MiB"))]
+    Set {
+        /// Name of the setting
+        key: String,
+        /// New value; for a list, separated by commas
+        value: String,
+    },
+    /// Show every setting, its value and where that comes from
+    #[command(after_help = json_help::<ShowOutput>("Examples:
+  ipfs-kit config show
+  ipfs-kit config show --verbose                    what is allowed, and what each does
+  ipfs-kit config show --format json"))]
+    Show {},
+    /// Save the current settings to a new file
+    #[command(after_help = json_help::<SaveOutput>(
+        "Saves the settings from file, environment and flags, without the defaults. To use the new file, name it
+with --config, or put it where 'ipfs-kit config --help' says.
+
+Examples:
+  ipfs-kit config save site-copy.yaml
+  ipfs-kit --role worker --timeout 2m config save worker.json"))]
+    Save {
+        /// The new file: JSON if its name ends in .json, else YAML
+        file: PathBuf,
+    },
+    /// Show errors in the settings file and the environment, with line and column
+    #[command(after_help = json_help::<CheckOutput>("The exit code is 1 when there are errors.
+
+Examples:
+  ipfs-kit config check
+  ipfs-kit --config site.yaml config check"))]
+    Check {},
+}
+
+#[derive(Serialize, JsonSchema)]
+struct GetOutput {
+    /// Name of the setting
+    key: &'static str,
+    /// Its value; null when it is not set
+    value: Value,
+    /// Where the value comes from: the default, a file, an environment variable or an option
+    origin: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct SetOutput {
+    /// Name of the setting
+    key: &'static str,
+    /// Its new value
+    value: String,
+    /// File that was changed
+    file: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ShowOutput {
+    /// File that was read; null when there is none
+    file: Option<String>,
+    settings: Vec<Setting>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Setting {
+    /// Name of a setting
+    key: &'static str,
+    /// Its value; null when it is not set
+    value: Value,
+    /// Where the value comes from: the default, a file, an environment variable or an option
+    origin: String,
+    /// Its default
+    default: Value,
+    /// Values that are allowed
+    allowed: String,
+    /// Environment variable that sets it
+    variable: &'static str,
+    /// Its description
+    about: &'static str,
+    /// The value in the text form.
+    #[serde(skip)]
+    shown: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct SaveOutput {
+    /// File that was written
+    file: String,
+    /// Name of a setting in the file; others have their defaults
+    settings: Vec<&'static str>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct CheckOutput {
+    /// File that was read; null when there is none
+    file: Option<String>,
+    /// Whether file and environment have no errors
+    ok: bool,
+    /// An error, with file, line and column
+    errors: Vec<String>,
+}
+
+pub async fn run(args: ConfigArgs, context: &Context) -> Result<(), Failure> {
+    let Some(command) = args.command else { return config_kubo::run(args.kubo, context).await };
+    match command {
+        ConfigCommand::Get { key } => get(&key, context),
+        ConfigCommand::Set { key, value } => set(&key, &value, context),
+        ConfigCommand::Show {} => show(context),
+        ConfigCommand::Save { file } => save(&file, context),
+        ConfigCommand::Check {} => check(context),
+    }
+}
+
+fn find(name: &str) -> Result<&'static Key, Failure> {
+    keys::find(name).ok_or_else(|| Failure::new(settings::unknown(name)))
+}
+
+fn effective(context: &Context) -> Result<(&Settings, Config), Failure> {
+    let settings = context.settings()?;
+    Ok((settings, settings.config(context.repo().unwrap_or_default())?))
+}
+
+fn get(name: &str, context: &Context) -> Result<(), Failure> {
+    let key = find(name)?;
+    let (settings, config) = effective(context)?;
+    let origin = settings.origin(key).to_string();
+    let output = GetOutput { key: key.name, value: json_of(settings.value(key, &config)), origin };
+    context.show(&output, || key.format(settings.value(key, &config)))
+}
+
+fn json_of(value: crate::config::value::Value) -> Value {
+    use crate::config::value::Value as Is;
+    match value {
+        Is::Number(n) => json!(n),
+        Is::Flag(on) => json!(on),
+        Is::List(items) => json!(items),
+        Is::Unset => Value::Null,
+        other => json!(other.to_string()),
+    }
+}
+
+fn show(context: &Context) -> Result<(), Failure> {
+    let (settings, config) = effective(context)?;
+    let default = Config::new(context.repo().unwrap_or_default());
+    let setting = |key: &Key| Setting {
+        key: key.name,
+        value: json_of(settings.value(key, &config)),
+        origin: settings.origin(key).to_string(),
+        default: json_of(key.value(&default)),
+        allowed: key.shape.allowed(),
+        variable: key.variable,
+        about: key.about,
+        shown: key.format(settings.value(key, &config)),
+    };
+    let file = settings.file.as_ref().map(|path| path.display().to_string());
+    let output = ShowOutput { file, settings: KEYS.iter().map(setting).collect() };
+    context.show(&output, || output.text(context.common.verbose))?;
+    settings.notes().iter().for_each(|note| context.note(note));
+    Ok(())
+}
+
+impl ShowOutput {
+    fn text(&self, verbose: bool) -> String {
+        let mut out = format!("file: {}\n", self.file.as_deref().unwrap_or("none"));
+        let width = self.settings.iter().map(|setting| setting.key.len()).max().unwrap_or_default();
+        for Setting { key, shown, origin, about, allowed, variable, .. } in &self.settings {
+            out.push_str(&format!("{key:width$}  {shown}  ({origin})\n"));
+            if verbose {
+                out.push_str(&format!("{:width$}  {about}; {allowed}; ${variable}\n", ""));
+            }
+        }
+        out
+    }
+}
+
+fn save(path: &Path, context: &Context) -> Result<(), Failure> {
+    let (settings, _) = effective(context)?;
+    let (text, saved) = settings.written(path)?;
+    let failed = |e: std::io::Error| match e.kind() {
+        std::io::ErrorKind::AlreadyExists => Failure::new(format!(
+            "{0} is there already; name another file, or change this one with 'ipfs-kit --config {0} config set'",
+            path.display()
+        )),
+        _ => Failure::new(format!("the settings file {}: {e}", path.display())),
+    };
+    let write = |new: PartFile| new.file().write_all(text.as_bytes()).and_then(|()| new.commit(false));
+    PartFile::new(path, PRIVATE).and_then(write).map_err(failed)?;
+    let output = SaveOutput { file: path.display().to_string(), settings: saved };
+    context.show(&output, || match output.settings.is_empty() {
+        true => format!("{}: nothing, as every setting has its default", output.file),
+        false => format!("{}: {}", output.file, output.settings.join(", ")),
+    })
+}
+
+fn check(context: &Context) -> Result<(), Failure> {
+    let mut errors: Vec<ConfigError> = Vec::new();
+    let mut file: Option<PathBuf> = None;
+    match context.settings() {
+        Ok(settings) => {
+            file.clone_from(&settings.file);
+            settings.without_effect.iter().for_each(|known| context.note(&format!("note: {known}")));
+            errors.extend(settings.unknown.iter().cloned());
+            errors.extend(settings.config(context.repo().unwrap_or_default()).err());
+        }
+        Err(error) => errors.push(error),
+    }
+    let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    let file = file.as_ref().map(|path| path.display().to_string());
+    let output = CheckOutput { file, ok: errors.is_empty(), errors };
+    context.show(&output, || match &output.file {
+        _ if !output.ok => String::new(),
+        Some(file) => format!("{file}: nothing is wrong"),
+        None => "there is no settings file, and nothing is wrong with the environment".into(),
+    })?;
+    match output.ok {
+        true => Ok(()),
+        false => Err(Failure::new(output.errors.join("\nerror: "))),
+    }
+}
+
+fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
+    let key = find(name)?;
+    let (path, edited) = context.search().change(|path, text| settings::set(path, text, key, value))?;
+    let settings = Settings::read(&path, &edited)?;
+    let now = settings.config(context.repo().unwrap_or_default());
+    let set = now.as_ref().map(|config| key.format(settings.value(key, config)));
+    let value = set.unwrap_or_else(|_| value.to_owned());
+    let output = SetOutput { key: key.name, value, file: path.display().to_string() };
+    context.show(&output, || format!("{}: {} = {}", output.file, output.key, output.value))?;
+    if let Err(error) = now {
+        context.note(&format!("note: {error}"));
+    }
+    // A variable may override the file, and a running daemon has read its settings already.
+    let all = Settings::load(&context.search(), &|name| std::env::var(name).ok());
+    if let Ok(Origin::Variable(name)) = all.map(|all| all.origin(key)) {
+        context.note(&format!("note: ${name} is set and overrides the file"));
+    }
+    if context.repo().is_ok_and(|repo| api_file(&repo).exists()) {
+        context.note("note: restart the running daemon to apply it");
+    }
+    Ok(())
+}

@@ -1,0 +1,135 @@
+//! `daemon`: runs the node. [`run`] has the order of the steps, and each step has its file.
+
+mod api;
+mod args;
+mod joining;
+mod log;
+mod log_file;
+mod node;
+mod open_files;
+mod ready;
+mod signals;
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::OptionFuture;
+
+pub use args::DaemonArgs;
+pub(super) use signals::Stop;
+
+use super::throw_away::ThrowAway;
+use crate::{
+    cli::output::{Context, Failure},
+    cluster::Cluster,
+    config::repo,
+    http::serving::Serving,
+    node::Node,
+};
+use api::Api;
+use joining::Joiner;
+
+/// Time limit for the node to stop; then the process exits anyway.
+const STOP_LIMIT: Duration = Duration::from_millis(4_700);
+/// The same for a node that did not become ready.
+const GIVE_UP_LIMIT: Duration = Duration::from_secs(2);
+/// How often free memory goes back to the system. The allocator does that by itself only while the daemon is busy.
+const PURGE_INTERVAL: Duration = Duration::from_secs(2);
+
+pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
+    if args.status {
+        return super::status::show(context).await;
+    }
+    let context = &context.with_settings(args.settings(context)?);
+    // Before anything is started, so that a signal always stops it in order.
+    let mut stop = Stop::listen()?;
+    let throw_away = args.throw_away.map(|parent| ThrowAway::follow(parent, &context.repo()?)).transpose()?;
+    let mut config = args.config(context)?;
+    let joiner = Joiner::new(&args, &config)?;
+    config.join = joiner.as_ref().map(Joiner::expected);
+    let log = log::start(&args, &config, context.settings()?.rotation())?;
+    let serving = Serving::new(context.settings()?.serving(), log);
+    open_files::raise_limit(&config);
+    context.settings()?.notes().iter().for_each(|note| context.note(note));
+    if let (Some(role), None, Ok(None)) = (config.role, &config.join, Cluster::role_on_disk(&config.repo)) {
+        let how = "join one with --join ADDR --token TOKEN";
+        context.note(&format!("note: the role {role} has no effect, as this node is in no cluster; {how}"));
+    }
+    let folder = config.repo.clone();
+    let running = async {
+        let node = unless_stopped(&mut stop, node::start(&args, config, context)).await?;
+        // A daemon that still waits for its cluster has an API, and can be shut down by it.
+        let readying = serving.shutdown.run_until_cancelled(become_ready(&args, &node, joiner, &serving, context));
+        if let Err(failure) = unless_stopped(&mut stop, async { readying.await.unwrap_or(Ok(())) }).await {
+            let _ = end(node, GIVE_UP_LIMIT).await;
+            return Err(failure);
+        }
+        let served = serving.shutdown.run_until_cancelled(serve(&node, &mut stop)).await.unwrap_or(Ok(()));
+        tracing::info!(requests = serving.in_flight(), "stopping");
+        tokio::select! {
+            () = serving.drain() => {}
+            () = stop.wait() => {}
+        }
+        served.and(end(node, STOP_LIMIT).await)
+    };
+    let outcome = running.await;
+    if let Some(throw_away) = throw_away {
+        throw_away.clean_up(&folder);
+    }
+    outcome
+}
+
+async fn unless_stopped<T>(stop: &mut Stop, step: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    tokio::select! {
+        done = step => done,
+        () = stop.wait() => Err(Failure::new("stopped before it was ready")),
+    }
+}
+
+/// Opens the listeners and joins the cluster.
+async fn become_ready(
+    args: &DaemonArgs,
+    node: &Node,
+    mut joiner: Option<Joiner>,
+    serving: &Arc<Serving>,
+    context: &Context,
+) -> Result<(), Failure> {
+    let api = Api::bind(node, context).await?;
+    let gateway = context.settings()?.gateway(node.config(), args.gateway.as_deref())?;
+    let gateway =
+        crate::gateway::start(node, gateway, |server, handler| serving.serve_beside(server, handler, node.tasks()))
+            .await?;
+    let cluster = &node.online()?.cluster;
+    // Requests wait for the first attempt, instead of being told that the node is in no cluster.
+    if let Some(joiner) = joiner.as_mut().filter(|_| cluster.membership().is_none()) {
+        joiner.attempt(node).await?;
+    }
+    let address = api.serve(node, serving)?;
+    if let Some(joiner) = joiner {
+        joiner.finish(node).await?;
+    }
+    node.tasks().spawn("join addresses", cluster.clone().retry_addresses(node.config().join_addresses.clone()));
+    ready::print(node, &address, gateway, context);
+    Ok(())
+}
+
+/// Waits for a signal. Fails when the network has ended, so that a service manager starts the daemon again.
+async fn serve(node: &Node, stop: &mut Stop) -> Result<(), Failure> {
+    loop {
+        tokio::select! {
+            () = stop.wait() => return Ok(()),
+            Some(()) = OptionFuture::from(node.online().ok().map(|online| online.net.ended())) => {
+                return Err(Failure::new("the network has stopped by an internal error; see the log, and start the daemon again"));
+            }
+            () = tokio::time::sleep(PURGE_INTERVAL) => mimalloc::collect(true),
+        }
+    }
+}
+
+async fn end(node: Node, limit: Duration) -> Result<(), Failure> {
+    let _ = std::fs::remove_file(repo::api_file(node.repo().dir()));
+    match tokio::time::timeout(limit, node.stop()).await {
+        Ok(true) => Ok(()),
+        // Acknowledged writes are on disk, so that exiting is as safe as a power cut.
+        Ok(false) | Err(_) => Err(Failure::new("the node did not stop in time; acknowledged writes are on disk")),
+    }
+}

@@ -1,0 +1,33 @@
+//! `doctor`: says how well the daemon is connected.
+
+use clap::Args;
+
+use crate::{
+    cli::{
+        output::{Context, Failure},
+        reach::{self, Need},
+        schema::json_help,
+    },
+    http::rest::doctor::DoctorReply,
+};
+
+/// Says in words how well the daemon is connected and reached, and what to change, also on the router.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<DoctorReply>("Examples:
+  ipfs-kit doctor"))]
+pub struct DoctorArgs {}
+
+pub async fn run(DoctorArgs {}: DoctorArgs, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    let output: DoctorReply = node.client().get_json("/api/v1/doctor", &[]).await?;
+    context.show(&output, || text(&output))
+}
+
+fn text(output: &DoctorReply) -> String {
+    let mut lines = Vec::new();
+    for finding in &output.findings {
+        lines.push(format!("{} {}", if finding.ok { "ok  " } else { "note" }, finding.found));
+        lines.extend(finding.advice.iter().map(|advice| format!("     {advice}")));
+    }
+    lines.join("\n")
+}

@@ -1,0 +1,73 @@
+//! `init`: creates a repo.
+
+use clap::Args;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::{
+    cli::{
+        output::{Context, Failure},
+        schema::json_help,
+    },
+    config::{
+        keys,
+        settings::{self, Search},
+    },
+    store::Repo,
+};
+
+/// Creates a repo with a new identity. An existing repo does not change.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<InitOutput>("Examples:
+  ipfs-kit init                     in ~/.ipfs_kit
+  ipfs-kit --repo /data/ipfs init   elsewhere"))]
+pub struct InitArgs {
+    /// Set network.profile for a new repo: how far the node reaches
+    #[arg(short, long, value_parser = ["local", "public", "server", "lowpower"])]
+    profile: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct InitOutput {
+    /// Peer ID of the node
+    id: String,
+    /// Folder of the repo
+    repo: String,
+    /// false when the repo existed already
+    created: bool,
+}
+
+pub async fn run(args: InitArgs, context: &Context) -> Result<(), Failure> {
+    let repo = context.repo()?;
+    let report = Repo::init(&repo)?;
+    match &args.profile {
+        Some(profile) if report.created => set_profile(profile, context)?,
+        Some(profile) => context.note(&format!("to change this repo: ipfs-kit config set network.profile {profile}")),
+        None => {}
+    }
+    let (id, repo) = (report.peer_id.to_string(), repo.display().to_string());
+    let output = InitOutput { id, repo, created: report.created };
+    context.show(&output, || output.text())
+}
+
+fn set_profile(profile: &str, context: &Context) -> Result<(), Failure> {
+    let (key, search) = (keys::find("network.profile").expect("the setting is in the table"), context.search());
+    if let (Search { named: None, repo: Some(repo), .. }, Some(file)) = (&search, search.target()?)
+        && !file.starts_with(repo)
+    {
+        return Err(Failure::new(format!(
+            "the repo is made, but its settings are in {}, which other repos may read too; \
+             'ipfs-kit config set network.profile {profile}' changes that file",
+            file.display()
+        )));
+    }
+    search.change(|path, text| settings::set(path, text, key, profile))?;
+    Ok(())
+}
+
+impl InitOutput {
+    fn text(&self) -> String {
+        let what = if self.created { "made:" } else { "is there already:" };
+        format!("repo {what} {}\npeer id {}", self.repo, self.id)
+    }
+}

@@ -1,0 +1,81 @@
+//! The commands that run, set up and inspect this node.
+
+pub mod auth;
+pub mod backend;
+pub mod benchmark;
+pub mod completions;
+pub mod config;
+mod config_kubo;
+pub mod daemon;
+pub mod demo;
+pub mod doctor;
+pub mod events;
+pub mod id;
+pub mod init;
+pub mod log;
+pub mod repo;
+pub mod status;
+mod throw_away;
+pub mod version;
+
+use clap::Subcommand;
+
+use super::output::{Context, Failure};
+
+#[derive(Subcommand, Debug)]
+pub enum Command {
+    /// Create a repo with a new identity
+    Init(init::InitArgs),
+    /// Run this node until Ctrl-C or SIGTERM
+    Daemon(Box<daemon::DaemonArgs>),
+    /// Show the running daemon
+    Status(status::StatusArgs),
+    /// Stop the daemon
+    Shutdown(status::ShutdownArgs),
+    /// Show, change and check settings
+    Config(config::ConfigArgs),
+    /// Create, list and revoke the tokens of the API
+    Auth(auth::AuthArgs),
+    /// Show the identity and addresses of this node
+    Id(id::IdArgs),
+    /// Say how well the daemon is connected, and what to change
+    Doctor(doctor::DoctorArgs),
+    /// Follow the events of peers, members, pins, tasks and alerts
+    Events(events::EventsArgs),
+    /// Follow the daemon's log and change its levels
+    Log(log::LogArgs),
+    /// Measure, check, clean, export and import the repo
+    Repo(repo::RepoArgs),
+    /// Check and restart the daemon's backends
+    Backend(backend::BackendArgs),
+    /// Measure the node's machine
+    Benchmark(benchmark::BenchmarkArgs),
+    /// Show the version
+    Version(version::VersionArgs),
+    /// Print a completion script for a shell
+    Completions(completions::CompletionsArgs),
+    /// Run a demo cluster on this machine
+    Demo(demo::DemoArgs),
+}
+
+pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
+    match command {
+        Command::Init(args) => init::run(args, context).await,
+        Command::Daemon(args) => daemon::run(*args, context).await,
+        Command::Status(_) => status::show(context).await,
+        Command::Shutdown(_) => status::shutdown(context).await,
+        Command::Config(args) => config::run(args, context).await,
+        Command::Auth(args) => auth::run(args, context).await,
+        Command::Id(args) => id::run(args, context).await,
+        Command::Doctor(args) => doctor::run(args, context).await,
+        Command::Events(args) => events::run(args, context).await,
+        Command::Log(args) => log::run(args, context).await,
+        Command::Repo(args) => repo::run(args, context).await,
+        Command::Backend(args) => backend::run(args, context).await,
+        Command::Benchmark(args) => benchmark::run(args, context).await,
+        Command::Version(args) => version::run(args, context).await,
+        Command::Completions(args) => completions::run(&args),
+        // `main` handles it, without this runtime.
+        Command::Demo(_) => Ok(()),
+    }
+}

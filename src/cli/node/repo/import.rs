@@ -1,0 +1,277 @@
+//! `repo import`: imports the blocks, pins, files tree and keys of another repo.
+
+use std::path::{Component, Path, PathBuf};
+
+use clap::Args;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::KEYS_STAY;
+use crate::{
+    base::Keypair,
+    cli::{
+        output::{
+            self, Context, Failure,
+            progress::{Progress, ProgressArg},
+        },
+        reach::{self, Need},
+        schema::json_help,
+    },
+    config,
+    content::repo_transfer::{ExportFolder, ImportEvent, ImportProgress, KuboKeys, Skipped},
+    http::{
+        ClientError,
+        model::moving::{ImportFrom, ImportRequest},
+    },
+    store::{Keys, Repo},
+};
+
+/// Most skipped items in the output; standard error names all of them.
+const NAMED: usize = 1000;
+
+/// Imports the blocks, pins and files tree of another repo. Nothing in this repo is replaced.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<ImportOutput>(
+    "Every block is hashed, and a pin is made when all of its blocks are durable. Run an interrupted import again
+to continue it. Items that cannot be imported whole are listed, and the exit code is 1.
+Stop Kubo before you import its folder, which is never written to. Folders are on the daemon's machine.
+
+Examples:
+  ipfs-kit repo import monday
+  ipfs-kit repo import --from-kubo ~/.ipfs --with-keys --without-files
+  ipfs-kit repo import --from-kubo ~/.ipfs --files-to /kubo
+  ipfs-kit repo import --from-kubo 127.0.0.1:5001
+  ipfs-kit --repo heir repo import --from-kubo ~/.ipfs --with-keys --with-identity"))]
+pub struct ImportArgs {
+    /// A folder that 'repo export' made
+    #[arg(value_name = "DIR", required_unless_present = "from_kubo")]
+    pub dir: Option<PathBuf>,
+    /// The folder of a Kubo repo, or the address of a running Kubo's API
+    #[arg(long, value_name = "DIR|ADDR", conflicts_with = "dir")]
+    pub from_kubo: Option<PathBuf>,
+    /// Import the named keys too
+    #[arg(long)]
+    pub with_keys: bool,
+    /// Import the node's private key too and take over its identity; only into a new repo
+    #[arg(long)]
+    pub with_identity: bool,
+    /// Import the files tree as this new directory [default: as the root of the tree, which must be empty]
+    #[arg(long, value_name = "/DIR", conflicts_with = "without_files")]
+    pub files_to: Option<String>,
+    /// Do not import the files tree
+    #[arg(long)]
+    pub without_files: bool,
+    #[command(flatten)]
+    pub progress: ProgressArg,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ImportOutput {
+    /// Number of blocks that were imported
+    blocks: u64,
+    /// Their size in bytes
+    bytes: u64,
+    /// Number of blocks that were in the repo already, counted each time a link led to them
+    blocks_here: u64,
+    /// Number of pins in the other repo
+    pins: u64,
+    /// Number of pins that were imported
+    pins_brought: u64,
+    /// Number of pins that were in this repo already
+    pins_here: u64,
+    /// CID of the root of the imported files tree; null when none was imported
+    files_root: Option<String>,
+    /// Number of blocks of that tree that the other repo does not have either
+    files_missing: u64,
+    /// Name of a key that was imported; none without `--with-keys`
+    keys: Vec<String>,
+    left_behind: Vec<SkippedItem>,
+    /// Number of items that were not imported
+    left_behind_count: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct SkippedItem {
+    /// Type of an item that was not imported, such as `pin`, `files` or `key`; the first thousand
+    what: String,
+    /// Its CID or name
+    name: String,
+    /// Why it was not imported
+    reason: String,
+}
+
+pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
+    let from = source(&args)?;
+    let repo = context.repo()?;
+    if args.with_identity {
+        init_identity(&identity(&from)?, &repo)?;
+    }
+    let node = reach::node(context, Need::Repo).await?;
+    if args.with_keys && !node.client().serves(&repo).await {
+        return Err(Failure::new(KEYS_STAY));
+    }
+    let mut left = Vec::new();
+    let keys = if args.with_keys { import_keys(&from, &repo, &mut left)? } else { Vec::new() };
+    for left in &left {
+        report_skipped(left);
+    }
+    let mut lost = !left.is_empty();
+    let request =
+        ImportRequest { from, files_to: args.files_to, without_files: args.without_files, keys_taken: args.with_keys };
+    let progress = Progress::new(context, args.progress, "brought", 1);
+    let client = node.client().clone().with_timeout(context.timeout_or(None));
+    let mut events = client.repo_import(&request).await?;
+    let (mut moved, mut whole, keys_left) = (ImportProgress::default(), false, left.len() as u64);
+    while let Some(event) = events.next::<ImportEvent>().await? {
+        match event {
+            ImportEvent::Progress(now) => progress.blocks(now.blocks, now.bytes),
+            ImportEvent::LeftBehind(one) => {
+                lost |= one.what != "key" || args.with_keys;
+                report_skipped(&one);
+                if left.len() < NAMED {
+                    left.push(one);
+                }
+            }
+            ImportEvent::Done(now) => (moved, whole) = (now, true),
+        }
+    }
+    drop(progress);
+    if !whole {
+        let reason = "the import was interrupted; run it again to continue it".into();
+        return Err(ClientError::Broken { reason }.into());
+    }
+    node.close().await;
+    let skipped = |Skipped { what, name, reason }| SkippedItem { what, name, reason };
+    let output = ImportOutput {
+        blocks: moved.blocks,
+        bytes: moved.bytes,
+        blocks_here: moved.blocks_here,
+        pins: moved.pins,
+        pins_brought: moved.pins_brought,
+        pins_here: moved.pins_here,
+        files_root: moved.files_root,
+        files_missing: moved.files_missing,
+        keys,
+        left_behind: left.into_iter().map(skipped).collect(),
+        left_behind_count: moved.left_behind + keys_left,
+    };
+    context.show(&output, || output.text())?;
+    if lost {
+        return Err(Failure::new("some items could not be imported; they are listed above"));
+    }
+    Ok(())
+}
+
+impl ImportOutput {
+    fn text(&self) -> String {
+        let bytes = output::bytes(self.bytes);
+        let mut out = format!("brought {} blocks ({bytes}) and {} pins", self.blocks, self.pins_brought);
+        if self.pins_here > 0 {
+            out.push_str(&format!("; {} pins were here already", self.pins_here));
+        }
+        if let Some(root) = &self.files_root {
+            out.push_str(&format!("\nfiles tree {root}"));
+        }
+        if self.files_missing > 0 {
+            let missing = self.files_missing;
+            out.push_str(&format!(
+                "\n{missing} blocks below it are missing in the other repo too; they are fetched when they are read"
+            ));
+        }
+        if !self.keys.is_empty() {
+            out.push_str(&format!("\nkeys: {}", self.keys.join(", ")));
+        }
+        out
+    }
+}
+
+fn report_skipped(left: &Skipped) {
+    output::write_stderr(&format!("left behind: {} {}: {}\n", left.what, left.name, left.reason));
+}
+
+/// The source of the import; `--from-kubo` is an address unless it is an existing folder.
+fn source(args: &ImportArgs) -> Result<ImportFrom, Failure> {
+    let whole = |dir: &Path| dir.canonicalize().map_err(|e| Failure::from(ClientError::file(dir, &e)));
+    let Some(kubo) = &args.from_kubo else {
+        return Ok(ImportFrom::Export(whole(args.dir.as_deref().unwrap_or(Path::new(".")))?));
+    };
+    if kubo.is_dir() {
+        // Kubo's references begin at the folder that the repo lies in by its name, which may be that of a link.
+        let named = !kubo.components().any(|part| part == Component::ParentDir);
+        let absolute = std::path::absolute(kubo).ok().filter(|_| named);
+        return Ok(ImportFrom::KuboFolder(absolute.map_or_else(|| whole(kubo), Ok)?));
+    }
+    let address = kubo.to_str().filter(|address| config::address::api(address).is_ok());
+    match address {
+        Some(address) => Ok(ImportFrom::KuboApi(address.to_owned())),
+        None => Err(Failure::new(format!(
+            "{}: no such folder, and no address of an API, such as 127.0.0.1:5001",
+            kubo.display()
+        ))),
+    }
+}
+
+fn identity(from: &ImportFrom) -> Result<Keypair, Failure> {
+    let key = match from {
+        ImportFrom::KuboApi(_) => {
+            return Err(Failure::new(
+                "the API never sends a node's key; stop Kubo, and name its folder instead: --from-kubo ~/.ipfs",
+            ));
+        }
+        ImportFrom::KuboFolder(dir) => KuboKeys::open(dir).and_then(|keys| keys.identity()),
+        ImportFrom::Export(dir) => {
+            let key = ExportFolder::open(dir).and_then(|export| export.identity());
+            let missing = || Failure::new("that export has no keys; export again with --with-keys");
+            return key.map_err(ClientError::from)?.ok_or_else(missing);
+        }
+    };
+    Ok(key.map_err(ClientError::from)?)
+}
+
+/// Creates the repo with this identity; an error when it has another one.
+fn init_identity(key: &Keypair, repo: &Path) -> Result<(), Failure> {
+    if key.clone().try_into_ed25519().is_err() {
+        return Err(Failure::new(
+            "that identity is not an Ed25519 key, which this repo needs; leave --with-identity out",
+        ));
+    }
+    let (report, wanted) = (Repo::init_as(repo, key)?, key.public().to_peer_id());
+    if report.peer_id != wanted {
+        return Err(Failure::new(format!(
+            "the repo {} has an identity already ({}), and it is not replaced: name a new folder with --repo, or leave \
+             --with-identity out",
+            repo.display(),
+            report.peer_id
+        )));
+    }
+    Ok(())
+}
+
+/// Imports the named keys and returns their names.
+fn import_keys(from: &ImportFrom, repo: &Path, left: &mut Vec<Skipped>) -> Result<Vec<String>, Failure> {
+    let keys = match from {
+        // The import reports the keys that it skips.
+        ImportFrom::KuboApi(_) => return Ok(Vec::new()),
+        ImportFrom::KuboFolder(dir) => {
+            let (keys, bad) = KuboKeys::open(dir).and_then(|keys| keys.named()).map_err(ClientError::from)?;
+            left.extend(bad);
+            keys
+        }
+        ImportFrom::Export(dir) => {
+            let theirs = ExportFolder::open(dir).map_err(ClientError::from)?.keys();
+            let mut keys = Vec::new();
+            for name in theirs.names()? {
+                keys.extend(theirs.encoded(&name)?.map(|key| (name, key)));
+            }
+            keys
+        }
+    };
+    let (ours, mut names) = (Keys::of(repo), Vec::new());
+    for (name, key) in keys {
+        match ours.put(&name, &key) {
+            Ok(_) => names.push(name),
+            Err(error) => left.push(Skipped { what: "key".into(), name, reason: error.to_string() }),
+        }
+    }
+    Ok(names)
+}

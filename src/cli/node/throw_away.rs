@@ -1,0 +1,49 @@
+//! `daemon --throw-away`: a demo's daemon, which ends with its parent process and removes its repo.
+
+use std::path::{Path, PathBuf};
+
+use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+
+use crate::cli::output::Failure;
+
+/// Prefix of a demo's folder; no other folder is ever removed.
+const DEMO_PREFIX: &str = "ipfs-kit-demo-";
+
+/// A daemon that ends with its parent process.
+pub struct ThrowAway {
+    parent: Pid,
+}
+
+impl ThrowAway {
+    /// Asks the kernel for SIGTERM when the parent process dies. `parent` must be its ID, and `repo` the daemon's repo.
+    pub fn follow(parent: u32, repo: &Path) -> Result<Self, Failure> {
+        set_parent_process_death_signal(Some(Signal::TERM))
+            .map_err(|e| Failure::new(format!("cannot watch the parent process: {e}")))?;
+        let parent = i32::try_from(parent).ok().and_then(Pid::from_raw);
+        // If the parent died before the line above, there is no signal.
+        match parent {
+            Some(parent) if getppid() == Some(parent) => Ok(ThrowAway { parent }),
+            _ => {
+                // Empty when this daemon was the first; otherwise another one removes it.
+                let _ = demo_folder(repo).map(std::fs::remove_dir);
+                Err(Failure::new("the parent process has ended"))
+            }
+        }
+    }
+
+    /// After the daemon has stopped: when the parent is dead, removes the repo and the demo's folder around it.
+    pub fn clean_up(&self, repo: &Path) {
+        if getppid() == Some(self.parent) {
+            return;
+        }
+        let Some(folder) = demo_folder(repo) else { return };
+        // Other daemons may still write into the folder; the last one to end removes it.
+        let _ = std::fs::remove_dir_all(repo);
+        let _ = std::fs::remove_dir_all(folder);
+    }
+}
+
+fn demo_folder(repo: &Path) -> Option<PathBuf> {
+    let folder = repo.parent()?;
+    folder.file_name()?.to_str()?.starts_with(DEMO_PREFIX).then(|| folder.to_owned())
+}

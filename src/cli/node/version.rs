@@ -1,0 +1,43 @@
+//! `version`: the version of this program.
+
+use clap::Args;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::cli::{
+    output::{Context, Failure},
+    schema::json_help,
+};
+
+/// Shows the version of this program.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<VersionOutput>("Examples:
+  ipfs-kit version
+  ipfs-kit version -n      the number alone"))]
+pub struct VersionArgs {
+    /// Print only the version number
+    #[arg(short, long)]
+    pub number: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct VersionOutput {
+    /// Version of this program
+    version: &'static str,
+    /// Agent version that its nodes report to others
+    agent_version: String,
+    /// Processor architecture and operating system
+    system: String,
+}
+
+pub async fn run(args: VersionArgs, context: &Context) -> Result<(), Failure> {
+    let output = VersionOutput {
+        version: env!("CARGO_PKG_VERSION"),
+        agent_version: crate::config::agent_version(),
+        system: format!("{}/{}", std::env::consts::ARCH, std::env::consts::OS),
+    };
+    context.show(&output, || match args.number {
+        true => output.version.to_owned(),
+        false => format!("ipfs-kit {} ({})", output.version, output.system),
+    })
+}

@@ -1,0 +1,370 @@
+//! Output of commands: results to standard output, the rest to standard error.
+
+pub mod follow;
+pub mod part_file;
+pub mod printable;
+pub mod progress;
+pub mod shape;
+pub mod waiting;
+
+use std::{
+    borrow::Cow,
+    io::{IsTerminal, Write},
+    marker::PhantomData,
+    path::PathBuf,
+    process::ExitCode,
+    sync::OnceLock,
+    time::Duration,
+};
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::Serialize;
+use tracing_subscriber::EnvFilter;
+
+use self::shape::Table;
+use super::args::{Common, Format};
+use crate::{
+    base::{HasKind, cid},
+    config::{
+        Config, ConfigError, DEFAULT_TIMEOUT, Settings, repo,
+        settings::{SYSTEM_FOLDER, Search},
+        value::Value,
+    },
+    dag::cids::CidText,
+    http::client::Reply,
+};
+
+/// Why a command ends with an exit code that is not 0.
+#[derive(Debug)]
+pub enum Failure {
+    /// An error message that `main` prints.
+    Message(String),
+    /// The error was printed already.
+    Silent,
+    /// A signal ended the command; incomplete files are still to be removed.
+    Stopped,
+}
+
+impl Failure {
+    /// A failure with its error message.
+    pub fn new(text: impl Into<String>) -> Self {
+        Failure::Message(text.into())
+    }
+
+    /// The message that is still to be printed.
+    pub fn text(&self) -> Option<&str> {
+        match self {
+            Failure::Message(text) => Some(text),
+            Failure::Silent => None,
+            Failure::Stopped => Some("stopped; incomplete files are removed"),
+        }
+    }
+
+    /// The exit code.
+    pub fn code(&self) -> ExitCode {
+        ExitCode::FAILURE
+    }
+}
+
+impl<E: HasKind> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Failure::Message(error.to_string())
+    }
+}
+
+/// The global options and the settings, for every command.
+pub struct Context {
+    /// The global options.
+    pub common: Common,
+    settings: OnceLock<Result<Settings, ConfigError>>,
+}
+
+impl Context {
+    /// The context of a command with these global options.
+    pub fn new(common: Common) -> Self {
+        Context { common, settings: OnceLock::new() }
+    }
+
+    /// The same context with other settings.
+    pub fn with_settings(&self, settings: Settings) -> Self {
+        Context { common: self.common.clone(), settings: OnceLock::from(Ok(settings)) }
+    }
+
+    /// Where settings files are looked for.
+    pub fn search(&self) -> Search {
+        Search {
+            named: self.common.config.clone().filter(|path| !path.as_os_str().is_empty()),
+            here: ".".into(),
+            repo: self.repo().ok(),
+            home: std::env::var_os("HOME").filter(|home| !home.is_empty()).map(PathBuf::from),
+            system: SYSTEM_FOLDER.into(),
+        }
+    }
+
+    /// The settings from the file, the environment and the global options; read once.
+    pub fn settings(&self) -> Result<&Settings, ConfigError> {
+        let load = || {
+            let mut settings = Settings::load(&self.search(), &|name| std::env::var(name).ok())?;
+            if let Some(limit) = self.common.timeout {
+                settings.flag("timeouts.api", "--timeout", Value::Time(limit));
+            }
+            if let Some(role) = self.common.role {
+                settings.flag("role", "--role", Value::Text(role.to_string()));
+            }
+            Ok(settings)
+        };
+        self.settings.get_or_init(load).as_ref().map_err(Clone::clone)
+    }
+
+    /// The settings of the repo.
+    pub fn config(&self) -> Result<Config, ConfigError> {
+        self.settings()?.config(self.repo()?)
+    }
+
+    /// The repo's folder.
+    pub fn repo(&self) -> Result<std::path::PathBuf, ConfigError> {
+        repo::folder(self.common.repo.clone(), std::env::var_os(repo::REPO_VARIABLE), std::env::var_os("HOME"))
+    }
+
+    /// The time limit: the flag's, else the settings'; `None` for 0. [`Context::settings`] reports wrong settings.
+    pub fn timeout(&self) -> Option<Duration> {
+        let configured = || self.settings().and_then(|settings| settings.config("")).map(|config| config.timeout);
+        match self.common.timeout {
+            None => configured().unwrap_or(Some(DEFAULT_TIMEOUT)),
+            Some(_) => self.timeout_or(None),
+        }
+    }
+
+    /// The time limit: the flag's, else another default.
+    pub fn timeout_or(&self, default: Option<Duration>) -> Option<Duration> {
+        match self.common.timeout {
+            Some(Duration::ZERO) => None,
+            Some(limit) => Some(limit),
+            None => default,
+        }
+    }
+
+    /// Converts CIDs to the multibase of `--cid-base`.
+    pub fn cids(&self, cids: &[String]) -> Result<Vec<String>, Failure> {
+        let Some(base) = &self.common.cid_base else { return Ok(cids.to_vec()) };
+        let text = CidText::named(base)?;
+        let one = |cid: &String| Ok(text.of(&cid::parse(cid)?));
+        cids.iter().map(one).collect()
+    }
+
+    /// Converts one CID in place, see [`Context::cids`].
+    pub fn rebase(&self, cid: &mut String) -> Result<(), Failure> {
+        if self.common.cid_base.is_some() {
+            *cid = self.cids(std::slice::from_ref(cid))?.remove(0);
+        }
+        Ok(())
+    }
+
+    /// Prints a command's output in the format of `--format`. `text` is its text form, a method of the output type.
+    pub fn show<T: Serialize + JsonSchema>(&self, output: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
+        let mut out = match self.common.format {
+            Format::Json => serde_json::to_string(output).expect("plain data becomes JSON"),
+            Format::Yaml => shape::yaml(output),
+            Format::Table => shape::table(output),
+            Format::Text => text(),
+        };
+        if !out.is_empty() && !out.ends_with('\n') {
+            out.push('\n');
+        }
+        write(out.as_bytes())?;
+        flush()
+    }
+
+    /// Whether to show progress: standard error is a terminal.
+    pub fn shows_progress(&self) -> bool {
+        !self.common.quiet && std::io::stderr().is_terminal()
+    }
+
+    /// Prints a note when one of these files is `-` and standard input is a terminal.
+    pub fn note_stdin(&self, files: &[PathBuf]) {
+        if files.iter().any(|file| file.as_os_str() == "-") && std::io::stdin().is_terminal() {
+            self.note("reading standard input; Ctrl-D ends it");
+        }
+    }
+
+    /// Prints a remark to standard error.
+    pub fn note(&self, text: &str) {
+        if !self.common.quiet {
+            write_stderr(&format!("{text}\n"));
+        }
+    }
+}
+
+/// Bytes of a list that are buffered before they are written.
+const LIST_BYTES: usize = 32 * 1024;
+
+/// An item of a [`Listing`].
+pub trait Item: Serialize + JsonSchema {
+    /// The JSON key of the list.
+    const LIST: &'static str;
+}
+
+/// The output of a command that lists items, printed as they are found: one object with the list under
+/// [`Item::LIST`], or a line for each item.
+pub struct Listing<T> {
+    format: Format,
+    out: Vec<u8>,
+    any: bool,
+    table: Table,
+    // On a terminal every item is shown as soon as it is found.
+    at_once: bool,
+    items: PhantomData<fn(T)>,
+}
+
+impl<T: Item> JsonSchema for Listing<T> {
+    fn schema_name() -> Cow<'static, str> {
+        format!("{}List", T::schema_name()).into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let items = generator.subschema_for::<T>();
+        json_schema!({"properties": {(T::LIST): {"type": "array", "items": items}}, "required": [T::LIST]})
+    }
+}
+
+impl<T: Item> Listing<T> {
+    /// An empty list.
+    pub fn new(context: &Context) -> Self {
+        Listing {
+            format: context.common.format,
+            out: Vec::new(),
+            any: false,
+            table: Table::default(),
+            at_once: std::io::stdout().is_terminal(),
+            items: PhantomData,
+        }
+    }
+
+    /// An empty list of events, each of which is written at once, also into a pipe.
+    pub fn live(context: &Context) -> Self {
+        Listing { at_once: true, ..Self::new(context) }
+    }
+
+    /// Prints the next item; `text` is its text form.
+    pub fn item(&mut self, json: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
+        match self.format {
+            Format::Json => {
+                let before = if self.any { ",".to_owned() } else { format!("{{\"{}\":[", T::LIST) };
+                self.out.extend_from_slice(before.as_bytes());
+                serde_json::to_writer(&mut self.out, json).expect("plain data becomes JSON");
+            }
+            Format::Yaml => {
+                if !self.any {
+                    self.out.extend_from_slice(format!("{}:\n", T::LIST).as_bytes());
+                }
+                self.out.extend_from_slice(shape::yaml_item(json).as_bytes());
+            }
+            Format::Table => {
+                let value = serde_json::to_value(json).expect("plain data becomes JSON");
+                let row = value.as_object().map(|row| self.table.row(row));
+                self.out.extend_from_slice(row.unwrap_or_default().as_bytes());
+            }
+            Format::Text => {
+                self.out.extend_from_slice(text().as_bytes());
+                self.out.push(b'\n');
+            }
+        }
+        self.any = true;
+        if self.at_once || self.out.len() > LIST_BYTES { self.write() } else { Ok(()) }
+    }
+
+    /// A line between the items of the text form.
+    pub fn remark(&mut self, text: &str) {
+        if self.format == Format::Text {
+            self.out.extend_from_slice(text.as_bytes());
+        }
+    }
+
+    /// Ends the list and writes the rest of it.
+    pub fn end(mut self) -> Result<(), Failure> {
+        let end = match (self.format, self.any) {
+            (Format::Json, true) => "]}\n".to_owned(),
+            (Format::Json, false) => format!("{{\"{}\":[]}}\n", T::LIST),
+            (Format::Yaml, false) => format!("{}: []\n", T::LIST),
+            (Format::Table, _) => self.table.end(),
+            (Format::Yaml, true) | (Format::Text, _) => String::new(),
+        };
+        self.out.extend_from_slice(end.as_bytes());
+        self.write()
+    }
+
+    fn write(&mut self) -> Result<(), Failure> {
+        write(&self.out)?;
+        self.out.clear();
+        flush()
+    }
+}
+
+/// Writes to standard error, and ignores a closed pipe.
+pub fn write_stderr(text: &str) {
+    waiting::hide();
+    let _ = std::io::stderr().lock().write_all(text.as_bytes());
+}
+
+/// Writes a piece of a result.
+pub fn write(bytes: &[u8]) -> Result<(), Failure> {
+    waiting::data_arrived();
+    std::io::stdout().lock().write_all(bytes).map_err(|e| stdout_failed(&e))
+}
+
+/// Flushes standard output.
+pub fn flush() -> Result<(), Failure> {
+    std::io::stdout().lock().flush().map_err(|e| stdout_failed(&e))
+}
+
+fn stdout_failed(error: &std::io::Error) -> Failure {
+    // A closed pipe needs no message, but the result is not complete.
+    if error.kind() == std::io::ErrorKind::BrokenPipe {
+        return Failure::Silent;
+    }
+    Failure::new(format!("standard output: {error}"))
+}
+
+/// Copies a reply to standard output while it arrives; `progress` gets the number of bytes so far.
+pub async fn copy(reply: &mut Reply, mut progress: impl FnMut(u64)) -> Result<(), Failure> {
+    let mut done = 0;
+    while let Some(piece) = reply.next().await? {
+        write(&piece)?;
+        done += piece.len() as u64;
+        progress(done);
+    }
+    flush()
+}
+
+/// A number of bytes with a unit, such as `1.2 MiB`.
+pub fn bytes(n: u64) -> String {
+    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
+    match n {
+        1 => return "1 byte".into(),
+        0..1024 => return format!("{n} bytes"),
+        _ => {}
+    }
+    let mut value = n as f64 / 1024.0;
+    let mut unit = 0;
+    while value >= 1024.0 && unit + 1 < UNITS.len() {
+        value /= 1024.0;
+        unit += 1;
+    }
+    format!("{value:.1} {}", UNITS[unit])
+}
+
+/// The filter in `RUST_LOG`, unless that is unset, empty or invalid.
+pub fn filter_of_environment() -> Option<EnvFilter> {
+    EnvFilter::try_new(std::env::var("RUST_LOG").ok().filter(|given| !given.is_empty())?).ok()
+}
+
+/// Sends a command's log to standard error; `RUST_LOG` replaces `filter`.
+pub fn log(filter: &str) {
+    let _ = tracing_subscriber::fmt()
+        .with_env_filter(filter_of_environment().unwrap_or_else(|| EnvFilter::new(filter)))
+        .with_writer(std::io::stderr)
+        // Otherwise it panics when standard error is closed.
+        .log_internal_errors(false)
+        .with_ansi(std::io::stderr().is_terminal())
+        .try_init();
+}

@@ -1,0 +1,171 @@
+//! Shows on a terminal which block a command waits for from the network.
+//!
+//! [`crate::cli::reach::node`] starts a [`Watch`], which polls the node. The lines disappear as soon as data arrives.
+
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use indicatif::{ProgressBar, ProgressStyle};
+
+use super::{Context, bytes, progress::SCREEN};
+use crate::{
+    base::{Tasks, random, time},
+    http::{
+        Client, ClientError,
+        rest::waits::{WaitReply, WaitsReply},
+    },
+};
+
+/// Delay of the first poll, and the interval after that.
+const FIRST: Duration = Duration::from_millis(200);
+const EVERY: Duration = Duration::from_millis(500);
+/// Shorter waits are not shown.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The lines on the terminal.
+struct Lines {
+    shown: Option<(ProgressBar, String)>,
+    last_data: Option<Instant>,
+    /// Whether a watcher runs; without this flag a watcher that ends could show a line too late.
+    watched: bool,
+}
+
+static LINES: Mutex<Lines> = Mutex::new(Lines { shown: None, last_data: None, watched: false });
+
+fn lines() -> MutexGuard<'static, Lines> {
+    LINES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Data has arrived and may be printed next: removes the lines.
+pub fn data_arrived() {
+    let mut lines = lines();
+    lines.last_data = Some(time::now());
+    lines.show(None);
+}
+
+/// Something else is printed next: removes the lines.
+pub fn hide() {
+    lines().show(None);
+}
+
+impl Lines {
+    fn show(&mut self, text: Option<String>) {
+        let Some(text) = text.filter(|_| self.watched) else {
+            if let Some((bar, _)) = self.shown.take() {
+                bar.finish_and_clear();
+            }
+            return;
+        };
+        match &mut self.shown {
+            Some((_, shown)) if *shown == text => {}
+            Some((bar, shown)) => {
+                bar.set_message(text.clone());
+                *shown = text;
+            }
+            None => {
+                let style = ProgressStyle::with_template("{msg}").unwrap_or_else(|_| ProgressStyle::default_spinner());
+                let bar = SCREEN.add(ProgressBar::new_spinner().with_style(style));
+                bar.set_message(text.clone());
+                self.shown = Some((bar, text));
+            }
+        }
+    }
+}
+
+/// Polls the node until it is dropped.
+pub struct Watch {
+    tasks: Tasks,
+}
+
+impl Watch {
+    /// Starts polling if standard error is a terminal, and names the client's requests to see only their waits.
+    pub fn begin(context: &Context, client: Client) -> (Client, Option<Watch>) {
+        if !context.shows_progress() {
+            return (client, None);
+        }
+        lines().watched = true;
+        let client = client.for_request(&format!("{:016x}", random::u64()));
+        let tasks = Tasks::new();
+        tasks.spawn("waiting", watch(client.clone()));
+        (client, Some(Watch { tasks }))
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        self.tasks.stop();
+        let mut lines = lines();
+        lines.watched = false;
+        lines.show(None);
+    }
+}
+
+async fn watch(client: Client) {
+    let mut wait = FIRST;
+    loop {
+        tokio::time::sleep(std::mem::replace(&mut wait, EVERY)).await;
+        let reply = match client.waits().await {
+            Ok(reply) => reply,
+            Err(ClientError::Timeout { .. }) => continue,
+            // An older node has no such route.
+            Err(_) => return,
+        };
+        let mut lines = lines();
+        let quiet = lines.last_data.map_or(Duration::MAX, |last| last.elapsed());
+        lines.show(text(&reply, quiet));
+    }
+}
+
+/// The lines to show when no data has arrived for `quiet`.
+fn text(reply: &WaitsReply, quiet: Duration) -> Option<String> {
+    let wait = reply.waits.first()?;
+    // Without peers waiting does not help.
+    let patience = if reply.peers == 0 { FIRST } else { PATIENCE };
+    if quiet < patience || reply.peers > 0 && u128::from(wait.waited_ms) < patience.as_millis() {
+        return None;
+    }
+    Some(format!(
+        "waiting for {}\n  {}\n  --timeout 30s gives up after that time",
+        wait.cid,
+        progress(reply.peers, wait)
+    ))
+}
+
+/// The progress of the request for the block.
+fn progress(peers: usize, wait: &WaitReply) -> String {
+    let WaitReply { coming, asked, refused, providers, .. } = *wait;
+    let count = |n: usize, what: &str| format!("{n} {what}{}", if n == 1 { "" } else { "s" });
+    match peers {
+        0 => "no peer is connected; connect one that has it: ipfs-kit connect ADDR".into(),
+        _ if coming > 0 => format!("receiving it: {} so far", bytes(coming)),
+        _ => {
+            let without = if refused > 0 { format!(" ({refused} without it)") } else { String::new() };
+            let (peers, providers) = (count(peers, "peer"), count(providers, "provider"));
+            format!("{peers} connected, {asked} asked{without}, {providers} found")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waits_are_shown_after_two_seconds_or_at_once_without_peers() {
+        let wait = WaitReply { cid: "CID".into(), waited_ms: 1900, asked: 3, refused: 2, ..WaitReply::default() };
+        let mut reply = WaitsReply { peers: 3, waits: vec![wait] };
+        assert_eq!(text(&reply, Duration::MAX), None);
+        reply.waits[0].waited_ms = 2000;
+        let shown = text(&reply, Duration::MAX).unwrap();
+        assert!(shown.starts_with("waiting for CID\n  3 peers connected, 3 asked (2 without it), 0 providers found\n"));
+        assert_eq!(text(&reply, Duration::from_secs(1)), None, "other data arrived");
+        reply.waits[0].coming = 2048;
+        assert!(text(&reply, Duration::MAX).unwrap().contains("receiving it: 2.0 KiB so far"));
+        (reply.peers, reply.waits[0].waited_ms) = (0, 200);
+        assert!(text(&reply, Duration::MAX).unwrap().contains("ipfs-kit connect ADDR"));
+        reply.waits.clear();
+        assert_eq!(text(&reply, Duration::MAX), None);
+    }
+}

@@ -1,0 +1,23 @@
+//! The commands that run work on a cluster.
+
+pub mod job;
+pub mod task;
+
+use clap::Subcommand;
+
+use super::output::{Context, Failure};
+
+#[derive(Subcommand, Debug)]
+pub enum Command {
+    /// Submit tasks and read their results
+    Task(task::TaskArgs),
+    /// Run a kind of task over many inputs
+    Job(job::JobArgs),
+}
+
+pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
+    match command {
+        Command::Task(args) => task::run(args, context).await,
+        Command::Job(args) => job::run(args, context).await,
+    }
+}

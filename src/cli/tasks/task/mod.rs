@@ -1,0 +1,348 @@
+//! `task`: submits tasks to the cluster, follows them and reads their results.
+
+mod control;
+
+use std::{collections::BTreeMap, future::pending, path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+use indicatif::{ProgressBar, ProgressStyle};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use control::ControlCommand;
+
+use crate::{
+    base::{HasKind, Kind},
+    cli::{
+        args::Format,
+        content::resolve::cid_of,
+        output::{self, Context, Failure, progress::SCREEN},
+        reach::{self, Need},
+        schema::json_help,
+    },
+    cluster::model::{
+        needs::{Feature, NEEDS},
+        spec::MAX_LIFE_MS,
+    },
+    config::value::read_size,
+    http::{
+        client::{Client, ClientError},
+        model::{TaskOrder, TaskReply, TaskReport},
+    },
+};
+
+/// Interval for polling a task and redrawing its status line.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay of the first poll; most tasks end before it.
+const FIRST_POLL: Duration = Duration::from_millis(300);
+
+/// Submits tasks to the cluster, follows them and reads their results.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit task submit word-count CID --wait     prints the task's ID and its result's CID
+  ipfs-kit task logs ID --follow                 prints what its program prints
+  ipfs-kit task result ID                        writes the result")]
+pub struct TaskArgs {
+    #[command(subcommand)]
+    pub command: TaskCommand,
+}
+
+/// The subcommands of `task`.
+#[derive(Subcommand, Debug)]
+pub enum TaskCommand {
+    /// Publish a task; returns when a master has accepted it
+    #[command(after_help = json_help::<TaskReport>(
+        "Kinds: noop does nothing; word-count counts files, bytes, lines and words as wc does; hash lists the SHA-256 of every
+file; verify checks the blocks that the worker has; dag-stat counts the input's blocks; car-export archives it; fetch
+keeps a copy on a worker for some hours; pin keeps one there until it is unpinned. Workers can have further ones: see the
+setting tasks.handlers.
+With --wait the exit code is 1 unless the task is completed. Keys whose values are not known yet are null.
+
+Examples:
+  ipfs-kit task submit word-count CID --wait
+  ipfs-kit task submit noop --direct
+  ipfs-kit task submit hash CID --needs cores=1 --needs memory=512MiB"))]
+    Submit {
+        /// The kind of task: one of those below, or of the workers' own
+        kind: String,
+        /// The input: a CID, or a path below one
+        #[arg(value_name = "CID[/PATH]")]
+        input: Option<String>,
+        /// Wait for the outcome, at most as long as --timeout says
+        #[arg(long)]
+        wait: bool,
+        /// Send the task to a master instead of publishing it
+        #[arg(long)]
+        direct: bool,
+        /// A parameter of the task; may be repeated
+        #[arg(long = "param", value_name = "KEY=VALUE", value_parser = pair)]
+        params: Vec<(String, String)>,
+        /// A requirement for the machine that runs it: a label, cores=N or memory=SIZE; may be repeated
+        #[arg(long, value_name = "NEED", value_parser = need)]
+        needs: Vec<String>,
+        /// Priority: with each step it overtakes ten waiting tasks of each node
+        #[arg(long, value_name = "0..255", default_value_t = 0)]
+        priority: u8,
+    },
+    /// Show the state of a task
+    #[command(after_help = json_help::<TaskReport>("Examples:
+  ipfs-kit task status ID"))]
+    Status {
+        /// Task ID, as 'task submit' printed it
+        id: String,
+    },
+    /// Write the bytes of a task's result
+    #[command(after_help = json_help::<ResultOutput>("Without -o it writes the bytes, whatever --format says.
+
+Examples:
+  ipfs-kit task result ID
+  ipfs-kit task result ID -o counted.json"))]
+    Result {
+        /// Task ID, as 'task submit' printed it
+        id: String,
+        /// Where to write [default: standard output]
+        #[arg(short, long, value_name = "PATH")]
+        output: Option<PathBuf>,
+    },
+    #[command(flatten)]
+    Control(ControlCommand),
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ResultOutput {
+    /// Task ID
+    id: String,
+    /// CID of the result
+    cid: String,
+    /// Where it was written, with `-o`; without it the command writes the bytes of the result
+    path: String,
+    /// Size of the result in bytes
+    size: u64,
+}
+
+/// Reads what a task needs, such as `gpu` or `memory=8GiB`.
+pub(in crate::cli) fn need(text: &str) -> Result<String, String> {
+    let need = match text.split_once('=') {
+        Some((name, number)) => {
+            let number = read_size(number).ok_or_else(|| format!("'{number}' is no number or size such as 8GiB"))?;
+            format!("{name}={number}")
+        }
+        None => text.to_owned(),
+    };
+    need.parse::<Feature>().map(|feature| feature.to_string())
+}
+
+/// The parameters of a task with its needs.
+pub(super) fn with_needs(params: Vec<(String, String)>, needs: &[String]) -> BTreeMap<String, String> {
+    let needs = (!needs.is_empty()).then(|| (NEEDS.to_owned(), needs.join(" ")));
+    params.into_iter().chain(needs).collect()
+}
+
+pub(super) fn pair(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("write KEY=VALUE")?;
+    Ok((key.to_owned(), value.to_owned()))
+}
+
+/// Submits a task.
+async fn submit(client: &Client, order: &TaskOrder) -> Result<TaskReply, ClientError> {
+    client.post_json("/api/v1/tasks", order).await
+}
+
+pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Daemon).await?;
+    let client = node.client();
+    match args.command {
+        TaskCommand::Submit { kind, input, wait, direct, params, needs, priority } => {
+            let timeout_ms = context.timeout().map(|t| t.as_millis() as u64);
+            if timeout_ms.is_some_and(|limit| limit > MAX_LIFE_MS) {
+                context.note("a task ends as timed out after 24 hours at the latest, whatever --timeout says");
+            }
+            let params = with_needs(params, &needs);
+            let input = match input {
+                Some(input) => Some(cid_of(client, context, input).await?),
+                None => None,
+            };
+            let order = TaskOrder { kind, input, params, direct, timeout_ms, priority, wait_ms: None };
+            let mut task = with_waiting_line(context, "a master to accept the task", submit(client, &order)).await?;
+            if wait {
+                let outcome = ended(client, context, &task.id).await?;
+                task = TaskReply { accepted_index: task.accepted_index, accepted_by: task.accepted_by, ..outcome };
+            }
+            let task = with_cid_base(task, context)?;
+            context.show(&TaskReport::from(task.clone()), || text(&task))?;
+            if wait { completed(task) } else { Ok(()) }
+        }
+        TaskCommand::Status { id } => {
+            let mut report = with_waiting_line(context, "a master's answer", client.task_report(&id)).await?;
+            report.task = with_cid_base(report.task, context)?;
+            let author = report.author.as_ref().map(|author| format!("\nauthor     {author}")).unwrap_or_default();
+            context.show(&report, || text(&report.task) + &author)?;
+            if let (Some(why), Format::Text) = (&report.waiting, context.common.format) {
+                context.note(&format!("the task waits: {why}"));
+            }
+            Ok(())
+        }
+        TaskCommand::Result { id, output } => result(client, &id, output, context).await,
+        TaskCommand::Control(command) => control::run(command, client, context).await,
+    }
+}
+
+/// The task with its CIDs as `--cid-base` asks.
+fn with_cid_base(mut task: TaskReply, context: &Context) -> Result<TaskReply, Failure> {
+    for cid in task.input.iter_mut().chain(&mut task.result) {
+        context.rebase(cid)?;
+    }
+    Ok(task)
+}
+
+/// Fails unless an ended task is completed.
+fn completed(task: TaskReply) -> Result<(), Failure> {
+    if task.state == "completed" {
+        return Ok(());
+    }
+    let why = task.error.unwrap_or_else(|| "no reason was given".into());
+    Err(Failure::new(format!("the task ended as {}: {why}", task.state)))
+}
+
+/// Awaits `work`; meanwhile a terminal shows what the command waits for, and for how long.
+pub(in crate::cli) async fn with_waiting_line<T>(context: &Context, what: &str, work: impl Future<Output = T>) -> T {
+    let line = Line::new(context, format!("waiting for {what}"));
+    tokio::select! {
+        done = work => done,
+        never = line.draw() => never,
+    }
+}
+
+/// A status line on the terminal; removed when dropped.
+pub(super) struct Line(Option<ProgressBar>);
+
+impl Line {
+    pub(in crate::cli) fn new(context: &Context, text: String) -> Self {
+        let bar = context.shows_progress().then(|| {
+            let style = ProgressStyle::with_template("{wide_msg}").unwrap_or_else(|_| ProgressStyle::default_spinner());
+            SCREEN.add(ProgressBar::new_spinner().with_style(style).with_prefix(text))
+        });
+        Line(bar)
+    }
+
+    pub(in crate::cli) fn set(&self, text: String) {
+        if let Some(bar) = &self.0 {
+            bar.set_prefix(text);
+        }
+    }
+
+    /// Prints a remark above the line.
+    pub(in crate::cli) fn note(&self, context: &Context, text: &str) {
+        match &self.0 {
+            Some(bar) => bar.suspend(|| context.note(text)),
+            None => context.note(text),
+        }
+    }
+
+    /// Draws the line every second, for ever.
+    pub(super) async fn draw<T>(&self) -> T {
+        let Some(bar) = &self.0 else { return pending().await };
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            bar.set_message(format!("{}, {} s", bar.prefix(), bar.elapsed().as_secs()));
+        }
+    }
+}
+
+impl Drop for Line {
+    fn drop(&mut self) {
+        if let Some(bar) = &self.0 {
+            bar.finish_and_clear();
+        }
+    }
+}
+
+/// Waits for a task's end, and prints why it is not done yet whenever the reason changes.
+async fn ended(client: &Client, context: &Context, id: &str) -> Result<TaskReply, Failure> {
+    let line = Line::new(context, "waiting for the task's end".into());
+    let watching = async {
+        let mut printed = None;
+        tokio::time::sleep(FIRST_POLL).await;
+        loop {
+            // Errors of the daemon are reported by `task_wait` below.
+            if let Ok(TaskReport { task, waiting, .. }) = client.task_report(id).await {
+                line.set(match &task.worker {
+                    Some(worker) if task.state == "assigned" => format!("{worker} runs the task"),
+                    _ => format!("the task is {}", task.state),
+                });
+                if let Some(why) = waiting.filter(|why| printed.as_ref() != Some(why)) {
+                    line.note(context, &format!("the task waits: {why}"));
+                    printed = Some(why);
+                }
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let waiting = async {
+        loop {
+            match client.task_wait(id).await {
+                Err(error @ ClientError::Refused { kind: Kind::Timeout, .. }) => {
+                    // Only --timeout limits the whole wait, while the masters answer.
+                    if context.timeout_or(None).is_some() || client.task_status(id).await.is_err() {
+                        return Err(Failure::new(format!("{error}; the task continues: 'ipfs-kit task watch {id}'")));
+                    }
+                }
+                ended => return Ok(ended?),
+            }
+        }
+    };
+    tokio::select! {
+        ended = waiting => ended,
+        never = watching => never,
+        never = line.draw() => never,
+    }
+}
+
+async fn result(client: &Client, id: &str, output: Option<PathBuf>, context: &Context) -> Result<(), Failure> {
+    let task = with_waiting_line(context, "a master's answer", client.task_status(id)).await?;
+    let cid = match (task.state.as_str(), task.result) {
+        ("completed", Some(cid)) => cid,
+        ("completed", None) => {
+            return Err(Failure::new(format!(
+                "task {id} completed without a result: its kind has none, or its program wrote no file"
+            )));
+        }
+        (state, _) => {
+            let why = task.error.map(|e| format!(" ({e})")).unwrap_or_default();
+            return Err(Failure::new(format!("task {id} has no result: it is {state}{why}")));
+        }
+    };
+    let unreadable = |error: ClientError| match (error.kind(), &task.worker) {
+        (Kind::NotFound | Kind::Timeout, Some(worker)) => Failure::new(format!(
+            "{error}; the result was made on {worker}: start that, or use 'ipfs-kit task retry {id}'"
+        )),
+        (Kind::Invalid, _) if output.is_none() => {
+            Failure::new(format!("the result {cid} is no single file; save it with -o PATH"))
+        }
+        _ => error.into(),
+    };
+    match &output {
+        None => output::copy(&mut client.cat(&cid, 0, None).await.map_err(unreadable)?, |_| ()).await,
+        Some(path) => {
+            let written = client.get(&cid, path, |_| {}).await.map_err(unreadable)?;
+            let path = path.display().to_string();
+            let output = ResultOutput { id: id.to_owned(), cid, path, size: written.bytes };
+            context.show(&output, || format!("{}: {}", output.path, output::bytes(output.size)))
+        }
+    }
+}
+
+fn text(task: &TaskReply) -> String {
+    let mut out = format!("task       {}\nstate      {}", task.id, task.state);
+    let mut line = |name: &str, value: Option<&str>| {
+        if let Some(value) = value {
+            out.push_str(&format!("\n{name:<10} {value}"));
+        }
+    };
+    line("kind", task.kind.as_deref());
+    line("input", task.input.as_deref());
+    line("worker", task.worker.as_deref());
+    line("result", task.result.as_deref());
+    line("error", task.error.as_deref());
+    out
+}
