@@ -15,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::OptionFuture;
 
 pub use args::DaemonArgs;
-pub(super) use signals::Stop;
+pub(in crate::cli) use signals::Stop;
 
 use super::throw_away::ThrowAway;
 use crate::{

@@ -25,7 +25,7 @@ use crate::cli::{args::Common, output::Context, schema::json_help};
 const STEPS_LIMIT: Duration = Duration::from_secs(38);
 
 /// Runs a demo cluster on this machine and prints every step.
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args, Clone, Debug)]
 #[command(after_help = json_help::<DemoOutput>("Examples:
   ipfs-kit demo                 start the cluster, show every step, keep it running until Ctrl-C
   ipfs-kit demo ~/notes         count the words of another folder
