@@ -25,6 +25,7 @@ mod journey;
 mod json;
 mod kubo_routes;
 mod linearizable;
+mod links;
 mod metadata;
 mod moving;
 mod names;
