@@ -62,6 +62,8 @@ kit web name publish "$THREE" >/dev/null
 check "Kubo resolves a name at our router" says "$THREE" kubo light name resolve "${PEER_OF[web]}"
 kubo light name publish "$ONE" >/dev/null
 check "Kubo publishes a name at our router" says "$ONE" kit web name resolve "$(kubo light id -f '<id>')"
-SSL_CERT_FILE=$PWD/certificate.pem start_kubo http "$DELEGATED | .Bitswap.Libp2pEnabled = false" || exit 1
+# The filter rules out libp2p, and leaves HTTP.
+SSL_CERT_FILE=$PWD/certificate.pem start_kubo http "$DELEGATED | .Swarm.AddrFilters = [\"/ip4/0.0.0.0/ipcidr/0\"]" || exit 1
 check "Kubo fetches from our gateway as an HTTP provider" gives file3 kubo http cat "$THREE"
+check "it has no peer that could have sent it" gives /dev/null kubo http swarm peers
 verdict "routing"
