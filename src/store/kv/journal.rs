@@ -336,7 +336,7 @@ mod tests {
         let refused = reopened(&path, first).unwrap_err().to_string();
         assert!(refused.contains("x.journal") && refused.contains("one backup"), "{refused}");
         assert_eq!(reopened(&path, JournalMark { salt: 1, next: 0 }).unwrap(), []);
-        // The repair that docs/internals/storage.md describes for users without a backup.
+        // The repair that docs/reference/repo.md describes for users without a backup.
         fs::write(&path, vec![0; 262_144]).unwrap();
         assert_eq!(reopened(&path, second).unwrap(), []);
         fs::write(&path, b"").unwrap();
