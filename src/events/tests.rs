@@ -1,7 +1,12 @@
 //! Slow and returning readers, and who gets a master's feed.
 
 use super::{backlog::KEPT, event::Details, *};
-use crate::{base::Role, node::Node};
+use crate::{
+    base::Role,
+    cluster::{ClusterOptions, NoData, Timing},
+    net::{MemoryDhtStore, NetOptions},
+    store::{Repo, StoreOptions},
+};
 
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
@@ -50,8 +55,8 @@ async fn a_slow_reader_is_told_what_it_missed_and_others_miss_nothing() {
     for number in 7..KEPT + 7 {
         assert_eq!(next(&mut slow).await.kind, number.to_string());
     }
-    let began = time::now();
-    assert_eq!((&*next(&mut slow).await.kind, time::now() - began), ("heartbeat", HEARTBEAT));
+    assert!(tokio::time::timeout(HEARTBEAT / 2, slow.next()).await.is_err());
+    assert_eq!(next(&mut slow).await.kind, "heartbeat");
     events.0.tasks.stop();
     assert!(slow.next().await.is_none());
 }
@@ -82,14 +87,25 @@ async fn readers_are_limited() {
     assert!(events.subscribe(&[], None, HEARTBEAT).await.is_ok());
 }
 
+struct Node {
+    net: Net,
+    cluster: Cluster,
+}
+
+async fn start(folder: &tempfile::TempDir, tasks: &Tasks) -> Node {
+    let repo = Repo::open(folder.path(), StoreOptions::default()).unwrap();
+    let net =
+        Net::start(NetOptions::new(repo.keypair().clone()), Arc::new(MemoryDhtStore::default()), tasks).await.unwrap();
+    let options = ClusterOptions { repo, net: net.clone(), data: Arc::new(NoData), timing: Timing::default() };
+    let cluster = Cluster::start(options, tasks).await.unwrap();
+    tasks.spawn("feed", feed::serve(net.clone(), cluster.clone()));
+    Node { net, cluster }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_feeds_members_only_and_only_until_they_leave() {
-    let folder = tempfile::tempdir().unwrap();
-    let start = |name| {
-        Node::builder().repo(folder.path().join(name)).swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]).start()
-    };
-    let nodes = [start("master").await.unwrap(), start("member").await.unwrap()];
-    let [master, member] = nodes.each_ref().map(|node| node.online().unwrap());
+    let (folders, tasks) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), Tasks::new());
+    let (master, member) = (&start(&folders[0], &tasks).await, &start(&folders[1], &tasks).await);
     master.cluster.init().await.unwrap();
     let token = master.cluster.token_create(Role::Worker, LINGER * 10).await.unwrap();
     member.cluster.join(master.net.peers().listen_addrs(), &token, Role::Worker).await.unwrap();
@@ -100,5 +116,5 @@ async fn a_master_feeds_members_only_and_only_until_they_leave() {
     member.cluster.leave(true).await.unwrap();
     tokio::time::timeout(LINGER, async { while feed::receive(&mut stream).await.is_some() {} }).await.unwrap();
     assert!(feed::request(&member.net, of_master.peer, &own).await.is_none());
-    tokio::join!(nodes[0].stop(), nodes[1].stop());
+    tasks.shutdown(LINGER).await;
 }

@@ -164,13 +164,16 @@ impl Pubsub {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::Node;
+    use crate::{
+        base::Keypair,
+        net::{MemoryDhtStore, NetOptions},
+    };
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_slow_subscriber_is_told_what_it_missed_and_topics_are_limited() {
-        let (folder, swarm) = (tempfile::tempdir().unwrap(), vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
-        let node = Node::builder().repo(folder.path()).swarm(swarm).start().await.unwrap();
-        let pubsub = node.pubsub().unwrap();
+        let (options, tasks) = (NetOptions::new(Keypair::generate_ed25519()), Tasks::new());
+        let net = Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks).await.unwrap();
+        let pubsub = Pubsub::new(net, &tasks);
         let (mut slow, mut fast) =
             (pubsub.subscribe("0").await.unwrap().boxed(), pubsub.subscribe("0").await.unwrap().boxed());
         for number in 0..QUEUE + 3 {
@@ -184,7 +187,7 @@ mod tests {
             others.push(pubsub.subscribe(&number.to_string()).await.unwrap());
         }
         assert!(matches!(pubsub.subscribe("more").await, Err(PubsubError::TooManyTopics)));
-        node.stop().await;
+        tasks.stop();
         assert!(fast.next().await.is_none());
     }
 }

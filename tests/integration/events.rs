@@ -219,8 +219,8 @@ fn members_of_every_role_report_the_tasks_pins_members_and_alerts_of_their_clust
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_member_reports_the_gap_and_follows_another_master_when_the_leader_dies() {
     let mut cluster = Cluster::start(3, 0);
+    let leader = cluster.leecher.status_when("a leader", |status| status["leader"].is_string())["leader"].take();
     let mut follower = Follower::start(&cluster.leecher, &["events"]);
-    let leader = cluster.leecher.json(&["cluster", "status"])["leader"].take();
     let at = cluster.masters.iter().position(|master| leader == *master.peer).unwrap();
     cluster.masters.remove(at).kill();
     while !follower.item()["message"].as_str().unwrap().contains("sends them again") {}
