@@ -1,7 +1,7 @@
 //! [`ExportWriter`] writes an export folder atomically, [`ExportFolder`] reads it as the source of an import.
 //!
 //! `repo.json` is the manifest; `pins.jsonl` has one pin per line; `blocks.car` is one CARv1 of every block; `keys/`
-//! and `identity.key` exist if keys were requested. See `docs/guides/repo-export.md`.
+//! and `identity.key` exist if keys were requested. See `docs/reference/repo-export.md`.
 
 use std::{
     fs::{self, File},
