@@ -32,6 +32,7 @@ fn record(daemon: &Daemon, name: &str, file: &Path) -> Value {
 }
 
 #[test]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_name_works_wherever_a_path_does() {
     let folder = TempDir::new().unwrap();
     let (node, at) = (start(&folder, "repo"), |name| folder.path().join(name).to_str().unwrap().to_owned());
