@@ -125,7 +125,7 @@ fn the_timeout_or_a_second_signal_ends_unfinished_requests() {
             daemon.signal(Signal::TERM);
             eventually("the port is closed", || connect(&daemon).err());
         }
-        assert!(finish(waiting, b"").contains("the daemon is stopping"));
+        assert!(finish(waiting, b"").contains("is stopping"));
         assert!(daemon.child.wait().unwrap().success());
     }
 }

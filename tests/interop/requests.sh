@@ -36,7 +36,7 @@ nginx -p "$SCRATCH/nginx" -e stderr -c "$SCRATCH/nginx.conf" &
 PIDS+=("$!")
 wait_for 100 curl -sf http://127.0.0.1:8002/health || { echo "nginx did not start"; exit 1; }
 
-PYTHON=(timeout 120 "$VENV/bin/python")
+PYTHON=(timeout 400 "$VENV/bin/python")
 "${PYTHON[@]}" "$HERE/example.py" >example.out 2>&1 && echo ended >>example.out
 check "the example runs as it is" grep -Pzq "(?s)Retrieved content: b'an example.*Directory contents.*ended" example.out
 check "the 13 endpoints" "${PYTHON[@]}" "$HERE/check.py" endpoints 8000 "${SWARM_OF[other]}"

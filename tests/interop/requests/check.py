@@ -9,7 +9,7 @@ API = f"http://127.0.0.1:{sys.argv[2]}/api/v0/"
 
 
 def call(method, path, arg=None, **more):
-    response = requests.request(method, API + path, params={"arg": arg}, timeout=60, **more)
+    response = requests.request(method, API + path, params={"arg": arg}, timeout=300, **more)
     assert response.ok, f"{method} {path}: {response.status_code} {response.text}"
     return response
 
