@@ -1,4 +1,4 @@
-//! RPC messages of members (`/ipfs-kit/cluster/1.0.0` to `1.2.0`): one request and one response a stream, two to join.
+//! RPC messages of members (`/ipfs-kit/cluster/1.0.0` to `1.3.0`): one request and one response a stream, two to join.
 //!
 //! Every call but a join carries the caller's certificate, which must name the authenticated peer of the stream.
 
@@ -31,10 +31,10 @@ use crate::net::{Class, Net, NetError, Stream};
 pub const PROTOCOL: &str = "/ipfs-kit/cluster/1.0.0";
 /// The second version, whose calls carry the feature level of the caller's build: [`CallWithLevel`].
 pub const PROTOCOL_1_1: &str = "/ipfs-kit/cluster/1.1.0";
-/// The third version, which adds [`RpcRequest::Copies`] and [`RpcRequest::Rows`].
-pub(crate) const PROTOCOL_1_2: &str = "/ipfs-kit/cluster/1.2.0";
+/// The version after that of [pipelined calls](super::pipeline). It adds [`RpcRequest::Copies`] and [`RpcRequest::Rows`].
+pub(crate) const PROTOCOL_1_3: &str = "/ipfs-kit/cluster/1.3.0";
 /// The versions that this build serves.
-pub(super) const PROTOCOLS: &[&str] = &[PROTOCOL_1_2, PROTOCOL_1_1, PROTOCOL];
+pub(crate) const PROTOCOLS: &[&str] = &[PROTOCOL_1_3, PROTOCOL_1_1, PROTOCOL];
 /// The largest call, in bytes: forwarded requests of one log entry fit.
 pub const MAX_CALL_BYTES: usize = 320 * 1024;
 /// The largest response, in bytes: the status of 10,000 members fits.
@@ -234,7 +234,7 @@ impl RpcRequest {
             RpcRequest::Join(_) | RpcRequest::Hello { .. } => &[PROTOCOL_1_1, PROTOCOL],
             RpcRequest::Submit(_) | RpcRequest::Task(_) | RpcRequest::Outcome { .. } => &[PROTOCOL],
             RpcRequest::Propose(_) | RpcRequest::Status => &[PROTOCOL],
-            RpcRequest::Copies(_) | RpcRequest::Rows { .. } => &[PROTOCOL_1_2],
+            RpcRequest::Copies(_) | RpcRequest::Rows { .. } => &[PROTOCOL_1_3],
             _ => &[PROTOCOL_1_1],
         }
     }

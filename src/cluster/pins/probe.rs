@@ -31,7 +31,7 @@ pub(crate) async fn stored(repo: &Repo, roots: &[Cid]) -> Vec<bool> {
 pub(super) async fn find(link: Arc<Link>, pins: Vec<(PinId, Root)>) -> Vec<(PinId, PeerId)> {
     let sources: BTreeSet<PeerId> = pins.iter().filter_map(|(_, root)| root.source).collect();
     let mut others = link.net.peers().connected();
-    others.retain(|info| !sources.contains(&info.peer) && info.protocols.iter().any(|name| name == rpc::PROTOCOL_1_2));
+    others.retain(|info| !sources.contains(&info.peer) && info.protocols.iter().any(|name| name == rpc::PROTOCOL_1_3));
     others.sort_by_cached_key(|_| random::u64());
     let peers = sources.into_iter().chain(others.into_iter().map(|info| info.peer)).filter(|peer| *peer != link.peer);
     let peers: Vec<PeerId> = peers.take(MAX_PEERS).collect();

@@ -26,7 +26,7 @@ use crate::cluster::state::{PinId, group::Group};
 /// Copies that are dropped at once, so that they share their syncs.
 const PARALLEL_DROPS: usize = 256;
 /// With fewer missing pins each copy is reported at once.
-const FEW: usize = 8;
+pub(super) const FEW: usize = 8;
 /// With more, a member copies for this many times as long as reading its groups took, up to [`MAX_REST`], before it reads
 /// again. Otherwise a stream of new pins keeps it reading, and the leader scanning.
 const REST_FACTOR: u32 = 20;

@@ -8,7 +8,7 @@ use std::{
 
 use futures::{StreamExt, stream};
 
-use super::{PinTracker, server::is_away, superseded::pins_of};
+use super::{PinTracker, replicator::FEW, server::is_away, superseded::pins_of};
 use crate::base::{Cid, NodeId, PeerId};
 use crate::cluster::link::{
     Response, RpcRequest, RpcResponse,
@@ -108,7 +108,7 @@ pub(super) async fn statuses(
         let mut status = by_reports(holders, copies, &id, &pin);
         for (at, holder) in holders.iter().enumerate().filter(|(at, _)| status.replicas[*at].state == "copying") {
             let (positions, pins) = open.entry(holder.peer).or_default();
-            positions.push((out.len(), at));
+            positions.push((out.len(), at, holder.report.as_ref().is_some_and(|report| report.open < FEW as u64)));
             pins.push((id, pin.index.max(holder.since)));
         }
         // While its numbers change, the former holders may have the only copies.
@@ -126,9 +126,12 @@ pub(super) async fn statuses(
         stream::iter(open).map(|(peer, (positions, pins))| async move { (positions, ask(tracker, peer, pins).await) });
     let mut answers = calls.buffer_unordered(CONCURRENT_CALLS);
     while let Some((positions, states)) = answers.next().await {
-        for ((row, at), state) in positions.into_iter().zip(states) {
-            let copy = &mut out[row].1.replicas[at];
-            (copy.state, copy.reason) = state;
+        for ((row, at, reports_soon), (state, reason)) in positions.into_iter().zip(states) {
+            // Removals go by the reports, so the status does not run ahead of one that is on its way.
+            if !reports_soon || state != "pinned" {
+                let copy = &mut out[row].1.replicas[at];
+                (copy.state, copy.reason) = (state, reason);
+            }
         }
     }
     Ok(out)

@@ -78,7 +78,7 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
 
 /// Takes the calls to a master away from it, so that they stay unanswered.
 fn silence(master: &Node) -> mpsc::Receiver<Inbound> {
-    master.net.streams().accept(&[rpc::PROTOCOL, rpc::PROTOCOL_1_1, pipeline::PROTOCOL], Class::Control, 64)
+    master.net.streams().accept(&[rpc::PROTOCOLS, &[pipeline::PROTOCOL]].concat(), Class::Control, 64)
 }
 
 async fn call_from(member: &Node, calls: &mut mpsc::Receiver<Inbound>) -> Stream {
