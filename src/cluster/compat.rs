@@ -27,7 +27,12 @@ pub mod replication {
 
 /// The former path of `tasks::session`.
 pub mod session {
-    pub use crate::cluster::tasks::session::{client, runner, server};
+    pub use crate::cluster::tasks::session::{client, server};
+
+    /// The former path of `tasks::session::runner`.
+    pub mod runner {
+        pub use crate::cluster::{local::boot_ms, tasks::session::runner::*};
+    }
 
     /// The former path of `link::session`.
     pub mod wire {

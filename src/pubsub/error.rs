@@ -24,7 +24,13 @@ pub enum PubsubError {
     #[error("this subscriber was too slow and has missed {count} messages; subscribe again")]
     Missed { count: u64 },
     #[error(transparent)]
-    Net(#[from] NetError),
+    Net(Box<NetError>),
+}
+
+impl From<NetError> for PubsubError {
+    fn from(error: NetError) -> Self {
+        PubsubError::Net(Box::new(error))
+    }
 }
 
 impl HasKind for PubsubError {

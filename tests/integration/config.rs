@@ -234,7 +234,9 @@ fn a_daemon_applies_its_settings_file() {
     fs::write(repo.join("config.yaml"), text).unwrap();
     let config = repo.join("config.yaml");
     let extra = vec!["--config", config.to_str().unwrap()];
-    let start = Start { namespace: "settings", extra, ..Start::default() };
+    // A taken port would be a warning in the log.
+    let env = vec![("IPFS_KIT_GATEWAY_ADDRESS", "off")];
+    let start = Start { namespace: "settings", extra, env, ..Start::default() };
     let daemon = Daemon::start(&repo, &start);
     let file = sandbox.folder.path().join("hello");
     fs::write(&file, "hello world\n").unwrap();

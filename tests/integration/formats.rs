@@ -192,7 +192,9 @@ fn cid_commands_need_no_repo() {
     assert!(fails(nowhere, &["cid", "base32", "nonsense"], "").contains("nonsense"));
     assert!(ok(nowhere, &["cid", "bases", "--prefix", "--numeric"], "").contains("b      98  base32\n"));
     assert!(
-        ok(nowhere, &["cid", "codecs", "-s"], "").lines().eq(["cbor", "raw", "dag-pb", "dag-cbor", "dag-json", "json"])
+        ok(nowhere, &["cid", "codecs", "-s"], "")
+            .lines()
+            .eq(["cbor", "raw", "dag-pb", "dag-cbor", "dag-jose", "dag-json", "json"])
     );
     assert!(ok(nowhere, &["cid", "hashes", "-n"], "").contains("   18  sha2-256\n"));
 }

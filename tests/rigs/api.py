@@ -14,6 +14,8 @@ FORMAT = 57  # of the JSON; rustdoc-types says what changes with the next one
 ACCEPTED = (
     "cluster::rpc::Ask::",  # requests between members
     "cluster::rpc::Answer::",  # and their responses
+    "cluster::rpc::RpcRequest::",  # the same two, by their later names
+    "cluster::rpc::RpcResponse::",
     "cluster::state::Command::",  # entries of the log
 )
 

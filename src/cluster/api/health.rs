@@ -26,7 +26,7 @@ impl Cluster {
         }
     }
 
-    /// The cluster's feature level: the formats that all its masters can read, see [`state::FEATURE_LEVEL`].
+    /// The cluster's feature level: the formats that all its masters can read, see [`crate::cluster::state::FEATURE_LEVEL`].
     ///
     /// # Errors
     /// As [`Cluster::status`].

@@ -29,7 +29,7 @@ impl Cluster {
     /// copies until the new ones are complete.
     ///
     /// # Errors
-    /// As [`Cluster::pin_add`], and [`ClusterError::Refused`] when [`group::MAX_POOLS`] other pools are in use.
+    /// As [`Cluster::pin_add`], and [`ClusterError::Refused`] when [`crate::cluster::state::group::MAX_POOLS`] other pools are in use.
     pub async fn pin_add_to(&self, pool: Pool, cids: Vec<Cid>) -> Result<(), ClusterError> {
         self.change_pins(cids, true, pool).await
     }

@@ -41,14 +41,14 @@ pub enum ToLeader {
         /// The attempts that it runs or has in its outbox.
         running: Vec<(TaskId, Fence)>,
     },
-    /// Answers [`Down::HoldsQuery`].
+    /// Answers [`ToWorker::HoldsQuery`].
     Holds {
         /// The id of the query.
         query: u64,
         /// Whether the worker has the whole DAG.
         held: bool,
     },
-    /// The outcome of an attempt; repeated until [`Down::CompleteAck`].
+    /// The outcome of an attempt; repeated until [`ToWorker::CompleteAck`].
     Complete {
         /// Its sequence number in the outbox.
         seq: u64,

@@ -15,11 +15,6 @@ async fn hidden(master: &Node, role: Role) -> Node {
     Node::start_at(Vec::new(), Clock::default(), dir, data).await.join(master, role).await
 }
 
-async fn founded() -> Node {
-    let master = Node::founder().await;
-    master
-}
-
 /// The connection of `from` to `to`, which it makes as to a provider without addresses.
 async fn reach(from: &Node, to: &Node) -> (Multiaddr, Direction) {
     let peer = to.net.local_peer();
@@ -30,7 +25,7 @@ async fn reach(from: &Node, to: &Node) -> (Multiaddr, Direction) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_cannot_be_dialled_is_asked_to_dial() {
-    let master = founded().await;
+    let master = Node::founder().await;
     let (worker, leecher) = (Node::joined(&master, Role::Worker).await, hidden(&master, Role::Leecher).await);
     let (address, direction) = reach(&worker, &leecher).await;
     assert!(crate::net::is_loopback(&address) && direction == Direction::Inbound, "{address}");
@@ -39,7 +34,7 @@ async fn a_member_that_cannot_be_dialled_is_asked_to_dial() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_without_a_direct_way_are_relayed_beyond_the_limits_of_public_relays() {
-    let master = founded().await;
+    let master = Node::founder().await;
     let (worker, leecher) = (hidden(&master, Role::Worker).await, hidden(&master, Role::Leecher).await);
     let mut inbound = worker.net.streams().accept(&[ECHO], Class::Bulk, 1);
     let (address, _) = reach(&leecher, &worker).await;
@@ -69,7 +64,7 @@ async fn members_without_a_direct_way_are_relayed_beyond_the_limits_of_public_re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn non_members_and_removed_members_are_neither_introduced_nor_relayed() {
-    let (master, non_member) = (founded().await, founded().await);
+    let (master, non_member) = (Node::founder().await, Node::founder().await);
     let (worker, removed) = (hidden(&master, Role::Worker).await, hidden(&master, Role::Leecher).await);
     let (member, former, other) =
         (worker.cluster.link().unwrap(), removed.cluster.link().unwrap(), non_member.cluster.link());

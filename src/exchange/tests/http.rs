@@ -177,7 +177,8 @@ async fn another_gateway_takes_over_from_one_that_stops_inside_a_block() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failures_are_named_and_lead_to_no_ban() {
     let endless = || raw(Body::from_stream(stream::repeat_with(|| io::Result::Ok(vec![0; 65_536]))));
-    let failures: [(fn() -> Response, &str); 4] = [
+    type Respond = fn() -> Response;
+    let failures: [(Respond, &str); 4] = [
         (endless, "too long"),
         (|| reply(200, ("content-type", "text/html; charset=utf-8"), "for sale"), "web page"),
         (|| reply(302, ("location", "/elsewhere"), ""), "302 Found"),

@@ -85,7 +85,7 @@ impl Client {
         }
         let mut authorization = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| ClientError::Token)?;
         authorization.set_sensitive(true);
-        self.transport.authorization = Some(authorization);
+        self.transport.authorization = Some(Box::new(authorization));
         Ok(self)
     }
 

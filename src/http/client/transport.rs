@@ -34,7 +34,8 @@ const GRACE: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub(super) struct Transport {
     pub link: Link,
-    pub authorization: Option<HeaderValue>,
+    /// Boxed, so that `Client` has no interior mutability and keeps its auto traits.
+    pub authorization: Option<Box<HeaderValue>>,
 }
 
 #[derive(Clone)]
@@ -145,7 +146,7 @@ impl Transport {
             headers.insert(header::CONTENT_TYPE, kind);
         }
         if let Some(authorization) = self.authorization.clone() {
-            headers.insert(header::AUTHORIZATION, authorization);
+            headers.insert(header::AUTHORIZATION, *authorization);
         }
         *request.body_mut() = ask.body;
         let response = with_limit(limit, "an answer", self.send_raw(request)).await??;

@@ -87,6 +87,7 @@ impl InFlight {
         activity.in_flight.fetch_add(1, Relaxed);
         activity.had_request.store(true, Relaxed);
         activity.acceptor.0.in_flight.fetch_add(1, Relaxed);
+        #[cfg(test)]
         activity.acceptor.0.requests.fetch_add(1, Relaxed);
         InFlight(activity.clone())
     }

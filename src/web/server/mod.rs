@@ -15,7 +15,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -110,7 +110,8 @@ pub(crate) struct Acceptor(Arc<Accepted>);
 struct Accepted {
     connections: TaskTracker,
     in_flight: AtomicUsize,
-    requests: AtomicU64,
+    #[cfg(test)]
+    requests: std::sync::atomic::AtomicU64,
     drain: CancellationToken,
     cut: CancellationToken,
 }
@@ -127,6 +128,7 @@ impl Acceptor {
     }
 
     /// Requests so far.
+    #[cfg(test)]
     pub(crate) fn requests(&self) -> u64 {
         self.0.requests.load(Relaxed)
     }
