@@ -29,6 +29,7 @@ use crate::{
 
 /// Longest wait of one request for copies, in milliseconds.
 const WAIT_MS: u64 = 20_000;
+const CIDS_PER_REQUEST: usize = 500;
 /// Pins whose status is asked at once; each answer takes two round trips to the leader.
 const CONCURRENT_STATUS: usize = 32;
 
@@ -138,10 +139,22 @@ impl Item for ClusterPin {
 
 /// Pins roots in the cluster.
 pub async fn add(client: &Client, cids: &[String], copies: &CopyOptions) -> Result<Vec<String>, ClientError> {
-    let mut body = json!(copies);
-    body["cids"] = json!(cids);
-    let reply: ClusterPinsReply = client.post_json("/api/v1/cluster/pins", &body).await?;
-    Ok(reply.cids)
+    change(client, "/api/v1/cluster/pins", json!(copies), cids).await
+}
+
+/// Posts `body` with the CIDs, in parts that fit into a request.
+async fn change(
+    client: &Client,
+    route: &'static str,
+    mut body: serde_json::Value,
+    cids: &[String],
+) -> Result<Vec<String>, ClientError> {
+    let mut changed = Vec::new();
+    for part in cids.chunks(CIDS_PER_REQUEST) {
+        body["cids"] = json!(part);
+        changed.extend(client.post_json::<ClusterPinsReply>(route, &body).await?.cids);
+    }
+    Ok(changed)
 }
 
 async fn status(client: &Client, cid: &str, wait_ms: u64) -> Result<ReplicasReply, ClientError> {
@@ -204,8 +217,9 @@ async fn remove(client: &Client, context: &Context, cids: Vec<String>) -> Result
                 Err(error) => return Err(error),
             }
         }
-        let all: Vec<&str> = removed.iter().map(String::as_str).chain(unknown.iter().copied()).collect();
-        client.post_json::<ClusterPinsReply>("/api/v1/cluster/pins/rm", &json!({"cids": all})).await
+        let all: Vec<String> =
+            removed.iter().map(String::as_str).chain(unknown.iter().copied()).map(String::from).collect();
+        change(client, "/api/v1/cluster/pins/rm", json!({}), &all).await
     };
     with_waiting_line(context, "the cluster's log", removing).await?;
     let output = RemoveOutput { removed };

@@ -194,7 +194,7 @@ async fn the_only_copy_stays_until_another_member_has_one() {
 
     // As a master it has a new number.
     master.cluster.set_role(&name, Role::Master).await.unwrap();
-    let calls = || master.cluster.inner.parts.metrics.calls("replicas");
+    let calls = || [&master, &first].iter().map(|node| node.cluster.inner.parts.metrics.calls("replicas")).sum::<u64>();
     let before = calls();
     poll("both have followed the leader for a while", async || {
         master.cluster.retry_pins().await.unwrap();
