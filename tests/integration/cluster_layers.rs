@@ -21,7 +21,7 @@ fn layers(root: &Path) -> BTreeMap<String, u32> {
 /// Every path in the code, with the braces of `use` expanded.
 fn paths(code: &str) -> Vec<String> {
     let (mut found, mut prefixes, mut word) = (Vec::new(), Vec::<String>::new(), String::new());
-    for c in code.chars() {
+    for c in code.replace(" as ", "::").chars() {
         if c.is_alphanumeric() || c == '_' || c == ':' {
             word.push(c);
         } else if c == '{' && word.ends_with("::") {
@@ -81,6 +81,6 @@ fn folders_of_the_cluster_import_only_from_lower_layers() {
 #[test]
 fn nested_relative_and_inline_paths_are_found() {
     let found =
-        paths("use crate::{base::A, cluster::{pins::{B}, C}}; use super::D; fn f() { super::super::tasks::e() }");
+        paths("use crate::{base::A, cluster::{pins::{B}, C as X}}; use super::D; fn f() { super::super::tasks::e() }");
     assert_eq!(found.iter().filter_map(|path| target(path, 2)).collect::<Vec<_>>(), ["pins", "C", "tasks"]);
 }
