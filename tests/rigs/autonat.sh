@@ -1,5 +1,7 @@
 #!/bin/bash
 # Kubo (IPFS_BIN) learns from our AutoNAT servers alone whether others reach it. Run as root; wants nftables.
+# The checks are called through `check`.
+# shellcheck disable=SC2317
 # shellcheck source=tests/rigs/internet.sh
 . "$(dirname "$0")/internet.sh"
 # shellcheck source=tests/interop/peers.sh
