@@ -1,4 +1,4 @@
-//! Ends a request's body at the size limit, and a response's body with its token.
+//! Ends a request's body at the size limit, and both bodies with their token.
 
 use std::{
     io,
@@ -43,6 +43,14 @@ impl BodyMeter {
     pub fn check(&self) -> Result<(), Refusal> {
         if self.read.load(Relaxed) > self.limit { Err(Refusal::TooLarge(self.limit)) } else { Ok(()) }
     }
+}
+
+/// Makes an upload fail once `token` is no longer valid. [`until_revoked`] does not notice that while the caller leaves
+/// the response unread.
+pub(super) fn upload_until_revoked(request: &mut Request, token: Arc<Token>) {
+    let pieces = std::mem::take(request.body_mut()).into_data_stream();
+    let checked = move |piece| if token.is_valid() { piece } else { Err(axum::Error::new(Refusal::InvalidToken)) };
+    *request.body_mut() = Body::from_stream(pieces.map(checked));
 }
 
 /// Makes a streamed response fail when `token` is revoked or expires.

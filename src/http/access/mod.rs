@@ -29,7 +29,7 @@ pub(crate) use tokens::{Grant, TokenError, Tokens};
 use super::{
     guard::{self, Trust},
     reply,
-    route::{Dialect, Input, Route},
+    route::{Dialect, Input, RequestBody, Route},
 };
 use crate::{
     config::AccessOptions,
@@ -186,6 +186,9 @@ impl Access {
             self.audit.flush().await;
         }
         let meter = BodyMeter::attach(&mut request, self.options.max_body);
+        if let (Some(token), Some(RequestBody::Files)) = (&caller.0, route.body) {
+            bodies::upload_until_revoked(&mut request, token.clone());
+        }
         let entry = is_audited.then(|| self.audit.begin(route, &caller, &mut request));
         let response = match meter {
             Ok(meter) => {

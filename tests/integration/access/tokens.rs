@@ -1,11 +1,14 @@
 //! The life of a token: creation, use, expiry and revocation, and the traces that it leaves.
 
-use std::{fs, os::unix::fs::PermissionsExt};
+use std::{fs, io, os::unix::fs::PermissionsExt};
 
+use axum::{body::Body, extract::Request};
+use futures::{SinkExt, channel::mpsc};
+use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use serde_json::{Value, json};
 
-use super::{ABSENT, REQUIRED, begin, call, expect, local, remote, start, token, try_start};
-use crate::common::{eventually, http};
+use super::{ABSENT, REQUIRED, begin, call, expect, local, port, remote, start, token, try_start};
+use crate::common::{FORM, eventually, http};
 
 const ID: &str = "POST /api/v0/id";
 
@@ -58,6 +61,29 @@ fn revocation_and_expiry_end_open_requests() {
         local(&daemon.repo, "auth list").unwrap().contains("expired").then_some(())
     });
     assert_eq!(call(&daemon, &brief, ID, "").0, 401);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revocation_ends_an_upload_whose_reply_is_not_read() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = start(folder.path(), &[REQUIRED]);
+    let (mut upload, body) = mpsc::channel::<io::Result<String>>(1);
+    let request = Request::post(format!("http://127.0.0.1:{}/api/v0/add?progress=true", port(&daemon)))
+        .header("Authorization", format!("Bearer {}", token(&daemon, "write")))
+        .header(FORM.0, FORM.1);
+    let part =
+        |name: &str| format!("\r\n--xyz\r\nContent-Disposition: form-data; name=file; filename={name}\r\n\r\n{name}");
+    upload.send(Ok(part("early") + &part("late"))).await.unwrap();
+    // With this window the daemon stops polling the reply.
+    let client =
+        Client::builder(TokioExecutor::new()).http2_only(true).http2_initial_stream_window_size(0).build_http();
+    let _reply = client.request(request.body(Body::from_stream(body)).unwrap()).await.unwrap();
+    local(&daemon.repo, "auth revoke write").unwrap();
+    let _ = upload.send(Ok("\r\n--xyz--\r\n".into())).await;
+    drop(upload);
+    // An add that begins later is not pinned sooner.
+    let later = local(&daemon.repo, "add -q -").unwrap();
+    assert_eq!(local(&daemon.repo, "pin ls -q --type recursive").unwrap(), later);
 }
 
 #[test]
