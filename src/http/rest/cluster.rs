@@ -28,7 +28,7 @@ const TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct InitRequest {
-    /// Raft's timers: `lan` or `wan`; `None` = `lan`.
+    /// Raft's timers: `lan` or `wan`; by default `lan`.
     pub timing: Option<String>,
 }
 
@@ -38,7 +38,7 @@ pub struct InitRequest {
 pub struct TokenRequest {
     /// Role of the nodes that join with the token.
     pub role: Role,
-    /// Lifetime of the token in seconds; `None` = 24 hours.
+    /// Lifetime of the token in seconds; by default 24 hours.
     #[serde(default)]
     pub ttl_seconds: Option<u64>,
 }

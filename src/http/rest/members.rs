@@ -52,7 +52,7 @@ pub struct RoleRequest {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LeaderRequest {
-    /// The next leader's peer id or node id; `None` = the master that answers first.
+    /// The next leader's peer id or node id; by default the master that answers first.
     pub member: Option<String>,
 }
 
