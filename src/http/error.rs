@@ -142,3 +142,17 @@ pub async fn wrong_method(uri: Uri) -> Response {
     let error = HttpError::invalid(format!("405 - Method Not Allowed: ask {} by {method}", uri.path()));
     (StatusCode::METHOD_NOT_ALLOWED, Json(error.body(1))).into_response()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_v2_tells_kinds_apart_by_status() {
+        let kinds = [Kind::NotFound, Kind::Conflict, Kind::Busy, Kind::Offline, Kind::Timeout, Kind::Corrupt];
+        let response = |kind| HttpError::new(kind, "why").into_response();
+        assert_eq!(kinds.map(|kind| response(kind).status().as_u16()), [500; 6]);
+        assert_eq!(kinds.map(|kind| as_v2(response(kind)).status().as_u16()), [404, 409, 429, 503, 504, 500]);
+        assert_eq!(as_v2(response(Kind::Busy)).headers()[header::RETRY_AFTER], "1");
+    }
+}
