@@ -1,0 +1,360 @@
+"""Every call of the clients, as a coroutine."""
+
+from __future__ import annotations
+
+import json
+import os
+import tempfile
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, ClassVar, Self
+
+from . import _address, _content, _daemon, _records
+from ._form import Content, Form
+from ._io import AsyncIO, BlockingIO
+from ._session import PAUSES, Json, Request, Session, duration
+from .errors import InvalidError, NotFoundError, OfflineError, TaskError
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+MAX_RESULTS = 10_000
+# The list of tasks has no times, so each duration takes a request.
+TIMED_TASKS = 100
+
+
+class Base:
+    _io: ClassVar[type[AsyncIO | BlockingIO]]
+
+    def __init__(
+        self,
+        api_url: str | Sequence[str] | None = None,
+        *,
+        token: str | Sequence[str] | None = None,
+        ca_file: str | os.PathLike[str] | None = None,
+        timeout: float = 60,
+        repo: str | os.PathLike[str] | None = None,
+        start: bool = True,
+    ) -> None:
+        """Connects at the first call: to `api_url`, else to the daemon of `repo`, which with `start` is started if none runs."""
+        env = os.environ.get
+        if api_url is not None and repo is not None:
+            raise ValueError("pass api_url or repo, not both")
+        if api_url is not None and not api_url:
+            raise ValueError("api_url names no node")
+        if not 0 < timeout <= 86_400:
+            raise ValueError("timeout is in seconds, above 0 and at most a day")
+        if api_url is None and repo is None:
+            api_url = env("IPFS_KIT_API_URL") or None
+        nodes = [_address.parse(url) for url in ([api_url] if isinstance(api_url, str) else api_url or [])]
+        folder = Path(os.path.expanduser(repo or env("IPFS_KIT_PATH") or "~/.ipfs_kit")).absolute()
+        io = self._io(os.fspath(ca_file) if ca_file else env("IPFS_KIT_API_CA_FILE"))
+        self._session = Session(io, nodes or partial(_daemon.locate, folder, start), _tokens(token, nodes), timeout)
+        self._copy = partial(type(self), api_url, token=token, ca_file=ca_file, timeout=timeout, repo=repo and folder, start=start)
+
+    def __reduce__(self) -> tuple[Callable[[], Base], tuple[()]]:
+        return self._copy, ()
+
+
+def _tokens(given: str | Sequence[str] | None, nodes: list[_address.Address]) -> str | dict[_address.Address, str]:
+    if given is not None and not isinstance(given, str):
+        if not nodes or len(given) != len(nodes):
+            raise ValueError("a list of tokens needs one for each address of api_url")
+        return dict(zip(nodes, map(_checked, given), strict=True))
+    token = given or os.environ.get("IPFS_KIT_API_TOKEN", "")
+    if not token and (file := os.environ.get("IPFS_KIT_API_TOKEN_FILE")):
+        token = Path(file).read_text()
+    return _checked(token)
+
+
+def _checked(token: str) -> str:
+    token = token.strip()
+    if not (token.isascii() and token.isprintable()):
+        raise ValueError("a token is one line of ASCII, as 'ipfs-kit auth create' prints it")
+    return token
+
+
+def _words(words: Sequence[str]) -> list[str]:
+    return [words] if isinstance(words, str) else list(words)
+
+
+def _params(params: Mapping[str, object] | None, needs: Sequence[str]) -> dict[str, str]:
+    texts = {name: _records.text(value) for name, value in (params or {}).items()}
+    return texts | ({"ipfs-kit.needs": " ".join(_words(needs))} if needs else {})
+
+
+class AsyncIPFSClient(Base):
+    """A client of one or several nodes, for one asyncio event loop."""
+
+    _io = AsyncIO
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Closes the connections."""
+        await self._session.io.close()
+
+    async def status(self) -> Json:
+        """The node's `id`, `role` and figures."""
+        return await self._session.call(Request("GET /status"))
+
+    # Content
+
+    async def add(self, content: Content, *, pin: bool = True, hidden: bool = False, cid_version: int | None = None) -> Json:
+        """Stores bytes, a file, a folder or a stream, and returns `{"cid": …}`.
+
+        A `str` is a path if that exists, else text. Encode text from others, so that it cannot name a local file.
+        """
+        form = Form(content, hidden)
+        query = {"pin": pin, "cid-version": cid_version, "roots-only": True}
+        reply = await self._session.call(Request("POST /api/v0/add", query, form=form, repeatable=form.repeatable))
+        return {"cid": reply["Hash"]}
+
+    async def get(self, path: str, *, offset: int = 0, length: int | None = None) -> bytes:
+        """The bytes of a file, or a range of them."""
+        return await _content.read(self._session, path, offset, length)
+
+    read = get
+
+    def stream(self, path: str, *, offset: int = 0, length: int | None = None) -> AsyncGenerator[bytes, None]:
+        """As `get`, piece by piece. A broken transfer resumes where it stopped."""
+        return _content.stream(self._session, path, offset, length)
+
+    @asynccontextmanager
+    async def open(self, path: str) -> AsyncGenerator[_content.AsyncFile, None]:
+        """A seekable file for reading."""
+        stat = await self._stat_file(path)
+        yield _content.AsyncFile(self._session, stat["cid"], stat["size"])
+
+    async def _stat_file(self, path: str) -> Json:
+        stat = await _content.stat(self._session, path)
+        if stat["type"] != "file":
+            raise InvalidError(f"{path} is not a file; its type is {stat['type']}")
+        return stat
+
+    async def ls(self, path: str) -> list[Json]:
+        """`name`, `cid`, `size` and `type` of a folder's entries, or of a file itself."""
+        stat = await _content.stat(self._session, path)
+        if stat["type"] == "directory":
+            return await _content.entries(self._session, stat["cid"])
+        return [{"name": path.rpartition("/")[2], "cid": stat["cid"], "size": stat["size"] or 0, "type": stat["type"]}]
+
+    async def exists(self, path: str, *, timeout: float = 5) -> bool:
+        """Whether the node has the path's first block, or finds it in time."""
+        try:
+            await _content.stat(self._session, path, min(timeout, self._session.timeout))
+        except NotFoundError:
+            return False
+        return True
+
+    async def pin(self, path: str, *, name: str | None = None) -> Json:
+        """Fetches content and keeps it on the node."""
+        return await self._session.call(Request("POST /api/v0/pin/add", {"arg": path, "name": name}, repeatable=True, unlimited=True))
+
+    async def unpin(self, path: str) -> Json:
+        """Removes a pin of the node."""
+        return await self._session.call(Request("POST /api/v0/pin/rm", {"arg": path, "explain": True}))
+
+    async def list_pins(self) -> Json:
+        """`Name` and `Type` of the node's recursive pins, by CID."""
+        reply = await self._session.call(Request("GET /api/v0/pin/ls", {"type": "recursive", "names": True}))
+        return reply.get("Keys") or {}
+
+    # Names and peers
+
+    async def publish(self, path: str, *, key: str = "self", lifetime: str | None = None, ttl: str | None = None) -> Json:
+        """Points the IPNS name of one of the first node's keys to a path; the reply has it as `Name`."""
+        query = {"arg": path, "key": key, "lifetime": lifetime, "ttl": ttl}
+        return await self._session.call(Request("POST /api/v0/name/publish", query, first_node=True))
+
+    async def resolve(self, name: str) -> Json:
+        """`Path` of an IPNS name or a DNSLink."""
+        return await self._session.call(Request("GET /api/v0/name/resolve", {"arg": name}))
+
+    async def connect(self, address: str) -> Json:
+        """Connects the node to the peer at a multiaddress."""
+        return await self._session.call(Request("POST /api/v0/swarm/connect", {"arg": address}))
+
+    async def peers(self) -> Json:
+        """The connected peers, as `Peers`."""
+        reply = await self._session.call(Request("GET /api/v0/swarm/peers"))
+        return {"Peers": reply["Peers"] or []}
+
+    # Cluster
+
+    async def cluster_add(self, content: Content, *, replication_factor: int | None = None, hidden: bool = False) -> Json:
+        """`add`, then `cluster_pin`. The node keeps its own pin, which protects the content until it is copied."""
+        added = await self.add(content, hidden=hidden)
+        await self.cluster_pin(added["cid"], replication_factor=replication_factor)
+        return added
+
+    async def cluster_pin(self, path: str, *, replication_factor: int | None = None) -> Json:
+        """Pins in the cluster. Copies follow; `cluster_status` can wait for them."""
+        query = {"arg": path, "replication": replication_factor}
+        return await self._session.call(Request("POST /api/v0/cluster/pin/add", query, repeatable=True))
+
+    async def cluster_unpin(self, path: str) -> Json:
+        """Removes a pin of the cluster."""
+        return await self._session.call(Request("POST /api/v0/cluster/pin/rm", {"arg": path}))
+
+    async def cluster_status(self, cid: str | None = None, *, wait: float = 0) -> Json:
+        """The cluster's health; or the copies of a pin, after up to `wait` seconds for their minimum."""
+        if cid is None:
+            return await self._session.call(Request("GET /api/v2/cluster/status"))
+        query = {"cid": cid, "wait_ms": round(wait * 1000) or None}
+        return await self._session.call(Request("GET /api/v2/cluster/pins/status", query, unlimited=wait > self._session.timeout))
+
+    async def cluster_peers(self) -> list[Json]:
+        """The masters and workers."""
+        return list((await self._session.call(Request("GET /api/v2/cluster/peers")))["items"])
+
+    async def cluster_state(self) -> dict[str, pa.Table]:
+        """The Arrow tables `members`, `resources`, `tasks` and `pins`, read one after another."""
+        from . import _tables
+
+        # A task that changes its state meanwhile is listed twice.
+        tasks = list({task["id"]: task async for task in self.tasks("all")}.values())
+        for task in [task for task in tasks if task["state"] == "completed"][-TIMED_TASKS:]:
+            with suppress(NotFoundError):
+                status = await self.task_status(task["id"])
+                task["duration_ms"] = status["changed_ms"] - status["accepted_ms"]
+        return _tables.state(
+            members=await self.cluster_peers(),
+            resources=(await self._session.call(Request("GET /api/v2/cluster/resources")))["members"],
+            tasks=tasks,
+            pins=[pin async for pin in self._session.pages(Request("GET /api/v0/cluster/status"), "pins")],
+        )
+
+    # Tasks and jobs
+
+    async def submit_task(
+        self,
+        kind: str,
+        input: str | None = None,
+        *,
+        params: Mapping[str, object] | None = None,
+        needs: Sequence[str] = (),
+        priority: int = 0,
+    ) -> Json:
+        """Returns the task, with its `id`, once a master has accepted it."""
+        body = {"kind": kind, "input": input, "params": _params(params, needs), "priority": priority, "direct": True}
+        return await self._session.call(Request("POST /api/v2/tasks", body=body | {"timeout_ms": round(self._session.timeout * 1000)}))
+
+    async def task_status(self, id: str) -> Json:
+        """The task as it is now."""
+        return await self._session.call(Request("GET /api/v2/tasks/status", {"id": id}))
+
+    async def wait_task(self, id: str, *, timeout: float = 86_400) -> Json:
+        """The completed task, with the CID `result`. Any other end raises `TaskError`."""
+        await self._session.call(Request("GET /api/v2/tasks/wait", {"id": id, "timeout": duration(timeout)}, unlimited=True))
+        task = await self.task_status(id)
+        if task["state"] != "completed":
+            raise TaskError(f"task {id} did not complete: {task['error'] or task['state']}", task)
+        return task
+
+    async def cancel_task(self, id: str) -> Json:
+        """Ends a task and its processes."""
+        return await self._session.call(Request("POST /api/v2/tasks/cancel", body={"id": id}))
+
+    def tasks(self, state: str | None = None) -> AsyncGenerator[Json, None]:
+        """The tasks in a state, or "all"; by default those that have not ended."""
+        return self._session.pages(Request("GET /api/v2/tasks", {"state": state}), "tasks")
+
+    async def run_job(
+        self,
+        kind: str,
+        over: str,
+        *,
+        params: Mapping[str, object] | None = None,
+        needs: Sequence[str] = (),
+        inputs: Mapping[str, str] | None = None,
+        then: Sequence[str] = (),
+        chunk: int | None = None,
+        parallel: int | None = None,
+        progress: Callable[[Json], object] | None = None,
+    ) -> Json:
+        """Runs tasks over a folder or a list; `cid` of the reply has their results. A failed task raises `TaskError`."""
+        body: Json = {"kind": kind, "over": over, "params": _params(params, needs), "with": dict(inputs or {})}
+        body |= {"then": _words(then), "chunk": chunk, "parallel": parallel}
+        async with aclosing(self._session.lines(Request("POST /api/v2/jobs", body=body))) as lines:
+            async for line in lines:
+                if done := line.get("done"):
+                    if failed := done["failed"]:
+                        raise TaskError(f"{len(failed)} of {done['tasks']} tasks failed, the first with: {failed[0]['error']}", done)
+                    return dict(done)
+                if progress and "progress" in line:
+                    progress(line["progress"])
+        raise OfflineError("the job's reply ended without a result")
+
+    # Metadata
+
+    async def add_record(self, record: Mapping[str, Any]) -> Json:
+        """Replaces the node's record about `record["cid"]`. Keys that are no fields become properties."""
+        reply = await self._session.call(Request("POST /api/v2/meta", body={"records": [_records.record(record)]}))
+        return dict(reply["records"][0])
+
+    async def get_records(self, cid: str) -> list[Json]:
+        """The records of all nodes about a CID."""
+        return list((await self._session.call(Request("GET /api/v2/meta", {"arg": cid})))["records"])
+
+    async def remove_record(self, cid: str) -> None:
+        """Removes the node's record about a CID."""
+        await self._session.call(Request("POST /api/v2/meta/rm", body={"cids": [cid]}))
+
+    async def query(self, conditions: _records.Conditions = "", *, order: str | None = None, limit: int | None = None) -> pa.Table:
+        """The records that match a text of `meta query`, or all `(field, operator, value)` of a list."""
+        from . import _tables
+
+        if not conditions and order is None and limit is None:
+            return _tables.records([record async for record in self._all_records()])
+        if limit is not None and limit > MAX_RESULTS:
+            raise InvalidError(f"limit is at most {MAX_RESULTS}; query() without arguments gives all records")
+        query = {"q": _records.query(conditions), "order": order, "limit": MAX_RESULTS if limit is None else limit}
+        records = (await self._session.call(Request("GET /api/v2/meta/query", query)))["records"]
+        if limit is None and len(records) == MAX_RESULTS:
+            raise InvalidError(f"{MAX_RESULTS} or more records match: pass a limit, or filter the table of query() without arguments")
+        return _tables.records(records)
+
+    def _all_records(self) -> AsyncGenerator[Json, None]:
+        # Pages are in a node's own order of storage, so they cannot continue on another.
+        return self._session.pages(Request("GET /api/v2/meta/all", first_node=True), "records")
+
+    async def find_content_locations(self, cid: str) -> Json:
+        """The known copies of a CID, as `locations`."""
+        return await self._session.call(Request("GET /api/v2/meta/locations", {"arg": cid}))
+
+    async def sync_metadata_index(self) -> Json:
+        """Compares the records with other members now."""
+        return await self._session.call(Request("POST /api/v2/meta/sync", body={}, repeatable=True, unlimited=True))
+
+    async def publish_metadata_index(self) -> Json:
+        """Adds all records as a file that `meta import` reads, and returns `{"dag_cid": …}`."""
+        with tempfile.TemporaryFile() as file:
+            async for record in self._all_records():
+                file.write(json.dumps(record).encode() + b"\n")
+            file.seek(0)
+            return {"dag_cid": (await self.add(file))["cid"]}
+
+    # Events
+
+    async def events(self, topics: Sequence[str] = (), *, after: str | None = None, heartbeats: bool = False) -> AsyncGenerator[Json, None]:
+        """Follows events from the first iteration on, and reconnects. An event of the type `missed` reports a gap."""
+        while True:
+            query = {"format": "lines", "topics": ",".join(_words(topics)) or None, "after": after}
+            connected = False
+            try:
+                async with aclosing(self._session.lines(Request("GET /api/v2/events", query, unlimited=True))) as events:
+                    async for event in events:
+                        connected, after = True, event["id"]
+                        if heartbeats or event["type"] != "heartbeat":
+                            yield event
+            except OfflineError:
+                if not connected:
+                    raise
+            await self._session.io.sleep(PAUSES[1])

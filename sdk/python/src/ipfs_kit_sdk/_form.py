@@ -1,0 +1,59 @@
+"""Uploads as multipart forms, produced piece by piece."""
+
+import io
+import os
+import secrets
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import IO
+from urllib.parse import quote
+
+Content = str | bytes | bytearray | memoryview | os.PathLike[str] | IO[bytes] | Iterable[bytes]
+
+PIECE_BYTES = 1 << 20
+FILE = "application/octet-stream"
+
+
+class Form:
+    def __init__(self, content: Content, hidden: bool = False) -> None:
+        if isinstance(content, str):
+            content = Path(content) if os.path.exists(content) else content.encode()
+        self._content, self._hidden = content, hidden
+        self._boundary = secrets.token_hex(16)
+        self.media_type = f"multipart/form-data; boundary={self._boundary}"
+        self.repeatable = isinstance(content, bytes | bytearray | memoryview | os.PathLike)
+
+    def __iter__(self) -> Iterator[bytes]:
+        content = self._content
+        if isinstance(content, os.PathLike):
+            yield from self._tree(Path(content).resolve(strict=True), "content")
+        elif isinstance(content, bytes | bytearray | memoryview):
+            yield from self._part("content", FILE, io.BytesIO(content))
+        else:
+            yield from self._part("content", FILE, content)
+        yield f"--{self._boundary}--\r\n".encode()
+
+    def _tree(self, path: Path, name: str) -> Iterator[bytes]:
+        if path.is_symlink():
+            yield from self._part(name, "application/symlink", [os.fsencode(os.readlink(path))])
+        elif path.is_dir():
+            yield from self._part(name, "application/x-directory", [])
+            for entry in sorted(os.listdir(path)):
+                if self._hidden or not entry.startswith("."):
+                    yield from self._tree(path / entry, f"{name}/{entry}")
+        elif path.is_file():
+            with path.open("rb") as file:
+                yield from self._part(name, FILE, file)
+        else:
+            raise ValueError(f"{path} is no file, folder or symbolic link")
+
+    def _part(self, name: str, media_type: str, source: Iterable[bytes]) -> Iterator[bytes]:
+        disposition = f'form-data; name="file"; filename="{quote(os.fsencode(name), safe="")}"'
+        yield f"--{self._boundary}\r\nContent-Disposition: {disposition}\r\nContent-Type: {media_type}\r\n\r\n".encode()
+        # Iterating over a file gives lines, which have no bound.
+        read = getattr(source, "read", None)
+        for piece in iter(lambda: read(PIECE_BYTES), b"") if read else source:
+            if not isinstance(piece, bytes | bytearray):
+                raise TypeError(f"content must give bytes, not {type(piece).__name__}; open files with 'rb'")
+            yield bytes(piece)
+        yield b"\r\n"

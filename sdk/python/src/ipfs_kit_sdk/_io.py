@@ -1,0 +1,104 @@
+"""All that differs between the two clients.
+
+The rest is written once, as coroutines. Over `BlockingIO` they never suspend, so `finish` runs them without an event loop.
+"""
+
+import asyncio
+import os
+import ssl
+import time
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
+from typing import Any, Generic, TypeVar, cast
+
+import httpx
+
+from ._address import Address
+
+T = TypeVar("T")
+
+
+def finish(coroutine: Coroutine[Any, Any, T]) -> T:
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        return cast(T, stop.value)
+    raise RuntimeError("a blocking call was suspended")
+
+
+class Pools(Generic[T]):
+    """Connections by node and by process: a forked child must not use its parent's."""
+
+    def __init__(self, transport: Callable[..., T], ca_file: str | None) -> None:
+        self._transport, self._ca_file = transport, ca_file
+        self._pools: dict[int, dict[Address, T]] = {}
+
+    def get(self, node: Address) -> T:
+        pools = self._pools.setdefault(os.getpid(), {})
+        if node not in pools:
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            if node.url.startswith("https:"):
+                tls.load_default_certs()
+                if self._ca_file:
+                    tls.load_verify_locations(self._ca_file)
+            pools.setdefault(node, self._transport(uds=node.socket, verify=tls))
+        return pools[node]
+
+    def take(self) -> list[T]:
+        return list(self._pools.pop(os.getpid(), {}).values())
+
+
+class BlockingIO:
+    def __init__(self, ca_file: str | None) -> None:
+        self._pools = Pools(httpx.HTTPTransport, ca_file)
+
+    async def send(self, node: Address, request: httpx.Request) -> httpx.Response:
+        return self._pools.get(node).handle_request(request)
+
+    def upload(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        return pieces
+
+    async def download(self, response: httpx.Response) -> AsyncGenerator[bytes, None]:
+        try:
+            for piece in response.iter_bytes():
+                yield piece
+        finally:
+            response.close()
+
+    async def offload(self, work: Callable[[], T]) -> T:
+        return work()
+
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+    async def close(self) -> None:
+        for pool in self._pools.take():
+            pool.close()
+
+
+class AsyncIO:
+    def __init__(self, ca_file: str | None) -> None:
+        self._pools = Pools(httpx.AsyncHTTPTransport, ca_file)
+
+    async def send(self, node: Address, request: httpx.Request) -> httpx.Response:
+        return await self._pools.get(node).handle_async_request(request)
+
+    async def upload(self, pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
+        while (piece := await self.offload(lambda: next(pieces, None))) is not None:
+            yield piece
+
+    async def download(self, response: httpx.Response) -> AsyncGenerator[bytes, None]:
+        try:
+            async for piece in response.aiter_bytes():
+                yield piece
+        finally:
+            await response.aclose()
+
+    async def offload(self, work: Callable[[], T]) -> T:
+        return await asyncio.to_thread(work)
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    async def close(self) -> None:
+        for pool in self._pools.take():
+            await pool.aclose()

@@ -1,0 +1,169 @@
+"""Sends requests: chooses the node, repeats what is safe to repeat, and turns failures into errors."""
+
+import json
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from typing import Any
+
+import httpx
+
+from . import errors
+from ._address import Address
+from ._form import Form
+from ._io import AsyncIO, BlockingIO
+
+Json = dict[str, Any]
+
+# Seconds before each round over the nodes.
+PAUSES = (0, 0.2, 1)
+CONNECT_SECONDS = 10
+# In the first round, if there are other nodes to try.
+QUICK_CONNECT_SECONDS = 0.75
+# Lets the node's time limit pass first, because its error names the cause.
+GRACE_SECONDS = 5
+
+KINDS = {
+    "invalid": errors.InvalidError,
+    "denied": errors.DeniedError,
+    "not_found": errors.NotFoundError,
+    "conflict": errors.ConflictError,
+    "busy": errors.BusyError,
+    "offline": errors.OfflineError,
+    "timeout": errors.TimedOutError,
+}
+# For the replies of proxies, which have no kind.
+STATUSES = {401: "denied", 403: "denied", 413: "invalid", 429: "busy", 502: "offline", 503: "offline", 504: "timeout"}
+
+
+@dataclass
+class Request:
+    route: str
+    query: Json = field(default_factory=dict)
+    body: Json | None = None
+    form: Form | None = None
+    repeatable: bool = False
+    """Whether a POST may be sent again after a node has received it. A GET always may."""
+    first_node: bool = False
+    """Whether it concerns state that other nodes do not share."""
+    unlimited: bool = False
+    """Whether the node may be silent for any time."""
+
+
+def duration(seconds: float) -> str:
+    return f"{max(1, round(seconds * 1000))}ms"
+
+
+class Session:
+    def __init__(
+        self, io: AsyncIO | BlockingIO, nodes: list[Address] | Callable[[], Address], tokens: str | dict[Address, str], timeout: float
+    ) -> None:
+        self.io, self.timeout = io, timeout
+        self._nodes = nodes
+        self._current: Address | None = None
+        self._tokens = tokens
+
+    async def call(self, request: Request) -> Json:
+        """The reply's object; `{"items": …}` for a list."""
+        body = b"".join([piece async for piece in self.stream(request, whole=True)])
+        reply = _decode(body or b"{}")
+        return reply if isinstance(reply, dict) else {"items": reply}
+
+    async def pages(self, request: Request, key: str) -> AsyncGenerator[Json, None]:
+        while True:
+            page = await self.call(request)
+            for item in page[key]:
+                yield item
+            if not page.get("next"):
+                return
+            request.query["after"] = page["next"]
+
+    async def lines(self, request: Request) -> AsyncGenerator[Json, None]:
+        rest = b""
+        async with aclosing(self.stream(request)) as pieces:
+            async for piece in pieces:
+                *lines, rest = (rest + piece).split(b"\n")
+                for line in filter(None, lines):
+                    yield _decode(line)
+
+    async def stream(self, request: Request, whole: bool = False) -> AsyncGenerator[bytes, None]:
+        """The reply's body. Nothing is repeated after the first piece, which with `whole` is the only one."""
+        repeatable = request.repeatable or request.route.startswith("GET ")
+        failures: dict[Address, errors.IPFSError] = {}
+        for pause in PAUSES:
+            if pause:
+                await self.io.sleep(pause)
+            nodes = await self._candidates(request, again=bool(pause))
+            connect_seconds = QUICK_CONNECT_SECONDS if len(nodes) > 1 and not pause else CONNECT_SECONDS
+            for node in nodes:
+                if isinstance(failures.get(node), errors.TimedOutError):
+                    continue
+                try:
+                    response = await self.io.send(node, self._build(node, request, connect_seconds))
+                    async with aclosing(self.io.download(response)) as pieces:
+                        if not response.is_success:
+                            raise _refusal(response.status_code, b"".join([piece async for piece in pieces]))
+                        if not request.first_node:
+                            self._current = node
+                        if whole:
+                            yield b"".join([piece async for piece in pieces])
+                        else:
+                            async for piece in pieces:
+                                repeatable = False
+                                yield piece
+                    return
+                except (httpx.ConnectError, httpx.ConnectTimeout) as error:
+                    failures[node] = errors.OfflineError(f"cannot connect to {node}: {error}")
+                    continue
+                except httpx.TimeoutException:
+                    failures[node] = errors.TimedOutError(f"{node} was silent for over {self.timeout} s")
+                except httpx.TransportError as error:
+                    failures[node] = errors.OfflineError(f"the reply of {node} broke off; the request may have taken effect: {error}")
+                except (errors.BusyError, errors.OfflineError) as error:
+                    failures[node] = error
+                if not repeatable:
+                    raise failures[node]
+        kinds = {type(failure) for failure in failures.values()}
+        raise (kinds.pop() if len(kinds) == 1 else errors.OfflineError)("; ".join(map(str, failures.values())))
+
+    async def _candidates(self, request: Request, again: bool) -> list[Address]:
+        if isinstance(self._nodes, list):
+            return self._nodes[:1] if request.first_node else sorted(self._nodes, key=lambda node: node != self._current)
+        # A local daemon may have restarted on another port.
+        if again or self._current is None:
+            self._current = await self.io.offload(self._nodes)
+        return [self._current]
+
+    def _build(self, node: Address, request: Request, connect_seconds: float) -> httpx.Request:
+        method, path = request.route.split()
+        query = {name: value for name, value in request.query.items() if value is not None}
+        if path.startswith("/api/v0/"):
+            query["block-timeout"] = duration(self.timeout)
+        token = self._tokens if isinstance(self._tokens, str) else self._tokens[node]
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
+        silence = None if request.unlimited else self.timeout + GRACE_SECONDS
+        return httpx.Request(
+            method,
+            node.url + path,
+            params=query,
+            headers=headers | ({"Content-Type": request.form.media_type} if request.form else {}),
+            content=self.io.upload(iter(request.form)) if request.form else None,
+            json=request.body,
+            extensions={"timeout": httpx.Timeout(silence, connect=connect_seconds, pool=None).as_dict()},
+        )
+
+
+def _decode(body: bytes) -> Any:
+    try:
+        return json.loads(body)
+    except ValueError:
+        raise errors.IPFSError(f"the reply is not that of an ipfs-kit API: {body[:200]!r}") from None
+
+
+def _refusal(status: int, body: bytes) -> errors.IPFSError:
+    try:
+        reply = json.loads(body)
+        kind, message = reply["Kind"], reply["Message"]
+    except (ValueError, KeyError, TypeError):
+        kind, message = STATUSES.get(status), f"status {status}: {body[:200].decode(errors='replace')}"
+    return KINDS.get(kind, errors.IPFSError)(message)

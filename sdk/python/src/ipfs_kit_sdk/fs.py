@@ -1,0 +1,247 @@
+"""fsspec file systems: `ipfs://` and `ipns://` for reading, and the node's files tree as `mfs://` for writing too."""
+
+import errno
+import os
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from glob import has_magic
+from typing import IO, Any
+
+from fsspec import AbstractFileSystem
+from fsspec.callbacks import DEFAULT_CALLBACK
+
+from . import _content
+from ._blocking import IPFSClient
+from ._files import Reader, Writer
+from ._form import PIECE_BYTES, Content, Form
+from ._io import finish
+from ._session import Json, Request
+from .errors import ConflictError, InvalidError, IPFSError, NotFoundError
+
+__all__ = ["IPFSFileSystem", "IPNSFileSystem", "MFSFileSystem"]
+
+# A block or name that cannot be fetched is "not found" too. It must not pass for an absent file: Zarr would read zeros.
+_OS_ERRORS = (
+    (NotFoundError, "no entry named|file does not exist", errno.ENOENT),
+    (InvalidError, "not a directory$", errno.ENOENT),
+    (InvalidError, "is a directory, not a file|was not a file$", errno.EISDIR),
+    (ConflictError, "file already exists", errno.EEXIST),
+)
+
+
+def _os_error(code: int, path: str) -> OSError:
+    return OSError(code, os.strerror(code), path)
+
+
+@contextmanager
+def _os_errors(path: str) -> Iterator[None]:
+    try:
+        yield
+    except IPFSError as error:
+        for kind, pattern, code in _OS_ERRORS:
+            if isinstance(error, kind) and re.search(pattern, str(error)):
+                raise _os_error(code, path) from error
+        raise
+
+
+class _FileSystem(AbstractFileSystem):  # type: ignore[misc]
+    def __init__(self, api_url: str | Sequence[str] | None = None, *, client: IPFSClient | None = None, **options: Any) -> None:
+        """Takes a client, or the arguments of one."""
+        super().__init__()
+        # Libraries pass these to every file system.
+        for name in ("asynchronous", "loop", "use_listings_cache"):
+            options.pop(name, None)
+        if client and (api_url or options):
+            raise ValueError("pass a client or the arguments of one, not both")
+        self.client = client or IPFSClient(api_url, **options)
+
+    def _source(self, path: str) -> str:
+        """The path as the client takes it."""
+        raise NotImplementedError
+
+    def ls(self, path: str, detail: bool = True, **kwargs: Any) -> list[Any]:
+        info = self.info(path)
+        entries = [info]
+        if info["type"] == "directory":
+            found = finish(_content.entries(self.client._session, info["cid"]))
+            for entry in found:
+                # Anyone can make such a folder, and a download of it would leave its destination.
+                if entry["name"] in ("", ".", "..") or "/" in entry["name"] or os.sep in entry["name"]:
+                    raise InvalidError(f"{path} has an entry named {entry['name']!r}, which is no file name")
+            entries = [entry | {"name": f"{info['name'].rstrip('/')}/{entry['name']}"} for entry in found]
+        return entries if detail else [entry["name"] for entry in entries]
+
+    def _type(self, path: str) -> str | None:
+        try:
+            return str(self.info(path)["type"])
+        except FileNotFoundError:
+            return None
+
+    # fsspec's own versions of these two take every failure for absence.
+    def exists(self, path: str, **kwargs: Any) -> bool:
+        return self._type(path) is not None
+
+    def isfile(self, path: str) -> bool:
+        return self._type(path) == "file"
+
+    def ukey(self, path: str) -> str:
+        return str(self.info(path)["cid"])
+
+    def cat_file(self, path: str, start: int | None = None, end: int | None = None, **kwargs: Any) -> bytes:
+        start = start or 0
+        if start < 0 or (end is not None and end <= start):
+            info = self.info(path)
+            source = info["cid"]
+            start, end, _ = slice(start, end).indices(info["size"])
+        else:
+            source = self._source(path)
+        with _os_errors(path):
+            return self.client.get(source, offset=start, length=None if end is None else max(0, end - start))
+
+    def _open(self, path: str, mode: str = "rb", **options: Any) -> Reader | Writer:
+        if mode != "rb":
+            return self._writer(path, mode, **options)
+        info = self.info(path)
+        if info["type"] == "directory":
+            raise _os_error(errno.EISDIR, path)
+        if info["type"] != "file":
+            raise InvalidError(f"{path} is not a file; its type is {info['type']}")
+        return Reader(self, info, **options)
+
+    def _writer(self, path: str, mode: str, **options: Any) -> Writer:
+        raise NotImplementedError
+
+
+class _ReadOnly(_FileSystem):
+    @classmethod
+    def _strip_protocol(cls, path: Any) -> Any:
+        if isinstance(path, list):
+            return [cls._strip_protocol(one) for one in path]
+        return super()._strip_protocol(path).removeprefix(f"/{cls.protocol}/").lstrip("/")
+
+    def _source(self, path: str) -> str:
+        if not (name := self._strip_protocol(path)):
+            raise _os_error(errno.ENOENT, path)
+        return f"/{self.protocol}/{name}"
+
+    def info(self, path: str, **kwargs: Any) -> Json:
+        with _os_errors(path):
+            stat = finish(_content.stat(self.client._session, self._source(path)))
+        return {"name": self._strip_protocol(path), "cid": stat["cid"], "size": stat["size"] or 0, "type": stat["type"]}
+
+    def _refuse(self, *args: Any, **kwargs: Any) -> Any:
+        raise OSError(errno.EROFS, f"{self.protocol}:// cannot be changed; write to mfs://, whose info() has the CID")
+
+    _writer = mkdir = makedirs = rmdir = rm = rm_file = cp_file = _refuse
+
+
+class IPFSFileSystem(_ReadOnly):
+    """`ipfs://CID/PATH`."""
+
+    protocol = "ipfs"
+
+
+class IPNSFileSystem(_ReadOnly):
+    """`ipns://NAME/PATH`, for IPNS names and DNSLinks."""
+
+    protocol = "ipns"
+
+
+class MFSFileSystem(_FileSystem):
+    """`mfs://PATH`: the files tree of the client's first node. Writing a file creates its folders."""
+
+    protocol = "mfs"
+    root_marker = "/"
+
+    @classmethod
+    def _strip_protocol(cls, path: Any) -> Any:
+        if isinstance(path, list):
+            return [cls._strip_protocol(one) for one in path]
+        return "/" + super()._strip_protocol(path).lstrip("/")
+
+    def _call(self, route: str, *paths: str, form: Form | None = None, repeatable: bool = False, **query: object) -> Json:
+        query["arg"] = self._strip_protocol(list(paths))
+        with _os_errors(paths[0]):
+            return finish(self.client._session.call(Request(route, query, form=form, repeatable=repeatable, first_node=True)))
+
+    def _source(self, path: str) -> str:
+        return self.ukey(path)
+
+    def info(self, path: str, **kwargs: Any) -> Json:
+        stat = self._call("POST /api/v0/files/stat", path, repeatable=True)
+        return {"name": self._strip_protocol(path), "cid": stat["Hash"], "size": stat["Size"], "type": stat["Type"]}
+
+    def _require_absent(self, path: str) -> None:
+        if self.exists(path):
+            raise _os_error(errno.EEXIST, path)
+
+    def _write(self, path: str, content: Content, mode: str) -> None:
+        if mode in ("xb", "create"):
+            self._require_absent(path)
+        offset = self.size(path) if mode == "ab" and self.exists(path) else 0
+        self._call("POST /api/v0/files/write", path, form=Form(content), create=True, parents=True, truncate=not offset, offset=offset)
+
+    def _writer(self, path: str, mode: str, **options: Any) -> Writer:
+        if mode == "xb":
+            self._require_absent(path)
+        return Writer(self, path, mode, lambda file: self._write(path, file, mode), **options)
+
+    def pipe_file(self, path: str, value: bytes, mode: str = "overwrite", **kwargs: Any) -> None:
+        self._write(path, memoryview(value), mode)
+
+    def put_file(self, lpath: str, rpath: str, callback: Any = DEFAULT_CALLBACK, mode: str = "overwrite", **kwargs: Any) -> None:
+        def pieces(file: IO[bytes]) -> Iterator[bytes]:
+            while piece := file.read(PIECE_BYTES):
+                yield piece
+                callback.relative_update(len(piece))
+
+        if os.path.isdir(lpath):
+            return self.makedirs(rpath, exist_ok=True)
+        callback.set_size(os.path.getsize(lpath))
+        with open(lpath, "rb") as file:
+            self._write(rpath, pieces(file), mode)
+
+    def mkdir(self, path: str, create_parents: bool = True, **kwargs: Any) -> None:
+        self._require_absent(path)
+        self._call("POST /api/v0/files/mkdir", path, parents=create_parents)
+
+    def makedirs(self, path: str, exist_ok: bool = False) -> None:
+        if not exist_ok:
+            self._require_absent(path)
+        self._call("POST /api/v0/files/mkdir", path, parents=True, repeatable=True)
+
+    def cp_file(self, path1: str, path2: str, **kwargs: Any) -> None:
+        source = self.info(path1)
+        if source["name"] == self._strip_protocol(path2):
+            # fsspec moves several files by copying them and removing the sources.
+            raise _os_error(errno.EEXIST, path2)
+        if source["type"] == "directory":
+            return self.makedirs(path2, exist_ok=True)
+        self._call("POST /api/v0/files/cp", path1, path2, parents=True, force=True)
+
+    def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> None:
+        if isinstance(path1, list) or has_magic(str(path1)) or maxdepth is not None:
+            super().mv(path1, path2, recursive=recursive, maxdepth=maxdepth, **kwargs)
+        elif self._strip_protocol(path1) != self._strip_protocol(path2):
+            if str(path2).endswith("/"):
+                self.makedirs(path2, exist_ok=True)
+            self._call("POST /api/v0/files/mv", path1, path2, parents=True)
+
+    def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
+        if not recursive or maxdepth is not None:
+            super().rm(path, recursive=recursive, maxdepth=maxdepth)
+            return
+        for found in reversed(self.expand_path(path)):
+            self._call("POST /api/v0/files/rm", found, recursive=True)
+
+    def rm_file(self, path: str) -> None:
+        is_folder = self.isdir(path)
+        if is_folder and self.ls(path):
+            raise _os_error(errno.ENOTEMPTY, path)
+        self._call("POST /api/v0/files/rm", path, recursive=is_folder)
+
+    def rmdir(self, path: str) -> None:
+        if self.isfile(path):
+            raise _os_error(errno.ENOTDIR, path)
+        self.rm_file(path)

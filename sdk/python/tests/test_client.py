@@ -1,0 +1,176 @@
+import asyncio
+import io
+import json
+import os
+import re
+from pathlib import Path
+
+import httpx
+import pytest
+from rig import python
+
+import ipfs_kit_sdk
+from ipfs_kit_sdk import AsyncIPFSClient, IPFSClient, errors
+
+
+def test_every_route_of_the_installed_package_is_in_openapi(master):
+    package = Path(ipfs_kit_sdk.__file__).parent
+    assert "site-packages" in package.parts and (package / "py.typed").exists()
+    source = "".join(file.read_text() for file in package.glob("*.py"))
+    called = {*re.findall(r'"([A-Z]+) (/[^"]*)"', source), ("GET", "/health")}
+    paths = httpx.get(f"{master.url}/openapi.json", trust_env=False).json()["paths"]
+    assert len(called) > 30
+    assert called <= {(method.upper(), path) for path in paths for method in paths[path]}
+
+
+def test_both_clients_have_the_same_calls_and_the_reference_names_them():
+    blocking, asynchronous = ({name for name in dir(kind) if name[0] != "_"} for kind in (IPFSClient, AsyncIPFSClient))
+    assert blocking ^ asynchronous == {"role", "get_filesystem"}
+    reference = (Path(__file__).parents[3] / "docs/reference/python.md").read_text()
+    assert blocking <= set(re.findall(r"`(\w+)", reference))
+
+
+def test_high_level_calls(master, worker, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("example.txt").write_text("example")
+    api = IPFSClient(api_url=master.url)
+    assert api.get(api.add("Hello, IPFS!")["cid"]) == b"Hello, IPFS!"
+    cid = api.add("example.txt")["cid"]
+    assert api.get(cid) == api.read(cid) == b"example"
+    assert api.ls(cid) == [{"name": cid, "cid": cid, "size": 7, "type": "file"}]
+    assert api.exists(cid)
+    with api.open(cid) as f:
+        assert f.read() == b"example"
+    api.unpin(cid)
+    assert cid not in api.list_pins()
+    api.pin(cid, name="kept")
+    assert api.list_pins()[cid]["Name"] == "kept"
+    assert api.resolve(api.publish(cid, key="self")["Name"])["Path"] == f"/ipfs/{cid}"
+    api.connect(worker.address)
+    assert worker.id in [peer["Peer"] for peer in api.peers()["Peers"]]
+    assert api.cluster_add("example.txt", replication_factor=3)["cid"] == cid
+    assert api.cluster_status(cid)["target"] == 3
+    api.cluster_pin(cid, replication_factor=2)
+    assert api.cluster_status(cid, wait=30)["replicated"]
+    assert {peer["peer"] for peer in api.cluster_peers()} == {master.id, worker.id}
+    assert api.cluster_status()["leader"] == master.id
+    assert api.cluster_unpin(cid)["cids"] == [cid]
+
+
+def test_every_form_of_content(client):
+    forms = ["a\0b", b"a\0b", bytearray(b"a\0b"), io.BytesIO(b"a\0b"), iter([b"a", b"", b"\0b"])]
+    assert {client.get(client.add(form)["cid"]) for form in forms} == {b"a\0b"}
+    assert client.get(client.add("")["cid"]) == b""
+    assert client.add("x" * 5000, cid_version=1)["cid"].startswith("baf")
+
+
+def test_a_folder_gets_the_cid_of_the_command(client, master, tmp_path):
+    (tmp_path / "sub/empty").mkdir(parents=True)
+    names = ["sub/a", 'q"u+o%41 ü?#\r\nx', ".hidden"]
+    for name in names:
+        (tmp_path / name).write_bytes(name.encode())
+    (tmp_path / "link").symlink_to("sub")
+    assert client.add(tmp_path)["cid"] == master.cli("add", "-rQ", tmp_path)
+    cid = client.add(tmp_path, hidden=True)["cid"]
+    assert [client.get_filesystem().cat_file(f"{cid}/{name}").decode() for name in names] == names
+
+
+def test_errors(client, master, tmp_path):
+    folder = client.add(tmp_path)["cid"]
+    assert not client.exists(f"{folder}/absent")
+    assert not client.exists(master.cli("add", "-Q", "--only-hash", input="nowhere"), timeout=0.1)
+    os.mkfifo(tmp_path / "pipe")
+    for error, call, argument in [
+        (errors.InvalidError, client.get, "no-cid"),
+        (errors.InvalidError, client.open, folder),
+        (errors.NotFoundError, client.get, f"{folder}/absent"),
+        (FileNotFoundError, client.add, tmp_path / "absent"),
+        (ValueError, client.add, tmp_path),
+        (TypeError, client.add, io.StringIO("text")),
+        *[(ValueError, IPFSClient, url) for url in ([], "", "ftp://localhost", "localhost:x", "/ip4/127.0.0.1", "http://a:b@localhost")],
+    ]:
+        with pytest.raises(error):
+            call(argument)
+
+
+def test_tasks(client, worker):
+    cid = client.add(b"one two three")["cid"]
+    task = client.wait_task(client.submit_task("word-count", cid)["id"], timeout=60)
+    assert json.loads(client.get(task["result"]))["words"] == 3
+    waiting = client.submit_task("word-count", cid, needs="absent-label")["id"]
+    assert waiting in [task["id"] for task in client.tasks()]
+    with pytest.raises(errors.TimedOutError):
+        client.wait_task(waiting, timeout=0.1)
+    client.cancel_task(waiting)
+    with pytest.raises(errors.TaskError) as failure:
+        client.wait_task(waiting, timeout=60)
+    assert failure.value.reply["state"] == "cancelled"
+
+
+def test_jobs(client, worker, tmp_path):
+    for name in "ab":
+        (tmp_path / name).write_text(name)
+    over = client.add(tmp_path)["cid"]
+    done = client.run_job("word-count", over, chunk=1)
+    assert done["tasks"] == len(client.ls(done["cid"])) == 2
+    with pytest.raises(errors.TaskError, match="2 of 2"):
+        IPFSClient(worker.url).run_job("fail", over, chunk=1, parallel=0)
+
+    def interrupt(progress):
+        raise InterruptedError(progress["stage"])
+
+    with pytest.raises(InterruptedError):
+        client.run_job("word-count", over, needs="absent-label", progress=interrupt)
+
+
+def test_async(client, master, dead):
+    async def main():
+        async with AsyncIPFSClient([dead, master.url]) as api, asyncio.timeout(60):
+            events = api.events("pins", heartbeats=True)
+            assert (await anext(events))["type"] == "heartbeat"
+            added = await asyncio.gather(*(api.add(f"async {n}") for n in range(4)))
+            cid = added[3]["cid"]
+            async for event in events:
+                if event["data"].get("cid") == cid:
+                    break
+            await events.aclose()
+            assert b"".join([piece async for piece in api.stream(cid, offset=1, length=4)]) == b"sync"
+            async with api.open(cid) as file:
+                file.seek(-3, os.SEEK_END)
+                assert (await file.read(1), await file.read(), file.tell()) == (b"c", b" 3", 7)
+            with pytest.raises(errors.InvalidError):
+                await api.get("no-cid")
+            # As in a notebook, where a loop runs already.
+            assert client.get(cid) == b"async 3"
+
+    asyncio.run(main())
+
+
+STREAMING = """
+import asyncio, fsspec, sys, tracemalloc
+from ipfs_kit_sdk import AsyncIPFSClient, IPFSClient
+path, size = sys.argv[1], 96 << 20
+with open(path, "wb") as file:
+    file.truncate(size)
+client, mfs = IPFSClient(), fsspec.filesystem("mfs")
+client.status()
+tracemalloc.start()
+cid = client.add(path)["cid"]
+assert sum(map(len, client.stream(cid))) == size
+with client.open(cid) as source, mfs.open("/large", "wb") as out:
+    while piece := source.read(1 << 20):
+        out.write(piece)
+assert mfs.size("/large") == size
+async def main():
+    async with AsyncIPFSClient() as api:
+        assert (await api.add(path))["cid"] == cid
+        assert sum([len(piece) async for piece in api.stream(cid)]) == size
+asyncio.run(main())
+print(tracemalloc.get_traced_memory()[1])
+"""
+
+
+def test_streaming_takes_bounded_memory(tmp_path):
+    peak = int(python(STREAMING, tmp_path / "large"))
+    print(f"peak of {peak} bytes")
+    assert peak < 40 << 20

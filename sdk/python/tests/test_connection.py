@@ -1,0 +1,112 @@
+import io
+import pickle
+import random
+import shutil
+import subprocess
+from contextlib import closing
+
+import fsspec
+import pytest
+from rig import Daemon, Relay, python
+
+from ipfs_kit_sdk import IPFSClient, errors
+
+
+def test_finds_the_daemon(master, worker, monkeypatch):
+    assert IPFSClient(start=False).status()["id"] == master.id
+    monkeypatch.setenv("IPFS_KIT_API_URL", worker.api)
+    assert IPFSClient().status()["id"] == worker.id
+    assert pickle.loads(pickle.dumps(IPFSClient(repo=master.repo))).status()["id"] == master.id
+
+
+def test_the_daemon_of_another_repo_is_not_taken(master, tmp_path, monkeypatch):
+    shutil.copy(master.repo / "api", tmp_path)
+    monkeypatch.setenv("IPFS_KIT_BIN", str(tmp_path / "absent"))
+    with pytest.raises(errors.OfflineError, match="IPFS_KIT_BIN"):
+        IPFSClient(repo=tmp_path).status()
+
+
+def test_a_private_daemon_ends_with_its_process_and_keeps_its_data(tmp_path):
+    repo = tmp_path / "new"
+    start = "import asyncio, sys, ipfs_kit_sdk as sdk\n"
+    at_once = """
+async def main():
+    async with sdk.AsyncIPFSClient(repo=sys.argv[1]) as api:
+        print(*{added["cid"] for added in await asyncio.gather(*(api.add(b"kept") for _ in range(3)))})
+asyncio.run(main())"""
+    cid = python(start + at_once, repo)
+    with pytest.raises(errors.OfflineError, match="no daemon"):
+        IPFSClient(repo=repo, start=False).status()
+    assert python(start + "print(sdk.IPFSClient(repo=sys.argv[1]).get(sys.argv[2]))", repo, cid) == "b'kept'"
+
+
+def test_parent_and_forked_child_read_at_once():
+    code = """
+import os, ipfs_kit_sdk
+client = ipfs_kit_sdk.IPFSClient(timeout=10)
+cids = {text: client.add(text)["cid"] for text in (b"parent", b"child")}
+text = b"parent" if os.fork() else b"child"
+assert all(client.get(cids[text]) == text for _ in range(30))
+if text == b"parent":
+    print(os.wait()[1])"""
+    assert python(code) == "0"
+
+
+def test_tokens_and_tls(dead, tmp_path, monkeypatch):
+    request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out crt -subj /CN=test"
+    subprocess.run(["openssl", *request.split(), "-addext", "subjectAltName=IP:127.0.0.1"], cwd=tmp_path, check=True)
+    crt, key = str(tmp_path / "crt"), str(tmp_path / "key")
+    with Daemon(tmp_path / "r", IPFS_KIT_API_AUTH="required", IPFS_KIT_API_CERTIFICATE=crt, IPFS_KIT_API_CERTIFICATE_KEY=key) as node:
+        cid = IPFSClient(repo=node.repo, start=False).add(b"over the socket")["cid"]
+        token = node.cli("auth", "create", "reader", "--scope", "read")
+        reader = IPFSClient([dead, node.api], token=["another", token], ca_file=crt)
+        assert reader.get(cid) == b"over the socket"
+        with pytest.raises(errors.DeniedError):
+            reader.add(bytes(8 << 20))
+        with pytest.raises(errors.DeniedError):
+            fsspec.filesystem("ipfs", api_url=node.api, ca_file=crt).exists(cid)
+        with pytest.raises(errors.OfflineError, match="CERTIFICATE_VERIFY_FAILED"):
+            IPFSClient(node.api, token=token).get(cid)
+        monkeypatch.setenv("IPFS_KIT_API_TOKEN", node.cli("auth", "create", "slow", "--scope", "read", "--rate-limit", "1"))
+        limited = IPFSClient(node.api, ca_file=crt)
+        assert limited.exists(cid) and limited.exists(cid)
+
+
+def test_calls_and_events_fail_over_when_a_node_dies(master, tmp_path):
+    with Daemon(tmp_path) as first, IPFSClient([first.url, master.url]) as client:
+        assert client.status()["id"] == first.id
+        assert client.peers() == {"Peers": []} and client.role is None
+        with closing(client.events("pins", heartbeats=True)) as events:
+            next(events)
+            first.kill()
+            assert client.status()["id"] == master.id
+            assert "missed" in [next(events)["type"], next(events)["type"]]
+
+
+def test_a_download_resumes_on_the_next_node(client, master):
+    data = random.Random(1).randbytes(1 << 20)
+    cid = client.add(data)["cid"]
+    with Relay(master, budget=300_000) as first, Relay(master) as second:
+        assert IPFSClient([first.url, second.url]).get(cid, offset=5, length=900_000) == data[5:900_005]
+        assert 0 < second.moved < 750_000
+
+
+def test_only_safe_requests_are_repeated(client, master, dead):
+    with Relay(master, budget=0) as lossy:
+        nodes = [lossy.url, master.url]
+        cid = IPFSClient(nodes).add(b"sent twice")["cid"]
+        with pytest.raises(errors.OfflineError, match="may have taken effect"):
+            IPFSClient(nodes).submit_task("word-count", cid)
+        assert len({task["id"] for task in client.tasks("all") if task["input"] == cid}) == 1
+        with pytest.raises(errors.OfflineError):
+            IPFSClient(nodes).add(io.BytesIO(b"read once"))
+    assert IPFSClient([dead, master.url]).add(io.BytesIO(b"sent twice"))["cid"] == cid
+
+
+def test_keys_and_the_files_tree_stay_with_the_first_node(master, dead):
+    client = IPFSClient([dead, master.url])
+    cid = client.add(b"x")["cid"]
+    with pytest.raises(errors.OfflineError):
+        client.publish(cid)
+    with pytest.raises(errors.OfflineError):
+        fsspec.filesystem("mfs", client=client).pipe("/elsewhere", b"x")
