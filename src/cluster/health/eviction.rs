@@ -111,6 +111,13 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 
+    /// Waits until the failure detector and the scheduler know of a lost member.
+    async fn until_idle(master: &Node, node: NodeId) {
+        let leader = master.services();
+        poll("it is silent", async || leader.members.is_silent(node).then_some(())).await;
+        poll("it is idle", async || leader.tasks.ask(|to| LeaderMsg::Idle(vec![node], to)).await.ok()?.pop()).await;
+    }
+
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn workers_lost_long_ago_are_evicted_unless_they_are_needed() {
         let master = Node::start().await;
@@ -127,19 +134,20 @@ mod tests {
             }
         }
         let [holds, runs, first, second, _here] = nodes[..] else { unreachable!() };
-        let cid = *Block::new(Codec::Raw, Hash::Sha2_256, vec![1]).unwrap().cid();
-        let pin = PinChange::Put { id: PinId([1; 32]), cid, holders: vec![holds] };
-        propose(Command::PinBatch { changes: vec![pin] }).await;
         let day = Duration::from_secs(24 * 3600);
         let task = master.cluster.submit("noop", None, BTreeMap::new(), Via::Direct, day).await.unwrap().id;
         propose(Command::Assign { task, node: runs, attempt: 1 }).await;
         for node in [holds, runs, first, second] {
             propose(Command::Lost { node }).await;
         }
+        // Only now, or the placement could make all of them holders.
+        let cid = *Block::new(Codec::Raw, Hash::Sha2_256, vec![1]).unwrap().cid();
+        let pin = PinChange::Put { id: PinId([1; 32]), cid, holders: vec![holds] };
+        propose(Command::PinBatch { changes: vec![pin] }).await;
 
         let state = master.cluster.raft().unwrap().state().clone();
         let removed = || nodes.iter().copied().filter(|node| state.is_removed(*node).unwrap()).collect::<Vec<_>>();
-        poll("the leader knows", async || master.services().members.is_silent(second).then_some(())).await;
+        until_idle(&master, second).await;
         let look = async |most| master.services().free_slots(most).await.unwrap();
         // Six members, and one slot too few; but no member was lost for long.
         look(5 + FREE_SLOTS).await;
@@ -177,7 +185,7 @@ mod tests {
         poll("the holder is known", async || groups.borrow().holders(group).pop()).await;
 
         let leader = master.services();
-        poll("the leader knows", async || leader.members.is_silent(nodes[1]).then_some(())).await;
+        until_idle(&master, nodes[1]).await;
         leader.evict(nodes.clone(), FREE_SLOTS).await;
         let removed: Vec<_> = nodes.iter().map(|node| leader.raft.state().is_removed(*node).unwrap()).collect();
         assert_eq!(removed, [false, true]);
