@@ -186,7 +186,7 @@ pub fn file(data: &[u8]) {
 pub fn dag_jose(data: &[u8]) {
     let Ok(value) = codec::decode(codec::DAG_JOSE, data) else { return };
     let block = codec::encode(codec::DAG_JOSE, &value).expect("what was read can be written");
-    assert_eq!(codec::jose::links(&block), codec::jose::links(data));
+    assert_eq!(codec::decode(codec::DAG_JOSE, &block).expect("and read again").step("link"), value.step("link"));
 }
 
 /// Values survive a round trip in their only canonical form, and one through the other codecs.

@@ -42,7 +42,7 @@ multibase() {
 jose() { # jose JSON
   local cid
   echo "$1" >value && same dag put --store-codec dag-jose value && cid=$(cat ours) \
-    && same dag get "$cid" && same dag get --output-codec dag-cbor "$cid" && same refs "$cid"
+    && same dag get "$cid" && same dag get --output-codec dag-cbor "$cid"
 }
 
 check "every route of Kubo is served, or names its replacement" every_route

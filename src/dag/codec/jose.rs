@@ -111,14 +111,6 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Ipld, DagError> {
     Ok(Ipld::Map(entries))
 }
 
-/// The payload of a JWS. A malformed block is a leaf, as it is for nodes that do not know the codec.
-pub(in crate::dag) fn links(bytes: &[u8]) -> Vec<Cid> {
-    match decode(bytes).as_ref().ok().and_then(|value| value.step("link")) {
-        Some(Ipld::Link(cid)) => vec![**cid],
-        _ => Vec::new(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -146,7 +138,9 @@ mod tests {
             let bytes = block(flattened).unwrap();
             assert_eq!(bytes, block(general).unwrap());
             assert_eq!(codec::encode(Codec::DagJson, &decode(&bytes).unwrap()).unwrap(), general.as_bytes());
-            assert_eq!(links(&bytes).len(), link_count);
+            assert_eq!(decode(&bytes).unwrap().step("link").iter().count(), link_count);
+            let cid = Cid::new_v1(0x85, Default::default());
+            assert!(crate::dag::links(&cid, &bytes).unwrap().is_empty(), "a released pin of it has no other block");
         }
     }
 

@@ -5,7 +5,7 @@
 //! than about fifty times its size in memory.
 
 mod cbor;
-pub(super) mod jose;
+mod jose;
 mod json;
 pub mod names;
 mod pbnode;

@@ -117,8 +117,8 @@ test('multibase/encode, decode, transcode and list', async () => {
   assert.ok((await json('multibase/list')).some((base) => base.Name === 'base36'))
 })
 
-test('dag-jose: paths and pins follow the payload', async () => {
-  const payload = await client.dag.put({ signed: 'value' })
+test('dag-jose: paths follow the payload', async () => {
+  const payload = await client.dag.put({ signed: 'value' }, { pin: true })
   const jws = { payload: Buffer.from(payload.bytes).toString('base64url'), signatures: [{ protected: 'e30', signature: 'AQI' }] }
   const cid = await client.dag.put(jws, { storeCodec: 'dag-jose', pin: true })
   await all(client.repo.gc())
