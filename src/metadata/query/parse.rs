@@ -4,7 +4,10 @@
 //! value alone is searched in all texts. Names and values with spaces, parentheses or operators need quotes. A whole query
 //! may also be a list of filters as pyarrow and `ipfs_kit_py` take them: `[("size", "<", 10)]`.
 
+use std::collections::BTreeSet;
+
 use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
+use unicode_normalization::UnicodeNormalization;
 
 use super::{Condition, Field, MetadataError, Number, Operator, as_v1, words};
 use crate::{
@@ -186,9 +189,11 @@ impl<'a> Parser<'a> {
     fn comparison(&self, name: &str, operator: Option<Operator>, value: &str) -> Result<Condition, MetadataError> {
         let (mut any, mut error) = (Vec::new(), None);
         for field in fields(&name.to_lowercase(), value) {
-            match self.of_field(field.clone(), operator.unwrap_or(Operator::Equal), value.into()) {
-                Ok(condition) => any.push(condition),
-                Err(why) => error = error.or(Some(why)),
+            for value in spellings(value) {
+                match self.of_field(field.clone(), operator.unwrap_or(Operator::Equal), value) {
+                    Ok(condition) => any.push(condition),
+                    Err(why) => error = error.or(Some(why)),
+                }
             }
         }
         let condition = match (any.len(), error) {
@@ -310,6 +315,11 @@ fn fields(name: &str, value: &str) -> Vec<Field> {
     // A record has `tags`, and a condition is about one `tag`.
     let is_alias = if field == Field::Tag { name == "tags" } else { Part::aliased(name).is_some() };
     if is_alias { vec![field, property] } else { vec![field] }
+}
+
+/// A text as given, with composed accents as keyboards type them, and with separate ones as macOS names files.
+fn spellings(text: &str) -> BTreeSet<String> {
+    [text.to_owned(), text.nfc().collect(), text.nfd().collect()].into()
 }
 
 fn ends(c: char) -> bool {
