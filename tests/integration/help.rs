@@ -141,6 +141,7 @@ impl World {
         };
         let text = |args: &[&str]| String::from_utf8(ok(args)).unwrap().trim_end().to_owned();
         ok(&["init"]);
+        ok(&["auth", "create", "guest", "--scope", "read"]);
         let folder_cid = text(&["add", "-q", "-r", "tree"]);
         let second_cid = text(&["add", "-q", "-r", "second"]);
         let file_cid = text(&["add", "-q", "report.txt"]);

@@ -108,7 +108,7 @@ struct ResolveArgs {
 
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<PublishOutput>("Examples:
-  name=$(ipfs-kit name publish -Q CID) && ipfs-kit name get $name | ipfs-kit --api-url OTHER name put $name"))]
+  n=$(ipfs-kit name publish -Q CID); ipfs-kit name get $n | ipfs-kit --api-url OTHER name put $n"))]
 struct PutArgs {
     /// The ID of the key that has signed it
     name: String,
@@ -122,7 +122,7 @@ struct PutArgs {
 
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<RecordOutput>("Examples:
-  name=$(ipfs-kit name publish -Q CID) && ipfs-kit name get $name | ipfs-kit name inspect --verify $name"))]
+  n=$(ipfs-kit name publish -Q CID) && ipfs-kit name get $n | ipfs-kit name inspect --verify $n"))]
 struct InspectArgs {
     /// The record; - is standard input
     #[arg(default_value = "-")]

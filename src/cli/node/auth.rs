@@ -64,7 +64,6 @@ Examples:
     List,
     /// Revoke a token and end its open requests
     #[command(after_help = json_help::<ApiToken>("Examples:
-  ipfs-kit auth create guest --scope read
   ipfs-kit auth revoke guest"))]
     Revoke {
         /// Its name, or its secret
