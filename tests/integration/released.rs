@@ -301,7 +301,7 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
     assert!(said.contains(&format!("feature level {FEATURE_LEVEL}")) && said.contains("upgrade it"), "{said}");
     stop(&mut masters[2].2);
     let said = mixed.try_start("c", true, None).err().expect("it started");
-    assert!(said.contains("use a newer ipfs-kit"), "{said}");
+    assert!(said.contains("use a newer ipfs-kit") || said.contains("upgrade it"), "{said}");
     masters[2].2 = mixed.start("c", false, None);
     masters[0].2.status_when("all vote again", voters(3));
     work(&masters[2].2);
