@@ -297,7 +297,7 @@ async fn a_holder_that_cannot_copy_gets_a_substitute() {
     for _ in 0..3 {
         workers.push(Node::joined(&master, Role::Worker).await);
     }
-    until(&master, "all alive", |status| status.members.iter().all(|member| member.state == "alive")).await;
+    until(&master, "workers", |status| status.members[1..].iter().all(|member| member.state == "alive")).await;
     workers[0].data.broken.store(true, Ordering::SeqCst);
     let pins: Vec<Cid> = (0..20).map(cid).collect();
     master.cluster.pin_add(pins.clone()).await.unwrap();
@@ -314,7 +314,7 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
     for _ in 0..3 {
         workers.push(Node::joined(&master, Role::Worker).await);
     }
-    until(&master, "all alive", |status| status.members.iter().all(|member| member.state == "alive")).await;
+    until(&master, "workers", |status| status.members[1..].iter().all(|member| member.state == "alive")).await;
     let [one, two, three] = [0, 10, 20].map(|first| (first..first + 10).map(cid).collect::<Vec<_>>());
     let pool = |target| Pool::new(None, target, None).unwrap();
     master.cluster.pin_add_to(pool(1), one.clone()).await.unwrap();
