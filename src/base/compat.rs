@@ -45,3 +45,14 @@ impl Civil {
         (s / 3600, s / 60 % 60, s % 60)
     }
 }
+
+/// Keeps the former name of a type as a hidden, deprecated alias.
+macro_rules! renamed {
+    ($old:ident => $new:ident) => {
+        #[doc(hidden)]
+        #[deprecated = concat!("renamed to `", stringify!($new), "`")]
+        pub type $old = $new;
+    };
+}
+
+pub(crate) use renamed;

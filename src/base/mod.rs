@@ -27,6 +27,7 @@ pub(crate) mod vectors;
 
 pub use block::{Block, BlockError, LinkedBlock, MAX_BLOCK_BYTES, MAX_MADE_BLOCK_BYTES};
 pub use cid::{Cid, CidError, Codec, Hash};
+pub(crate) use compat::renamed;
 pub use error::{HasKind, Kind};
 pub use ids::{Keypair, Multiaddr, NodeId, PeerId};
 pub use role::Role;

@@ -28,7 +28,12 @@ use clap::Subcommand;
 use crate::work;
 
 use args::Cli;
-use output::{Context, Failure};
+// Nearly every command imports these, from here.
+use self::{
+    output::{Context, Failure, Item, Listing},
+    reach::Need,
+    schema::json_help,
+};
 
 #[allow(deprecated)]
 pub use compat::Command;

@@ -3,18 +3,10 @@
 /// The former path of `link::rpc`.
 pub mod rpc {
     pub use crate::cluster::link::rpc::*;
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `RpcRequest`")]
-    pub type Ask = RpcRequest;
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `RpcResponse`")]
-    pub type Answer = RpcResponse;
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `JoinRequest`")]
-    pub type Newcomer = JoinRequest;
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `StatusResponse`")]
-    pub type StatusAnswer = StatusResponse;
+    crate::base::renamed!(Ask => RpcRequest);
+    crate::base::renamed!(Answer => RpcResponse);
+    crate::base::renamed!(Newcomer => JoinRequest);
+    crate::base::renamed!(StatusAnswer => StatusResponse);
 }
 
 /// The types of the cluster's pins.
@@ -37,20 +29,14 @@ pub mod session {
     /// The former path of `link::session`.
     pub mod wire {
         pub use crate::cluster::link::session::*;
-        #[doc(hidden)]
-        #[deprecated(note = "renamed to `ToLeader`")]
-        pub type Up = ToLeader;
-        #[doc(hidden)]
-        #[deprecated(note = "renamed to `ToWorker`")]
-        pub type Down = ToWorker;
+        crate::base::renamed!(Up => ToLeader);
+        crate::base::renamed!(Down => ToWorker);
     }
 
     /// The former path of `tasks::session::outbox`.
     pub mod outbox {
         pub use crate::cluster::tasks::session::outbox::*;
-        #[doc(hidden)]
-        #[deprecated(note = "renamed to `PendingOutcome`")]
-        pub type Waiting = PendingOutcome;
+        crate::base::renamed!(Waiting => PendingOutcome);
     }
 }
 
@@ -74,15 +60,9 @@ pub mod plan {
                 self.status(node, now_ms)
             }
         }
-        #[doc(hidden)]
-        #[deprecated(note = "renamed to `MemberHealth`")]
-        pub type Standing = MemberHealth;
-        #[doc(hidden)]
-        #[deprecated(note = "renamed to `FailureDetector`")]
-        pub type Health = FailureDetector;
-        #[doc(hidden)]
-        #[deprecated(note = "renamed to `HealthChange`")]
-        pub type Change = HealthChange;
+        crate::base::renamed!(Standing => MemberHealth);
+        crate::base::renamed!(Health => FailureDetector);
+        crate::base::renamed!(Change => HealthChange);
     }
 
     /// The former path of `tasks::plan::scheduler`.
@@ -91,9 +71,7 @@ pub mod plan {
         #[doc(hidden)]
         #[deprecated(note = "renamed to `TaskRequirements`")]
         pub type Want<'a> = TaskRequirements<'a>;
-        #[doc(hidden)]
-        #[deprecated(note = "renamed to `Placement`")]
-        pub type Choice = Placement;
+        crate::base::renamed!(Choice => Placement);
     }
 
     /// The former promotion of learners.

@@ -7,44 +7,18 @@ use super::{
 
 #[doc(hidden)]
 pub use super::repo_transfer as moving;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `AddEventFilter`")]
-pub type News = AddEventFilter;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Repair`")]
-pub type Mend = Repair;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `VerifyEvent`")]
-pub type Verified = VerifyEvent;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `WalkEvent`")]
-pub type Found = WalkEvent;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `IgnoreRules`")]
-pub type Rules = IgnoreRules;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TarMetadata`")]
-pub type Stamps = TarMetadata;
+crate::base::renamed!(News => AddEventFilter);
+crate::base::renamed!(Mend => Repair);
+crate::base::renamed!(Verified => VerifyEvent);
+crate::base::renamed!(Found => WalkEvent);
+crate::base::renamed!(Rules => IgnoreRules);
+crate::base::renamed!(Stamps => TarMetadata);
 #[doc(hidden)]
 pub use super::repo_transfer::ImportSource as Origin;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SourceBlock`")]
-pub type Got = SourceBlock;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `FilesImport`")]
-pub type TakeFiles = FilesImport;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Skipped`")]
-pub type LeftBehind = Skipped;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TransferError`")]
-pub type MoveError = TransferError;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ImportEvent`")]
-pub type MoveEvent = ImportEvent;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ImportProgress`")]
-pub type Moved = ImportProgress;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ImportCounters`")]
-pub type Counts = ImportCounters;
+crate::base::renamed!(Got => SourceBlock);
+crate::base::renamed!(TakeFiles => FilesImport);
+crate::base::renamed!(LeftBehind => Skipped);
+crate::base::renamed!(MoveError => TransferError);
+crate::base::renamed!(MoveEvent => ImportEvent);
+crate::base::renamed!(Moved => ImportProgress);
+crate::base::renamed!(Counts => ImportCounters);

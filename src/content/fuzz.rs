@@ -35,7 +35,7 @@ pub fn tar(data: &[u8]) {
     assert_eq!(read(&again, again.len()).expect("what was written is read"), events);
 }
 
-fn read(bytes: &[u8], piece: usize) -> Result<Vec<TreeEvent>, ContentError> {
+pub(super) fn read(bytes: &[u8], piece: usize) -> Result<Vec<TreeEvent>, ContentError> {
     let mut reader = TarReader::new();
     let mut out: Vec<TreeEvent> = Vec::new();
     for part in bytes.chunks(piece) {

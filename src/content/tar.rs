@@ -456,7 +456,7 @@ pub use super::compat::Stamps;
 mod tests {
     use proptest::prelude::*;
 
-    use super::*;
+    use super::{super::fuzz::read, *};
 
     fn attributes() -> impl Strategy<Value = Vec<TreeEvent>> {
         let mtime = proptest::option::of((-(1i64 << 40)..1 << 40, 0u32..1_000_000_000));
@@ -490,21 +490,6 @@ mod tests {
         }
         writer.finish(&mut out);
         out.to_vec()
-    }
-
-    fn read(bytes: &[u8], piece: usize) -> Result<Vec<TreeEvent>, ContentError> {
-        let mut reader = TarReader::new();
-        let mut out: Vec<TreeEvent> = Vec::new();
-        for part in bytes.chunks(piece) {
-            reader.push(part);
-            while let Some(event) = reader.next_event()? {
-                match (out.last_mut(), event) {
-                    (Some(TreeEvent::Data(all)), TreeEvent::Data(more)) => *all = [&all[..], &more].concat().into(),
-                    (_, event) => out.push(event),
-                }
-            }
-        }
-        reader.check_end().map(|()| out)
     }
 
     proptest! {

@@ -6,16 +6,8 @@ use super::{
     unixfs::DataType,
 };
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CidParts`")]
-pub type Parts = CidParts;
+crate::base::renamed!(Parts => CidParts);
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DirEntry`")]
-pub type Entry = DirEntry;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `UnixFsNode`")]
-pub type Node = UnixFsNode;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DataType`")]
-pub type Kind = DataType;
+crate::base::renamed!(Entry => DirEntry);
+crate::base::renamed!(Node => UnixFsNode);
+crate::base::renamed!(Kind => DataType);

@@ -6,21 +6,11 @@ use super::{
     server::{BitswapServer, ReplyJob, SizedEntry},
 };
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `WantlistEntry`")]
-pub type Entry = WantlistEntry;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `IncomingMessage`")]
-pub type Incoming = IncomingMessage;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `BitswapServer`")]
-pub type Server = BitswapServer;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SizedEntry`")]
-pub type Asked = SizedEntry;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ReplyJob`")]
-pub type Job = ReplyJob;
+crate::base::renamed!(Entry => WantlistEntry);
+crate::base::renamed!(Incoming => IncomingMessage);
+crate::base::renamed!(Server => BitswapServer);
+crate::base::renamed!(Asked => SizedEntry);
+crate::base::renamed!(Job => ReplyJob);
 
 impl BitswapClient {
     #[doc(hidden)]
@@ -30,9 +20,5 @@ impl BitswapClient {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `BitswapClient`")]
-pub type Client = BitswapClient;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ClientLimits`")]
-pub type Limits = ClientLimits;
+crate::base::renamed!(Client => BitswapClient);
+crate::base::renamed!(Limits => ClientLimits);

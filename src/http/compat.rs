@@ -9,9 +9,7 @@ use super::{
     reply::{StreamType, json_lines, with_keep_alive},
 };
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `StreamType`")]
-pub type Content = StreamType;
+crate::base::renamed!(Content => StreamType);
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `with_keep_alive`")]

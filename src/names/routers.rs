@@ -43,7 +43,7 @@ pub(super) struct Found {
     pub timed_out: bool,
 }
 
-/// Whom a handle asks for records and gives them to.
+/// The routers with which a handle exchanges records.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Reach {
     Local,

@@ -8,21 +8,9 @@ use super::{
 #[doc(hidden)]
 #[deprecated(note = "renamed to `CandidateFilter`")]
 pub type Merge<T> = CandidateFilter<T>;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ProvideQueue`")]
-pub type Queue = ProvideQueue;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `PeerStatus`")]
-pub type Standing = PeerStatus;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Observation`")]
-pub type Deed = Observation;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ReputationTable`")]
-pub type Book = ReputationTable;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ReputationStore`")]
-pub type Ledger = ReputationStore;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CandidateSource`")]
-pub type Source = CandidateSource;
+crate::base::renamed!(Queue => ProvideQueue);
+crate::base::renamed!(Standing => PeerStatus);
+crate::base::renamed!(Deed => Observation);
+crate::base::renamed!(Book => ReputationTable);
+crate::base::renamed!(Ledger => ReputationStore);
+crate::base::renamed!(Source => CandidateSource);

@@ -5,18 +5,10 @@ use super::{
     blocks::{AddGuard, Blocks, Collection, MarkStep, Marker, RemovalGeneration},
 };
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `AddGuard`")]
-pub type Adding = AddGuard;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Marker`")]
-pub type Keeper = Marker;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MarkStep`")]
-pub type Walked = MarkStep;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RemovalGeneration`")]
-pub type Moment = RemovalGeneration;
+crate::base::renamed!(Adding => AddGuard);
+crate::base::renamed!(Keeper => Marker);
+crate::base::renamed!(Walked => MarkStep);
+crate::base::renamed!(Moment => RemovalGeneration);
 
 impl Blocks {
     #[doc(hidden)]
@@ -39,6 +31,4 @@ impl Collection {
         self.marker()
     }
 }
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TemporaryPin`")]
-pub type UnderWay = TemporaryPin;
+crate::base::renamed!(UnderWay => TemporaryPin);

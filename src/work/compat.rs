@@ -2,6 +2,4 @@
 
 use super::TaskRunner;
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TaskRunner`")]
-pub type Work = TaskRunner;
+crate::base::renamed!(Work => TaskRunner);

@@ -13,12 +13,7 @@ use serde_json::json;
 
 use crate::{
     base::{Cid, Codec, HasKind, Kind, cid, time},
-    cli::{
-        content::resolve::cid_of,
-        output::{Context, Failure, Item, Listing},
-        schema::json_help,
-        tasks::task::with_waiting_line,
-    },
+    cli::{Context, Failure, Item, Listing, content::resolve::cid_of, json_help, tasks::task::with_waiting_line},
     cluster::replication::{PinState, Pool},
     http::{
         Client,

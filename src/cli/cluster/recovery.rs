@@ -12,12 +12,12 @@ use serde::Serialize;
 use super::TimingName;
 use crate::{
     cli::{
+        Context, Failure, Need, json_help,
         output::{
-            self, Context, Failure,
+            self,
             part_file::{PRIVATE, PartFile},
         },
-        reach::{self, Need},
-        schema::json_help,
+        reach,
     },
     cluster::{Cluster, ClusterError, Recovery, Timing},
     store::Repo,

@@ -5,11 +5,7 @@ use serde_json::json;
 
 use crate::{
     base::time,
-    cli::{
-        output::{Context, Failure},
-        schema::json_help,
-        tasks::task::with_waiting_line,
-    },
+    cli::{Context, Failure, json_help, tasks::task::with_waiting_line},
     config::{LIVE, keys},
     http::{
         Client,

@@ -10,13 +10,12 @@ use serde::Serialize;
 use super::meta;
 use crate::{
     cli::{
-        cluster,
+        Context, Failure, Need, cluster, json_help,
         output::{
-            Context, Failure, bytes,
+            bytes,
             progress::{Progress, ProgressArg, ProgressMode},
         },
-        reach::{self, Need},
-        schema::json_help,
+        reach,
         several::{Errors, FastProvide, MAX_CONCURRENT, Parallel},
     },
     content::{IgnoreRules, WalkOptions},

@@ -8,12 +8,7 @@ use serde::Serialize;
 
 use super::pin::path_or_stdin;
 use crate::{
-    cli::{
-        output::{self, Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
-        several::BigBlocks,
-    },
+    cli::{Context, Failure, Need, json_help, output, reach, several::BigBlocks},
     http::{client::BlockOptions, model::BlockReply},
     names::ContentPath,
 };

@@ -6,11 +6,12 @@ use clap::Args;
 
 use super::pin::paths_or_stdin;
 use crate::cli::{
+    Context, Failure, Need,
     output::{
-        self, Context, Failure,
+        self,
         progress::{Progress, ProgressArg, ProgressMode},
     },
-    reach::{self, Need},
+    reach,
 };
 
 /// Writes the bytes of files to standard output, whatever --format says; fetches missing blocks.

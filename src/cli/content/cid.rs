@@ -7,10 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
-    cli::{
-        output::{Context, Failure},
-        schema::json_help,
-    },
+    cli::{Context, Failure, json_help},
     dag::{
         cids::{BASES, FORMAT_HELP, Rewrite},
         codec::names,

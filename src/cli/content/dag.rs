@@ -10,12 +10,12 @@ use super::pin::{path_or_stdin, paths_or_stdin};
 use crate::{
     base::cid,
     cli::{
+        Context, Failure, Need, json_help,
         output::{
-            self, Context, Failure,
+            self,
             progress::{Progress, ProgressArg, ProgressMode, expected},
         },
-        reach::{self, Need},
-        schema::json_help,
+        reach,
         several::{BigBlocks, FastProvide},
     },
     dag::{DagPath, cids::CidText},

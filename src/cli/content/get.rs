@@ -15,14 +15,14 @@ use serde::Serialize;
 use super::pin::paths_or_stdin;
 use crate::{
     cli::{
+        Context, Failure, Need, json_help,
         node::daemon::Stop,
         output::{
-            Context, Failure, bytes,
+            bytes,
             part_file::{PartFile, SHARED},
             progress::{Progress, ProgressArg, expected},
         },
-        reach::{self, Need},
-        schema::json_help,
+        reach,
         several::{Errors, MAX_CONCURRENT, Parallel},
     },
     http::{

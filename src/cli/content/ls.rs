@@ -10,12 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{files::mode_letters, pin::paths_or_stdin};
 use crate::{
     base::Tasks,
-    cli::{
-        output::{Context, Failure, Item, Listing},
-        reach::{self, Need},
-        schema::json_help,
-        several::Errors,
-    },
+    cli::{Context, Failure, Item, Listing, Need, json_help, reach, several::Errors},
     http::{
         client::{ClientError, Listing as Entries},
         model::LsLink,

@@ -9,12 +9,9 @@ use serde::Serialize;
 use super::{list_pins, unpin};
 use crate::{
     cli::{
-        output::{
-            Context, Failure, Item, Listing,
-            progress::{Progress, ProgressArg, expected},
-        },
-        reach::{self, Need},
-        schema::json_help,
+        Context, Failure, Item, Listing, Need, json_help,
+        output::progress::{Progress, ProgressArg, expected},
+        reach,
         several::Parallel,
     },
     http::model::PinVerifyLine,

@@ -6,12 +6,7 @@ use serde::Serialize;
 
 use super::pin::paths_or_stdin;
 use crate::{
-    cli::{
-        args::Format,
-        output::{self, Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Need, args::Format, json_help, output, reach},
     http::{client::RefsOptions, model::dag::RefLine},
 };
 

@@ -6,12 +6,7 @@ use serde::Serialize;
 
 use super::pin::path_or_stdin;
 use crate::{
-    cli::{
-        output::{Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
-        tasks::task::with_waiting_line,
-    },
+    cli::{Context, Failure, Need, json_help, reach, tasks::task::with_waiting_line},
     http::{Client, client::ClientError},
 };
 

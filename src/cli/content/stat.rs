@@ -8,9 +8,7 @@ use serde::Serialize;
 use super::pin::paths_or_stdin;
 use crate::{
     cli::{
-        output::{Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
+        Context, Failure, Need, json_help, reach,
         several::{Errors, MAX_CONCURRENT},
     },
     http::model::NodeStatReply,

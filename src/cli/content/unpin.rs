@@ -5,11 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::pin::paths_or_stdin;
-use crate::cli::{
-    output::{Context, Failure},
-    reach::{self, Need},
-    schema::json_help,
-};
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 /// Removes pins: all of them, or none when one does not exist. The content stays until garbage is collected.
 #[derive(Args, Debug)]

@@ -11,12 +11,12 @@ use serde::Serialize;
 
 use crate::{
     cli::{
+        Context, Failure, Need, json_help,
         output::{
-            self, Context, Failure,
+            self,
             part_file::{PRIVATE, PartFile},
         },
-        reach::{self, Need},
-        schema::json_help,
+        reach,
     },
     http::{
         Client, ClientError,

@@ -12,12 +12,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
-    cli::{
-        content::pin::path_or_stdin,
-        output::{self, Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Need, content::pin::path_or_stdin, json_help, output, reach},
     http::{
         ClientError,
         model::dag::PathReply,

@@ -5,11 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
-    cli::{
-        output::{Context, Failure, Item, Listing},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Item, Listing, Need, json_help, reach},
     http::rpc::ping::PingLine,
 };
 

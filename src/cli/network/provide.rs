@@ -6,11 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     base::time,
-    cli::{
-        output::{Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Need, json_help, reach},
 };
 
 /// Shows how the daemon announces its content, so that others find it.

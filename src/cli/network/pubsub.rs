@@ -8,14 +8,15 @@ use serde::Serialize;
 
 use crate::{
     cli::{
+        Context, Failure, Need,
         args::Format,
+        json_help,
         output::{
-            self, Context, Failure,
+            self,
             follow::{self, FollowArgs},
             printable::printable,
         },
-        reach::{self, Need},
-        schema::json_help,
+        reach,
     },
     http::{
         Client,

@@ -3,11 +3,7 @@
 use clap::{Args, Subcommand};
 
 use crate::{
-    cli::{
-        output::{self, Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Need, json_help, output, reach},
     http::rest::diagnostics::RoutesReply,
     node::diagnostics::{ContentRoute, RouteStats, Source},
 };

@@ -11,11 +11,7 @@ use super::{
     peers::{self, PeersArgs, PeersOutput},
 };
 use crate::{
-    cli::{
-        output::{Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Need, json_help, reach},
     config::duration,
     http::{
         model::Strings,

@@ -6,11 +6,7 @@ use clap::{Args, Subcommand};
 
 use crate::{
     base::time,
-    cli::{
-        output::{Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Need, json_help, reach},
     config::duration,
     http::{
         Client, Scope,

@@ -5,11 +5,7 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::{
-    cli::{
-        output::{self, Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Need, json_help, output, reach},
     config::duration,
     node::diagnostics::{Benchmark, BenchmarkOptions, Measurement},
 };

@@ -2,10 +2,7 @@
 
 use clap::{Args, CommandFactory, ValueEnum};
 
-use crate::cli::{
-    args::Cli,
-    output::{self, Failure},
-};
+use crate::cli::{Failure, args::Cli, output};
 
 /// Prints a shell's completion script for commands and options.
 #[derive(Args, Debug)]

@@ -13,11 +13,8 @@ use serde_json::{Value, json};
 use super::config_kubo::{self, KuboArgs};
 use crate::{
     cli::{
-        output::{
-            Context, Failure,
-            part_file::{PRIVATE, PartFile},
-        },
-        schema::json_help,
+        Context, Failure, json_help,
+        output::part_file::{PRIVATE, PartFile},
     },
     config::{
         Config, ConfigError, Settings,

@@ -6,10 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::{
-    cli::{
-        output::{Context, Failure},
-        reach::{self, Need},
-    },
+    cli::{Context, Failure, Need, reach},
     http::rpc::config::ConfigField,
 };
 

@@ -3,11 +3,7 @@
 use clap::Args;
 
 use crate::{
-    cli::{
-        output::{Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Need, json_help, reach},
     http::rest::doctor::DoctorReply,
 };
 

@@ -7,13 +7,12 @@ use serde_json::Value;
 
 use crate::{
     cli::{
+        Context, Failure, Need, json_help,
         output::{
-            Context, Failure,
             follow::{self, FollowArgs},
             printable::printable,
         },
-        reach::{self, Need},
-        schema::json_help,
+        reach,
     },
     events::{Event, Topic},
     http::client::Lines,

@@ -9,11 +9,7 @@ use serde::Serialize;
 
 use crate::{
     base::time,
-    cli::{
-        output::{self, Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Need, json_help, output, reach},
     http::rest::process::{DaemonStatus, ProcessHealth},
 };
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
-use crate::cli::output::Failure;
+use crate::cli::Failure;
 
 /// Prefix of a demo's folder; no other folder is ever removed.
 const DEMO_PREFIX: &str = "ipfs-kit-demo-";

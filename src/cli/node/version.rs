@@ -4,10 +4,7 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::cli::{
-    output::{Context, Failure},
-    schema::json_help,
-};
+use crate::cli::{Context, Failure, json_help};
 
 /// Shows the version of this program.
 #[derive(Args, Debug)]

@@ -7,12 +7,7 @@ use tokio::sync::watch;
 
 use super::task::{Line, need, pair, with_needs};
 use crate::{
-    cli::{
-        node::daemon::Stop,
-        output::{Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Need, json_help, node::daemon::Stop, reach},
     dag::dir::printable,
     http::model::JobEvent,
     node::{Job, JobOutput, JobProgress},

@@ -2,9 +2,5 @@
 
 use super::link::{InboundStream, StreamKind};
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `StreamKind`")]
-pub type Lane = StreamKind;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `InboundStream`")]
-pub type InboundLink = InboundStream;
+crate::base::renamed!(Lane => StreamKind);
+crate::base::renamed!(InboundLink => InboundStream);

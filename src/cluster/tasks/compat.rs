@@ -12,19 +12,11 @@ use crate::cluster::{link::session::ToLeader, model::ClusterError};
 
 pub use super::{receipt_cache as book, receipt_waiters as desk};
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ReceiptCache`")]
-pub type ReceiptBook = ReceiptCache;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TaskReceipts`")]
-pub type Receipts = TaskReceipts;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `UnacceptedSpecs`")]
-pub type Unaccepted = UnacceptedSpecs;
+crate::base::renamed!(ReceiptBook => ReceiptCache);
+crate::base::renamed!(Receipts => TaskReceipts);
+crate::base::renamed!(Unaccepted => UnacceptedSpecs);
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ReceiptWaiters`")]
-pub type ReceiptDesk = ReceiptWaiters;
+crate::base::renamed!(ReceiptDesk => ReceiptWaiters);
 
 impl Outbox {
     #[doc(hidden)]

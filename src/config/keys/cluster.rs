@@ -46,10 +46,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .unset("none")
     .in_config(
-        |config, value| {
-            config.token_file = Some(PathBuf::from(text(value)?));
-            Ok(())
-        },
+        |config, value| text(value).map(|value| config.token_file = Some(PathBuf::from(value))),
         |config| optional(config.token_file.as_ref().map(|path| path.display().to_string())),
     ),
 ];

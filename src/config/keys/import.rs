@@ -47,10 +47,7 @@ pub(super) const KEYS: &[Key] = &[
         "leaves of files without UnixFS around them",
     )
     .in_config(
-        |config, value| {
-            config.import.raw_leaves = flag(value)?;
-            Ok(())
-        },
+        |config, value| flag(value).map(|value| config.import.raw_leaves = value),
         |config| Value::Flag(config.import.raw_leaves),
     ),
     Key::new(
@@ -86,10 +83,7 @@ pub(super) const KEYS: &[Key] = &[
         "most children of a file's node",
     )
     .in_config(
-        |config, value| {
-            config.import.max_file_links = small(value)?;
-            Ok(())
-        },
+        |config, value| small(value).map(|value| config.import.max_file_links = value),
         |config| Value::Number(config.import.max_file_links as u64),
     ),
     Key::new(
@@ -99,10 +93,7 @@ pub(super) const KEYS: &[Key] = &[
         "most entries of a folder that is not sharded; 0 is as many as fit",
     )
     .in_config(
-        |config, value| {
-            config.import.max_directory_links = small(value)?;
-            Ok(())
-        },
+        |config, value| small(value).map(|value| config.import.max_directory_links = value),
         |config| Value::Number(config.import.max_directory_links as u64),
     ),
     Key::new(

@@ -87,10 +87,7 @@ pub(super) const KEYS: &[Key] = &[
         "most provider records kept for others",
     )
     .in_config(
-        |config, value| {
-            config.limits.remote_records = small(value)?;
-            Ok(())
-        },
+        |config, value| small(value).map(|value| config.limits.remote_records = value),
         |config| Value::Number(config.limits.remote_records as u64),
     ),
     Key::new(
@@ -100,10 +97,7 @@ pub(super) const KEYS: &[Key] = &[
         "how long a command, or a request without a timeout of its own, waits for a response or its next part",
     )
     .in_config(
-        |config, value| {
-            config.timeout = Some(span(value)?).filter(|limit| !limit.is_zero());
-            Ok(())
-        },
+        |config, value| span(value).map(|value| config.timeout = Some(value).filter(|limit| !limit.is_zero())),
         |config| Value::Time(config.timeout.unwrap_or_default()),
     ),
     Key::new(
@@ -113,10 +107,7 @@ pub(super) const KEYS: &[Key] = &[
         "how long connecting to a peer may take",
     )
     .in_config(
-        |config, value| {
-            config.limits.dial_timeout = span(value)?;
-            Ok(())
-        },
+        |config, value| span(value).map(|value| config.limits.dial_timeout = value),
         |config| Value::Time(config.limits.dial_timeout),
     ),
 ];

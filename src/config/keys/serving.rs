@@ -37,10 +37,7 @@ pub(super) const KEYS: &[Key] = &[
         "the daemon's log level; RUST_LOG, if set, replaces it",
     )
     .in_config(
-        |config, value| {
-            config.log.level = text(value)?.to_owned();
-            Ok(())
-        },
+        |config, value| text(value).map(|value| config.log.level = value.to_owned()),
         |config| Value::Text(config.log.level.clone()),
     ),
     Key::new(
@@ -51,8 +48,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .in_config(
         |config, value| {
-            config.log.format = if text(value)? == "json" { LogFormat::Json } else { LogFormat::Text };
-            Ok(())
+            text(value).map(|value| config.log.format = if value == "json" { LogFormat::Json } else { LogFormat::Text })
         },
         |config| Value::Text(if config.log.format == LogFormat::Json { "json" } else { "text" }.into()),
     ),
@@ -64,10 +60,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .unset("standard error")
     .in_config(
-        |config, value| {
-            config.log.file = Some(PathBuf::from(text(value)?));
-            Ok(())
-        },
+        |config, value| text(value).map(|value| config.log.file = Some(PathBuf::from(value))),
         |config| optional(config.log.file.as_ref().map(|path| path.display().to_string())),
     ),
     Key::new(

@@ -11,10 +11,7 @@ pub(super) const KEYS: &[Key] = &[
         "size at which a new block segment file is started",
     )
     .in_config(
-        |config, value| {
-            config.store.segment_bytes = small(value)?;
-            Ok(())
-        },
+        |config, value| small(value).map(|value| config.store.segment_bytes = value),
         |config| Value::Bytes(config.store.segment_bytes.into()),
     ),
     Key::new(
@@ -25,10 +22,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .unset("10 GB, a worker's 100 GB, a master's 500 GB; at most 80 % of the available disk space")
     .in_config(
-        |config, value| {
-            config.storage.max = Some(number(value)?);
-            Ok(())
-        },
+        |config, value| number(value).map(|value| config.storage.max = Some(value)),
         |config| config.storage.max.map_or(Value::Unset, Value::Bytes),
     ),
     Key::new(
@@ -38,10 +32,7 @@ pub(super) const KEYS: &[Key] = &[
         "whether the daemon collects garbage by itself, as daemon --enable-gc",
     )
     .in_config(
-        |config, value| {
-            config.storage.collect = flag(value)?;
-            Ok(())
-        },
+        |config, value| flag(value).map(|value| config.storage.collect = value),
         |config| Value::Flag(config.storage.collect),
     ),
     Key::new(
@@ -51,10 +42,7 @@ pub(super) const KEYS: &[Key] = &[
         "garbage is collected once blocks take this percentage of storage.max",
     )
     .in_config(
-        |config, value| {
-            config.storage.watermark_percent = small(value)?;
-            Ok(())
-        },
+        |config, value| small(value).map(|value| config.storage.watermark_percent = value),
         |config| Value::Number(config.storage.watermark_percent.into()),
     ),
     Key::new(
@@ -64,10 +52,7 @@ pub(super) const KEYS: &[Key] = &[
         "how often that is checked, besides whenever blocks are added past it",
     )
     .in_config(
-        |config, value| {
-            config.storage.interval = Some(span(value)?).filter(|span| !span.is_zero());
-            Ok(())
-        },
+        |config, value| span(value).map(|value| config.storage.interval = Some(value).filter(|span| !span.is_zero())),
         |config| Value::Time(config.storage.interval.unwrap_or_default()),
     ),
     Key::new(
@@ -78,10 +63,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .unset("16 MiB, a leecher's 8 MiB, a worker's 32 MiB, a master's 64 MiB")
     .in_config(
-        |config, value| {
-            config.store.block_cache_bytes = Some(number(value)?);
-            Ok(())
-        },
+        |config, value| number(value).map(|value| config.store.block_cache_bytes = Some(value)),
         |config| config.store.block_cache_bytes.map_or(Value::Unset, Value::Bytes),
     ),
     Key::new(
@@ -91,10 +73,7 @@ pub(super) const KEYS: &[Key] = &[
         "memory for reading pins and the cluster's state, each; a master's changes take up to 32 MiB more",
     )
     .in_config(
-        |config, value| {
-            config.store.kv_cache_bytes = small(value)?;
-            Ok(())
-        },
+        |config, value| small(value).map(|value| config.store.kv_cache_bytes = value),
         |config| Value::Bytes(config.store.kv_cache_bytes as u64),
     ),
     Key::new(
@@ -104,10 +83,7 @@ pub(super) const KEYS: &[Key] = &[
         "memory for addresses, reputation and DHT records",
     )
     .in_config(
-        |config, value| {
-            config.store.soft_cache_bytes = number(value)?;
-            Ok(())
-        },
+        |config, value| number(value).map(|value| config.store.soft_cache_bytes = value),
         |config| Value::Bytes(config.store.soft_cache_bytes),
     ),
 ];

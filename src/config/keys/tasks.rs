@@ -12,10 +12,7 @@ pub(super) const KEYS: &[Key] = &[
     Key::new("tasks.parallel", "IPFS_KIT_WORKERS", Shape::Number(1, 1_024), "most tasks this node runs at once")
         .unset("as many as the machine has cores")
         .in_config(
-            |config, value| {
-                config.parallel_tasks = Some(small(value)?);
-                Ok(())
-            },
+            |config, value| small(value).map(|value| config.parallel_tasks = Some(value)),
             |config| config.parallel_tasks.map_or(Value::Unset, |n| Value::Number(n.into())),
         ),
     Key::new(

@@ -11,14 +11,11 @@ use std::{
 
 use if_watch::tokio::IfWatcher;
 use libp2p::{
-    core::{
-        Endpoint,
-        transport::{ListenerId, PortUse},
-    },
+    core::transport::ListenerId,
     mdns,
     swarm::{
-        ConnectionDenied, ConnectionId, DialError, DialFailure, ExpiredListenAddr, FromSwarm, ListenAddresses,
-        NetworkBehaviour, NewListenAddr, THandler, ToSwarm, dial_opts::DialOpts, dummy,
+        ConnectionId, DialError, DialFailure, ExpiredListenAddr, FromSwarm, ListenAddresses, NetworkBehaviour,
+        NewListenAddr, ToSwarm, dial_opts::DialOpts, dummy,
     },
 };
 
@@ -266,26 +263,7 @@ impl NetworkBehaviour for Behaviour {
     type ConnectionHandler = dummy::ConnectionHandler;
     type ToSwarm = Event;
 
-    fn handle_established_inbound_connection(
-        &mut self,
-        _: ConnectionId,
-        _: PeerId,
-        _: &Multiaddr,
-        _: &Multiaddr,
-    ) -> Result<THandler<Self>, ConnectionDenied> {
-        Ok(dummy::ConnectionHandler)
-    }
-
-    fn handle_established_outbound_connection(
-        &mut self,
-        _: ConnectionId,
-        _: PeerId,
-        _: &Multiaddr,
-        _: Endpoint,
-        _: PortUse,
-    ) -> Result<THandler<Self>, ConnectionDenied> {
-        Ok(dummy::ConnectionHandler)
-    }
+    crate::net::swarm::forward::forward_connections!(|_, _| dummy::Behaviour);
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         self.listening.on_swarm_event(&event);

@@ -12,17 +12,17 @@ use std::{
 use futures::{AsyncReadExt, FutureExt, StreamExt, future::Either, io::Cursor, stream::BoxStream};
 use libp2p::{
     InboundUpgrade, Stream,
-    core::{Endpoint, UpgradeInfo, transport::PortUse},
+    core::UpgradeInfo,
     gossipsub::{Event, TopicHash},
     swarm::{
-        ConnectionDenied, ConnectionHandler, ConnectionHandlerEvent, ConnectionId, FromSwarm, NetworkBehaviour,
-        SubstreamProtocol, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
+        ConnectionHandler, ConnectionHandlerEvent, ConnectionId, FromSwarm, NetworkBehaviour, SubstreamProtocol,
+        THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
         handler::{ConnectionEvent, FullyNegotiatedInbound},
     },
 };
 
 use super::Gossipsub;
-use crate::base::{Multiaddr, PeerId};
+use crate::base::PeerId;
 
 type HandlerEvent = THandlerOutEvent<Gossipsub>;
 type Upgrade = <THandler<Gossipsub> as ConnectionHandler>::OutboundProtocol;
@@ -163,26 +163,7 @@ impl NetworkBehaviour for SkipBadFrames {
     type ConnectionHandler = Handler;
     type ToSwarm = Event;
 
-    fn handle_established_inbound_connection(
-        &mut self,
-        id: ConnectionId,
-        peer: PeerId,
-        local: &Multiaddr,
-        remote: &Multiaddr,
-    ) -> Result<Handler, ConnectionDenied> {
-        self.0.handle_established_inbound_connection(id, peer, local, remote).map(Handler::new)
-    }
-
-    fn handle_established_outbound_connection(
-        &mut self,
-        id: ConnectionId,
-        peer: PeerId,
-        remote: &Multiaddr,
-        role: Endpoint,
-        port: PortUse,
-    ) -> Result<Handler, ConnectionDenied> {
-        self.0.handle_established_outbound_connection(id, peer, remote, role, port).map(Handler::new)
-    }
+    crate::net::swarm::forward::forward_connections!(|this, _| this.0, Handler::new);
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         self.0.on_swarm_event(event);

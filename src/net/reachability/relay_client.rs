@@ -7,15 +7,9 @@ use std::{
 };
 
 use libp2p::{
-    core::{
-        Endpoint,
-        transport::{ListenerId, PortUse},
-    },
+    core::transport::ListenerId,
     relay::client,
-    swarm::{
-        ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent,
-        ToSwarm,
-    },
+    swarm::{ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm},
 };
 
 use crate::base::{Multiaddr, PeerId, time};
@@ -66,26 +60,7 @@ impl NetworkBehaviour for Behaviour {
     type ConnectionHandler = THandler<client::Behaviour>;
     type ToSwarm = client::Event;
 
-    fn handle_established_inbound_connection(
-        &mut self,
-        id: ConnectionId,
-        peer: PeerId,
-        local: &Multiaddr,
-        remote: &Multiaddr,
-    ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.inner.handle_established_inbound_connection(id, peer, local, remote)
-    }
-
-    fn handle_established_outbound_connection(
-        &mut self,
-        id: ConnectionId,
-        peer: PeerId,
-        remote: &Multiaddr,
-        role: Endpoint,
-        port_use: PortUse,
-    ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.inner.handle_established_outbound_connection(id, peer, remote, role, port_use)
-    }
+    crate::net::swarm::forward::forward_connections!(|this, _| this.inner);
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         match event {

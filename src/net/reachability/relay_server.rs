@@ -9,11 +9,11 @@ use std::{
 };
 
 use libp2p::{
-    core::{ConnectedPoint, Endpoint, transport::PortUse},
+    core::ConnectedPoint,
     relay::{self, Event, Status},
     swarm::{
-        ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent,
-        ToSwarm, behaviour::ConnectionEstablished,
+        ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
+        behaviour::ConnectionEstablished,
     },
 };
 
@@ -68,26 +68,7 @@ impl NetworkBehaviour for Behaviour {
     type ConnectionHandler = THandler<relay::Behaviour>;
     type ToSwarm = Event;
 
-    fn handle_established_inbound_connection(
-        &mut self,
-        id: ConnectionId,
-        peer: PeerId,
-        local: &Multiaddr,
-        remote: &Multiaddr,
-    ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.inner.handle_established_inbound_connection(id, peer, local, remote)
-    }
-
-    fn handle_established_outbound_connection(
-        &mut self,
-        id: ConnectionId,
-        peer: PeerId,
-        remote: &Multiaddr,
-        role: Endpoint,
-        port_use: PortUse,
-    ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.inner.handle_established_outbound_connection(id, peer, remote, role, port_use)
-    }
+    crate::net::swarm::forward::forward_connections!(|this, _| this.inner);
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         if !matches!(event, FromSwarm::ConnectionEstablished(new) if new.endpoint.is_relayed()) {

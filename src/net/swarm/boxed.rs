@@ -8,7 +8,7 @@ use std::{
 };
 
 use libp2p::{
-    core::{Endpoint, transport::PortUse},
+    core::Endpoint,
     swarm::{
         ConnectionDenied, ConnectionHandler, ConnectionHandlerEvent, ConnectionId, FromSwarm, NetworkBehaviour,
         SubstreamProtocol, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm, handler::ConnectionEvent,
@@ -49,15 +49,7 @@ impl<B: NetworkBehaviour> NetworkBehaviour for BoxedHandlers<B> {
         self.0.handle_pending_inbound_connection(id, local, remote)
     }
 
-    fn handle_established_inbound_connection(
-        &mut self,
-        id: ConnectionId,
-        peer: PeerId,
-        local: &Multiaddr,
-        remote: &Multiaddr,
-    ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.0.handle_established_inbound_connection(id, peer, local, remote).map(Box::new).map(Handler)
-    }
+    crate::net::swarm::forward::forward_connections!(|this, _| this.0, |handler| Handler(Box::new(handler)));
 
     fn handle_pending_outbound_connection(
         &mut self,
@@ -67,17 +59,6 @@ impl<B: NetworkBehaviour> NetworkBehaviour for BoxedHandlers<B> {
         role: Endpoint,
     ) -> Result<Vec<Multiaddr>, ConnectionDenied> {
         self.0.handle_pending_outbound_connection(id, peer, addresses, role)
-    }
-
-    fn handle_established_outbound_connection(
-        &mut self,
-        id: ConnectionId,
-        peer: PeerId,
-        remote: &Multiaddr,
-        role: Endpoint,
-        port: PortUse,
-    ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.0.handle_established_outbound_connection(id, peer, remote, role, port).map(Box::new).map(Handler)
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {

@@ -1,6 +1,7 @@
 //! Builds the libp2p swarm: connection limits, and the protocols of its `NetworkBehaviour`.
 
 mod boxed;
+pub(super) mod forward;
 mod identify;
 mod pings;
 pub(super) mod resources;

@@ -6,16 +6,12 @@ use std::{
 };
 
 use libp2p::{
-    core::{Endpoint, transport::PortUse},
     ping,
-    swarm::{
-        ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent,
-        ToSwarm,
-    },
+    swarm::{ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm},
 };
 
 use super::super::streams::ProtectedPeers;
-use crate::base::{Multiaddr, PeerId};
+use crate::base::PeerId;
 
 /// The interval for protected peers, and for connections made while fewer than [`FEW`] are open.
 const OFTEN: Duration = Duration::from_secs(10);
@@ -47,26 +43,7 @@ impl NetworkBehaviour for Behaviour {
     type ConnectionHandler = THandler<ping::Behaviour>;
     type ToSwarm = ping::Event;
 
-    fn handle_established_inbound_connection(
-        &mut self,
-        id: ConnectionId,
-        peer: PeerId,
-        local: &Multiaddr,
-        remote: &Multiaddr,
-    ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.configured_for(&peer).handle_established_inbound_connection(id, peer, local, remote)
-    }
-
-    fn handle_established_outbound_connection(
-        &mut self,
-        id: ConnectionId,
-        peer: PeerId,
-        remote: &Multiaddr,
-        role: Endpoint,
-        port: PortUse,
-    ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.configured_for(&peer).handle_established_outbound_connection(id, peer, remote, role, port)
-    }
+    crate::net::swarm::forward::forward_connections!(|this, peer| this.configured_for(&peer));
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         match event {

@@ -6,11 +6,7 @@ use serde::Serialize;
 
 use super::{Style, octal};
 use crate::{
-    cli::{
-        output::{Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Need, json_help, reach},
     http::client::FilesAttributes,
 };
 

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 pub(in crate::cli) use read::mode_letters;
 
 use crate::{
-    cli::output::{Context, Failure},
+    cli::{Context, Failure},
     http::client::FilesStyle,
 };
 

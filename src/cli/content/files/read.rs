@@ -6,11 +6,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
-    cli::{
-        output::{self, Context, Failure},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Need, json_help, output, reach},
     http::model::files::{LsEntry, MODE_DIR, MODE_SYMLINK},
 };
 

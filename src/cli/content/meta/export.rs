@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 
 use crate::{
-    cli::output::{self, Failure},
+    cli::{Failure, output},
     http::{
         Client,
         model::{MetaPage, MetaRecord},

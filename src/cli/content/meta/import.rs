@@ -12,7 +12,7 @@ use jiff::{Timestamp, tz::TimeZone};
 
 use crate::{
     base::time,
-    cli::output::{Context, Failure, printable::printable},
+    cli::{Context, Failure, output::printable::printable},
     http::{
         Client,
         client::ClientError,

@@ -16,11 +16,7 @@ use self::{
     write::{PutArgs, RemoveOutput},
 };
 use crate::{
-    cli::{
-        output::{Context, Failure, printable::printable},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Need, json_help, output::printable::printable, reach},
     http::{
         Client,
         model::{MetaFound, MetaImported, MetaLocations, MetaRecord, MetaRecords, MetaStats, MetaSynced},

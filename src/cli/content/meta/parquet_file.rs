@@ -12,7 +12,7 @@ use parquet::{
 
 use super::export::pages;
 use crate::{
-    cli::output::{self, Failure},
+    cli::{Failure, output},
     http::{Client, model::MetaRecord},
     metadata::{Property, files::column_name},
 };

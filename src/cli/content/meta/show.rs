@@ -1,7 +1,10 @@
 //! Records as text.
 
 use crate::{
-    cli::output::{Context, Failure, bytes, printable::printable},
+    cli::{
+        Context, Failure,
+        output::{bytes, printable::printable},
+    },
     http::model::MetaRecord,
 };
 

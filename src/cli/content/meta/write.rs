@@ -10,7 +10,7 @@ use super::{
     show::{rebase, whole},
 };
 use crate::{
-    cli::output::{Context, Failure},
+    cli::{Context, Failure},
     http::{
         Client,
         model::{MetaRecord, MetaRecords},

@@ -6,7 +6,7 @@ use tokio::net::{TcpListener, UnixListener};
 
 use crate::{
     base::Multiaddr,
-    cli::output::{Context, Failure},
+    cli::{Context, Failure},
     config::repo,
     http::{self, serving::Serving},
     node::Node,

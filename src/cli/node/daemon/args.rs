@@ -5,10 +5,7 @@ use tracing::level_filters::LevelFilter;
 
 use super::ready::ReadyOutput;
 use crate::{
-    cli::{
-        output::{Context, Failure},
-        schema::json_help,
-    },
+    cli::{Context, Failure, json_help},
     config::{Config, DEFAULT_API, Settings, address},
     http::log::level_named,
     net::Profile,

@@ -9,7 +9,7 @@ use std::{
 use super::DaemonArgs;
 use crate::{
     base::{HasKind, Kind, Multiaddr, Role, backoff::Backoff, random, time},
-    cli::output::Failure,
+    cli::Failure,
     cluster::{Cluster, Token},
     config::{Config, Join},
     node::Node,

@@ -17,7 +17,7 @@ use tracing_subscriber::{
 
 use super::{DaemonArgs, log_file::LogFile};
 use crate::{
-    cli::output::{self, Failure},
+    cli::{Failure, output},
     config::{Config, LogFormat, Rotation},
     http::log::{Levels, LogControl, level_named},
 };

@@ -19,7 +19,7 @@ pub(in crate::cli) use signals::Stop;
 
 use super::throw_away::ThrowAway;
 use crate::{
-    cli::output::{Context, Failure},
+    cli::{Context, Failure},
     cluster::Cluster,
     config::repo,
     http::serving::Serving,

@@ -2,7 +2,7 @@
 
 use super::DaemonArgs;
 use crate::{
-    cli::output::{Context, Failure},
+    cli::{Context, Failure},
     config::{Config, TaskPrograms, keys, value::Value},
     net::Profile,
     node::{MetadataSpace, Node},

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{base::Multiaddr, cli::output::Context, node::Node};
+use crate::{base::Multiaddr, cli::Context, node::Node};
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct ReadyOutput {

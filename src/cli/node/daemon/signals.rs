@@ -2,7 +2,7 @@
 
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cli::output::Failure;
+use crate::cli::Failure;
 
 /// The signals that stop a process: SIGINT, SIGTERM and SIGHUP.
 pub(in crate::cli) struct Stop {

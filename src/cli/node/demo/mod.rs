@@ -19,7 +19,7 @@ use self::{
     reporter::{DemoOutput, Reporter},
 };
 use super::daemon::Stop;
-use crate::cli::{args::Common, output::Context, schema::json_help};
+use crate::cli::{Context, args::Common, json_help};
 
 /// Time limit for the steps; the rest of the 45 seconds is for stopping the daemons.
 const STEPS_LIMIT: Duration = Duration::from_secs(38);

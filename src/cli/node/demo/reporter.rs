@@ -10,10 +10,7 @@ use serde::Serialize;
 
 use crate::{
     base::time,
-    cli::{
-        args::Format,
-        output::{self, Context},
-    },
+    cli::{Context, args::Format, output},
 };
 
 /// Prints the demo's steps and collects them for the output. Cheap to clone; clones share the steps.

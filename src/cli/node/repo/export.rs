@@ -9,12 +9,12 @@ use serde::Serialize;
 use crate::{
     base::PeerId,
     cli::{
+        Context, Failure, Need, json_help,
         output::{
-            self, Context, Failure,
+            self,
             progress::{Progress, ProgressArg},
         },
-        reach::{self, Need},
-        schema::json_help,
+        reach,
     },
     http::ClientError,
 };

@@ -10,12 +10,12 @@ use super::KEYS_STAY;
 use crate::{
     base::Keypair,
     cli::{
+        Context, Failure, Need, json_help,
         output::{
-            self, Context, Failure,
+            self,
             progress::{Progress, ProgressArg},
         },
-        reach::{self, Need},
-        schema::json_help,
+        reach,
     },
     config,
     content::repo_transfer::{ExportFolder, ImportEvent, ImportProgress, KuboKeys, Skipped},

@@ -5,10 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
-    cli::{
-        output::{Context, Failure},
-        schema::json_help,
-    },
+    cli::{Context, Failure, json_help},
     store::Repo,
 };
 

@@ -10,7 +10,7 @@ mod version;
 
 use clap::{Args, Subcommand};
 
-use crate::cli::output::{Context, Failure};
+use crate::cli::{Context, Failure};
 
 /// Measures, checks, cleans, exports and imports the repo.
 #[derive(Args, Debug)]

@@ -5,11 +5,7 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::{
-    cli::{
-        output::{Context, Failure, Item, Listing},
-        reach::{self, Need},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Item, Listing, Need, json_help, reach},
     config::duration,
     http::model::repo::{FaultReply, VerifyLine},
 };

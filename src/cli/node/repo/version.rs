@@ -4,11 +4,7 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::cli::{
-    output::{Context, Failure},
-    reach::{self, Need},
-    schema::json_help,
-};
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 /// Shows the version of the repo's layout; with --quiet, only the version.
 #[derive(Args, Debug)]

@@ -7,10 +7,7 @@ use serde_json::json;
 
 use super::{completed, text, with_waiting_line};
 use crate::{
-    cli::{
-        output::{self, Context, Failure, Item, Listing},
-        schema::json_help,
-    },
+    cli::{Context, Failure, Item, Listing, json_help, output},
     http::{
         Client,
         model::{ExplainReply, OutputReply, TaskReply, TaskReport, TasksReply},

@@ -14,11 +14,12 @@ use control::ControlCommand;
 use crate::{
     base::{HasKind, Kind},
     cli::{
+        Context, Failure, Need,
         args::Format,
         content::resolve::cid_of,
-        output::{self, Context, Failure, progress::SCREEN},
-        reach::{self, Need},
-        schema::json_help,
+        json_help,
+        output::{self, progress::SCREEN},
+        reach,
     },
     cluster::model::{
         needs::{Feature, NEEDS},
