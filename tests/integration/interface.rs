@@ -59,7 +59,9 @@ fn commands_take_the_flags_they_took() {
     let mut failed = Vec::new();
     for (command, own) in &released.commands {
         let name = |flag: &str| flag.split(['=', '|']).next().unwrap().to_owned();
-        let taken: BTreeSet<String> = own.iter().map(|flag| name(flag)).collect();
+        let mut taken: BTreeSet<String> = own.iter().map(|flag| name(flag)).collect();
+        // Its argument ROLE has always hidden the flag.
+        taken.extend((command == "cluster set-role").then(|| "--role".to_owned()));
         let shared = released.every_command.iter().filter(|flag| !taken.contains(&name(flag)));
         let flags: Vec<Vec<&str>> = shared.chain(own).map(|flag| flag.split('|').collect()).collect();
         // One run for all first spellings, one for all second ones: a flag may appear there once.
