@@ -133,7 +133,7 @@ fn a_query_in_another_dialect_matches_or_gets_a_hint() {
         "cid,name,type,tags,title,price,property:filename\n$A,Zu\u{308}rich.txt,text/plain,a,It's new,$5,x",
     );
     let matching = "type==text/plain type='text/plain' type=“text/plain” tags=a tag<>b name=*.txt name=z*ch*t \
-                    name=Zürich.txt zürich filename=x filename=z*";
+                    name=Zürich.txt filename=x filename=z*";
     for query in matching.split(' ').chain(["title='It's new'"]) {
         assert_eq!(node.count(query), 1, "{query}");
     }

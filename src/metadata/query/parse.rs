@@ -189,7 +189,7 @@ impl<'a> Parser<'a> {
     fn comparison(&self, name: &str, operator: Option<Operator>, value: &str) -> Result<Condition, MetadataError> {
         let (mut any, mut error) = (Vec::new(), None);
         for field in fields(&name.to_lowercase(), value) {
-            for value in spellings(value) {
+            for value in spellings(value, operator) {
                 match self.of_field(field.clone(), operator.unwrap_or(Operator::Equal), value) {
                     Ok(condition) => any.push(condition),
                     Err(why) => error = error.or(Some(why)),
@@ -318,7 +318,11 @@ fn fields(name: &str, value: &str) -> Vec<Field> {
 }
 
 /// A text as given, with composed accents as keyboards type them, and with separate ones as macOS names files.
-fn spellings(text: &str) -> BTreeSet<String> {
+fn spellings(text: &str, operator: Option<Operator>) -> BTreeSet<String> {
+    // A separate accent would split a word, and its parts would match other words.
+    if matches!(operator, Some(Operator::Words)) {
+        return [text.to_owned()].into();
+    }
     [text.to_owned(), text.nfc().collect(), text.nfd().collect()].into()
 }
 
