@@ -1,7 +1,7 @@
 #!/bin/bash
 # schemathesis (PyPI) sends generated requests to every route of /api/v2, and compares the replies with /openapi.json.
 # Run as root: the daemon gets a network namespace with loopback only. SEED and EXAMPLES vary the run.
-# shellcheck source=tests/rigs/namespaces.sh
+# shellcheck source=tests/rigs/namespaces.sh disable=SC2317 # `check` calls the functions.
 . "$(dirname "$0")/../rigs/namespaces.sh"
 HERE=$ROOT/tests/interop/openapi
 VENV=${CARGO_TARGET_DIR:-$ROOT/target}/ci-tools/openapi

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Uses a node's API from a second network namespace, over TLS with a token, as docs/guides/remote-api.md does. Run as root.
-# shellcheck source=tests/rigs/machines.sh
+# shellcheck source=tests/rigs/machines.sh disable=SC2317 # `check` calls the functions.
 . "$(dirname "$0")/machines.sh"
 URL=https://192.168.1.10:5001
 CURL="curl -sS --max-time 20 --cacert api.crt"
@@ -29,7 +29,7 @@ run_task() {
 }
 only_liveness() {
   local answered
-  on second "$CURL -fu any:$TOKEN $URL/openapi.json" | jq -r --arg url $URL '[.paths | to_entries[] | .key as $path | .value | keys[] |
+  on second "$CURL -fu any:$TOKEN $URL/openapi.json" | jq -r --arg url "$URL" '[.paths | to_entries[] | .key as $path | .value | keys[] |
     "url \($url)\($path)\nrequest \(ascii_upcase)\ncacert api.crt\nmax-time 20\noutput /dev/null\nwrite-out \"%{http_code} \($path)\\n\""] | join("\nnext\n")' >"$SCRATCH/second/all"
   answered=$(on second "curl -s -K all")
   grep -v ^401 <<<"$answered"
