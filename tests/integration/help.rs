@@ -12,7 +12,7 @@ use crate::common::{Cluster, Daemon, Start, binary, eventually, loudly};
 use regex::{Captures, Regex};
 
 /// Run by other tests: the demo starts six daemons, and the examples here share a cluster that must stay as it is.
-const ELSEWHERE: [&str; 24] = [
+const ELSEWHERE: &[&str] = &[
     "demo",
     "job run",
     "task cancel",
