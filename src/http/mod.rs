@@ -22,6 +22,7 @@ pub(crate) mod route;
 pub mod rpc;
 pub(crate) mod serving;
 mod socket;
+mod ui;
 mod unread;
 
 use std::{sync::Arc, time::Duration};

@@ -236,7 +236,7 @@ impl World {
         copied(&self.template, &at);
         let online = [
             "bitswap", "cluster", "connect", "doctor", "events", "pubsub", "peers", "ping", "provide", "routing",
-            "swarm", "task", "backend", "log", "route", "status",
+            "swarm", "task", "backend", "log", "route", "status", "ui",
         ]
         .contains(&command.as_str())
             || example.contains("--heal");

@@ -450,6 +450,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     }
     run(leecher, "swarm unban", &[unrelated]);
     run(leecher, "doctor", &[]);
+    run(leecher, "ui", &[]);
     run(leecher, "status", &[]);
     run(leecher, "backend health", &[]);
     run(leecher, "backend restart", &["ipfs"]);

@@ -11,6 +11,7 @@ mod common;
 mod config;
 mod copy_rate;
 mod crash;
+mod dashboard;
 mod events;
 mod examples;
 mod files;

@@ -16,6 +16,7 @@ pub mod log;
 pub mod repo;
 pub mod status;
 mod throw_away;
+pub mod ui;
 pub mod version;
 
 use clap::Subcommand;
@@ -30,6 +31,8 @@ pub enum Command {
     Daemon(Box<daemon::DaemonArgs>),
     /// Show the running daemon
     Status(status::StatusArgs),
+    /// Open the dashboard in a browser
+    Ui(ui::UiArgs),
     /// Stop the daemon
     Shutdown(status::ShutdownArgs),
     /// Show, change and check settings
@@ -63,6 +66,7 @@ pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
         Command::Init(args) => init::run(args, context).await,
         Command::Daemon(args) => daemon::run(*args, context).await,
         Command::Status(_) => status::show(context).await,
+        Command::Ui(_) => ui::run(context).await,
         Command::Shutdown(_) => status::shutdown(context).await,
         Command::Config(args) => config::run(args, context).await,
         Command::Auth(args) => auth::run(args, context).await,

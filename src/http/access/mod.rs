@@ -49,6 +49,11 @@ const PREFLIGHT_AGE: Duration = Duration::from_secs(600);
 pub(crate) struct Caller(Option<Arc<Token>>);
 
 impl Caller {
+    /// The name and the permissions of its token.
+    pub fn grant(&self) -> Option<&Grant> {
+        self.0.as_ref().map(|token| &token.grant)
+    }
+
     /// Resolves when its token is revoked or expires. Only work that outlives the response has to wait for it.
     pub async fn revoked(&self) {
         match &self.0 {

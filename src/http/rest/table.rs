@@ -14,6 +14,9 @@ use crate::{
 /// Titles and rows, in the order of the reference page.
 pub(in crate::http) const GROUPS: &[Group] = &[
     ("Node", node),
+    ("Node", super::local_pins::rows),
+    ("Node", super::settings::rows),
+    ("API tokens", super::session::rows),
     ("API tokens", super::auth::rows),
     ("Cluster", cluster),
     ("Members", members),

@@ -57,7 +57,7 @@ pub(crate) fn guarded(node: Node, access: Arc<Access>) -> Router {
         LazyLock::new(|| Route::post("(unknown)", Scope::Read, "", error::wrong_method).any_scope());
 
     let endpoint = |route: &'static Route, dialect| Endpoint { route, dialect, access: Some(access.clone()) };
-    let mut router = Router::new();
+    let mut router = crate::http::ui::router();
     for route in table() {
         for path in route.paths() {
             router = router.route(&path, endpoint(route, Dialect::of(&path)).on_method());

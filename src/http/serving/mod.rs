@@ -25,7 +25,7 @@ pub(crate) use worker::WorkerStatus;
 use super::{HttpError, log::LogControl, route::Input};
 use crate::{
     base::{Kind, Tasks, time},
-    config::ServingOptions,
+    config::{ServingOptions, Settings},
     web::{self, Acceptor, Handler, Server},
 };
 use worker::Worker;
@@ -38,6 +38,8 @@ const QUIET: Duration = Duration::from_secs(2);
 /// The daemon's side of its API.
 pub(crate) struct Serving {
     pub options: ServingOptions,
+    /// As they were at the start.
+    pub settings: Settings,
     pub log: LogControl,
     /// Cancelled when a caller asks the daemon to stop.
     pub shutdown: CancellationToken,
@@ -52,12 +54,14 @@ pub(crate) struct Serving {
 }
 
 impl Serving {
-    pub fn new(options: ServingOptions, log: LogControl) -> Arc<Serving> {
+    pub fn new(settings: Settings, log: LogControl) -> Arc<Serving> {
+        let options = settings.serving();
         let workers = match options.workers {
             0 => std::thread::available_parallelism().map_or(1, usize::from),
             workers => workers,
         };
         Arc::new(Serving {
+            settings,
             options,
             log,
             shutdown: CancellationToken::new(),

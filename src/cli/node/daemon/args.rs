@@ -97,6 +97,8 @@ impl DaemonArgs {
         let mut settings = context.settings()?.clone();
         let flags = [
             ("api.workers", "--workers", self.workers.clone()),
+            ("gateway.address", "--gateway", self.gateway.clone()),
+            ("network.profile", "--profile", self.profile.clone()),
             (
                 "api.max_body",
                 "--max-body-mb",

@@ -47,7 +47,7 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
     let joiner = Joiner::new(&args, &config)?;
     config.join = joiner.as_ref().map(Joiner::expected);
     let log = log::start(&args, &config, context.settings()?.rotation())?;
-    let serving = Serving::new(context.settings()?.serving(), log);
+    let serving = Serving::new(context.settings()?.clone(), log);
     open_files::raise_limit(&config);
     context.settings()?.notes().iter().for_each(|note| context.note(note));
     if let (Some(role), None, Ok(None)) = (config.role, &config.join, Cluster::role_on_disk(&config.repo)) {

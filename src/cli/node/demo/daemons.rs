@@ -68,7 +68,7 @@ impl Daemons {
         let mut command = Command::new(&self.binary);
         command.arg("--repo").arg(&repo).arg("daemon");
         command.args(["--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0", "--dht-namespace", &self.namespace]);
-        command.args(["--gateway", "off"]);
+        command.args(["--gateway", "127.0.0.1:0"]);
         command.args(["--throw-away", &std::process::id().to_string()]);
         if let Some((address, token, role)) = join {
             command.args(["--join", address, "--token", token, "--role", role]);

@@ -38,6 +38,11 @@ pub fn suggest_commands(daemons: &Daemons) {
     {
         daemons.reporter.line(&format!("  {}", daemons.shell_command(name, rest)));
     }
+    if let Ok(master) = daemons.named(any_master)
+        && let Ok(url) = crate::cli::node::ui::dashboard_url(&master.api)
+    {
+        daemons.reporter.line(&format!("\nThe dashboard is at {url}"));
+    }
 }
 
 async fn create(daemons: &mut Daemons) -> Result<String, String> {

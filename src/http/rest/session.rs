@@ -1,0 +1,47 @@
+//! `/api/v1/session`: what a client needs to know before it offers anything: its permissions, and the node's services.
+
+use axum::{Json, extract::State};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::{
+    http::{Caller, Route, Scope},
+    node::Node,
+};
+
+/// This file's rows of the route table.
+pub(super) fn rows() -> Vec<Route> {
+    vec![Route::get("/api/v1/session", Scope::Read, "Show what the caller may do", session).any_scope()]
+}
+
+/// The caller of a request.
+#[derive(Serialize, JsonSchema)]
+struct Session {
+    /// Name of its token; null if it has sent none
+    token: Option<String>,
+    /// Its permissions, with those that `admin` includes
+    scopes: Vec<Scope>,
+    /// When its token expires, in milliseconds since 1970; null for never
+    expires_ms: Option<u64>,
+    /// This node's role: `master`, `worker` or `leecher`; null outside a cluster
+    role: Option<String>,
+    /// URL of this node's gateway, as programs on its machine reach it; null without one
+    gateway: Option<String>,
+}
+
+/// The URL that the running gateway has written to the repo (IPIP-280).
+pub(in crate::http) fn gateway_url(node: &Node) -> Option<String> {
+    std::fs::read_to_string(node.repo().dir().join("gateway")).ok()
+}
+
+async fn session(State(node): State<Node>, caller: Caller) -> Json<Session> {
+    let grant = caller.grant();
+    let has = |scope: &Scope| grant.is_none_or(|own| own.scopes.contains(scope) || own.scopes.contains(&Scope::Admin));
+    Json(Session {
+        token: grant.map(|grant| grant.name.clone()),
+        scopes: Scope::ALL.into_iter().filter(has).collect(),
+        expires_ms: grant.and_then(|grant| grant.expires_ms),
+        role: node.online().ok().and_then(|online| online.cluster.membership()).map(|member| member.role.to_string()),
+        gateway: gateway_url(&node),
+    })
+}

@@ -1,0 +1,94 @@
+//! `/ui/`: the files of the dashboard, which `npm run build` in `ui/` writes to `assets/`.
+//!
+//! They are the same on every node, so they are no rows of the route table and need no token. The page gets all its
+//! data from the API, with the token that its user enters.
+
+use std::{io::Write, sync::LazyLock};
+
+use axum::{
+    Router,
+    extract::State,
+    http::{HeaderMap, StatusCode, header},
+    response::{IntoResponse, Redirect, Response},
+    routing::get,
+};
+use data_encoding::HEXLOWER;
+use flate2::{Compression, write::GzEncoder};
+use sha2::{Digest, Sha256};
+
+use super::rest::session::gateway_url;
+use crate::node::Node;
+
+/// Path, media type and content.
+const FILES: [(&str, &str, &[u8]); 4] = [
+    ("/ui/", "text/html; charset=utf-8", include_bytes!("assets/index.html")),
+    ("/ui/app.js", "text/javascript; charset=utf-8", include_bytes!("assets/app.js")),
+    ("/ui/app.css", "text/css; charset=utf-8", include_bytes!("assets/app.css")),
+    ("/ui/icon.svg", "image/svg+xml", include_bytes!("assets/icon.svg")),
+];
+
+static ASSETS: LazyLock<[Asset; FILES.len()]> = LazyLock::new(|| FILES.map(Asset::new));
+
+struct Asset {
+    media_type: &'static str,
+    plain: &'static [u8],
+    gzipped: Vec<u8>,
+    etag: String,
+}
+
+impl Asset {
+    fn new((_, media_type, plain): (&str, &'static str, &'static [u8])) -> Asset {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+        let gzipped = encoder.write_all(plain).and_then(|()| encoder.finish()).expect("a Vec takes every write");
+        Asset { media_type, plain, gzipped, etag: format!("W/\"{}\"", HEXLOWER.encode(&Sha256::digest(plain)[..12])) }
+    }
+
+    fn respond(&'static self, node: &Node, request: &HeaderMap) -> Response {
+        let policy = policy(gateway_url(node).as_deref());
+        let headers = [
+            (header::CONTENT_TYPE, self.media_type),
+            (header::CONTENT_SECURITY_POLICY, policy.as_str()),
+            (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+            (header::REFERRER_POLICY, "same-origin"),
+            (header::CACHE_CONTROL, "no-cache"),
+            (header::VARY, "accept-encoding"),
+            (header::ETAG, self.etag.as_str()),
+        ];
+        let lists = |name: header::HeaderName, item: &str| {
+            let list = request.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+            list.split(',').any(|listed| listed.trim() == item)
+        };
+        if lists(header::IF_NONE_MATCH, &self.etag) {
+            (StatusCode::NOT_MODIFIED, headers).into_response()
+        } else if lists(header::ACCEPT_ENCODING, "gzip") {
+            (headers, [(header::CONTENT_ENCODING, "gzip")], self.gzipped.as_slice()).into_response()
+        } else {
+            (headers, self.plain).into_response()
+        }
+    }
+}
+
+/// The dashboard's files.
+pub(super) fn router() -> Router<Node> {
+    // Relative, for a proxy that serves the API below a path.
+    let mut router = Router::new().route("/ui", get(|| async { Redirect::temporary("ui/") }));
+    for (index, (path, ..)) in FILES.into_iter().enumerate() {
+        let file =
+            move |State(node): State<Node>, request: HeaderMap| async move { ASSETS[index].respond(&node, &request) };
+        router = router.route(path, get(file));
+    }
+    router
+}
+
+/// Lets the page run its own files, call this API and show content of the gateway. Trusted Types keep text from
+/// becoming markup.
+fn policy(gateway: Option<&str>) -> String {
+    // By its port: only the browser knows the name under which it reaches this machine.
+    let source = gateway.and_then(|url| Some(format!("{}://*:{}", url.split_once(':')?.0, url.rsplit_once(':')?.1)));
+    let (also, only) = (source.as_deref().unwrap_or_default(), source.as_deref().unwrap_or("'none'"));
+    format!(
+        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' {also}; img-src 'self' {also}; \
+         media-src {only}; frame-src {only}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+         require-trusted-types-for 'script'; trusted-types 'none'"
+    )
+}
