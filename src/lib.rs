@@ -19,6 +19,8 @@ mod events;
 pub mod exchange;
 mod gateway;
 pub mod http;
+#[cfg(not(fuzzing))]
+mod mcp;
 pub mod metadata;
 mod names;
 pub mod net;

@@ -20,7 +20,7 @@ pub async fn check(request: Request, next: Next) -> Response {
 
 /// What is allowed beyond loopback names and the API's own pages.
 #[derive(Default)]
-pub(super) struct Trust<'a> {
+pub(crate) struct Trust<'a> {
     pub any_host: bool,
     pub origins: &'a [String],
 }
@@ -37,7 +37,7 @@ pub(super) fn refuse_browsers(headers: &HeaderMap) -> Result<(), &'static str> {
     if is_browser { Err("a browser has to call /api/v0 by POST") } else { Ok(()) }
 }
 
-pub(super) fn verdict(headers: &HeaderMap, uri: &Uri, trust: &Trust<'_>) -> Result<(), &'static str> {
+pub(crate) fn verdict(headers: &HeaderMap, uri: &Uri, trust: &Trust<'_>) -> Result<(), &'static str> {
     let named = headers.get(header::HOST).map(|h| h.to_str().unwrap_or_default());
     let host = named.or_else(|| uri.authority().map(|a| a.as_str())).ok_or("the request names no Host")?;
     let (name, port) = split(host);

@@ -18,6 +18,7 @@ const ELSEWHERE: &[&str] = &[
     "task cancel",
     "swarm disconnect",
     "log tail",
+    "top",
     "shutdown",
     "routing get",
     "routing put",
@@ -239,6 +240,7 @@ impl World {
             "swarm", "task", "backend", "log", "route", "status", "ui",
         ]
         .contains(&command.as_str())
+            || command == "mcp"
             || example.contains("--heal");
         let filled = self.filled(&page.command, example, online);
         let mut shell = Command::new("bash");

@@ -13,9 +13,11 @@ pub mod events;
 pub mod id;
 pub mod init;
 pub mod log;
+mod mcp;
 pub mod repo;
 pub mod status;
 mod throw_away;
+mod top;
 pub mod ui;
 pub mod version;
 
@@ -47,6 +49,10 @@ pub enum Command {
     Events(events::EventsArgs),
     /// Follow the daemon's log and change its levels
     Log(log::LogArgs),
+    /// Watch health, members, tasks and traffic in the terminal
+    Top(top::TopArgs),
+    /// Serve the node to AI assistants (Model Context Protocol)
+    Mcp(mcp::McpArgs),
     /// Measure, check, clean, export and import the repo
     Repo(repo::RepoArgs),
     /// Check and restart the daemon's backends
@@ -74,6 +80,8 @@ pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
         Command::Doctor(args) => doctor::run(args, context).await,
         Command::Events(args) => events::run(args, context).await,
         Command::Log(args) => log::run(args, context).await,
+        Command::Top(_) => top::run(context).await,
+        Command::Mcp(args) => mcp::run(args, context).await,
         Command::Repo(args) => repo::run(args, context).await,
         Command::Backend(args) => backend::run(args, context).await,
         Command::Benchmark(args) => benchmark::run(args, context).await,

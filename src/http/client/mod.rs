@@ -89,6 +89,18 @@ impl Client {
         Ok(self)
     }
 
+    /// The same client, which sends a caller's credentials in place of its own.
+    #[cfg(not(fuzzing))]
+    pub(crate) fn with_authorization(mut self, header: Option<&HeaderValue>) -> Self {
+        self.transport.authorization = header.cloned().map(Box::new);
+        self
+    }
+
+    #[cfg(not(fuzzing))]
+    pub(crate) fn uses_socket(&self) -> bool {
+        matches!(&self.transport.link, Link::Remote(pool) if pool.is_socket())
+    }
+
     /// The same client, which trusts the certificates in a PEM file beside the system's: those of a private authority,
     /// or the node's self-signed one.
     pub fn with_ca_file(mut self, path: impl AsRef<Path>) -> Result<Self, ClientError> {

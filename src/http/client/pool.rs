@@ -40,6 +40,11 @@ impl Pool {
         Pool::build(path.display().to_string(), "http://localhost".into(), Some(Arc::new(socket)), None)
     }
 
+    #[cfg(not(fuzzing))]
+    pub fn is_socket(&self) -> bool {
+        self.socket.is_some()
+    }
+
     /// A pool for the same API that also trusts the certificates in a file.
     pub fn trusting(self, ca_file: &Path) -> Result<Pool, ClientError> {
         Pool::build(self.authority, self.origin, self.socket, Some(ca_file))

@@ -1,0 +1,80 @@
+//! `mcp`: serves the daemon to AI assistants.
+
+use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+
+use clap::Args;
+use tokio::net::TcpListener;
+
+use super::daemon::Stop;
+use crate::{
+    base::Tasks,
+    cli::{Context, Failure, Need, reach},
+    mcp::{self, Folders, Guards, Permissions, Server},
+    web,
+};
+
+/// Below the minute after which most clients give up, so that the assistant learns the cause.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+const SHUTDOWN_LIMIT: Duration = Duration::from_secs(2);
+
+/// Serves the Model Context Protocol.
+#[derive(Args, Debug)]
+#[command(after_help = "The assistant's program starts this command and talks to it on standard input and output.
+It needs a running daemon.
+
+Examples:
+  ipfs-kit mcp
+  ipfs-kit mcp --allow-write --allow-folder photos")]
+pub struct McpArgs {
+    /// Offer the tools that add, pin, unpin, and run and cancel jobs
+    #[arg(long)]
+    allow_write: bool,
+    /// Let the tool `add` read local files below this folder; repeatable
+    #[arg(long, value_name = "FOLDER", requires = "allow_write")]
+    allow_folder: Vec<PathBuf>,
+    /// Serve HTTP on this port, at /mcp, instead of standard input and output
+    #[arg(long)]
+    port: Option<u16>,
+    /// The address to listen on; beyond loopback every caller needs an API token
+    #[arg(long, value_name = "IP", default_value = "127.0.0.1", requires = "port")]
+    host: IpAddr,
+}
+
+pub async fn run(args: McpArgs, context: &Context) -> Result<(), Failure> {
+    let folders = Folders::new(&args.allow_folder, &context.repo()?).map_err(Failure::new)?;
+    let client = reach::node(context, Need::Daemon).await?.client().clone();
+    let server = Server {
+        client: client.with_timeout(context.timeout_or(Some(DEFAULT_TIMEOUT))),
+        permissions: Arc::new(Permissions { write: args.allow_write, folders }),
+    };
+    match args.port {
+        Some(port) => serve_http(server, args.host, port, context).await,
+        None => Box::pin(server.serve_stdio()).await.map_err(Failure::new),
+    }
+}
+
+async fn serve_http(server: Server, host: IpAddr, port: u16, context: &Context) -> Result<(), Failure> {
+    let failed = |error| Failure::new(format!("cannot listen on port {port} of {host}: {error}"));
+    let listener = TcpListener::bind((host, port)).await.map_err(failed)?;
+    let address = listener.local_addr().map_err(failed)?;
+    let access = context.settings()?.access(&context.config()?);
+    let load =
+        |certificate: &PathBuf| web::Tls::load(certificate, access.certificate_key.as_ref().unwrap_or(certificate));
+    let tls = access.certificate.as_ref().map(load).transpose()?;
+    if tls.is_none() && !host.is_loopback() {
+        context.note("note: tokens and content cross the network unencrypted; set api.certificate");
+    }
+    // On its socket the daemon trusts this process, whoever the caller is.
+    let guards = Guards { requires_token: !host.is_loopback() || server.client.uses_socket() };
+    let (mut stop, tasks) = (Stop::listen()?, Tasks::new());
+    context.note(&format!(
+        "MCP is served at {}://{address}{}",
+        if tls.is_some() { "https" } else { "http" },
+        mcp::PATH
+    ));
+    web::Server::new(listener, web::ServerOptions { tls, ..Default::default() })
+        .spawn(mcp::handler(server, guards), &tasks);
+    stop.wait().await;
+    tasks.shutdown(SHUTDOWN_LIMIT).await;
+    Ok(())
+}

@@ -1,0 +1,118 @@
+//! Reads what `top` shows. Node and cluster are read apart, so that traffic stays live while there is no leader.
+
+use std::time::Duration;
+
+use serde::{Deserialize, de::DeserializeOwned};
+use tokio::sync::mpsc;
+
+use crate::{
+    base::Tasks,
+    http::{Client, ClientError},
+};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+pub enum Sample {
+    Node(Result<(Node, Traffic), ClientError>),
+    Cluster(Result<Cluster, ClientError>),
+}
+
+#[derive(Default, Deserialize)]
+pub struct Node {
+    pub role: Option<String>,
+    pub uptime: f64,
+    pub peers: u64,
+    pub block_bytes: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Traffic {
+    pub rate_in: f64,
+    pub rate_out: f64,
+    pub total_in: u64,
+    pub total_out: u64,
+}
+
+#[derive(Default, Deserialize)]
+pub struct Cluster {
+    pub leader: Option<String>,
+    pub warnings: Vec<String>,
+    pub members: Vec<Member>,
+    #[serde(skip)]
+    pub resources: Vec<Resources>,
+    /// The first page of the running tasks, then that of the pending ones.
+    #[serde(skip)]
+    pub tasks: Vec<Task>,
+}
+
+#[derive(Deserialize)]
+pub struct Member {
+    pub peer: String,
+    pub name: Option<String>,
+    pub role: String,
+    pub state: String,
+}
+
+#[derive(Deserialize)]
+pub struct Resources {
+    pub peer: String,
+    pub tasks: u64,
+    pub load: f64,
+    pub cores: u64,
+    pub memory_free: u64,
+    pub disk_free: u64,
+}
+
+#[derive(Deserialize)]
+pub struct Task {
+    pub id: String,
+    pub state: String,
+    pub kind: Option<String>,
+    pub worker: Option<String>,
+    pub attempts: Option<u64>,
+}
+
+pub fn follow(client: Client, tasks: &Tasks) -> mpsc::Receiver<Sample> {
+    let (sender, samples) = mpsc::channel(2);
+    let (node_client, node_sender) = (client.clone(), sender.clone());
+    tasks.spawn("node samples", async move {
+        while node_sender.send(Sample::Node(node(&node_client).await)).await.is_ok() {
+            tokio::time::sleep(INTERVAL).await;
+        }
+    });
+    tasks.spawn("cluster samples", async move {
+        while sender.send(Sample::Cluster(cluster(&client).await)).await.is_ok() {
+            tokio::time::sleep(INTERVAL).await;
+        }
+    });
+    samples
+}
+
+async fn node(client: &Client) -> Result<(Node, Traffic), ClientError> {
+    Ok((client.get_json("/status", &[]).await?, client.call_kubo("/api/v0/stats/bw", &[]).await?.json().await?))
+}
+
+async fn cluster(client: &Client) -> Result<Cluster, ClientError> {
+    let mut cluster: Cluster = client.get_json("/api/v1/cluster/status", &[]).await?;
+    if cluster.leader.is_some() {
+        cluster.resources = list(client, "/api/v1/cluster/resources", &[]).await?;
+        for state in ["running", "pending"] {
+            cluster.tasks.extend(list(client, "/api/v1/tasks", &[("state", state)]).await?);
+        }
+    }
+    Ok(cluster)
+}
+
+async fn list<T: DeserializeOwned>(
+    client: &Client,
+    path: &'static str,
+    query: &[(&'static str, &str)],
+) -> Result<Vec<T>, ClientError> {
+    #[derive(Deserialize)]
+    struct List<T> {
+        #[serde(alias = "members", alias = "tasks")]
+        items: Vec<T>,
+    }
+    Ok(client.get_json::<List<T>>(path, query).await?.items)
+}

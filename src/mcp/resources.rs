@@ -1,0 +1,78 @@
+//! `ipfs://` and `ipns://` resources. The node's pins are the listed ones.
+
+use data_encoding::BASE64;
+use rmcp::{
+    ErrorData,
+    model::{
+        ListResourceTemplatesResult, ListResourcesResult, ReadResourceResult, Resource, ResourceContents,
+        ResourceTemplate,
+    },
+};
+
+use super::{
+    ToolError,
+    tools::{content, page::Paging, pins},
+};
+use crate::{
+    base::{HasKind, Kind},
+    http::Client,
+};
+
+const MAX_BYTES: u64 = 1024 * 1024;
+
+impl From<ToolError> for ErrorData {
+    fn from(error: ToolError) -> ErrorData {
+        let kind = if let ToolError::Node(error) = &error { error.kind() } else { Kind::Invalid };
+        match kind {
+            Kind::NotFound => ErrorData::resource_not_found(error.to_string(), None),
+            Kind::Invalid => ErrorData::invalid_params(error.to_string(), None),
+            _ => ErrorData::internal_error(error.to_string(), None),
+        }
+    }
+}
+
+pub(super) fn templates() -> ListResourceTemplatesResult {
+    ListResourceTemplatesResult::with_all_items(vec![
+        ResourceTemplate::new("ipfs://{+path}", "content").with_description("A file or folder: CID or CID/name"),
+        ResourceTemplate::new("ipns://{+path}", "named").with_description("The same below an IPNS name or a domain"),
+    ])
+}
+
+pub(super) async fn list(client: &Client, cursor: Option<String>) -> Result<ListResourcesResult, ToolError> {
+    let page = pins::of_node(client, None, &Paging { cursor, limit: None }).await?;
+    let resources = page.items.iter().filter_map(|pin| {
+        let cid = pin["cid"].as_str()?;
+        Some(Resource::new(
+            format!("ipfs://{cid}"),
+            pin["name"].as_str().filter(|name| !name.is_empty()).unwrap_or(cid),
+        ))
+    });
+    let mut result = ListResourcesResult::with_all_items(resources.collect());
+    result.next_cursor = page.next;
+    Ok(result)
+}
+
+pub(super) async fn read(client: &Client, uri: &str) -> Result<ReadResourceResult, ToolError> {
+    let path = content::path_of_uri(uri).ok_or_else(|| ToolError::Refused("use an ipfs:// or ipns:// URI".into()))?;
+    let contents = match client.stat(&path).await?.size {
+        None => {
+            let page = content::entries(client, path, &Paging::default()).await?;
+            ResourceContents::text(page.answer("entries").to_string(), uri).with_mime_type("application/json")
+        }
+        Some(size) if size > MAX_BYTES => {
+            return Err(ToolError::Refused(format!(
+                "a resource has at most 1 MiB, this file {size} bytes; use read_file"
+            )));
+        }
+        Some(_) => {
+            let bytes = client.cat(&path, 0, Some(MAX_BYTES)).await?.bytes().await?;
+            let known = mime_guess::from_path(&path).first_raw().or(infer::get(&bytes).map(|found| found.mime_type()));
+            match content::text(&bytes, false) {
+                Some(text) => ResourceContents::text(text, uri).with_mime_type(known.unwrap_or("text/plain")),
+                None => ResourceContents::blob(BASE64.encode(&bytes), uri)
+                    .with_mime_type(known.unwrap_or("application/octet-stream")),
+            }
+        }
+    };
+    Ok(ReadResourceResult::new(vec![contents]))
+}

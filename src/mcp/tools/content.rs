@@ -1,0 +1,180 @@
+//! Tools that read, list, search and add content.
+
+use data_encoding::BASE64;
+use futures::{StreamExt, stream};
+use percent_encoding::percent_decode_str;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{
+    Answer, Effect, Server, Tool, ToolError,
+    page::{Page, Paging, take_list},
+};
+use crate::http::{Client, client::AddOptions};
+
+const DEFAULT_BYTES: u64 = 16 * 1024;
+const MAX_BYTES: u64 = 64 * 1024;
+/// The longest character, so that every read advances.
+const MIN_BYTES: u64 = 4;
+const PARALLEL_STATS: usize = 50;
+
+pub(super) fn tools() -> Vec<Tool> {
+    vec![
+        Tool::new(
+            "read_file",
+            Effect::Reads,
+            read,
+            "Read part of a file, from the network if need be. Gives `text`, or `base64` if it is not UTF-8 text, the \
+             file's `size`, and `next`: the offset of the rest, or null.",
+        ),
+        Tool::new("list_folder", Effect::Reads, list, "List the entries of a folder, with CID, type and size."),
+        Tool::new(
+            "stat",
+            Effect::Reads,
+            stat,
+            "Show the CID, type and size of a path, and the metadata records about it. Also resolves an IPNS name.",
+        ),
+        Tool::new(
+            "search",
+            Effect::Reads,
+            search,
+            "Find content by its metadata: name, title, description, tags, type, size, properties. It does not search \
+             inside files, and finds only content with a record.",
+        ),
+        Tool::new(
+            "add",
+            Effect::Adds,
+            add,
+            "Store a text, or a local file or folder, pin it on this node and give its CID. Peers can then read it: \
+             add nothing secret.",
+        ),
+    ]
+}
+
+pub fn path_of_uri(uri: &str) -> Option<String> {
+    let (scheme, rest) = uri.split_once("://").filter(|(scheme, _)| ["ipfs", "ipns"].contains(scheme))?;
+    Some(format!("/{scheme}/{}", percent_decode_str(rest).decode_utf8_lossy()))
+}
+
+pub fn path(text: String) -> String {
+    path_of_uri(&text).unwrap_or(text)
+}
+
+/// `bytes` if they are text. If the file `continues`, an incomplete last character is left for the next read.
+pub fn text(bytes: &[u8], continues: bool) -> Option<&str> {
+    let whole = match std::str::from_utf8(bytes) {
+        Err(error) if continues && error.error_len().is_none() => &bytes[..error.valid_up_to()],
+        _ => bytes,
+    };
+    std::str::from_utf8(whole).ok().filter(|text| !text.contains('\0'))
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Read {
+    /// CID, CID/name, /ipns/NAME/name, or an ipfs:// or ipns:// URI
+    path: String,
+    /// The first byte
+    #[serde(default)]
+    offset: u64,
+    /// Most bytes: 16384 by default, at most 65536
+    limit: Option<u64>,
+}
+
+async fn read(Server { client, .. }: Server, args: Read) -> Answer {
+    let file = client.stat(&path(args.path)).await?;
+    let size =
+        file.size.ok_or_else(|| ToolError::Refused("this is not a file; for a folder use list_folder".into()))?;
+    let (offset, limit) = (args.offset.min(size), args.limit.unwrap_or(DEFAULT_BYTES).clamp(MIN_BYTES, MAX_BYTES));
+    let bytes = client.cat(&file.cid, offset, Some(limit)).await?.bytes().await?;
+    let (key, value, length) = match text(&bytes, limit < size - offset) {
+        Some(text) => ("text", text.to_owned(), text.len()),
+        None => ("base64", BASE64.encode(&bytes), bytes.len()),
+    };
+    let end = offset + length as u64;
+    Ok(json!({"cid": file.cid, "size": size, key: value, "next": (end < size).then_some(end)}))
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct List {
+    /// CID, CID/name, /ipns/NAME/name, or an ipfs:// or ipns:// URI
+    path: String,
+    #[serde(flatten)]
+    paging: Paging,
+}
+
+async fn list(Server { client, .. }: Server, args: List) -> Answer {
+    let folder = client.stat(&path(args.path)).await?;
+    if folder.size.is_some() {
+        return Err(ToolError::Refused("this is a file; use read_file".into()));
+    }
+    Ok(entries(&client, folder.cid, &args.paging).await?.answer("entries"))
+}
+
+/// Fetches only the entries of the page; one that cannot be fetched has an `error`.
+pub(in crate::mcp) async fn entries(client: &Client, path: String, paging: &Paging) -> Result<Page, ToolError> {
+    let (mut page, mut listing) = (Page::new(paging)?, client.ls(&[path], false).await?);
+    while let Some((_, link)) = listing.next().await?
+        && page.push(json!({"name": link.name, "cid": link.hash}))
+    {}
+    let describe = |mut entry: Value| async move {
+        match client.stat(entry["cid"].as_str().unwrap_or_default()).await {
+            Ok(stat) => (entry["type"], entry["size"]) = (json!(stat.kind), json!(stat.size)),
+            Err(error) => entry["error"] = error.to_string().into(),
+        }
+        entry
+    };
+    page.items = stream::iter(page.items).map(describe).buffered(PARALLEL_STATS).collect().await;
+    Ok(page)
+}
+
+async fn stat(Server { client, .. }: Server, args: List) -> Answer {
+    let stat = client.stat(&path(args.path)).await?;
+    let mut found: Value = client.get_json("/api/v2/meta", &[("arg", &stat.cid)]).await?;
+    let page = Page::new(&args.paging)?.fill(take_list(&mut found, "records"));
+    let mut answer = json!(stat);
+    (answer["records"], answer["next"]) = (page.items.into(), page.next.into());
+    Ok(answer)
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Search {
+    /// Words and conditions, joined by spaces, `or`, `not`: `annual tag=report type=image/* size>10MiB time>7d`
+    query: String,
+    #[serde(flatten)]
+    paging: Paging,
+}
+
+async fn search(Server { client, .. }: Server, args: Search) -> Answer {
+    let page = Page::new(&args.paging)?;
+    let limit = page.needed().to_string();
+    let mut found: Value = client.get_json("/api/v2/meta/query", &[("q", &args.query), ("limit", &limit)]).await?;
+    let mut answer = page.fill(take_list(&mut found, "records")).answer("records");
+    answer["hints"] = take_list(&mut found, "hints").into();
+    Ok(answer)
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Add {
+    /// The content of a new file
+    text: Option<String>,
+    /// Instead of `text`: a file or folder below one that the operator has allowed; hidden files are left out
+    local_path: Option<String>,
+    /// Name of the pin, which list_pins shows
+    name: Option<String>,
+}
+
+async fn add(Server { client, permissions }: Server, args: Add) -> Answer {
+    let mut options = AddOptions { pin_name: args.name, ..AddOptions::default() };
+    options.walk.recursive = true;
+    let added = match (args.text, args.local_path) {
+        (Some(text), None) => client.add_bytes(text.as_bytes(), &options).await?,
+        (None, Some(path)) => client.add(&permissions.folders.resolve(&path)?, &options, |_| ()).await?,
+        _ => return Err(ToolError::Refused("give either text or local_path".into())),
+    };
+    Ok(json!({"cid": added.cid, "uri": format!("ipfs://{}", added.cid), "files": added.files}))
+}

@@ -1,0 +1,108 @@
+//! Tools for the pins of the node and of its cluster.
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{
+    Answer, Effect, Server, Tool, ToolError, content,
+    page::{Page, Paging, take_list},
+};
+use crate::http::{Client, client::PinQuery};
+
+pub(super) fn tools() -> Vec<Tool> {
+    vec![
+        Tool::new(
+            "list_pins",
+            Effect::Reads,
+            list,
+            "List the content that this node keeps, or that the cluster keeps, with the number of its complete copies.",
+        ),
+        Tool::new(
+            "pin",
+            Effect::Adds,
+            pin,
+            "Keep content. On this node it waits for the download. In the cluster it answers at once, and members copy \
+             the content afterwards: list_pins shows how far they are.",
+        ),
+        Tool::new(
+            "unpin",
+            Effect::Removes,
+            unpin,
+            "Stop keeping content. Garbage collection may then delete its last copy.",
+        ),
+    ]
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct List {
+    /// The cluster's pins instead of this node's
+    #[serde(default)]
+    cluster: bool,
+    /// Only pins whose names contain this; in the cluster, begin with it
+    name: Option<String>,
+    #[serde(flatten)]
+    paging: Paging,
+}
+
+async fn list(Server { client, .. }: Server, args: List) -> Answer {
+    if !args.cluster {
+        return Ok(of_node(&client, args.name, &args.paging).await?.answer("pins"));
+    }
+    let (limit, name) = (args.paging.limit().to_string(), args.name.map(|name| name + "*"));
+    let query = args.paging.query(&limit, &[("name", name.as_deref())]);
+    let mut page: Value = client.get_json("/api/v2/cluster/pins", &query).await?;
+    Ok(json!({"pins": take_list(&mut page, "pins"), "next": page["next"]}))
+}
+
+pub(in crate::mcp) async fn of_node(client: &Client, name: Option<String>, paging: &Paging) -> Result<Page, ToolError> {
+    let query = PinQuery { kind: "recursive".into(), paths: Vec::new(), names: true, name };
+    let (mut page, mut pins) = (Page::new(paging)?, client.pins(&query).await?);
+    while let Some(pin) = pins.next::<Value>().await?
+        && page.push(json!({"cid": pin["Cid"], "name": pin["Name"]}))
+    {}
+    Ok(page)
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Pin {
+    /// A CID or path
+    path: String,
+    /// A name to find the pin by
+    name: Option<String>,
+    /// Keep copies on several members of the cluster instead of one on this node
+    #[serde(default)]
+    cluster: bool,
+}
+
+async fn pin(Server { client, .. }: Server, args: Pin) -> Answer {
+    let cids = [client.stat(&content::path(args.path)).await?.cid];
+    if args.cluster {
+        client.post_json::<Value>("/api/v2/cluster/pins", &json!({"cids": cids, "name": args.name})).await?;
+    } else {
+        client.pin(&cids, true, args.name.as_deref(), |_, _| ()).await?;
+    }
+    Ok(json!({"cid": cids[0]}))
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Unpin {
+    /// The pin's CID
+    cid: String,
+    /// Remove the cluster's pin instead of this node's
+    #[serde(default)]
+    cluster: bool,
+}
+
+async fn unpin(Server { client, .. }: Server, args: Unpin) -> Answer {
+    let cids = [args.cid];
+    if args.cluster {
+        client.post_json::<Value>("/api/v2/cluster/pins/rm", &json!({"cids": cids})).await?;
+    } else {
+        client.unpin(&cids, true).await?;
+    }
+    Ok(json!({"cid": cids[0]}))
+}
