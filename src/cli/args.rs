@@ -9,8 +9,7 @@ use clap::{
 
 use super::{Subject, flat_names, help, schema};
 use crate::{
-    base::Role,
-    config::{duration, settings::FILE_VARIABLE},
+    config::{RoleChoice, duration, settings::FILE_VARIABLE},
     dag::cids::CidText,
 };
 
@@ -117,9 +116,9 @@ pub struct Common {
     /// Time limit for a reply, and for each further piece of it: 500ms, 10s, 2m; 0 = none [default: 60s]
     #[arg(long, global = true, value_name = "TIME", value_parser = timeout, display_order = 903)]
     pub timeout: Option<Duration>,
-    /// Role to request when joining a cluster, or of the members to list: master, worker or leecher [default: the token's role]
+    /// Role to request when joining a cluster, or of the members to list: master, worker, leecher, gateway, observer or auto [default: the token's role]
     #[arg(long, global = true, value_name = "ROLE", display_order = 908)]
-    pub role: Option<Role>,
+    pub role: Option<RoleChoice>,
     /// Print no progress and no notes; commands that list CIDs print nothing else
     #[arg(short, long, global = true, conflicts_with = "verbose", display_order = 904)]
     pub quiet: bool,

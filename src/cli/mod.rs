@@ -115,7 +115,8 @@ pub fn main() -> ExitCode {
 
 /// Sends warnings to standard error, with `--verbose` debug messages too. The daemon has settings for its log.
 fn start_log(command: &Subject, context: &Context) {
-    if matches!(command, Subject::Node(command) if matches!(**command, node::Command::Daemon(_))) {
+    if matches!(command, Subject::Node(command) if matches!(**command, node::Command::Daemon(_) | node::Command::Role(_)))
+    {
         return;
     }
     let filter = if context.common.verbose { "warn,ipfs_kit=debug" } else { "warn" };

@@ -7,6 +7,7 @@
 
 mod api;
 mod compat;
+mod founding;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
 mod health;
@@ -26,7 +27,10 @@ pub(crate) mod tests;
 use std::{
     collections::{HashMap, VecDeque},
     path::Path,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -47,8 +51,13 @@ use model::SignedSpec;
 use service::Services;
 
 pub(crate) use api::changes;
+pub(crate) use api::{
+    auto_role::{AutoRole, Credential},
+    founding::Enrolment,
+};
 pub use compat::{plan, replication, rpc, session};
 pub use error::ClusterError;
+pub(crate) use founding::{FoundingOptions, read_secrets};
 pub use health::alert_events::AlertEvent;
 pub use local::options;
 pub use membership::{join::JOIN_LIMIT, recovery::Recovery, tokens};
@@ -79,6 +88,8 @@ struct Inner {
     services: Mutex<Option<Arc<Services>>>,
     /// Why a node that belongs to a cluster has no membership now.
     absence: Mutex<Option<String>>,
+    /// Whether this node's settings found its cluster.
+    founds_itself: AtomicBool,
     role: watch::Sender<Option<Role>>,
     published: Mutex<Published>,
 }
@@ -127,6 +138,7 @@ impl Cluster {
                 beginning: Arc::default(),
                 services: Mutex::default(),
                 absence: Mutex::default(),
+                founds_itself: AtomicBool::new(false),
                 role: watch::Sender::new(None),
                 published: Mutex::default(),
             }),

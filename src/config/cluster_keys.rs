@@ -33,7 +33,7 @@ pub fn cluster_keys() -> &'static [ClusterKey] {
     static OF_MEMBERS: LazyLock<Vec<ClusterKey>> = LazyLock::new(|| {
         let config = Config::new("");
         let of = |key: &Key| {
-            key.shape.value(0).filter(|_| !key.name.starts_with("import."))?;
+            key.shape.value(0).filter(|_| !key.name.starts_with("import.") && !key.name.starts_with("cluster."))?;
             let default = key.value(&config).number().unwrap_or_default();
             // A wrong value of these stops all members from storing, from copying, or from reaching each other.
             let guarded = key.name == "storage.max" || key.name.starts_with("swarm.") || RATES.contains(&key.name);

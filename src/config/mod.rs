@@ -17,6 +17,7 @@ pub(crate) mod fuzz;
 pub(crate) mod gateway;
 pub mod keys;
 pub(crate) mod kubo;
+mod membership;
 mod names;
 mod origin;
 pub mod repo;
@@ -37,6 +38,7 @@ use std::{
 pub(crate) use access::AccessOptions;
 pub use cluster_keys::{LIVE, cluster_keys};
 pub use error::ConfigError;
+pub(crate) use membership::RoleChoice;
 pub use retrieval::Retrieval;
 pub(crate) use serving::{DEFAULT_HEARTBEAT, Rotation, ServingOptions};
 pub use settings::Settings;

@@ -254,7 +254,9 @@ impl Settings {
 
     /// The value of a setting, with the changes that were made to `config` after [`Settings::config`].
     pub fn value(&self, key: &Key, config: &Config) -> Value {
-        if key.is_in_config() { key.value(config) } else { self.get(key.name) }
+        // `Config` has only the role that a preset stands for.
+        let is_preset = key.name == "role" && self.preset().is_some();
+        if key.is_in_config() && !is_preset { key.value(config) } else { self.get(key.name) }
     }
 
     /// The name of the space in which records about CIDs are shared, if any, and the authors whose records are taken.
@@ -445,7 +447,7 @@ mod tests {
                 "swarm:\n  connections: many\n",
                 "f.yaml:2:16: swarm.connections is 'many', which is no whole number; allowed: 1 to 100000",
             ),
-            ("role: king\n", "f.yaml:1:7: role is 'king'; allowed: master, worker or leecher"),
+            ("role: king\n", "f.yaml:1:7: role is 'king'; allowed: auto, gateway, observer, master, worker or leecher"),
             ("swarm:\n  listen:\n    - /ip4/1.2.3.4\n", "f.yaml:3:5: swarm.listen cannot be used: '/ip4/1.2.3.4'"),
             ("storage: {segment_size: 2XB}\n", "f.yaml:1:25: storage.segment_size is '2XB', which is no size"),
             ("timeouts:\n  api: soon\n", "f.yaml:2:8: timeouts.api is 'soon', which is no span of time"),

@@ -68,6 +68,7 @@ pub use service::has_ipv6;
 pub use streams::{Class, Inbound, RateLimits, Stream, Streams};
 pub use swarm::resources::Resource;
 pub(crate) use transport::bandwidth::{Bandwidth, Traffic};
+pub(crate) use transport::hosts::resolve_host;
 #[cfg(any(fuzzing, test))]
 pub(crate) use transport::muxer::fuzz as fuzz_yamux;
 pub use transport::{certificate::WebSocketCertificate, filters::AddressFilter, swarm_key::SwarmKey};

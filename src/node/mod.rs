@@ -178,6 +178,16 @@ impl Node {
         }
         let role = join.role.unwrap_or(token.role);
         cluster.join(join.addresses.clone(), &token, role).await?;
+        self.apply_storage_limit()
+    }
+
+    /// The setting `storage.max`, which the cluster may change while the node runs.
+    pub(crate) fn storage_max(&self) -> Option<u64> {
+        self.inner.storage.borrow().max
+    }
+
+    /// Applies the storage limit of this node's current role.
+    pub(crate) fn apply_storage_limit(&self) -> Result<(), NodeError> {
         let storage = self.inner.storage.borrow().clone();
         storage_limit::apply(&storage, &self.inner.repo)
     }

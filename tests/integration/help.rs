@@ -253,7 +253,7 @@ impl World {
         );
         shell.env("PATH", path.unwrap()).env("HOME", &at).env("IPFS_KIT_PATH", at.join("repo")).current_dir(&at);
         shell.stdin(Stdio::null()).args(["-e", "-o", "pipefail", "-c"]);
-        if command == "daemon" {
+        if ["daemon", "master", "worker", "leecher"].contains(&command.as_str()) {
             return self.becomes_ready(shell, &filled);
         }
         // A member that founds a cluster must be in none.

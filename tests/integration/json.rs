@@ -180,7 +180,11 @@ fn what_commands_print_is_what_the_page_says() {
     settings(&mut printed, &["--repo", &repo], &at);
     keeping(&mut printed, &at);
     names(&mut printed, &["--repo", &repo], &at);
-    daemon(&mut printed, &["--repo", &repo]);
+    for command in ["daemon", "worker", "leecher"] {
+        daemon(&mut printed, &["--repo", &repo], command);
+    }
+    daemon(&mut printed, &["--repo", at("master").to_str().unwrap()], "master");
+    printed.run(&[], "cluster secret", &[]);
     cluster(&mut printed, &at);
     members(&mut printed);
     demo(&mut printed, &at);
@@ -342,9 +346,9 @@ fn settings(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> PathBuf) 
     run("config check", &[]);
 }
 
-fn daemon(printed: &mut Printed, base: &[&str]) {
+fn daemon(printed: &mut Printed, base: &[&str], command: &str) {
     let mut daemon = binary();
-    daemon.args(base).args(["daemon", "--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0", "--format", "json"]);
+    daemon.args(base).args([command, "--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0", "--format", "json"]);
     let mut daemon = daemon.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let mut stdout = std::io::BufReader::new(daemon.stdout.take().unwrap());
     let mut line = Vec::new();
@@ -354,7 +358,7 @@ fn daemon(printed: &mut Printed, base: &[&str]) {
     stdout.read_to_end(&mut line).unwrap();
     let status = daemon.wait().unwrap();
     assert!(status.success(), "{status}");
-    printed.take("daemon", &Output { status, stdout: line, stderr: Vec::new() });
+    printed.take(command, &Output { status, stdout: line, stderr: Vec::new() });
 }
 
 /// Changes of a cluster's members, while the others continue.

@@ -3,9 +3,11 @@
 use clap::Subcommand;
 use serde_json::json;
 
+use super::names::Names;
 use crate::{
     base::Role,
     cli::{Context, Failure, json_help, tasks::task::with_waiting_line},
+    config::RoleChoice,
     http::{
         Client,
         model::{ChangedMember, LeaderReply, LeaveReply},
@@ -21,7 +23,7 @@ pub enum MemberCommand {
 Examples:
   ipfs-kit cluster drain 12D3Koo..."))]
     Drain {
-        /// Peer ID or node ID of the member
+        /// Name, peer ID or node ID of the member
         #[arg(value_name = "MEMBER")]
         member: String,
     },
@@ -29,7 +31,7 @@ Examples:
     #[command(after_help = json_help::<ChangedMember>("Examples:
   ipfs-kit cluster undrain 12D3Koo..."))]
     Undrain {
-        /// Peer ID or node ID of the member
+        /// Name, peer ID or node ID of the member
         #[arg(value_name = "MEMBER")]
         member: String,
     },
@@ -41,7 +43,7 @@ Leechers are in no list: 'task status ID' shows the peer ID of a task's author.
 Examples:
   ipfs-kit cluster remove 12D3Koo..."))]
     Remove {
-        /// Peer ID or node ID of the member
+        /// Name, peer ID or node ID of the member
         #[arg(value_name = "MEMBER")]
         member: String,
         /// Remove it although it has the only copy of a pin, or is a leecher that does not answer
@@ -54,18 +56,19 @@ Examples:
 Examples:
   ipfs-kit cluster set-role 12D3Koo... master"))]
     SetRole {
-        /// Peer ID or node ID of the member
+        /// Name, peer ID or node ID of the member
         #[arg(value_name = "MEMBER")]
         member: String,
         /// Its new role: master, worker or leecher
-        role: Role,
+        #[arg(value_parser = |text: &str| text.parse().map(RoleChoice::Plain))]
+        role: RoleChoice,
     },
     /// Let another master lead, as before maintenance of the leader
     #[command(after_help = json_help::<LeaderReply>("Examples:
   ipfs-kit cluster transfer-leader
   ipfs-kit cluster transfer-leader 12D3Koo..."))]
     TransferLeader {
-        /// Peer ID or node ID of the next leader [default: the master that answers first]
+        /// Name, peer ID or node ID of the next leader [default: the master that answers first]
         #[arg(value_name = "MEMBER")]
         member: Option<String>,
     },
@@ -87,17 +90,19 @@ pub async fn run(command: MemberCommand, client: &Client, context: &Context) -> 
             ("/api/v1/cluster/remove", json!({"member": member, "force": force}))
         }
         MemberCommand::SetRole { member, role } => {
-            ("/api/v1/cluster/set-role", json!({"member": member, "role": role}))
+            ("/api/v1/cluster/set-role", json!({"member": member, "role": role.role()}))
         }
         MemberCommand::TransferLeader { member } => ("/api/v1/cluster/transfer-leader", json!({"member": member})),
         MemberCommand::Leave { force } => ("/api/v1/cluster/leave", json!({"force": force})),
     };
+    // Before a removal, which takes the name along.
+    let names = Names::read(client).await;
     let warn = |warning: &Option<String>| warning.iter().for_each(|text| context.note(&format!("warning: {text}")));
     match command {
         MemberCommand::TransferLeader { .. } => {
             let reply: LeaderReply =
                 with_waiting_line(context, "another leader", client.post_json(route, &body)).await?;
-            context.show(&reply, || format!("{} leads", reply.leader))
+            context.show(&reply, || names.annotate(&format!("{} leads", reply.leader)))
         }
         MemberCommand::Leave { .. } => {
             let reply: LeaveReply =
@@ -112,9 +117,9 @@ pub async fn run(command: MemberCommand, client: &Client, context: &Context) -> 
             context.show(&reply, || match reply.role {
                 // The state is that of its former membership: leechers have none.
                 Role::Leecher if matches!(command, MemberCommand::SetRole { .. }) => {
-                    format!("{} {}", reply.peer, reply.role)
+                    names.annotate(&format!("{} {}", reply.peer, reply.role))
                 }
-                _ => format!("{} {} {}", reply.peer, reply.role, reply.state),
+                _ => names.annotate(&format!("{} {} {}", reply.peer, reply.role, reply.state)),
             })
         }
     }

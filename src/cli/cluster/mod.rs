@@ -1,9 +1,12 @@
 //! `cluster`: creates a cluster, shows its state, makes tokens and changes its members.
 
 mod members;
+pub mod names;
 pub mod pins;
 mod recovery;
+mod secret;
 mod settings;
+mod status;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -13,23 +16,25 @@ use serde::Serialize;
 use serde_json::json;
 
 use self::{
-    members::MemberCommand, pins::ClusterPinCommand, recovery::RecoveryCommand, settings::ClusterConfigCommand,
+    members::MemberCommand, names::Names, pins::ClusterPinCommand, recovery::RecoveryCommand,
+    settings::ClusterConfigCommand,
 };
 use super::{
-    output::{Context, Failure, bytes},
+    output::{Context, Failure, bytes, printable::printable},
     reach::{self, Need},
     schema::json_help,
     tasks::task::with_waiting_line,
 };
 use crate::{
     base::{Role, time},
-    config::duration,
+    config::{RoleChoice, duration},
     http::{
         Client,
         model::{
             AlertsReply, ClusterReply, ClusterResources, InitRequest, ListedToken, MemberReply, MemberResourcesReply,
             TokenReply, TokenRequest, TokensReply,
         },
+        rest::member_names::{Named, NamedStatus},
     },
 };
 
@@ -60,11 +65,17 @@ pub enum ClusterCommand {
         #[arg(long, value_enum, default_value_t = TimingName::Lan)]
         timing: TimingName,
     },
+    /// Make a secret with which nodes found and join a cluster by themselves
+    Secret(secret::SecretArgs),
     /// Show the leader and the members
-    #[command(after_help = json_help::<ClusterReply>("Examples:
+    #[command(after_help = json_help::<NamedStatus>("Examples:
   ipfs-kit cluster status
   ipfs-kit cluster status --format json | jq -r .leader"))]
-    Status,
+    Status {
+        /// Exit with 1 unless the cluster is healthy
+        #[arg(long)]
+        check: bool,
+    },
     /// Show problems that need an operator, and since when there are any
     #[command(after_help = json_help::<AlertsReply>("The leader logs them too, and /metrics counts them as cluster_alerts.
 
@@ -122,7 +133,7 @@ pub enum TokenCommand {
     Create {
         /// Role of the joining node: master, worker or leecher
         #[arg(long, value_name = "ROLE")]
-        role: Role,
+        role: RoleChoice,
         /// How long the token is valid
         #[arg(long, default_value = "24h", value_name = "TIME", value_parser = duration::parse)]
         ttl: Duration,
@@ -159,6 +170,8 @@ struct PeersOutput {
 struct ClusterPeer {
     /// Peer ID of a master or worker, lost ones too
     id: String,
+    /// Its setting `node.name`; null until it has told the cluster
+    name: Option<String>,
     /// Its node ID in the cluster
     node: String,
     /// `master` or `worker`
@@ -176,9 +189,12 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
     if let ClusterCommand::Recovery(command) = args.command {
         return recovery::run(command, context).await;
     }
+    if let ClusterCommand::Secret(args) = &args.command {
+        return secret::run(args, context);
+    }
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
-    let listed = |role: Role| context.common.role.is_none_or(|only| only == role);
+    let listed = |role: Role| context.common.role.is_none_or(|only| only.role() == role);
     match args.command {
         ClusterCommand::Init { timing } => {
             let timing = match timing {
@@ -196,18 +212,15 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
                 )
             })
         }
-        ClusterCommand::Status => {
-            let cluster = with_waiting_line(context, "a master's answer", client.cluster()).await?;
-            context.show(&cluster, || text(&cluster))
-        }
+        ClusterCommand::Status { check } => status::run(check, client, context).await,
         ClusterCommand::Peers => {
-            let mut status = with_waiting_line(context, "a master's answer", client.cluster_status()).await?;
-            status.members.retain(|member| listed(member.role));
+            let mut status = status::read(client, context).await?;
+            status.members.retain(|one| listed(one.member.role));
             let output = PeersOutput::from(status.members);
             context.show(&output, || output.text())
         }
         ClusterCommand::Members(command) => members::run(command, client, context).await,
-        ClusterCommand::Recovery(_) => Ok(()),
+        ClusterCommand::Recovery(_) | ClusterCommand::Secret(_) => Ok(()),
         ClusterCommand::Pin { command } => pins::pin(command, client, context).await,
         ClusterCommand::Config { command } => settings::run(command, client, context).await,
         ClusterCommand::Resources => {
@@ -219,7 +232,8 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
         ClusterCommand::Alerts { watch } => {
             let reading = client.get_json("/api/v1/cluster/alerts", &[]);
             let output: AlertsReply = with_waiting_line(context, "the leader's answer", reading).await?;
-            context.show(&output, || alerts(&output))?;
+            let names = Names::read(client).await;
+            context.show(&output, || names.substitute(&alerts(&output)))?;
             if watch { watch_alerts(client, context, output).await } else { Ok(()) }
         }
         ClusterCommand::Token { command: TokenCommand::List } => {
@@ -234,7 +248,7 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
             context.show(&output, || token(&output))
         }
         ClusterCommand::Token { command: TokenCommand::Create { role, ttl } } => {
-            let request = TokenRequest { role, ttl_seconds: Some(ttl.as_secs()) };
+            let request = TokenRequest { role: role.role(), ttl_seconds: Some(ttl.as_secs()) };
             let token = with_waiting_line(context, "a token", client.token_create(&request)).await?;
             context.show(&token, || token.token.clone())
         }
@@ -252,7 +266,8 @@ async fn watch_alerts(client: &Client, context: &Context, mut shown: AlertsReply
             Ok(now) if open(&now) == open(&shown) => {}
             Ok(now) => {
                 shown = now;
-                context.show(&shown, || format!("\n{}", alerts(&shown)))?;
+                let names = Names::read(client).await;
+                context.show(&shown, || format!("\n{}", names.substitute(&alerts(&shown))))?;
             }
             Err(error) => context.note(&error.to_string()),
         }
@@ -273,12 +288,19 @@ fn resources(member: &MemberResourcesReply) -> String {
         let sign = if trend < 0 { '-' } else { '+' };
         format!(" ({sign}{} an hour)", bytes(trend.unsigned_abs()))
     });
+    let labels: String = member.labels.iter().map(|label| format!(", {}", printable(label))).collect();
     format!(
-        "{peer} {role}: {tasks} tasks, load {load:.2} of {cores}, memory {} free, disk {} free{}",
+        "{peer} {role}: {tasks} tasks, load {load:.2} of {cores}, memory {} free, disk {} free{}{labels}{}",
         bytes(*memory_free),
         bytes(*disk_free),
-        trend.unwrap_or_default()
+        trend.unwrap_or_default(),
+        suffix(member.name.as_deref())
     )
+}
+
+/// A name at the end of a line.
+fn suffix(name: Option<&str>) -> String {
+    name.map(|name| format!(" ({})", printable(name))).unwrap_or_default()
 }
 
 fn token(token: &ListedToken) -> String {
@@ -286,37 +308,10 @@ fn token(token: &ListedToken) -> String {
     format!("{} {} {state} {}", token.id, token.role, time::utc(token.expires_ms))
 }
 
-fn text(cluster: &ClusterReply) -> String {
-    let status = &cluster.status;
-    let warnings: String = cluster.warnings.iter().skip(1).map(|warning| format!("\nwarning    {warning}")).collect();
-    let health = match &cluster.warnings[..] {
-        [] => "ok".into(),
-        [only] => format!("needs attention: {only}"),
-        [first, more @ ..] => format!("needs attention: {first} (and {} more below)", more.len()),
-    };
-    format!(
-        "health     {health}\ncluster    {}\nthis node  {} ({})\nleader     {}\nterm       {}\ncommitted  {}\napplied    {}\nfeatures   level {}\nmembers\n{}{warnings}",
-        status.cluster,
-        status.me.peer,
-        status.me.role,
-        status.leader.as_deref().unwrap_or("unknown"),
-        status.term,
-        status.committed,
-        status.applied,
-        cluster.feature_level,
-        PeersOutput::from(status.members.clone()).text()
-    )
-}
-
-impl From<Vec<MemberReply>> for PeersOutput {
-    fn from(members: Vec<MemberReply>) -> Self {
-        let peer = |MemberReply { peer: id, node, role, state, voter, addresses }| ClusterPeer {
-            id,
-            node,
-            role,
-            state,
-            voter,
-            addresses,
+impl From<Vec<Named<MemberReply>>> for PeersOutput {
+    fn from(members: Vec<Named<MemberReply>>) -> Self {
+        let peer = |Named { name, member: MemberReply { peer: id, node, role, state, voter, addresses } }| {
+            ClusterPeer { name, id, node, role, state, voter, addresses }
         };
         PeersOutput { peers: members.into_iter().map(peer).collect() }
     }
@@ -328,6 +323,7 @@ impl PeersOutput {
             let ClusterPeer { id, role, state, voter, addresses, .. } = peer;
             let voter = if *voter { " voter" } else { "" };
             format!("  {id} {role} {state}{voter} {}", addresses.join(" ")).trim_end().to_owned()
+                + &suffix(peer.name.as_deref())
         };
         self.peers.iter().map(line).collect::<Vec<_>>().join("\n")
     }

@@ -31,6 +31,8 @@ pub enum Command {
     Init(init::InitArgs),
     /// Run this node until Ctrl-C or SIGTERM
     Daemon(Box<daemon::DaemonArgs>),
+    #[command(flatten)]
+    Role(daemon::roles::RoleCommand),
     /// Show the running daemon
     Status(status::StatusArgs),
     /// Open the dashboard in a browser
@@ -71,6 +73,7 @@ pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
     match command {
         Command::Init(args) => init::run(args, context).await,
         Command::Daemon(args) => daemon::run(*args, context).await,
+        Command::Role(command) => daemon::roles::run(command, context).await,
         Command::Status(_) => status::show(context).await,
         Command::Ui(_) => ui::run(context).await,
         Command::Shutdown(_) => status::shutdown(context).await,

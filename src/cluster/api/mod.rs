@@ -1,6 +1,9 @@
 //! The methods of [`Cluster`](super::Cluster), a file for each subject. They find the running features and call them.
 
+pub mod auto_role;
 pub mod changes;
+mod facts;
+pub mod founding;
 mod health;
 mod members;
 mod pins;

@@ -78,8 +78,11 @@ impl Cluster {
         if addrs.is_empty() {
             return;
         }
+        // Soon after a start: all masters may have new addresses.
+        let mut pause = RETRY_INTERVAL / 8;
         loop {
-            tokio::time::sleep(RETRY_INTERVAL).await;
+            tokio::time::sleep(pause).await;
+            pause = RETRY_INTERVAL.min(2 * pause);
             let Ok(link) = self.link() else { continue };
             if link.leader().is_some_and(|leader| leader == link.peer || link.net.peers().is_connected(&leader)) {
                 continue;

@@ -5,6 +5,7 @@ pub mod calls;
 pub mod clock;
 pub mod connections;
 pub mod elections;
+pub mod member_messages;
 mod own_addresses;
 pub mod pin_messages;
 pub mod pipeline;

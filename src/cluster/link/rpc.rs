@@ -224,6 +224,8 @@ pub enum RpcRequest {
         /// The lowest path.
         from: String,
     },
+    /// About the caller itself, and the names of the others.
+    Members(super::member_messages::MembersRequest),
 }
 
 impl RpcRequest {
@@ -232,6 +234,7 @@ impl RpcRequest {
     fn protocols(&self) -> &'static [&'static str] {
         match self {
             RpcRequest::Join(_) | RpcRequest::Hello { .. } => &[PROTOCOL_1_1, PROTOCOL],
+            RpcRequest::Members(_) => &[PROTOCOL_1_3],
             RpcRequest::Submit(_) | RpcRequest::Task(_) | RpcRequest::Outcome { .. } => &[PROTOCOL],
             RpcRequest::Propose(_) | RpcRequest::Status => &[PROTOCOL],
             RpcRequest::Copies(_) | RpcRequest::Rows { .. } => &[PROTOCOL_1_3],
@@ -252,6 +255,7 @@ impl RpcRequest {
             RpcRequest::Level => "level",
             RpcRequest::Waits(_) => "waits",
             RpcRequest::Leave => "leave",
+            RpcRequest::Members(_) => "members",
             RpcRequest::TransferLeader { .. } => "transfer_leader",
             RpcRequest::SwitchRole { .. } => "switch_role",
             RpcRequest::ChangePins { .. } => "change_pins",
@@ -291,6 +295,7 @@ impl RpcRequest {
                     | RpcRequest::Task(_)
                     | RpcRequest::Tasks { .. }
                     | RpcRequest::Level
+                    | RpcRequest::Members(_)
                     | RpcRequest::Waits(_)
                     | RpcRequest::Explain(_)
                     | RpcRequest::ChangePins { .. }
@@ -447,6 +452,8 @@ pub enum RpcResponse {
     Copies(CopiesResponse),
     /// Answers [`RpcRequest::Rows`].
     Rows(Vec<Write>),
+    /// The names and labels of the members.
+    Members(std::collections::BTreeMap<PeerId, crate::cluster::state::facts::Facts>),
 }
 
 /// Opens a stream to a member and sends the call.

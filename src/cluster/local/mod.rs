@@ -1,5 +1,6 @@
 //! What a node has of its own: its clock, files, limits, metrics and data side. Raft and all layers above use them.
 
+mod cgroup;
 pub mod clock;
 pub mod member_file;
 pub mod member_values;

@@ -1,9 +1,22 @@
-//! Measures the disk space, memory and load of this member's machine.
+//! Measures the disk space, memory and load of this member's machine, within the limits of its control groups.
 
-use std::{fs, path::Path, thread::available_parallelism};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::LazyLock,
+    thread::available_parallelism,
+};
 
+use super::cgroup;
 use crate::cluster::model::resources::Resources;
 use crate::store::Repo;
+
+static GROUPS: LazyLock<Vec<PathBuf>> =
+    LazyLock::new(|| cgroup::groups(&read("/proc/self/cgroup".as_ref()), &read("/proc/self/mountinfo".as_ref())));
+
+fn read(path: &Path) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+}
 
 /// The resources of this machine; what cannot be read is 0.
 pub(crate) fn measure(repo: &Path, tasks: u32) -> Resources {
@@ -14,14 +27,16 @@ pub(crate) fn measure(repo: &Path, tasks: u32) -> Resources {
         let line = memory.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         line.and_then(|line| line.trim().split(' ').next()?.parse::<u64>().ok()).unwrap_or_default() * 1024
     };
+    let (memory_total, memory_free) = cgroup::limit(&GROUPS, &read, (bytes("MemTotal"), bytes("MemAvailable")));
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load: f64 = load.split(' ').next().and_then(|load| load.parse().ok()).unwrap_or_default();
     Resources {
         disk_free,
         disk_total,
-        memory_free: bytes("MemAvailable"),
-        memory_total: bytes("MemTotal"),
+        memory_free,
+        memory_total,
         load_percent: (load * 100.0) as u32,
+        // It follows CPU quotas and CPU sets.
         cores: available_parallelism().map_or(1, |cores| cores.get() as u32),
         tasks,
     }

@@ -28,6 +28,9 @@ impl Members {
                     tracing::info!(level, "every master supports the next feature level");
                     let reply = self.raft.propose_all(vec![Command::RaiseLevel { level, admission }]).await;
                     tracing::debug!(level, ?reply, "the feature level was proposed");
+                    if self.raft.state().level().is_ok_and(|now| now == level) {
+                        continue;
+                    }
                 }
                 Ok(None) => {}
                 Err(e) => tracing::error!(kind = ?e.kind(), "the feature level cannot be read: {e}"),

@@ -29,12 +29,16 @@ const PROBE_LIMIT: Duration = Duration::from_secs(3);
 /// Pause between calls during an election, or to a member that is starting.
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
 
-/// The current member that `name` names, by its peer id or its node id.
+/// The current member that `name` names, by its peer id, its node id or its name.
 pub(crate) async fn find(link: &Arc<Link>, side: &Master, name: &str) -> Result<Member, ClusterError> {
     // Another master may have admitted it just now, or given it another role and number.
     link.catch_up(LOG_LIMIT).await?;
+    let peer = match super::facts::resolve(link, name).await {
+        Err(error) if error.kind() == Kind::NotFound => None,
+        peer => Some(peer?),
+    };
     let mut members = side.raft.state().members().map_err(storage)?.into_iter();
-    members.find(|m| m.peer.to_string() == name || m.node.to_string() == name).ok_or_else(|| {
+    members.find(|m| Some(m.peer) == peer || m.node.to_string() == name).ok_or_else(|| {
         let message = format!("no master or worker is called {name}; 'ipfs-kit cluster peers' lists their peer ids");
         refused(Kind::NotFound, message)
     })

@@ -12,6 +12,7 @@ use crate::cluster::link::{
     unexpected,
 };
 use crate::cluster::model::{Certificate, ClusterError, MasterInfo};
+use crate::net::resolve_host;
 
 /// Time limit of a dial or a call.
 const LIMIT: Duration = Duration::from_secs(5);
@@ -26,6 +27,8 @@ struct Found {
 }
 
 pub(crate) async fn look_for_leader(link: &Link, addrs: &[Multiaddr]) {
+    // One name may stand for all masters.
+    let addrs: Vec<_> = join_all(addrs.iter().map(resolve_host)).await.into_iter().flatten().flatten().collect();
     if link.master.is_some() {
         // The log names the other masters; a connection is all that one at a new address needs.
         join_all(addrs.iter().map(|addr| dial(link, addr.clone()))).await;

@@ -2,8 +2,10 @@
 //! and how members find and reach each other. [`leader`] detects failures and keeps the voters and the feature level.
 
 pub mod admission;
+pub mod auto_role;
 pub mod detector;
 pub mod discovery;
+pub mod facts;
 pub mod introduction;
 pub mod join;
 pub mod leader;

@@ -16,6 +16,7 @@ pub mod pin;
 pub mod receipt;
 pub mod reports;
 pub mod resources;
+pub(crate) mod secret;
 pub(crate) mod setting;
 pub mod spec;
 pub mod task;

@@ -17,7 +17,7 @@ const MAX_TEXT: usize = 512;
 /// Default lifetime of a token, in milliseconds (24 hours).
 pub const TOKEN_MS: u64 = 24 * 3600 * 1000;
 
-fn mac(key: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {
+pub(super) fn mac(key: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes a key of any length");
     for part in parts {
         // Lengths first, so that different lists of parts have different input.

@@ -13,7 +13,7 @@ use crate::cluster::link::{
     tables, unexpected,
 };
 use crate::cluster::local::{boot_ms, lock};
-use crate::cluster::membership::{admission, introduction, manage};
+use crate::cluster::membership::{admission, facts, introduction, manage};
 use crate::cluster::model::{Certificate, ClusterError, refused, storage};
 use crate::cluster::pins;
 use crate::cluster::raft::ProposeError;
@@ -108,6 +108,10 @@ impl Services {
                 }
             }
             RpcRequest::Status => status(master).await,
+            RpcRequest::Members(request) => {
+                let (copies, _) = crate::cluster::settings::placement(raft.state()).map_err(storage)?;
+                facts::answer(link, from, request, copies.target).boxed().await
+            }
             RpcRequest::Level => Ok(RpcResponse::Level(raft.state().level().map_err(storage)?)),
             // The calling master takes this one for the leader: redirect it instead of calling a third master.
             RpcRequest::Task(_) | RpcRequest::Waits(_)

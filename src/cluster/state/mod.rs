@@ -9,6 +9,7 @@ pub mod apply;
 pub mod command;
 mod dedup;
 mod error;
+pub(crate) mod facts;
 pub mod group;
 pub(crate) mod legacy;
 mod level;

@@ -140,6 +140,11 @@ pub struct ClusterResources {
 pub struct MemberResourcesReply {
     /// Peer ID of the member
     pub peer: String,
+    /// Its setting `node.name`; null until it has told the cluster
+    pub name: Option<String>,
+    /// Its setting `tasks.labels`, such as `gpu` or `gpus=2`
+    #[serde(default)]
+    pub labels: Vec<String>,
     /// `master` or `worker`
     #[schemars(with = "String")]
     pub role: Role,
@@ -151,7 +156,7 @@ pub struct MemberResourcesReply {
     pub cores: u32,
     /// Bytes of memory that programs can still have
     pub memory_free: u64,
-    /// All bytes of memory
+    /// All bytes of memory, or the limit of its cgroup
     pub memory_total: u64,
     /// Free bytes of the disk with the repo, within storage.max
     pub disk_free: u64,
@@ -165,6 +170,8 @@ impl From<MemberResources> for MemberResourcesReply {
     fn from(MemberResources { peer, role, resources, disk_trend, .. }: MemberResources) -> Self {
         MemberResourcesReply {
             peer: peer.to_string(),
+            name: None,
+            labels: Vec::new(),
             role,
             tasks: resources.tasks,
             load: f64::from(resources.load_percent) / 100.0,
@@ -254,6 +261,7 @@ pub async fn init(State(node): State<Node>, Json(request): Json<InitRequest>) ->
         Some("wan") => Timing::WAN,
         Some(other) => return Err(HttpError::invalid(format!("timing '{other}' is not known; use lan or wan"))),
     };
+    node.online()?.cluster.check_may_init()?;
     let status = node.online()?.cluster.init_with(timing).await?;
     Ok(axum::Json(status_reply(status)))
 }
@@ -309,7 +317,12 @@ pub async fn revoke_token(State(node): State<Node>, Json(request): Json<RevokeRe
 /// The free resources of the members' machines.
 pub async fn resources(State(node): State<Node>) -> Reply<ClusterResources> {
     let members = node.online()?.cluster.resources().await?;
-    Ok(axum::Json(ClusterResources { members: members.into_iter().map(MemberResourcesReply::from).collect() }))
+    let mut facts = node.online()?.cluster.member_facts().await;
+    let described = |member: MemberResources| match facts.remove(&member.peer) {
+        Some(facts) => MemberResourcesReply { name: Some(facts.name), labels: facts.labels, ..member.into() },
+        None => member.into(),
+    };
+    Ok(axum::Json(ClusterResources { members: members.into_iter().map(described).collect() }))
 }
 
 /// The open alerts of the cluster.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::fs::File;
 use tokio_util::io::ReaderStream;
 
-use super::Json;
+use super::{Json, member_names::id_of};
 use crate::{
     base::{HasKind, Kind, Role, random},
     cluster::model::{Member, MemberState},
@@ -23,7 +23,7 @@ use crate::{
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MemberRequest {
-    /// Its peer id or node id.
+    /// Its name, peer id or node id.
     pub member: String,
 }
 
@@ -31,7 +31,7 @@ pub struct MemberRequest {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveRequest {
-    /// The member's peer id or node id.
+    /// The member's name, peer id or node id.
     pub member: String,
     /// Whether it may have the only copy of a pin.
     #[serde(default)]
@@ -42,7 +42,7 @@ pub struct RemoveRequest {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RoleRequest {
-    /// The member's peer id or node id.
+    /// The member's name, peer id or node id.
     pub member: String,
     /// Its new role.
     pub role: Role,
@@ -52,7 +52,7 @@ pub struct RoleRequest {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LeaderRequest {
-    /// The next leader's peer id or node id; by default the master that answers first.
+    /// The next leader's name, peer id or node id; by default the master that answers first.
     pub member: Option<String>,
 }
 
@@ -117,6 +117,7 @@ fn changed(member: Member) -> Reply<ChangedMember> {
 /// Ends a membership.
 pub async fn remove(State(node): State<Node>, Json(request): Json<RemoveRequest>) -> Reply<ChangedMember> {
     let cluster = &node.online()?.cluster;
+    let request = RemoveRequest { member: id_of(&node, &request.member).await?, ..request };
     let warning = cluster.removal_warning(Some(&request.member)).await;
     match (cluster.remove(&request.member, request.force).await, request.member.parse()) {
         (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
@@ -140,7 +141,7 @@ pub async fn undrain(State(node): State<Node>, Json(request): Json<MemberRequest
 
 /// Gives a member another role.
 pub async fn set_role(State(node): State<Node>, Json(request): Json<RoleRequest>) -> Reply<ChangedMember> {
-    changed(node.online()?.cluster.set_role(&request.member, request.role).await?)
+    changed(node.online()?.cluster.set_role(&id_of(&node, &request.member).await?, request.role).await?)
 }
 
 /// Passes the leadership on.

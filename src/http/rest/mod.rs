@@ -12,6 +12,7 @@ pub mod doctor;
 mod events;
 pub mod jobs;
 mod local_pins;
+pub(crate) mod member_names;
 pub mod members;
 pub mod metadata;
 pub mod operations;

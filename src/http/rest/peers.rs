@@ -104,7 +104,7 @@ fn not_saved(error: StoreError) -> HttpError {
 
 /// Bans a peer: it may not connect, and gets no requests.
 pub async fn ban(State(node): State<Node>, Json(request): Json<BanRequest>) -> Result<Reply<BanReply>, HttpError> {
-    let peer = peer(&request.peer)?;
+    let peer = peer(&super::member_names::id_of(&node, &request.peer).await?)?;
     if peer == node.peer_id() {
         return Err(HttpError::invalid("this is the node's own ID"));
     }
@@ -117,7 +117,7 @@ pub async fn ban(State(node): State<Node>, Json(request): Json<BanRequest>) -> R
 
 /// Ends a ban, whatever its reason.
 pub async fn unban(State(node): State<Node>, Json(request): Json<BanRequest>) -> Result<Reply<BanReply>, HttpError> {
-    let peer = peer(&request.peer)?;
+    let peer = peer(&super::member_names::id_of(&node, &request.peer).await?)?;
     let routing = &node.online()?.routing;
     routing.unban(&peer);
     routing.sync().await.map_err(not_saved)?;

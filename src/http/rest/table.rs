@@ -61,8 +61,10 @@ fn node() -> Vec<Route> {
 fn cluster() -> Vec<Route> {
     vec![
         Route::post("/api/v1/cluster/init", Admin, "Create a cluster with this node as its master", cluster::init),
-        Route::get("/api/v1/cluster/status", Read, "Show the cluster", cluster::status).note("As `cluster status`."),
-        Route::get("/api/v1/cluster/peers", Read, "List masters and workers", cluster::peers)
+        Route::get("/api/v1/cluster/status", Read, "Show the cluster", super::member_names::status)
+            .note("As `cluster status`."),
+        Route::get("/api/v1/cluster/names", Read, "List the members' names and labels", super::member_names::names),
+        Route::get("/api/v1/cluster/peers", Read, "List masters and workers", super::member_names::peers)
             .note("As `members` of `cluster status`."),
         Route::get("/api/v1/cluster/resources", Read, "Show load, memory and disk space", cluster::resources)
             .note("Of masters and workers, as `cluster resources`."),

@@ -80,14 +80,16 @@ pub struct KeysReply {
     pub keys: Vec<Link>,
 }
 
-fn peer(text: &str) -> Result<PeerId, HttpError> {
+async fn peer(node: &Node, text: &str) -> Result<PeerId, HttpError> {
+    let text = &crate::http::rest::member_names::id_of(node, text).await?;
     cids::peer_named(text).ok_or_else(|| HttpError::invalid(format!("'{text}' is no peer ID")))
 }
 
 /// The blocks that this node, or another peer, wants.
 pub async fn wantlist(State(node): State<Node>, params: Params) -> Result<Json<KeysReply>, HttpError> {
     let exchange = &node.online()?.exchange;
-    let of = params.text("peer").or(params.text("p")).filter(|text| !text.is_empty()).map(peer).transpose()?;
+    let of = params.text("peer").or(params.text("p")).filter(|text| !text.is_empty());
+    let of = if let Some(text) = of { Some(peer(&node, text).await?) } else { None };
     let wanted = match of.filter(|peer| *peer != node.peer_id()) {
         Some(peer) => exchange.wantlist_of(&peer),
         None => exchange.wantlist(MAX_WANTS),
@@ -113,7 +115,7 @@ pub struct LedgerReply {
 
 /// The Bitswap traffic with a peer.
 pub async fn ledger(State(node): State<Node>, Args(params): Args) -> Result<Json<LedgerReply>, HttpError> {
-    let peer = peer(params.arg("peer")?)?;
+    let peer = peer(&node, params.arg("peer")?).await?;
     let ledger = node.online()?.exchange.ledger(&peer);
     Ok(Json(LedgerReply {
         peer: peer.to_string(),

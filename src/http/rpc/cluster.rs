@@ -32,7 +32,7 @@ struct PinStatusPage {
 
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::post("/api/v0/cluster/peers", Scope::Read, "List masters and workers", rest::cluster::peers),
+        Route::post("/api/v0/cluster/peers", Scope::Read, "List masters and workers", rest::member_names::peers),
         Route::post("/api/v0/cluster/pins", Scope::Read, "List a page of the cluster's pins", cluster_pins::list)
             .text("after", "`next` of the page before"),
         Route::post("/api/v0/cluster/status", Scope::Read, "Show where the copies of pins are", status)

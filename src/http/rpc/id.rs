@@ -28,7 +28,8 @@ pub async fn id(State(node): State<Node>, params: Params) -> Result<Json<IdReply
     let base = params.text("peerid-base").filter(|base| !["", "b58mh"].contains(base));
     let base = base.map(cids::base_named).transpose()?;
     let peer = match params.args().next().filter(|t| !t.is_empty()) {
-        Some(text) => cids::peer_named(text).ok_or_else(|| HttpError::invalid(format!("'{text}' is no peer id")))?,
+        Some(text) => cids::peer_named(&crate::http::rest::member_names::id_of(&node, text).await?)
+            .ok_or_else(|| HttpError::invalid(format!("'{text}' is no peer id")))?,
         None => own,
     };
     let mut reply = if peer == own { this(&node) } else { other(&node, peer, &params).await? };

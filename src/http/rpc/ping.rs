@@ -37,7 +37,7 @@ pub struct PingLine {
 
 /// Connects to a peer (an ID or a multiaddress) if need be, and pings it `count` times.
 pub async fn ping(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
-    let text = params.arg("peer ID")?;
+    let text = &crate::http::rest::member_names::id_of(&node, params.arg("peer ID")?).await?;
     let count: u32 = params.number("count")?.or(params.number("n")?).unwrap_or(10);
     if count == 0 {
         return Err(HttpError::invalid("ping count must be greater than 0, was 0"));

@@ -112,7 +112,11 @@ pub async fn disconnect(State(node): State<Node>, Args(params): Args) -> Result<
     let peers = node.online()?.net.peers();
     params.arg("address")?;
     let mut strings = Vec::new();
-    for peer in params.args().map(peer_in).collect::<Result<Vec<PeerId>, _>>()? {
+    let mut named = Vec::new();
+    for text in params.args() {
+        named.push(peer_in(&crate::http::rest::member_names::id_of(&node, text).await?)?);
+    }
+    for peer in named {
         if !peers.is_connected(&peer) {
             // Kubo's words.
             strings.push(format!("disconnect {peer} failure: conn not found"));

@@ -5,6 +5,7 @@ pub(super) mod certificate;
 mod dnsaddr;
 pub(super) mod filters;
 mod gate;
+pub(super) mod hosts;
 pub(super) mod muxer;
 mod names;
 mod quic;

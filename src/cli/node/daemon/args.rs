@@ -74,7 +74,7 @@ pub struct DaemonArgs {
     #[arg(long, value_name = "NAME")]
     pub dht_namespace: Option<String>,
     /// Join a cluster through this member, a multiaddress or HOST:PORT; may be repeated
-    #[arg(long, value_name = "ADDR")]
+    #[arg(long, value_name = "ADDR", visible_alias = "master")]
     pub join: Vec<String>,
     /// The join token, made by 'ipfs-kit cluster token create'; without --join, masters are searched by mDNS and the DHT
     #[arg(long, value_name = "TOKEN")]
@@ -111,6 +111,7 @@ impl DaemonArgs {
         for (name, flag, text) in flags {
             text.map(|text| settings.read_flag(name, flag, &text)).transpose()?;
         }
+        settings.apply_preset()?;
         Ok(settings)
     }
 

@@ -35,6 +35,8 @@ enum State {
 pub(super) struct Joiner {
     addresses: Vec<Multiaddr>,
     role: Option<Role>,
+    /// Whether the node takes a lesser role if its token admits no more.
+    or_lesser: bool,
     token: TokenSource,
     began: Instant,
     limit: Duration,
@@ -43,11 +45,12 @@ pub(super) struct Joiner {
 
 impl Joiner {
     /// `None` when this start needs no join.
-    pub(super) fn new(args: &DaemonArgs, config: &Config) -> Result<Option<Joiner>, Failure> {
+    pub(super) fn new(args: &DaemonArgs, config: &Config, or_lesser: bool) -> Result<Option<Joiner>, Failure> {
         let by_flags = !args.join.is_empty() || args.token.is_some();
         Ok(token_source(args, config)?.map(|token| Joiner {
             addresses: config.join_addresses.clone(),
             role: config.role,
+            or_lesser,
             token,
             began: time::now(),
             limit: config.timeout.filter(|_| by_flags).unwrap_or(Duration::MAX),
@@ -61,7 +64,8 @@ impl Joiner {
     }
 
     fn request(&self, token: String) -> Join {
-        Join { addresses: self.addresses.clone(), token, role: self.role }
+        let highest = token.parse::<Token>().ok().filter(|_| self.or_lesser).map(|token| token.role);
+        Join { addresses: self.addresses.clone(), token, role: self.role.max(highest) }
     }
 
     fn token(&self) -> io::Result<String> {
@@ -135,11 +139,13 @@ fn token_source(args: &DaemonArgs, config: &Config) -> Result<Option<TokenSource
     }
     let file = config.token_file.as_ref().map(|file| config.path(file, std::env::var_os("HOME")));
     if file.is_none() && !args.join.is_empty() {
-        return Err(Failure::new("--join needs --token TOKEN, or the setting cluster.token_file"));
+        return Err(Failure::new(
+            "--join needs --token TOKEN, or the setting cluster.token_file or cluster.secret_file",
+        ));
     }
     if Cluster::role_on_disk(&config.repo)?.is_none() {
         let why = "cluster.join is set, but cluster.token_file is not; make a token with \
-                   'ipfs-kit cluster token create' and save it in a file";
+                   'ipfs-kit cluster token create' and save it in a file, or set cluster.secret_file";
         return Ok(Some(TokenSource::File(file.ok_or_else(|| Failure::new(why))?)));
     }
     // A member may have deleted its token since the first join.
@@ -150,6 +156,13 @@ fn token_source(args: &DaemonArgs, config: &Config) -> Result<Option<TokenSource
         false => !args.join.is_empty(),
     };
     Ok(joins.then_some(TokenSource::Given(token)))
+}
+
+/// Reads the token of the flag, or else the one that is in the file by then.
+pub(super) fn token_reader(args: &DaemonArgs, config: &Config) -> impl Fn() -> Option<Token> + use<> {
+    let file = config.token_file.as_ref().map(|file| config.path(file, std::env::var_os("HOME")));
+    let given = args.token.clone();
+    move || given.clone().or_else(|| read_token(file.as_ref()?).ok())?.parse().ok()
 }
 
 /// An empty file counts as missing: a shell creates it before the token is printed.

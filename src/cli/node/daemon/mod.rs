@@ -5,9 +5,11 @@ mod args;
 mod joining;
 mod log;
 mod log_file;
+mod membership;
 mod node;
 mod open_files;
 mod ready;
+pub mod roles;
 mod signals;
 
 use std::{sync::Arc, time::Duration};
@@ -26,7 +28,7 @@ use crate::{
     node::Node,
 };
 use api::Api;
-use joining::Joiner;
+use membership::Membership;
 
 /// Time limit for the node to stop; then the process exits anyway.
 const STOP_LIMIT: Duration = Duration::from_millis(4_700);
@@ -44,8 +46,7 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
     let mut stop = Stop::listen()?;
     let throw_away = args.throw_away.map(|parent| ThrowAway::follow(parent, &context.repo()?)).transpose()?;
     let mut config = args.config(context)?;
-    let joiner = Joiner::new(&args, &config)?;
-    config.join = joiner.as_ref().map(Joiner::expected);
+    let membership = Membership::new(&args, &mut config, context.settings()?)?;
     let log = log::start(&args, &config, context.settings()?.rotation())?;
     let serving = Serving::new(context.settings()?.clone(), log);
     open_files::raise_limit(&config);
@@ -58,7 +59,7 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
     let running = async {
         let node = unless_stopped(&mut stop, node::start(&args, config, context)).await?;
         // A daemon that still waits for its cluster has an API, and can be shut down by it.
-        let readying = serving.shutdown.run_until_cancelled(become_ready(&args, &node, joiner, &serving, context));
+        let readying = serving.shutdown.run_until_cancelled(become_ready(&args, &node, membership, &serving, context));
         if let Err(failure) = unless_stopped(&mut stop, async { readying.await.unwrap_or(Ok(())) }).await {
             let _ = end(node, GIVE_UP_LIMIT).await;
             return Err(failure);
@@ -89,7 +90,7 @@ async fn unless_stopped<T>(stop: &mut Stop, step: impl Future<Output = Result<T,
 async fn become_ready(
     args: &DaemonArgs,
     node: &Node,
-    mut joiner: Option<Joiner>,
+    mut membership: Membership,
     serving: &Arc<Serving>,
     context: &Context,
 ) -> Result<(), Failure> {
@@ -99,14 +100,9 @@ async fn become_ready(
         crate::gateway::start(node, gateway, |server, handler| serving.serve_beside(server, handler, node.tasks()))
             .await?;
     let cluster = &node.online()?.cluster;
-    // Requests wait for the first attempt, instead of being told that the node is in no cluster.
-    if let Some(joiner) = joiner.as_mut().filter(|_| cluster.membership().is_none()) {
-        joiner.attempt(node).await?;
-    }
+    membership.begin(node).await?;
     let address = api.serve(node, serving)?;
-    if let Some(joiner) = joiner {
-        joiner.finish(node).await?;
-    }
+    membership.finish(node).await?;
     node.tasks().spawn("join addresses", cluster.clone().retry_addresses(node.config().join_addresses.clone()));
     ready::print(node, &address, gateway, context);
     Ok(())

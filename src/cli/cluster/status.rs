@@ -1,0 +1,81 @@
+//! `cluster status`, whose text fits in 100 columns.
+
+use super::names::Names;
+use crate::{
+    cli::{Context, Failure, output::printable::printable, tasks::task::with_waiting_line},
+    http::{Client, model::MemberReply, rest::member_names::NamedStatus},
+};
+
+const WIDTH: usize = 100;
+const LABEL_WIDTH: usize = 11;
+/// What a member's line leaves for its name.
+const NAME_WIDTH: usize = 23;
+
+pub async fn read(client: &Client, context: &Context) -> Result<NamedStatus, Failure> {
+    Ok(with_waiting_line(context, "a master's answer", client.get_json("/api/v1/cluster/status", &[])).await?)
+}
+
+pub async fn run(check: bool, client: &Client, context: &Context) -> Result<(), Failure> {
+    let status = read(client, context).await?;
+    let mut warnings = status.warnings.clone();
+    if !warnings.is_empty() {
+        let names = Names::read(client).await;
+        warnings.iter_mut().for_each(|warning| *warning = names.substitute(warning));
+    }
+    context.show(&status, || text(&status, &warnings))?;
+    if check && !status.healthy { Err(Failure::new("the cluster needs attention")) } else { Ok(()) }
+}
+
+/// A label and its text, wrapped between words.
+fn field(label: &str, text: &str) -> String {
+    let (mut out, mut column) = (format!("{label:0$}", LABEL_WIDTH - 1), LABEL_WIDTH - 1);
+    for word in text.split_whitespace() {
+        let width = 1 + word.chars().count();
+        if column + width > WIDTH && column >= LABEL_WIDTH {
+            column = LABEL_WIDTH - 1;
+            out += &format!("\n{:column$}", "");
+        }
+        out += &format!(" {word}");
+        column += width;
+    }
+    out
+}
+
+/// A long name loses its middle: those of one cluster differ at either end.
+fn shortened(name: Option<&str>) -> String {
+    let name: Vec<char> = printable(name.unwrap_or("-")).chars().collect();
+    match name.len() {
+        ..=NAME_WIDTH => name.iter().collect(),
+        length => name[..NAME_WIDTH / 2].iter().chain(&['~']).chain(&name[length - NAME_WIDTH / 2..]).collect(),
+    }
+}
+
+fn text(status: &NamedStatus, warnings: &[String]) -> String {
+    let health = match warnings {
+        [] => "ok".into(),
+        [only] => format!("needs attention: {only}"),
+        [first, more @ ..] => format!("needs attention: {first} (and {} more below)", more.len()),
+    };
+    let whole = |name: Option<&str>| printable(name.unwrap_or_default());
+    let leader = status.members.iter().find(|one| Some(&one.member.peer) == status.leader.as_ref());
+    let (me, leader_name) = (&status.me, whole(leader.and_then(|leader| leader.name.as_deref())));
+    let mut lines = vec![
+        field("health", &health),
+        field("cluster", &status.cluster),
+        field("this node", &format!("{} ({}) {}", me.member.peer, me.member.role, whole(me.name.as_deref()))),
+        field("leader", &format!("{} {leader_name}", status.leader.as_deref().unwrap_or("unknown"))),
+        field("term", &status.term.to_string()),
+        field("committed", &status.committed.to_string()),
+        field("applied", &status.applied.to_string()),
+        field("features", &format!("level {}", status.feature_level)),
+        "members".into(),
+    ];
+    let names: Vec<_> = status.members.iter().map(|one| shortened(one.name.as_deref())).collect();
+    let width = names.iter().map(String::len).max().unwrap_or(0);
+    for (one, name) in status.members.iter().zip(names) {
+        let MemberReply { peer, role, state, voter, .. } = &one.member;
+        lines.push(format!("  {name:width$} {peer} {role} {state}{}", if *voter { " voter" } else { "" }));
+    }
+    lines.extend(warnings.iter().skip(1).map(|warning| field("warning", warning)));
+    lines.join("\n")
+}

@@ -1,0 +1,54 @@
+//! Publishes this member's name and labels, and reads those of the others.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::base::{HasKind, Kind, PeerId, backoff::Backoff, random};
+use crate::cluster::link::{Link, REQUEST_TIMEOUT, RpcRequest, member_messages::MembersRequest};
+use crate::cluster::membership::facts::{self, REPEAT_MS};
+use crate::cluster::state::facts::Facts;
+use crate::cluster::{Cluster, ClusterError};
+
+const RETRY: Backoff = Backoff { base: Duration::from_millis(50), max: Duration::from_secs(15) };
+
+impl Cluster {
+    /// Publishes these facts in each membership of this node.
+    pub(crate) fn describe(&self, facts: Facts) {
+        let (cluster, mut roles) = (self.clone(), self.watch_role());
+        self.inner.parts.tasks.spawn("name of this member", async move {
+            loop {
+                if let Ok(link) = cluster.link() {
+                    tokio::select! {
+                        () = publish(&link, &facts) => {}
+                        () = link.tasks.stopped() => {}
+                    }
+                }
+                let _ = tokio::time::timeout(Duration::from_millis(REPEAT_MS), roles.changed()).await;
+            }
+        });
+    }
+
+    /// The facts of the members; none if no master can tell them.
+    pub(crate) async fn member_facts(&self) -> BTreeMap<PeerId, Facts> {
+        let Ok(link) = self.link() else { return BTreeMap::new() };
+        Box::pin(facts::list(&link)).await.unwrap_or_default()
+    }
+
+    /// The member with this name or peer ID.
+    pub(crate) async fn resolve_member(&self, name: &str) -> Result<PeerId, ClusterError> {
+        Box::pin(facts::resolve(&*self.link()?, name)).await
+    }
+}
+
+async fn publish(link: &Link, facts: &Facts) {
+    for failures in 1..u32::MAX {
+        let request = RpcRequest::Members(MembersRequest::Describe(Box::new(facts.clone())));
+        match link.call_leader(request, REQUEST_TIMEOUT).await {
+            Ok(_) => return,
+            Err(error @ ClusterError::Refused { .. }) if error.kind() == Kind::Invalid => {
+                return tracing::warn!(%error, "the cluster does not record this member's name");
+            }
+            Err(error) => tracing::debug!(%error, "this member's name is not recorded yet"),
+        }
+        tokio::time::sleep(RETRY.wait(failures, random::fraction())).await;
+    }
+}

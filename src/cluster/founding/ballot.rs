@@ -1,0 +1,123 @@
+//! Sans-IO: how candidates agree on the one that founds the cluster.
+//!
+//! A candidate reads the others' votes, decides, and saves its own vote before any other can read it. It founds when a
+//! quorum votes for its ballot. Any two quorums share a candidate, and a vote stays until its founder has withdrawn
+//! the ballot for good. So at most one ballot founds, however late the answers are.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::PeerId;
+
+/// A candidate's offer to found the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ballot {
+    pub founder: PeerId,
+    /// The founder's place, by which its successor is known if its disk is wiped.
+    pub place: u64,
+    /// Random, so that votes for a withdrawn ballot do not count for the next.
+    pub id: u64,
+}
+
+/// A master that knows of no cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    pub peer: PeerId,
+    pub place: u64,
+    pub vote: Option<Ballot>,
+    /// Whether the join list leads to it.
+    pub listed: bool,
+}
+
+impl Candidate {
+    fn open_ballot(&self) -> Option<&Ballot> {
+        self.vote.as_ref().filter(|vote| vote.founder == self.peer)
+    }
+}
+
+/// What a candidate has read since its last decision.
+#[derive(Clone, Debug)]
+pub struct View {
+    pub expect: usize,
+    pub own: Candidate,
+    pub others: Vec<Candidate>,
+    /// The nodes of the join list that have not answered as candidates.
+    pub silent: usize,
+}
+
+/// A candidate's next step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Decision {
+    Found,
+    /// Its vote from now on.
+    Vote(Option<Ballot>),
+}
+
+impl View {
+    fn all(&self) -> impl Iterator<Item = &Candidate> {
+        self.others.iter().chain([&self.own])
+    }
+
+    fn size(&self) -> usize {
+        self.all().count() + self.silent
+    }
+
+    /// Whether two sets of `expect` candidates could be disjoint.
+    fn is_crowded(&self) -> bool {
+        self.size() >= 2 * self.expect
+    }
+
+    /// The majority of the join list keeps candidates that it does not name from forming a second quorum.
+    fn is_quorum(&self, agrees: impl Fn(&Candidate) -> bool) -> bool {
+        let listed = self.all().filter(|one| one.listed).count() + self.silent;
+        let has_majority = listed == 0 || 2 * self.all().filter(|one| one.listed && agrees(one)).count() > listed;
+        !self.is_crowded() && has_majority && self.all().filter(|one| agrees(one)).count() >= self.expect
+    }
+
+    /// Whether another candidate's ballot can found no more.
+    fn is_void(&self, ballot: &Ballot) -> bool {
+        match self.others.iter().find(|other| other.peer == ballot.founder) {
+            Some(founder) => founder.vote.as_ref() != Some(ballot),
+            // Its disk was wiped before any other master had joined it.
+            None => {
+                let successors = self.others.iter().filter(|other| other.listed && other.place == ballot.place);
+                self.silent == 0 && self.own.place != ballot.place && successors.count() == 1
+            }
+        }
+    }
+
+    /// Decides; `id` must be random. Of competing ballots that of the lowest peer ID stays.
+    pub fn decide(&self, id: u64) -> Decision {
+        let Candidate { peer, place, vote, .. } = &self.own;
+        let own = self.own.open_ballot();
+        if own.is_some() && self.is_quorum(|one| one.vote == *vote) {
+            return Decision::Found;
+        }
+        if own.is_none() && vote.as_ref().is_some_and(|vote| !self.is_void(vote)) {
+            return Decision::Vote(vote.clone());
+        }
+        let can_win = self.is_quorum(|one| one.peer == *peer || one.vote.as_ref().is_none_or(|v| v.founder >= *peer));
+        let open = self.others.iter().filter_map(Candidate::open_ballot).chain(own.filter(|_| can_win));
+        let lowest = open.min_by_key(|ballot| ballot.founder).filter(|_| !self.is_crowded());
+        Decision::Vote(lowest.cloned().or(can_win.then_some(Ballot { founder: *peer, place: *place, id })))
+    }
+
+    /// Why there is no cluster yet, for the operator.
+    pub fn obstacle(&self) -> String {
+        let (expect, size, present) = (self.expect, self.size(), self.all().count());
+        match &self.own.vote {
+            _ if self.is_crowded() => format!(
+                "{size} masters could found two clusters of {expect}; set cluster.expect to at least {}",
+                size / 2 + 1
+            ),
+            Some(vote) if self.all().all(|one| one.peer != vote.founder) => {
+                format!(
+                    "this master has voted for {}, which may have founded the cluster; start it again",
+                    vote.founder
+                )
+            }
+            _ if present < expect => format!("{present} of {expect} masters are there to found the cluster"),
+            _ if !self.is_quorum(|_| true) => "no majority of cluster.join is there to found the cluster".into(),
+            _ => "the masters are choosing the founder".into(),
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Founds or finds a cluster from static settings: a secret, the masters' addresses, and their expected number.
+//!
+//! A node asks every address ([`survey`]) and proves its secret ([`wire`]). A master of an existing cluster answers
+//! with a join token. Otherwise the candidates agree on a founder ([`ballot`]). Invariants: a vote is on disk before
+//! another node reads it, and a repo that has heard of a cluster never votes again.
+
+pub mod ballot;
+pub mod survey;
+#[cfg(test)]
+mod tests;
+pub mod wire;
+
+use std::{
+    collections::BTreeSet,
+    fs::File,
+    io::{self, Read},
+    path::{Path, PathBuf},
+    sync::Mutex,
+};
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+use super::local::{lock, member_file};
+use super::model::{ClusterError, refused, secret::Secret, timing::Timing};
+use crate::base::{Kind, Multiaddr, PeerId, Role, cbor};
+use crate::net::Net;
+use ballot::Ballot;
+
+/// The largest file of secrets, and of a vote.
+const MAX_FILE_BYTES: usize = 16 * 1024;
+
+/// The settings by which a node founds or finds its cluster.
+#[derive(Clone, Debug)]
+pub struct FoundingOptions {
+    /// Read at each use. A master that founds alone needs none.
+    pub secret_file: Option<PathBuf>,
+    pub join: Vec<Multiaddr>,
+    /// How many masters found the cluster; without it this node only joins.
+    pub expect: Option<usize>,
+    pub timing: Timing,
+    /// `None` = that of the secret.
+    pub role: Option<Role>,
+    /// Whether the node takes a lesser role if its secret admits no more.
+    pub or_lesser: bool,
+    /// The same for a node and for its successor with an empty disk.
+    pub place: u64,
+}
+
+impl FoundingOptions {
+    /// A missing or empty file is an error of the kind `Offline`: it may yet be written.
+    pub fn secrets(&self) -> Result<Vec<Secret>, ClusterError> {
+        let Some(path) = &self.secret_file else { return Ok(Vec::new()) };
+        File::open(path).and_then(|mut file| read_secrets(&mut file)).map_err(|error| {
+            let kind = if error.kind() == io::ErrorKind::NotFound { Kind::Offline } else { Kind::Invalid };
+            refused(kind, format!("cluster.secret_file {}: {error}", path.display()))
+        })
+    }
+
+    /// The role to join in.
+    pub fn role(&self) -> Result<Role, ClusterError> {
+        let highest = self.secrets()?.iter().map(|secret| secret.role).min().unwrap_or(Role::Master);
+        match self.role.unwrap_or(highest) {
+            role if role >= highest || self.or_lesser => Ok(role.max(highest)),
+            role => Err(refused(
+                Kind::Denied,
+                format!("cluster.secret_file has a {highest}'s secret, which admits no {role}"),
+            )),
+        }
+    }
+}
+
+/// Reads a file of secrets; one without any counts as missing.
+pub fn read_secrets(file: &mut dyn Read) -> io::Result<Vec<Secret>> {
+    let mut bytes = Vec::new();
+    if file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)? > MAX_FILE_BYTES {
+        return Err(io::Error::other(format!("it has more than {} KiB", MAX_FILE_BYTES / 1024)));
+    }
+    let secrets = Secret::parse_all(&bytes).map_err(io::Error::other)?;
+    if secrets.is_empty() { Err(io::Error::new(io::ErrorKind::NotFound, "it is empty")) } else { Ok(secrets) }
+}
+
+/// The content of `cluster/founding.cbor`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    /// It knows of no cluster, and has this vote.
+    Voting(Option<Ballot>),
+    /// The cluster exists.
+    Founded,
+}
+
+/// This node's part in founding.
+pub struct Founding {
+    pub options: FoundingOptions,
+    net: Net,
+    path: PathBuf,
+    stage: Mutex<Stage>,
+    /// Masters that have proved the secret here; the join list need not name them.
+    callers: Mutex<BTreeSet<PeerId>>,
+    /// Notified of each new one.
+    pub called: Notify,
+}
+
+impl Founding {
+    /// Reads the stage from the repo.
+    pub fn open(options: FoundingOptions, net: Net, repo: &Path) -> Result<Self, ClusterError> {
+        let path = repo.join("cluster/founding.cbor");
+        let stage = match member_file::read(&path, MAX_FILE_BYTES as u64)? {
+            Some(bytes) => cbor::from_slice(&bytes, MAX_FILE_BYTES).map_err(|e| member_file::damaged(&path, e))?,
+            None => Stage::Voting(None),
+        };
+        let founding =
+            Founding { options, net, path, stage: stage.into(), callers: Mutex::default(), called: Notify::new() };
+        if member_file::load(repo)?.is_some() || member_file::is_log_ended(repo) {
+            founding.save(Stage::Founded)?;
+        }
+        Ok(founding)
+    }
+
+    pub fn stage(&self) -> Stage {
+        lock(&self.stage).clone()
+    }
+
+    /// Makes the stage durable, and then visible.
+    pub fn save(&self, stage: Stage) -> Result<(), ClusterError> {
+        if self.stage() != stage {
+            member_file::write(&self.path, &cbor::to_vec(&stage))?;
+            *lock(&self.stage) = stage;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,123 @@
+//! One round of questions to every address of the join list, whose names are resolved anew.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    time::Duration,
+};
+
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use libp2p::multiaddr::Protocol;
+
+use super::{
+    Founding,
+    ballot::{Ballot, Candidate, View},
+    wire::Answer,
+};
+use crate::base::{Multiaddr, PeerId, Role};
+use crate::cluster::local::lock;
+use crate::cluster::model::{ClusterError, Token, secret::Secret};
+use crate::net::{NetError, resolve_host};
+
+/// Time limit for dialling an address and for its answer.
+const ASK_LIMIT: Duration = Duration::from_secs(4);
+
+/// The peers at addresses: a dial without a peer ID would open a connection each time.
+pub type Dialled = HashMap<Multiaddr, PeerId>;
+
+/// The result of a round.
+#[derive(Default)]
+pub struct Survey {
+    /// A master of the cluster, and its token. The round ends with the first.
+    pub master: Option<(PeerId, Token)>,
+    /// Whether a node that is no master knows of the cluster.
+    pub is_founded: bool,
+    /// Why addresses led to no master and no candidate.
+    pub errors: BTreeSet<String>,
+    candidates: BTreeMap<PeerId, Candidate>,
+    is_listed: bool,
+    silent: usize,
+}
+
+/// The address of a connected peer.
+pub fn address_of(peer: PeerId) -> Multiaddr {
+    Protocol::P2p(peer).into()
+}
+
+impl Founding {
+    /// Asks the join list, the masters that have called, and `also`.
+    pub async fn survey(&self, role: Role, also: Vec<PeerId>, dialled: &mut Dialled) -> Result<Survey, ClusterError> {
+        let secrets: Vec<_> = self.options.secrets()?.iter().filter_map(|secret| secret.derive(role)).collect();
+        let (mut survey, mut listed) = (Survey::default(), BTreeSet::<Multiaddr>::new());
+        for resolved in join_all(self.options.join.iter().map(resolve_host)).await {
+            match resolved {
+                Ok(addrs) => listed.extend(addrs),
+                Err(error) => {
+                    survey.silent += 1;
+                    survey.errors.insert(error);
+                }
+            }
+        }
+        dialled.retain(|addr, peer| listed.contains(addr) && self.net.peers().is_connected(peer));
+        lock(&self.callers).retain(|peer| self.net.peers().is_connected(peer));
+        let mut unlisted = lock(&self.callers).clone();
+        unlisted.extend(also);
+        unlisted.retain(|peer| !dialled.values().any(|known| known == peer));
+        let mut asking = FuturesUnordered::new();
+        for addr in listed.iter().cloned().chain(unlisted.into_iter().map(address_of)) {
+            asking.push(self.ask_at(dialled.remove(&addr), addr, role, &secrets));
+        }
+        while let Some((addr, peer, answer)) = asking.next().await {
+            let listed = listed.contains(&addr);
+            dialled.extend(peer.map(|peer| (addr.clone(), peer)));
+            let error = match (answer, peer) {
+                (Ok(Answer::Master(token)), Some(peer)) => return Ok(Survey { master: Some((peer, token)), ..survey }),
+                (Ok(Answer::Candidate { expect, place, vote }), Some(peer)) => {
+                    if role == Role::Master && self.options.expect.is_some_and(|own| own != expect) {
+                        format!("its cluster.expect is {expect}")
+                    } else {
+                        survey.candidates.entry(peer).or_insert(Candidate { peer, place, vote, listed }).listed |=
+                            listed;
+                        continue;
+                    }
+                }
+                (Err(ClusterError::Net(error)), _) if matches!(*error, NetError::OwnAddress) => {
+                    survey.is_listed = true;
+                    continue;
+                }
+                (Ok(Answer::Founded), _) => {
+                    survey.is_founded = true;
+                    "it knows of the cluster, but is no master of it".into()
+                }
+                (Ok(_), _) => "it is no master with cluster.expect".into(),
+                (Err(error), _) => error.to_string(),
+            };
+            survey.silent += usize::from(listed);
+            survey.errors.insert(if error.contains(&addr.to_string()) { error } else { format!("{addr}: {error}") });
+        }
+        Ok(survey)
+    }
+
+    async fn ask_at(
+        &self,
+        mut peer: Option<PeerId>,
+        addr: Multiaddr,
+        role: Role,
+        secrets: &[Secret],
+    ) -> (Multiaddr, Option<PeerId>, Result<Answer, ClusterError>) {
+        let asking = async {
+            let reached = self.net.peers().connect(peer.map_or_else(|| addr.clone(), address_of)).await?;
+            self.ask(*peer.insert(reached), role, secrets).await
+        };
+        match tokio::time::timeout(ASK_LIMIT, Box::pin(asking)).await {
+            Ok(answer) => (addr, peer, answer),
+            // The connection may be dead, and another peer at the address.
+            Err(_) => (addr, None, Err(ClusterError::Timeout { what: "an answer".into(), limit: ASK_LIMIT })),
+        }
+    }
+
+    /// What this candidate decides on.
+    pub fn view(&self, survey: &Survey, expect: usize, vote: Option<Ballot>) -> View {
+        let own = Candidate { peer: self.net.local_peer(), place: self.options.place, vote, listed: survey.is_listed };
+        View { expect, own, others: survey.candidates.values().cloned().collect(), silent: survey.silent }
+    }
+}

@@ -1,0 +1,125 @@
+//! `/ipfs-kit/founding/1.0.0`: one question and one answer a stream, each with a proof of the cluster's secret.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{AsyncWriteExt, StreamExt};
+use serde::{Deserialize, Serialize};
+use serde_bytes::{ByteArray, ByteBuf};
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::{Founding, Stage, ballot::Ballot};
+use crate::base::{Kind, PeerId, Role, frame, random};
+use crate::cluster::link::Link;
+use crate::cluster::local::{lock, peer_limits::PeerLimits};
+use crate::cluster::model::{
+    ClusterError, Token, refused,
+    secret::{MAX_SECRETS, Secret},
+};
+use crate::net::{Class, Inbound, NetError};
+
+const PROTOCOL: &str = "/ipfs-kit/founding/1.0.0";
+const MAX_MESSAGE_BYTES: usize = 2048;
+/// Concurrent questions of one peer, and of all.
+const MAX_STREAMS: (usize, usize) = (8, 256);
+const MAX_CALLERS: usize = 64;
+/// Time limit for reading a question and answering it.
+const SERVE_LIMIT: Duration = Duration::from_secs(5);
+/// Lifetime of the join token in an answer, in milliseconds.
+const TOKEN_MS: u64 = 10 * 60_000;
+
+#[derive(Serialize, Deserialize)]
+struct Question {
+    role: Role,
+    /// One for each secret of the caller.
+    proofs: Vec<ByteArray<32>>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Reply {
+    Denied,
+    Proved { signature: ByteBuf, answer: Answer },
+}
+
+/// What a holder of the masters' secret knows.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Answer {
+    /// It is a master of the cluster, and admits the caller with this token.
+    Master(Token),
+    Candidate {
+        expect: usize,
+        place: u64,
+        vote: Option<Ballot>,
+    },
+    /// The cluster exists, but it is no master of it.
+    Founded,
+    /// It knows of no cluster, and founds none.
+    Waiting,
+}
+
+impl Founding {
+    /// Asks a connected peer; `secrets` are those of `role`.
+    pub(super) async fn ask(&self, peer: PeerId, role: Role, secrets: &[Secret]) -> Result<Answer, ClusterError> {
+        let own = self.net.local_peer();
+        let (_, mut stream) = match self.net.streams().open(peer, &[PROTOCOL], Class::Control).await {
+            Err(NetError::Unsupported { .. }) => {
+                return Err(refused(Kind::Offline, "it is starting, or has no cluster.secret_file"));
+            }
+            opened => opened?,
+        };
+        let proofs = secrets.iter().map(|secret| ByteArray::new(secret.prove(&own, &peer))).collect();
+        frame::write(&mut stream, &Question { role, proofs }).await?;
+        match frame::read(&mut stream, MAX_MESSAGE_BYTES).await?.ok_or(NetError::Closed { peer })? {
+            Reply::Proved { signature, answer }
+                if secrets.iter().any(|s| s.is_countersigned(&signature, &own, &peer)) =>
+            {
+                Ok(answer)
+            }
+            _ => Err(refused(Kind::Denied, "it has another secret, or is no master")),
+        }
+    }
+
+    /// Answers questions until the node stops; `link` returns that of the current membership.
+    pub async fn serve(self: Arc<Self>, link: impl Fn() -> Option<Arc<Link>> + Send + Sync) {
+        let inbound = ReceiverStream::new(self.net.streams().accept(&[PROTOCOL], Class::Control, MAX_STREAMS.1));
+        let (founding, link, limits) = (&self, &link, &PeerLimits::new(MAX_STREAMS.0, MAX_STREAMS.1));
+        let serve_one = |Inbound { peer, mut stream, .. }| async move {
+            let Some(_permit) = limits.try_acquire(peer, false) else { return };
+            let serving = async {
+                let question = frame::read(&mut stream, MAX_MESSAGE_BYTES).await.ok()??;
+                let reply = founding.reply(peer, &question, link());
+                frame::write(&mut stream, &reply).await.ok()?;
+                stream.close().await.ok()
+            };
+            if !matches!(tokio::time::timeout(SERVE_LIMIT, serving).await, Ok(Some(()))) {
+                tracing::debug!(%peer, "a question about founding was not answered");
+            }
+        };
+        inbound.for_each_concurrent(MAX_STREAMS.1, serve_one).await;
+    }
+
+    fn reply(&self, peer: PeerId, &Question { role, ref proofs }: &Question, link: Option<Arc<Link>>) -> Reply {
+        let (own, secrets) = (self.net.local_peer(), self.options.secrets().unwrap_or_default());
+        let check =
+            |proof: &ByteArray<32>| secrets.iter().find_map(|secret| secret.countersign(role, proof, &peer, &own));
+        let Some(signature) = proofs.iter().take(MAX_SECRETS).find_map(check) else { return Reply::Denied };
+        let expect = self.options.expect.filter(|_| self.options.role.is_none_or(|own| own == Role::Master));
+        let answer = match (self.stage(), expect) {
+            (Stage::Voting(vote), Some(expect)) => {
+                let mut callers = lock(&self.callers);
+                if role == Role::Master && callers.len() < MAX_CALLERS && callers.insert(peer) {
+                    self.called.notify_one();
+                }
+                Answer::Candidate { expect, place: self.options.place, vote }
+            }
+            (Stage::Voting(_), None) if link.is_none() => Answer::Waiting,
+            _ => link.and_then(|link| token(&link, role)).map_or(Answer::Founded, Answer::Master),
+        };
+        Reply::Proved { signature: signature.into(), answer }
+    }
+}
+
+fn token(link: &Link, role: Role) -> Option<Token> {
+    Some(Token::create(&link.master.as_ref()?.key, random::bytes(), role, link.clock.now_ms() + TOKEN_MS))
+}

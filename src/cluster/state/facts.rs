@@ -1,0 +1,61 @@
+//! Sans-IO: what members say about themselves: their names and labels.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{StateError, StateRead, StateReader, rows::Table};
+use crate::base::{PeerId, Role};
+
+/// The longest name, as of a DNS label.
+pub const MAX_NAME: usize = 63;
+
+/// A member's description of itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Facts {
+    /// It need not be unique.
+    pub name: String,
+    /// Its setting `tasks.labels`.
+    pub labels: Vec<String>,
+    /// `gateway`, `observer` or `auto`.
+    pub preset: Option<String>,
+    /// Of a member with a cluster secret: the same for its successor with an empty disk.
+    pub place: Option<u64>,
+    /// Set by the leader.
+    pub role: Option<Role>,
+    /// Set by the leader for leechers, whose departure the log does not record.
+    pub expires_ms: Option<u64>,
+}
+
+impl Facts {
+    /// Whether a text can be a name: it is safe to print, and neither a peer ID nor a node ID.
+    pub fn is_name(text: &str) -> bool {
+        let is_node = text.split_once('.').is_some_and(|(a, b)| a.parse::<u64>().is_ok() && b.parse::<u64>().is_ok());
+        text.len() <= MAX_NAME
+            && text.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+            && !is_node
+            && text.parse::<PeerId>().is_err()
+    }
+}
+
+/// [`Facts`] by peer id.
+pub struct MemberFacts;
+
+impl Table for MemberFacts {
+    const NAME: &str = "members";
+    type Row = Facts;
+
+    fn expires_ms(facts: &Facts) -> Option<u64> {
+        facts.expires_ms
+    }
+}
+
+impl<R: StateRead> StateReader<R> {
+    /// All rows; those of former members may be among them.
+    pub(crate) fn facts(&self) -> Result<BTreeMap<PeerId, Facts>, StateError> {
+        let rows = MemberFacts::decode(&self.rows(&MemberFacts::path(""), "", 2 * super::MAX_MEMBERS as usize)?)?;
+        Ok(rows.into_iter().filter_map(|(peer, facts)| Some((peer.parse().ok()?, facts))).collect())
+    }
+}
