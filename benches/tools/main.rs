@@ -12,6 +12,7 @@ mod load;
 mod pin_many;
 mod raw_stream;
 mod task_latency;
+mod workers;
 
 /// As in the binary; the load shares the cores with the daemons.
 #[global_allocator]
@@ -31,8 +32,9 @@ fn main() -> Result<(), Fail> {
         ["pin_many", rest @ ..] => pin_many::run(rest),
         ["raw_stream", rest @ ..] => raw_stream::run(rest),
         ["task_latency", rest @ ..] => task_latency::run(rest),
+        ["workers", rest @ ..] => workers::run(rest),
         _ => Err(
-            "usage: tools add_latency|crash_writer|idle_peers|limit|load|pin_many|raw_stream|task_latency ARGUMENT…"
+            "usage: tools add_latency|crash_writer|idle_peers|limit|load|pin_many|raw_stream|task_latency|workers ARGUMENT…"
                 .into(),
         ),
     }

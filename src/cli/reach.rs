@@ -1,22 +1,20 @@
 //! The node that a command calls: the daemon named, the daemon on the repo, or a node opened in this process.
 
-use std::{
-    fs::File,
-    io::Read,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use super::output::{Context, Failure, waiting::Watch};
 use crate::{
     config::repo,
-    http::{Client, ClientError, access::redact},
+    http::{
+        Client, ClientError,
+        access::{read_token, redact},
+    },
     node::Node,
 };
 
 const TOKEN_VARIABLE: &str = "IPFS_KIT_API_TOKEN";
 const TOKEN_FILE_VARIABLE: &str = "IPFS_KIT_API_TOKEN_FILE";
 const CA_FILE_VARIABLE: &str = "IPFS_KIT_API_CA_FILE";
-const MAX_TOKEN_FILE_BYTES: u64 = 16 * 1024;
 
 /// The access to a node that a command needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,13 +105,6 @@ fn with_credentials(mut client: Client, context: &Context) -> Result<Client, Fai
     };
     let token = token.map_err(|error| Failure::new(format!("cannot read the token file {source}: {error}")))?;
     client.with_token(&token).map_err(|error| Failure::new(format!("{source}: {error}")))
-}
-
-fn read_token(file: &Path) -> std::io::Result<String> {
-    let mut bytes = Vec::new();
-    File::open(file)?.take(MAX_TOKEN_FILE_BYTES).read_to_end(&mut bytes)?;
-    // This follows a byte order mark: PowerShell redirects output as UTF-16.
-    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
 }
 
 /// The client with the global options.

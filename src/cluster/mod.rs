@@ -6,6 +6,7 @@
 //! which `docs/internals/cluster.md` lists. Start with [`model`] and [`state`], then `service`.
 
 mod api;
+pub(crate) mod api_tokens;
 mod compat;
 mod founding;
 #[cfg(any(fuzzing, test))]

@@ -12,6 +12,7 @@ use super::{Config, Settings, value::Value};
 pub(crate) struct AccessOptions {
     /// Whether every TCP caller needs a token.
     pub requires_token: bool,
+    pub first_token_file: Option<PathBuf>,
     pub certificate: Option<PathBuf>,
     pub certificate_key: Option<PathBuf>,
     pub socket: Option<PathBuf>,
@@ -32,6 +33,7 @@ impl Settings {
         let limit = |name| self.get(name).number().filter(|limit| *limit > 0);
         AccessOptions {
             requires_token: self.get("api.auth") == Value::Text("required".into()),
+            first_token_file: path("api.first_token_file"),
             certificate: path("api.certificate"),
             certificate_key: path("api.certificate_key"),
             socket: path("api.socket"),

@@ -1,8 +1,8 @@
 //! Sans-IO: how the daemon serves its API and rotates its log.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
-use super::{ConfigError, Settings, keys, settings};
+use super::{ConfigError, Settings, address, keys, settings, value};
 
 /// The default of `api.heartbeat_interval`.
 pub(crate) const DEFAULT_HEARTBEAT: Duration = Duration::from_secs(15);
@@ -15,6 +15,8 @@ pub(crate) struct ServingOptions {
     pub heartbeat_interval: Duration,
     /// How long requests in flight may run on; without it, only those that move data are waited for.
     pub drain_timeout: Option<Duration>,
+    /// The listener for probes and metrics.
+    pub monitor: Option<SocketAddr>,
 }
 
 /// When the log file is rotated.
@@ -33,6 +35,7 @@ impl Settings {
             workers: self.get("api.workers").number().unwrap_or_default() as usize,
             heartbeat_interval: duration("api.heartbeat_interval").unwrap_or(DEFAULT_HEARTBEAT),
             drain_timeout: duration("api.drain_timeout"),
+            monitor: value::text(&self.get("monitor.address")).ok().and_then(|text| address::api_listen(text).ok()),
         }
     }
 

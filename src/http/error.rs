@@ -107,7 +107,7 @@ pub async fn as_kubo(mut response: Response) -> Response {
     match response.extensions().get::<HttpError>() {
         Some(error) if error.kind == Kind::Timeout => error.for_kubo().into_response(),
         Some(error) if error.kind == Kind::Invalid && !error.usage => {
-            (StatusCode::INTERNAL_SERVER_ERROR, Json(error.body(0))).into_response()
+            (StatusCode::INTERNAL_SERVER_ERROR, axum::Extension(error.clone()), Json(error.body(0))).into_response()
         }
         _ => response,
     }

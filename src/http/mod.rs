@@ -14,6 +14,7 @@ pub mod guard;
 mod gzip;
 pub(crate) mod log;
 pub mod model;
+pub(crate) mod monitor;
 mod openapi;
 pub mod params;
 pub mod reply;

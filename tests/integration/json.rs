@@ -239,6 +239,7 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
     run("bootstrap rm", &[peer]);
     run("auth create", &["ci", "--scope", "read", "--ttl", "1h", "--rate-limit", "9"]);
     run("auth list", &[]);
+    run("auth secret", &[]);
     run("auth revoke", &["ci"]);
     std::fs::create_dir(at("tree")).unwrap();
     write(&at("tree/a"), "one");

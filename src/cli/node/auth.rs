@@ -3,18 +3,20 @@
 use std::num::{NonZeroU32, NonZeroU64};
 
 use clap::{Args, Subcommand};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use crate::{
-    base::time,
+    base::{time, units},
     cli::{Context, Failure, Need, json_help, reach},
-    config::duration,
+    config::{duration, value::size},
     http::{
-        Client, Scope,
+        Client, Scope, access,
         rest::auth::{ApiToken, ApiTokens, CreateApiToken, NewApiToken, RevokeApiToken},
     },
 };
 
-/// Creates, lists and revokes the tokens of this node's API, with or without a running daemon.
+/// Creates, lists and revokes API tokens: this node's own, also without a daemon, and those of its cluster.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Tokens are required when the API listens beyond loopback, or the setting api.auth is 'required'.
@@ -31,12 +33,29 @@ pub struct AuthArgs {
 
 #[derive(Subcommand, Debug)]
 enum AuthCommand {
+    #[command(flatten)]
+    Stored(TokenCommand),
+    /// Print a new secret for the setting api.first_token_file; needs no repo
+    #[command(after_help = json_help::<SecretOutput>("Examples:
+  ipfs-kit auth secret > api-token"))]
+    Secret,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct SecretOutput {
+    /// The secret, which no node knows yet
+    token: String,
+}
+
+#[derive(Subcommand, Debug)]
+enum TokenCommand {
     /// Create a token and print its secret, which is shown only once
     #[command(after_help = json_help::<NewApiToken>("Scopes:
-  read    content, pins, metadata, status and metrics
-  write   add content; change pins, metadata and the files tree
-  tasks   submit, follow and cancel tasks and jobs
-  admin   all of these, and tokens, keys, settings, peers and members
+  read     content, pins, metadata, status and metrics
+  write    add content; change pins, metadata and the files tree
+  tasks    submit, follow and cancel tasks and jobs
+  pinning  the Pinning Service API
+  admin    all of these, and tokens, keys, settings, peers and members
 
 Examples:
   ipfs-kit auth create prometheus --scope read
@@ -44,7 +63,7 @@ Examples:
     Create {
         /// Its name, for lists and the audit log
         name: String,
-        /// Its permissions, separated by commas: read, write, tasks, admin
+        /// Its permissions, separated by commas: read, write, tasks, pinning, admin
         #[arg(long, value_name = "SCOPES", value_delimiter = ',', required = true)]
         scope: Vec<Scope>,
         /// Its lifetime: 15m, 12h, 30d [default: unlimited]
@@ -53,6 +72,15 @@ Examples:
         /// Most requests a second [default: the setting api.rate_limit]
         #[arg(long, value_name = "N")]
         rate_limit: Option<NonZeroU32>,
+        /// Most pins that it may hold by the Pinning Service API [default: unlimited]
+        #[arg(long, value_name = "N")]
+        max_pins: Option<u64>,
+        /// Most bytes of those pins: 500MB, 10GiB [default: unlimited]
+        #[arg(long, value_name = "SIZE", value_parser = bytes)]
+        max_bytes: Option<u64>,
+        /// Make it valid on every member of the cluster; on a master's running daemon
+        #[arg(long)]
+        cluster: bool,
     },
     /// List the tokens, without their secrets
     #[command(alias = "ls", after_help = json_help::<ApiTokens>("Examples:
@@ -72,29 +100,43 @@ fn seconds(text: &str) -> Result<NonZeroU64, String> {
     NonZeroU64::new(span.as_secs()).ok_or_else(|| "a token lives for at least one second".into())
 }
 
+fn bytes(text: &str) -> Result<u64, &'static str> {
+    units::read_size(text).ok_or("a size is a number of bytes, or such as 500MB or 10GiB")
+}
+
 pub async fn run(args: AuthArgs, context: &Context) -> Result<(), Failure> {
-    let node = reach::node(context, Need::Repo).await?;
-    let done = call(args.command, node.client(), context).await;
+    let AuthCommand::Stored(command) = args.command else {
+        let output = SecretOutput { token: access::new_secret() };
+        return context.show(&output, || output.token.clone());
+    };
+    let need = if matches!(command, TokenCommand::Create { cluster: true, .. }) { Need::Daemon } else { Need::Repo };
+    let node = reach::node(context, need).await?;
+    let done = call(command, node.client(), context).await;
     node.close().await;
     done
 }
 
-async fn call(command: AuthCommand, client: &Client, context: &Context) -> Result<(), Failure> {
+async fn call(command: TokenCommand, client: &Client, context: &Context) -> Result<(), Failure> {
     match command {
-        AuthCommand::Create { name, scope, ttl, rate_limit } => {
-            let request = CreateApiToken { name, scopes: scope, ttl_seconds: ttl, rate_limit };
+        TokenCommand::Create { name, scope, ttl, rate_limit, max_pins, max_bytes, cluster } => {
+            let request =
+                CreateApiToken { name, scopes: scope, ttl_seconds: ttl, rate_limit, max_pins, max_bytes, cluster };
             let created: NewApiToken = client.post_json("/api/v1/auth/tokens", &request).await?;
             context.show(&created, || created.token.clone())
         }
-        AuthCommand::List => {
+        TokenCommand::List => {
             let listed: ApiTokens = client.get_json("/api/v1/auth/tokens", &[]).await?;
             context.show(&listed, || lines(&listed.tokens))
         }
-        AuthCommand::Revoke { name } => {
+        TokenCommand::Revoke { name } => {
             let revoked: ApiToken = client.post_json("/api/v1/auth/tokens/revoke", &RevokeApiToken { name }).await?;
-            context.show(&revoked, || format!("revoked {}", revoked.name))
+            context.show(&revoked, || format!("revoked {}{}", revoked.name, validity(&revoked)))
         }
     }
+}
+
+fn validity(token: &ApiToken) -> &'static str {
+    if token.cluster { ", for the whole cluster" } else { "" }
 }
 
 fn lines(tokens: &[ApiToken]) -> String {
@@ -106,7 +148,14 @@ fn lines(tokens: &[ApiToken]) -> String {
             Some(end) => format!("{} {}", if token.expired { "expired" } else { "expires" }, time::utc(end)),
         };
         let rate = token.rate_limit.map(|rate| format!(", {rate} requests a second")).unwrap_or_default();
-        format!("{:names$}  {:scopes$}  {end}{rate}", token.name, token.scopes.join(","))
+        let pins = token.max_pins.map(|most| format!(", up to {most} pins")).unwrap_or_default();
+        let bytes = token.max_bytes.map(|most| format!(", up to {}", size(most))).unwrap_or_default();
+        format!(
+            "{:names$}  {:scopes$}  {end}{rate}{pins}{bytes}{}",
+            token.name,
+            token.scopes.join(","),
+            validity(token)
+        )
     };
     tokens.iter().map(line).collect::<Vec<_>>().join("\n")
 }

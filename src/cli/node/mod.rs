@@ -13,6 +13,7 @@ pub mod events;
 pub mod id;
 pub mod init;
 pub mod log;
+pub mod man;
 mod mcp;
 pub mod repo;
 pub mod status;
@@ -65,6 +66,8 @@ pub enum Command {
     Version(version::VersionArgs),
     /// Print a completion script for a shell
     Completions(completions::CompletionsArgs),
+    /// Write the manual pages
+    Man(man::ManArgs),
     /// Run a demo cluster on this machine
     Demo(demo::DemoArgs),
 }
@@ -74,7 +77,7 @@ pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
         Command::Init(args) => init::run(args, context).await,
         Command::Daemon(args) => daemon::run(*args, context).await,
         Command::Role(command) => daemon::roles::run(command, context).await,
-        Command::Status(_) => status::show(context).await,
+        Command::Status(args) => status::run(args, context).await,
         Command::Ui(_) => ui::run(context).await,
         Command::Shutdown(_) => status::shutdown(context).await,
         Command::Config(args) => config::run(args, context).await,
@@ -90,6 +93,7 @@ pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
         Command::Benchmark(args) => benchmark::run(args, context).await,
         Command::Version(args) => version::run(args, context).await,
         Command::Completions(args) => completions::run(&args),
+        Command::Man(args) => man::run(&args),
         // `main` handles it, without this runtime.
         Command::Demo(_) => Ok(()),
     }

@@ -10,7 +10,10 @@ use serde::Serialize;
 use crate::{
     base::time,
     cli::{Context, Failure, Need, json_help, output, reach},
-    http::rest::process::{DaemonStatus, ProcessHealth},
+    http::{
+        monitor::Ready,
+        rest::process::{DaemonStatus, ProcessHealth},
+    },
 };
 
 /// The pause between looks at the repo's lock: `flock` cannot wait with a time limit.
@@ -19,8 +22,13 @@ const LOCK_RETRY: Duration = Duration::from_millis(20);
 /// Shows the running daemon: its process, requests and workers. Fails when none runs.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<DaemonStatus>("Examples:
-  ipfs-kit status"))]
-pub struct StatusArgs {}
+  ipfs-kit status
+  ipfs-kit status --ready"))]
+pub struct StatusArgs {
+    /// Fail unless the daemon is ready: it has started and, in a cluster, reaches a leader
+    #[arg(long)]
+    ready: bool,
+}
 
 /// Stops the daemon, as SIGTERM does. On the daemon's machine it waits until the repo is free.
 #[derive(Args, Debug)]
@@ -34,6 +42,13 @@ struct ShutdownOutput {
     pid: u32,
     /// Whether it was seen to release its repo; otherwise it may still be stopping
     stopped: bool,
+}
+
+pub async fn run(args: StatusArgs, context: &Context) -> Result<(), Failure> {
+    if args.ready {
+        let _: Ready = reach::node(context, Need::Daemon).await?.client().get_json("/ready", &[]).await?;
+    }
+    show(context).await
 }
 
 pub async fn show(context: &Context) -> Result<(), Failure> {

@@ -1,12 +1,14 @@
 //! The methods of [`Cluster`](super::Cluster), a file for each subject. They find the running features and call them.
 
 pub mod auto_role;
+mod access;
 pub mod changes;
 mod facts;
 pub mod founding;
 mod health;
 mod members;
 mod pins;
+mod probes;
 mod recovery;
 mod settings;
 mod tasks;

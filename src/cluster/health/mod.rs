@@ -4,6 +4,7 @@ pub mod alert_events;
 mod alerts;
 mod eviction;
 pub mod eviction_plan;
+mod metrics;
 pub mod status;
 
 use std::sync::Arc;

@@ -1,11 +1,21 @@
 //! Sans-IO: the Prometheus metrics of the cluster's services.
 
+use std::time::Duration;
+
 use prometheus_client::{
-    metrics::{counter::Counter, family::Family, gauge::Gauge},
+    metrics::{
+        counter::Counter,
+        family::Family,
+        gauge::Gauge,
+        histogram::{Histogram, exponential_buckets},
+    },
     registry::Registry,
 };
 
-use crate::cluster::model::alerts::{ALL, Alert};
+use crate::cluster::model::{
+    TaskState,
+    alerts::{ALL, Alert},
+};
 
 type Pair = (&'static str, &'static str);
 
@@ -36,6 +46,16 @@ impl MessageVerdict {
     }
 }
 
+/// Histograms from 10 ms to three hours.
+#[derive(Clone, Debug)]
+struct Durations(Family<[Pair; 1], Histogram>);
+
+impl Default for Durations {
+    fn default() -> Self {
+        Durations(Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.01, 4.0, 11))))
+    }
+}
+
 /// The metrics. Cheap to clone; clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterMetrics {
@@ -43,6 +63,7 @@ pub struct ClusterMetrics {
     calls: Family<[Pair; 1], Counter>,
     outcomes: Family<[Pair; 1], Counter>,
     running: Gauge,
+    tasks: Durations,
     relayed: Gauge,
     under_replicated: Gauge,
     unavailable: Gauge,
@@ -59,6 +80,8 @@ impl ClusterMetrics {
         let outcomes = counts.outcomes.clone();
         registry.register("cluster_outcomes", "Outcomes that workers reported to this leader, by verdict", outcomes);
         registry.register("cluster_attempts", "Attempts at tasks that run here now", counts.running.clone());
+        let tasks = counts.tasks.0.clone();
+        registry.register("cluster_task_duration_seconds", "From acceptance to the final state, on the leader", tasks);
         registry.register("cluster_relayed", "Connections between members that pass here now", counts.relayed.clone());
         let alerts = counts.alerts.clone();
         registry.register("cluster_alerts", "Open alerts by name, on the leader; no-leader on every master", alerts);
@@ -81,6 +104,11 @@ impl ClusterMetrics {
     /// Counts an outcome from a worker: `accepted` or `stale`.
     pub fn decided(&self, verdict: &'static str) {
         self.outcomes.get_or_create(&[("verdict", verdict)]).inc();
+    }
+
+    /// Records a task that has ended.
+    pub(crate) fn task_ended(&self, state: TaskState, took: Duration) {
+        self.tasks.0.get_or_create(&[("state", state.as_str())]).observe(took.as_secs_f64());
     }
 
     /// Sets the number of attempts that run here.

@@ -130,6 +130,7 @@ pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
     if let Some((master, asked)) = master.as_ref().zip(asked) {
         tasks.spawn("leader", leader::run(master.tasks.clone(), submitter.clone(), inbox));
         tasks.spawn("duties of the leader", lead(master.clone()));
+        tasks.spawn("durations of tasks", master.clone().time_tasks());
         tasks.spawn("settings of members", members::follow_log(values.clone()));
         tasks.spawn("placement of pins", pins::groups::follow_log(master.pins.clone()));
         tasks.spawn("census of pins", pins::census::run(master.pins.clone()));

@@ -33,6 +33,13 @@ pub(super) const KEYS: &[Key] = &[
     )
     .default(|| Value::Text("auto".into())),
     Key::new(
+        "api.first_token_file",
+        "IPFS_KIT_API_FIRST_TOKEN_FILE",
+        Shape::Text("a path"),
+        "a file from 'auth secret', which becomes the admin token 'first'; a master stores it for its whole cluster",
+    )
+    .unset("no such token"),
+    Key::new(
         "api.certificate",
         "IPFS_KIT_API_CERTIFICATE",
         Shape::Text("a path"),

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use super::Key;
 use crate::config::{
-    DEFAULT_HEARTBEAT, LogFormat,
-    value::{Shape, Value, optional, text},
+    DEFAULT_HEARTBEAT, LogFormat, address,
+    value::{Shape, Value, optional, text, unusable},
 };
 
 pub(super) const KEYS: &[Key] = &[
@@ -72,4 +72,12 @@ pub(super) const KEYS: &[Key] = &[
     .default(|| Value::Bytes(50_000_000)),
     Key::new("logging.keep", "IPFS_KIT_LOGGING_KEEP", Shape::Number(1, 1_000), "how many rotated log files are kept")
         .default(|| Value::Number(5)),
+    Key::new(
+        "monitor.address",
+        "IPFS_KIT_MONITOR_ADDRESS",
+        Shape::Text("HOST:PORT or a multiaddress"),
+        "where /health, /ready and /metrics are served without a token, and nothing else",
+    )
+    .unset("only on the API")
+    .check(|value| address::api_listen(text(value)?).map(drop).map_err(unusable)),
 ];

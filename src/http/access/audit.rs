@@ -41,7 +41,7 @@ const MAX_CHARS: usize = 200;
 
 /// The options and keys that say what a request is about. Others may hold secrets.
 const SUBJECTS: &[&str] = &[
-    "agree", "cids", "id", "input", "key", "kind", "member", "name", "over", "peer", "pin-name", "proposal",
+    "agree", "cids", "cluster", "id", "input", "key", "kind", "member", "name", "over", "peer", "pin-name", "proposal",
     "revision", "role", "scopes", "to-files",
 ];
 
@@ -212,7 +212,7 @@ impl Drop for Entry {
     fn drop(&mut self) {
         let line = Line {
             time: format!("{:.3}", Timestamp::from_millisecond(time::unix_ms() as i64).unwrap_or_default()),
-            token: self.caller.0.as_ref().map(|token| token.grant.name.as_str()),
+            token: self.caller.name(),
             from: match self.remote {
                 Some(Remote::Tcp(address)) => address.ip().to_canonical().to_string(),
                 Some(Remote::Unix { .. }) => "socket".into(),

@@ -18,6 +18,12 @@ pub(super) fn secret(random: [u8; 24]) -> String {
     format!("{PREFIX}{}", HEXLOWER.encode(&random))
 }
 
+/// Whether `text` has the form of a [`secret`], which keeps short passwords out.
+pub(super) fn is_secret(text: &str) -> bool {
+    text.strip_prefix(PREFIX)
+        .is_some_and(|digits| HEXLOWER.decode(digits.as_bytes()).is_ok_and(|bytes| bytes.len() == 24))
+}
+
 pub(super) fn hash(secret: &[u8]) -> SecretHash {
     Sha256::digest(secret).into()
 }

@@ -5,10 +5,12 @@
 
 mod audit;
 mod bodies;
+mod cluster_tokens;
 mod credentials;
 mod rate;
 mod refusal;
 mod scope;
+mod token_file;
 mod tokens;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
@@ -24,7 +26,8 @@ use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
 
 pub(crate) use credentials::redact;
 pub(crate) use scope::Scope;
-pub(crate) use tokens::{Grant, TokenError, Tokens};
+pub(crate) use token_file::read_token;
+pub(crate) use tokens::{Grant, TemporaryToken, TokenError, Tokens, new_secret};
 
 use super::{
     guard::{self, Trust},
@@ -38,20 +41,33 @@ use crate::{
 };
 use audit::AuditLog;
 use bodies::BodyMeter;
+use cluster_tokens::ClusterTokens;
 use refusal::Refusal;
 use tokens::Token;
 
 /// How long a browser may cache the reply to a preflight request.
 const PREFLIGHT_AGE: Duration = Duration::from_secs(600);
+/// The start of the routes that manage tokens.
+const AUTH_ROUTES: &str = "/api/v1/auth/";
 
 /// The sender of a request: a token, or a local caller that needs none.
 #[derive(Clone, Default)]
 pub(crate) struct Caller(Option<Arc<Token>>);
 
 impl Caller {
-    /// The name and the permissions of its token.
+    /// Its token; `None` for a local caller.
     pub fn grant(&self) -> Option<&Grant> {
         self.0.as_ref().map(|token| &token.grant)
+    }
+
+    /// The name of its token.
+    pub fn name(&self) -> Option<&str> {
+        self.grant().map(|grant| grant.name.as_str())
+    }
+
+    /// Whether it may use the routes of `scope`.
+    pub fn has(&self, scope: Scope) -> bool {
+        self.0.as_ref().is_none_or(|token| token.has_any(&[scope]))
     }
 
     /// Resolves when its token is revoked or expires. Only work that outlives the response has to wait for it.
@@ -83,10 +99,24 @@ impl FromRequestParts<Node> for Tokens {
     }
 }
 
+/// The cluster's tokens, for the routes that manage tokens. Only a daemon has them.
+pub(crate) struct OfCluster(pub Option<Arc<ClusterTokens>>);
+
+impl Input for OfCluster {}
+
+impl FromRequestParts<Node> for OfCluster {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &Node) -> Result<Self, Infallible> {
+        Ok(OfCluster(parts.extensions.get().cloned()))
+    }
+}
+
 /// The access rules of one API.
 pub(crate) struct Access {
     options: AccessOptions,
     tokens: Tokens,
+    of_cluster: Option<Arc<ClusterTokens>>,
     audit: Arc<AuditLog>,
     /// Only routes whose paths begin with this are audited.
     audited_prefix: &'static str,
@@ -97,22 +127,28 @@ impl Access {
     pub fn open(node: &Node, options: AccessOptions) -> Result<Access, TokenError> {
         let access = Access::new(node, options, "/");
         access.tokens.check()?;
-        Ok(access)
+        let first = access.options.first_token_file.as_deref().map(token_file::read_first).transpose()?;
+        let follow = |cluster| ClusterTokens::start(cluster, first, access.options.requires_token, node.tasks());
+        let of_cluster = node.online().ok().map(|online| follow(online.cluster.clone()));
+        Ok(Access { of_cluster, ..access })
     }
 
     /// The rules inside the program that has opened the repo. Only changes of tokens are audited.
     pub fn embedded(node: &Node, requires_token: bool) -> Access {
-        Access::new(node, AccessOptions { requires_token, ..AccessOptions::default() }, "/api/v1/auth/")
+        Access::new(node, AccessOptions { requires_token, ..AccessOptions::default() }, AUTH_ROUTES)
     }
 
     fn new(node: &Node, options: AccessOptions, audited_prefix: &'static str) -> Access {
         let repo = node.repo().dir();
-        Access { options, tokens: Tokens::of(repo), audit: AuditLog::new(repo, node.tasks().clone()), audited_prefix }
+        let audit = AuditLog::new(repo, node.tasks().clone());
+        Access { options, tokens: Tokens::of(repo), of_cluster: None, audit, audited_prefix }
     }
 
     /// Whether tokens are required and there is none.
     pub fn admits_no_one(&self) -> bool {
-        self.options.requires_token && !self.tokens.any_is_valid()
+        self.options.requires_token
+            && !self.tokens.any_is_valid()
+            && !self.of_cluster.as_ref().is_some_and(|tokens| tokens.may_exist())
     }
 
     /// Calls `handler` if the request may use `route`.
@@ -122,6 +158,9 @@ impl Access {
         mut request: Request,
         handler: impl FnOnce(Request) -> F,
     ) -> Response {
+        if route.is_public {
+            return handler(request).await;
+        }
         if let Err(why) = self.guard(route, &request) {
             // Other machines must not be able to fill the log.
             if !self.options.requires_token {
@@ -129,8 +168,12 @@ impl Access {
             }
             return Refusal::WebPage(why).into_response();
         }
-        let admitted = self.authenticate(&request).and_then(|caller| self.authorize(caller, route, &mut request));
-        match admitted {
+        if let Some(tokens) = self.of_cluster.as_ref().filter(|_| route.path.starts_with(AUTH_ROUTES)) {
+            request.extensions_mut().insert(tokens.clone());
+        }
+        let (headers, from) = (request.headers(), remote(&request));
+        let caller = self.authenticate(headers, from).await;
+        match caller.and_then(|caller| self.authorize(caller, route, &mut request)) {
             Ok(caller) => self.audited(route, caller, request, handler).await,
             Err(_) if route.is_liveness => Json(json!({"status": "ok"})).into_response(),
             Err(refusal) => refusal.into_response(),
@@ -148,14 +191,17 @@ impl Access {
     }
 
     /// A token counts also where none is required, so that it never has more rights than its scopes.
-    fn authenticate(&self, request: &Request) -> Result<Caller, Refusal> {
-        let header = request.headers().get(header::AUTHORIZATION);
+    async fn authenticate(&self, headers: &HeaderMap, from: Option<Remote>) -> Result<Caller, Refusal> {
+        let header = headers.get(header::AUTHORIZATION);
         if let Some(hash) = header.and_then(|header| credentials::presented(header.as_bytes())) {
-            let token = self.tokens.find(&hash).filter(|token| token.is_valid()).ok_or(Refusal::InvalidToken)?;
-            return Ok(Caller(Some(token)));
+            let token = match self.tokens.find(&hash) {
+                Some(token) => token,
+                None => self.of_cluster.as_ref().ok_or(Refusal::InvalidToken)?.find(&hash).await?,
+            };
+            return if token.is_valid() { Ok(Caller(Some(token))) } else { Err(Refusal::InvalidToken) };
         }
         let is_owner = |uid| uid == 0 || uid == rustix::process::geteuid().as_raw();
-        match remote(request) {
+        match from {
             _ if !self.options.requires_token => Ok(Caller(None)),
             Some(Remote::Unix { uid: Some(uid) }) if is_owner(uid) => Ok(Caller(None)),
             _ if header.is_some() => Err(Refusal::InvalidToken),
@@ -217,7 +263,7 @@ impl Access {
         guard::has_listed_origin(headers, &self.options.origins).then(|| {
             CorsLayer::new()
                 .allow_origin(AllowOrigin::mirror_request())
-                .allow_methods([Method::GET, Method::POST])
+                .allow_methods([Method::GET, Method::POST, Method::DELETE])
                 .allow_headers(AllowHeaders::mirror_request())
                 .allow_private_network(true)
                 .expose_headers(exposed.map(HeaderName::from_static))

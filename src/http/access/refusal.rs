@@ -20,6 +20,8 @@ pub(super) enum Refusal {
     NoToken,
     #[error("the token is wrong, revoked or expired; see 'ipfs-kit auth list' on the node")]
     InvalidToken,
+    #[error("this node does not know the token, and reaches no leader to ask; try again, or use a token of this node")]
+    Unverified,
     #[error("{path} needs the scope {needed}, which the token '{token}' lacks")]
     Scope { path: &'static str, needed: String, token: String },
     #[error("this token may make {0} requests a second; try again in a second")]
@@ -33,6 +35,7 @@ impl Refusal {
         match self {
             Refusal::WebPage(_) | Refusal::Scope { .. } => (StatusCode::FORBIDDEN, Kind::Denied),
             Refusal::NoToken | Refusal::InvalidToken => (StatusCode::UNAUTHORIZED, Kind::Denied),
+            Refusal::Unverified => (StatusCode::SERVICE_UNAVAILABLE, Kind::Offline),
             Refusal::Rate(_) => (StatusCode::TOO_MANY_REQUESTS, Kind::Busy),
             Refusal::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, Kind::Invalid),
         }
@@ -55,7 +58,9 @@ impl IntoResponse for Refusal {
                     headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
                 }
             }
-            Refusal::Rate(_) => drop(headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"))),
+            Refusal::Rate(_) | Refusal::Unverified => {
+                drop(headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1")))
+            }
             _ => {}
         }
         response

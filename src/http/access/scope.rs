@@ -12,17 +12,19 @@ pub(crate) enum Scope {
     Read,
     Write,
     Tasks,
+    Pinning,
     Admin,
 }
 
 impl Scope {
-    pub const ALL: [Scope; 4] = [Scope::Read, Scope::Write, Scope::Tasks, Scope::Admin];
+    pub const ALL: [Scope; 5] = [Scope::Read, Scope::Write, Scope::Tasks, Scope::Pinning, Scope::Admin];
 
     pub fn as_str(self) -> &'static str {
         match self {
             Scope::Read => "read",
             Scope::Write => "write",
             Scope::Tasks => "tasks",
+            Scope::Pinning => "pinning",
             Scope::Admin => "admin",
         }
     }
@@ -33,6 +35,6 @@ impl FromStr for Scope {
 
     fn from_str(text: &str) -> Result<Scope, Self::Err> {
         let found = Scope::ALL.into_iter().find(|scope| scope.as_str() == text.trim());
-        found.ok_or("the scopes are read, write, tasks and admin")
+        found.ok_or("the scopes are read, write, tasks, pinning and admin")
     }
 }

@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     base::{self, HasKind, Kind, random, time},
+    cluster::ClusterError,
     store::files,
 };
 
@@ -37,7 +38,7 @@ const MAX_NAME_BYTES: usize = 48;
 pub(crate) enum TokenError {
     #[error("a token's name has 1 to {MAX_NAME_BYTES} letters, digits, '-', '_', '.' or '@'")]
     Name,
-    #[error("a token needs a scope: read, write, tasks or admin")]
+    #[error("a token needs a scope: read, write, tasks, pinning or admin")]
     NoScope,
     #[error("a token named '{0}' exists; choose another name, or revoke it first")]
     Exists(String),
@@ -51,13 +52,20 @@ pub(crate) enum TokenError {
     File { path: PathBuf, error: io::Error },
     #[error("the token is refused only until the daemon stops; revoke it again, because of this: {0}")]
     NotSaved(Box<TokenError>),
+    #[error("cannot use {path}, the setting api.first_token_file: {reason}")]
+    FirstFile { path: String, reason: String },
+    #[error("outside a cluster this token is valid while it is in api.first_token_file; change that and restart")]
+    FromFile,
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
 }
 
 impl HasKind for TokenError {
     fn kind(&self) -> Kind {
         match self {
-            TokenError::Name | TokenError::NoScope => Kind::Invalid,
-            TokenError::Exists(_) | TokenError::TooMany => Kind::Conflict,
+            TokenError::Name | TokenError::NoScope | TokenError::FirstFile { .. } => Kind::Invalid,
+            TokenError::Cluster(error) => error.kind(),
+            TokenError::Exists(_) | TokenError::FromFile | TokenError::TooMany => Kind::Conflict,
             TokenError::Unknown(_) => Kind::NotFound,
             TokenError::Damaged { .. } => Kind::Corrupt,
             TokenError::File { error, .. } => HasKind::kind(error),
@@ -67,7 +75,7 @@ impl HasKind for TokenError {
 }
 
 /// A token without its secret.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Grant {
     pub name: String,
     pub scopes: BTreeSet<Scope>,
@@ -75,9 +83,20 @@ pub(crate) struct Grant {
     pub expires_ms: Option<u64>,
     /// Requests a second, in place of `api.rate_limit`.
     pub rate_limit: Option<NonZeroU32>,
+    /// The quotas of the Pinning Service API.
+    pub max_pins: Option<u64>,
+    pub max_bytes: Option<u64>,
 }
 
 impl Grant {
+    pub(super) fn check(&self) -> Result<(), TokenError> {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
+        if !(1..=MAX_NAME_BYTES).contains(&self.name.len()) || !self.name.bytes().all(is_allowed) {
+            return Err(TokenError::Name);
+        }
+        if self.scopes.is_empty() { Err(TokenError::NoScope) } else { Ok(()) }
+    }
+
     pub fn has_expired(&self) -> bool {
         self.expires_ms.is_some_and(|end| end <= time::unix_ms())
     }
@@ -117,7 +136,7 @@ pub(super) struct Token {
 }
 
 impl Token {
-    fn new(grant: Grant) -> Arc<Token> {
+    pub fn new(grant: Grant) -> Arc<Token> {
         Arc::new(Token {
             grant,
             limiter: Mutex::default(),
@@ -135,6 +154,12 @@ impl Token {
         self.limiter.lock().unwrap_or_else(PoisonError::into_inner).admit(per_second, time::since_boot())
     }
 
+    /// Refuses it from now on, and ends its requests.
+    pub fn revoke(&self) {
+        self.is_revoked.store(true, Ordering::Release);
+        self.revocation.cancel();
+    }
+
     pub fn is_valid(&self) -> bool {
         !self.is_revoked.load(Ordering::Acquire) && !self.grant.has_expired()
     }
@@ -144,6 +169,32 @@ impl Token {
         let Some(end) = self.grant.expires_ms else { return self.revocation.cancelled().await };
         let left = Duration::from_millis(end.saturating_sub(time::unix_ms()));
         let _ = tokio::time::timeout(left, self.revocation.cancelled()).await;
+    }
+}
+
+/// A random secret.
+pub(crate) fn new_secret() -> String {
+    credentials::secret(random::bytes())
+}
+
+/// A token in memory, which is revoked when this is dropped.
+pub(crate) struct TemporaryToken {
+    secret: String,
+    store: Arc<Store>,
+}
+
+impl TemporaryToken {
+    pub fn secret(&self) -> &str {
+        &self.secret
+    }
+}
+
+impl Drop for TemporaryToken {
+    fn drop(&mut self) {
+        let hash = credentials::hash(self.secret.as_bytes());
+        if let Some(token) = self.store.live.write().unwrap_or_else(PoisonError::into_inner).remove(&hash) {
+            token.revoke();
+        }
     }
 }
 
@@ -195,14 +246,16 @@ impl Tokens {
 
     /// Stores a token durably and returns its secret.
     pub async fn create(&self, grant: Grant) -> Result<String, TokenError> {
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
-        if !(1..=MAX_NAME_BYTES).contains(&grant.name.len()) || !grant.name.bytes().all(is_allowed) {
-            return Err(TokenError::Name);
-        }
-        if grant.scopes.is_empty() {
-            return Err(TokenError::NoScope);
-        }
+        grant.check()?;
         self.with_file(|store| store.create(grant)).await
+    }
+
+    /// Creates a token that is neither stored nor listed.
+    pub fn temporary(&self, name: String, scopes: &[Scope]) -> TemporaryToken {
+        let (secret, scopes) = (new_secret(), scopes.iter().copied().collect());
+        let token = Token::new(Grant { name, scopes, created_ms: time::unix_ms(), ..Grant::default() });
+        self.0.live.write().unwrap_or_else(PoisonError::into_inner).insert(credentials::hash(secret.as_bytes()), token);
+        TemporaryToken { secret, store: self.0.clone() }
     }
 
     /// Revokes the token with this name or secret, and ends its requests.
@@ -240,7 +293,7 @@ impl Store {
         if grants.len() >= MAX_TOKENS {
             return Err(TokenError::TooMany);
         }
-        let secret = credentials::secret(random::bytes());
+        let secret = new_secret();
         let hash = credentials::hash(secret.as_bytes());
         grants.push((hash, grant.clone()));
         self.write(grants)?;

@@ -27,13 +27,13 @@ const ERRORS: &[(&str, &str, &str)] = &[
     ("413", "TooLarge", "The body is over `api.max_body`"),
     ("429", "Busy", "A limit is reached; retry after `Retry-After` seconds"),
     ("500", "Failed", "Another failure; `Kind` says which"),
+    ("503", "Offline", "The network, a peer or the leader is unreachable, or the daemon is stopping"),
 ];
 
 /// The further errors under `/api/v2`.
 const V2_ERRORS: &[(&str, &str, &str)] = &[
     ("404", "NotFound", "The item does not exist"),
     ("409", "Conflict", "The request conflicts with the state of the node or the cluster"),
-    ("503", "Offline", "The network, a peer or the leader is unreachable, or the daemon is stopping"),
     ("504", "Timeout", "The time limit has passed"),
 ];
 

@@ -1,4 +1,4 @@
-//! `/api/v1/auth/tokens`: creates, lists and revokes the tokens of this node's API.
+//! `/api/v1/auth/tokens`: creates, lists and revokes the tokens of this node's API and of its cluster.
 
 use std::num::{NonZeroU32, NonZeroU64};
 
@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Json;
 use crate::{
-    base::time,
+    base::{Kind, time},
     http::{
         HttpError, Route, Scope,
-        access::{Grant, Tokens},
+        access::{Grant, OfCluster, TokenError, Tokens},
     },
 };
 
@@ -41,6 +41,15 @@ pub(crate) struct CreateApiToken {
     pub ttl_seconds: Option<NonZeroU64>,
     /// Most requests a second; by default the setting `api.rate_limit`
     pub rate_limit: Option<NonZeroU32>,
+    /// Most pins that it may hold by the Pinning Service API; unlimited by default
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_pins: Option<u64>,
+    /// Most bytes of those pins; unlimited by default
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_bytes: Option<u64>,
+    /// Whether every member of the cluster accepts it; only masters create such tokens
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cluster: bool,
 }
 
 /// A token to revoke.
@@ -56,7 +65,7 @@ pub(crate) struct RevokeApiToken {
 pub(crate) struct ApiToken {
     /// Its name
     pub name: String,
-    /// `read`, `write`, `tasks` or `admin`
+    /// `read`, `write`, `tasks`, `pinning` or `admin`
     pub scopes: Vec<String>,
     /// When it was created, in milliseconds since 1970
     pub created_ms: u64,
@@ -66,6 +75,13 @@ pub(crate) struct ApiToken {
     pub expired: bool,
     /// Most requests a second; null for the setting `api.rate_limit`
     pub rate_limit: Option<u32>,
+    /// Most pins by the Pinning Service API; null for no limit
+    pub max_pins: Option<u64>,
+    /// Most bytes of those pins; null for no limit
+    pub max_bytes: Option<u64>,
+    /// Whether every member of the cluster accepts it
+    #[serde(default)]
+    pub cluster: bool,
 }
 
 /// A new token.
@@ -84,34 +100,66 @@ pub(crate) struct ApiTokens {
     pub tokens: Vec<ApiToken>,
 }
 
-impl From<Grant> for ApiToken {
-    fn from(grant: Grant) -> Self {
+impl ApiToken {
+    fn new(grant: Grant, cluster: bool) -> Self {
         ApiToken {
+            cluster,
             expired: grant.has_expired(),
             name: grant.name,
             scopes: grant.scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
             created_ms: grant.created_ms,
             expires_ms: grant.expires_ms,
             rate_limit: grant.rate_limit.map(NonZeroU32::get),
+            max_pins: grant.max_pins,
+            max_bytes: grant.max_bytes,
         }
     }
 }
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
-async fn create(tokens: Tokens, Json(request): Json<CreateApiToken>) -> Reply<NewApiToken> {
-    let CreateApiToken { name, scopes, ttl_seconds, rate_limit } = request;
+async fn create(
+    tokens: Tokens,
+    OfCluster(shared): OfCluster,
+    Json(request): Json<CreateApiToken>,
+) -> Reply<NewApiToken> {
+    let CreateApiToken { name, scopes, ttl_seconds, rate_limit, max_pins, max_bytes, cluster } = request;
     let created_ms = time::unix_ms();
     let expires_ms = ttl_seconds.map(|ttl| created_ms + ttl.get().min(MAX_TTL_SECONDS) * 1000);
-    let grant = Grant { name, scopes: scopes.into_iter().collect(), created_ms, expires_ms, rate_limit };
-    let token = tokens.create(grant.clone()).await?;
-    Ok(axum::Json(NewApiToken { token, listed: grant.into() }))
+    let grant =
+        Grant { name, scopes: scopes.into_iter().collect(), created_ms, expires_ms, rate_limit, max_pins, max_bytes };
+    // `revoke` and the audit log know a token by its name.
+    let others = match &shared {
+        Some(shared) if !cluster => shared.list().await,
+        _ => tokens.list().await?,
+    };
+    if others.iter().any(|other| other.name == grant.name && !other.has_expired()) {
+        return Err(TokenError::Exists(grant.name).into());
+    }
+    let token = match (cluster, shared) {
+        (false, _) => tokens.create(grant.clone()).await?,
+        (true, Some(shared)) => shared.create(grant.clone()).await?,
+        (true, None) => {
+            return Err(HttpError::new(Kind::Offline, "only a master's daemon creates the cluster's tokens"));
+        }
+    };
+    Ok(axum::Json(NewApiToken { token, listed: ApiToken::new(grant, cluster) }))
 }
 
-async fn list(tokens: Tokens) -> Reply<ApiTokens> {
-    Ok(axum::Json(ApiTokens { tokens: tokens.list().await?.into_iter().map(ApiToken::from).collect() }))
+async fn list(own: Tokens, OfCluster(shared): OfCluster) -> Reply<ApiTokens> {
+    let mut tokens: Vec<_> = own.list().await?.into_iter().map(|grant| ApiToken::new(grant, false)).collect();
+    if let Some(shared) = shared {
+        tokens.extend(shared.list().await.into_iter().map(|grant| ApiToken::new(grant, true)));
+        tokens.sort_by_key(|token| token.created_ms);
+    }
+    Ok(axum::Json(ApiTokens { tokens }))
 }
 
-async fn revoke(tokens: Tokens, Json(request): Json<RevokeApiToken>) -> Reply<ApiToken> {
-    Ok(axum::Json(tokens.revoke(request.name).await?.into()))
+async fn revoke(tokens: Tokens, OfCluster(shared): OfCluster, Json(request): Json<RevokeApiToken>) -> Reply<ApiToken> {
+    Ok(axum::Json(match (tokens.revoke(request.name.clone()).await, shared) {
+        (Err(unknown @ TokenError::Unknown(_)), Some(shared)) => {
+            ApiToken::new(shared.revoke(&request.name).await?.ok_or(unknown)?, true)
+        }
+        (own, _) => ApiToken::new(own?, false),
+    }))
 }

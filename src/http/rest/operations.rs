@@ -41,7 +41,11 @@ pub async fn health(State(node): State<Node>) -> Json<HealthReply> {
 
 /// The metrics in the text format of OpenMetrics.
 pub async fn metrics(State(node): State<Node>) -> Result<Response, HttpError> {
-    let mut text = String::new();
+    metrics_after(String::new(), node).await
+}
+
+/// `text`, and then the metrics of the node's services.
+pub(in crate::http) async fn metrics_after(mut text: String, node: Node) -> Result<Response, HttpError> {
     let blocks = node.repo().blocks().stat();
     let mut number = |name: &str, help: &str, kind: &str, value: u64| {
         let total = if kind == "counter" { "_total" } else { "" };

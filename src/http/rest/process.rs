@@ -138,10 +138,9 @@ async fn workers(daemon: Daemon) -> Json<Workers> {
 
 async fn performance(Daemon { serving, .. }: Daemon) -> Json<Performance> {
     let runtime = tokio::runtime::Handle::current().metrics();
-    let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     Json(Performance {
         uptime: serving.uptime().as_secs(),
-        cpu_seconds: cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9,
+        cpu_seconds: cpu_seconds(),
         memory_bytes: resident_bytes(),
         requests: serving.statistics(),
         workers: Concurrency {
@@ -154,7 +153,12 @@ async fn performance(Daemon { serving, .. }: Daemon) -> Json<Performance> {
     })
 }
 
-fn resident_bytes() -> Option<u64> {
+pub(in crate::http) fn cpu_seconds() -> f64 {
+    let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9
+}
+
+pub(in crate::http) fn resident_bytes() -> Option<u64> {
     let pages: u64 = std::fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
 }

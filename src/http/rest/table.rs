@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{cluster, cluster_config, content, doctor, jobs, members, operations, peers, repo, tasks, waits};
+use super::{cluster, cluster_config, content, doctor, jobs, members, peers, repo, tasks, waits};
 use crate::{
     content::repo_transfer::ImportEvent,
     http::route::{
@@ -28,6 +28,7 @@ pub(in crate::http) const GROUPS: &[Group] = &[
     ("Operations", super::process::rows),
     ("Operations", super::diagnostics::rows),
     ("Operations", monitoring),
+    ("Operations", crate::http::monitor::rows),
     ("Operations", crate::http::openapi::rows),
     ("Reading by GET", super::by_get::rows),
 ];
@@ -163,7 +164,5 @@ fn monitoring() -> Vec<Route> {
         Route::get("/health", Read, "Check that the node serves", super::process::health)
             .note(r#"A caller without this scope, or without a token, gets 200 and `{"status":"ok"}` only."#)
             .liveness(),
-        Route::get("/metrics", Read, "Read the metrics, as OpenMetrics text", operations::metrics)
-            .bytes("application/openmetrics-text"),
     ]
 }

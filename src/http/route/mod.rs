@@ -77,6 +77,7 @@ pub(crate) struct Route {
     pub replies: Vec<ReplyBody>,
     pub is_endless: bool,
     pub is_liveness: bool,
+    pub is_public: bool,
     pub is_audited: bool,
     pub has_secret_args: bool,
     body_limit: Option<usize>,
@@ -99,6 +100,14 @@ impl Route {
         H: Handler<T, Node> + Signature<A>,
     {
         Route { method: Method::GET, ..Route::post(path, scope, summary, handler) }
+    }
+
+    /// A route for DELETE.
+    pub fn delete<H, T: 'static, A>(path: &'static str, scope: Scope, summary: &'static str, handler: H) -> Route
+    where
+        H: Handler<T, Node> + Signature<A>,
+    {
+        Route { method: Method::DELETE, ..Route::post(path, scope, summary, handler) }
     }
 
     /// A route for POST.
@@ -130,6 +139,7 @@ impl Route {
             replies: Vec::from_iter(reply),
             is_endless: false,
             is_liveness: false,
+            is_public: false,
             is_audited: scope != Scope::Read,
             has_secret_args: false,
             body_limit: Some(if Dialect::of(path) == Dialect::Kubo { ARGS_BYTES } else { BODY_LIMIT_BYTES }),
@@ -145,6 +155,9 @@ impl Route {
 
     /// Its scopes in words, such as `read or tasks`.
     pub fn scope_text(&self) -> String {
+        if self.is_public {
+            return "none".into();
+        }
         if self.scopes == Scope::ALL {
             return "any".into();
         }
@@ -160,6 +173,11 @@ impl Route {
     /// Admits every valid token.
     pub fn any_scope(self) -> Route {
         Route { scopes: Scope::ALL.into(), ..self }
+    }
+
+    /// Admits every caller, without a token and from any web page. It must reveal and change nothing.
+    pub fn public(self) -> Route {
+        Route { is_public: true, scopes: Vec::new(), ..self }
     }
 
     /// Tells a caller without its scope that the node is alive, and nothing else.

@@ -14,16 +14,17 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use tokio_util::sync::CancellationToken;
 
 use super::Serving;
-use crate::http::{HttpError, reply};
+use crate::http::{HttpError, monitor::BodySize, reply};
 
 struct Watched {
     body: Body,
     serving: Arc<Serving>,
+    size: Option<BodySize>,
 }
 
 /// Tells `serving` of each piece of the body.
-pub(super) fn watched(body: Body, serving: &Arc<Serving>) -> Body {
-    if body.is_end_stream() { body } else { Body::new(Watched { body, serving: serving.clone() }) }
+pub(super) fn watched(body: Body, serving: &Arc<Serving>, size: Option<BodySize>) -> Body {
+    if body.is_end_stream() { body } else { Body::new(Watched { body, serving: serving.clone(), size }) }
 }
 
 impl HttpBody for Watched {
@@ -32,6 +33,9 @@ impl HttpBody for Watched {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        if let (Some(size), Some(Ok(frame))) = (&mut self.size, &frame) {
+            size.bytes += frame.data_ref().map_or(0, |data| data.len() as u64);
+        }
         // All threads share it, and a read leaves it in their caches.
         if !self.serving.moved.load(Relaxed) {
             self.serving.moved.store(true, Relaxed);

@@ -22,7 +22,12 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub(crate) use statistics::{RequestStatistics, Requests};
 pub(crate) use worker::WorkerStatus;
 
-use super::{HttpError, log::LogControl, route::Input};
+use super::{
+    HttpError,
+    log::LogControl,
+    monitor::{BodySize, OperationMetrics, Readiness},
+    route::Input,
+};
 use crate::{
     base::{Kind, Tasks, time},
     config::{ServingOptions, Settings},
@@ -43,6 +48,8 @@ pub(crate) struct Serving {
     pub log: LogControl,
     /// Cancelled when a caller asks the daemon to stop.
     pub shutdown: CancellationToken,
+    pub readiness: Readiness,
+    pub operations: OperationMetrics,
     workers: Vec<Worker>,
     started: Instant,
     restart: watch::Sender<()>,
@@ -65,6 +72,8 @@ impl Serving {
             options,
             log,
             shutdown: CancellationToken::new(),
+            readiness: Readiness::default(),
+            operations: OperationMetrics::default(),
             workers: (0..workers).map(|_| Worker::default()).collect(),
             started: time::now(),
             restart: watch::Sender::new(()),
@@ -83,12 +92,17 @@ impl Serving {
         tracing::info!(pid = std::process::id(), workers = self.workers.len(), "serving the API");
     }
 
-    /// Serves something other than the API, without workers. A stop waits for its requests too.
+    /// Serves the gateway, without workers. A stop waits for its requests too.
     pub fn serve_beside(self: &Arc<Self>, server: Server, handler: Handler, tasks: &Tasks) {
         let (serving, draining, group) = (self.clone(), self.draining.clone(), tasks.clone());
         let handler = web::handler(move |request, connection| {
             let (responding, serving) = (handler(request, connection), serving.clone());
-            async move { responding.await.map(|body| body::watched(body, &serving)) }
+            async move {
+                let began = time::now();
+                let response = responding.await;
+                let size = serving.measure(OperationMetrics::GATEWAY, &response, began.elapsed());
+                response.map(|body| body::watched(body, &serving, size))
+            }
         });
         let accepting = async move {
             let acceptor = Acceptor::default();
@@ -97,6 +111,16 @@ impl Serving {
             acceptor.drain(Duration::MAX).await;
         };
         tasks.spawn("accept", self.acceptors.track_future(accepting));
+    }
+
+    /// Counts a response in the metrics; returns the meter of its body, if that is content.
+    fn measure(&self, operation: &'static str, response: &web::Response, took: Duration) -> Option<BodySize> {
+        // Kubo's API answers 500 to the caller's mistakes too.
+        let kind = response.extensions().get::<HttpError>().map(|error| error.kind);
+        let is_mistake = matches!(kind, Some(Kind::Invalid | Kind::NotFound | Kind::Conflict));
+        let status = response.status();
+        self.operations.record(operation, status.as_u16(), status.is_server_error() && !is_mistake, took);
+        if status.is_success() { self.operations.download(operation) } else { None }
     }
 
     /// Replaces every acceptor. The old ones finish their requests, and no connection is refused meanwhile.

@@ -113,7 +113,8 @@ fn observed(handler: Handler, daemon: Daemon, retired: CancellationToken) -> Han
         let (shared, daemon) = (shared.clone(), &shared.0);
         let began = daemon.serving.uptime();
         request.extensions_mut().insert(daemon.clone());
-        let responding = handler(request.map(|body| body::watched(body, &daemon.serving)), connection);
+        let size = daemon.serving.operations.upload(request.uri().path());
+        let responding = handler(request.map(|body| body::watched(body, &daemon.serving, size)), connection);
         async move {
             let response = AssertUnwindSafe(responding).catch_unwind().await.unwrap_or_else(|_| {
                 HttpError::new(Kind::Bug, "an internal error; the daemon's standard error has its place")
@@ -123,11 +124,12 @@ fn observed(handler: Handler, daemon: Daemon, retired: CancellationToken) -> Han
             let (now, status) = (serving.uptime(), response.status().as_u16());
             serving.workers[*worker].state().requests.record(now, now - began, status >= 400);
             let route = response.extensions().get::<&'static Route>().copied();
+            let size = serving.measure(route.map_or("(unknown)", |route| route.path), &response, now - began);
             // Not the URI, which may have a secret.
             tracing::debug!(worker, route = route.map(|route| route.path), status, took = ?(now - began), "request");
             match route {
                 Some(route) if route.is_endless && status == 200 => response.map(|body| body::until(body, retired)),
-                _ => response.map(|body| body::watched(body, serving)),
+                _ => response.map(|body| body::watched(body, serving, size)),
             }
         }
     })

@@ -1,6 +1,8 @@
 //! Tests of access to the API: tokens and their scopes, listeners, limits, and `/api/v2`.
 
+mod cluster;
 mod listeners;
+mod monitor;
 mod routes;
 mod tokens;
 

@@ -43,14 +43,16 @@ fn operations(daemon: &Daemon, token: &str) -> Vec<(String, Vec<String>)> {
 fn every_route_admits_its_scopes_and_no_other_caller() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), &[REQUIRED, ("IPFS_KIT_API_MAX_BODY", "200")]);
-    let tokens = ["read", "write", "tasks", "admin"].map(|scope| (scope, token(&daemon, scope)));
+    let tokens = ["read", "write", "tasks", "pinning", "admin"].map(|scope| (scope, token(&daemon, scope)));
     let wrong = format!("ipka_{}", "0".repeat(48));
     // The body limit is the last check: 413 shows that a request was admitted, and `shutdown` does not run.
     let body = " ".repeat(201);
     for (request, scopes) in operations(&daemon, &tokens[0].1) {
         let check = |caller: &str, token: &str, expected: u16| {
             let (status, head, reply) = call(&daemon, token, &request, &body);
-            if request == "GET /health" && expected != 413 {
+            if request == "GET /ready" {
+                assert_eq!((status, &*reply), (200, r#"{"ready":true}"#), "{caller}");
+            } else if request == "GET /health" && expected != 413 {
                 assert_eq!((status, &*reply), (200, r#"{"status":"ok"}"#), "{caller}");
             } else {
                 assert_eq!(status, expected, "{request} with {caller}: {reply}");

@@ -39,6 +39,7 @@ impl Api {
         servers.extend(self.socket.map(|socket| http::server(socket.into(), None)));
         serving.serve(&servers, &http::handler(router, node.tasks()), node.tasks());
         write_api_file(node.repo().dir(), &address)?;
+        super::supervision::api_is_up();
         Ok(address)
     }
 }

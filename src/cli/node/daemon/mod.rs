@@ -11,6 +11,7 @@ mod open_files;
 mod ready;
 pub mod roles;
 mod signals;
+mod supervision;
 
 use std::{sync::Arc, time::Duration};
 
@@ -66,6 +67,7 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
         }
         let served = serving.shutdown.run_until_cancelled(serve(&node, &mut stop)).await.unwrap_or(Ok(()));
         tracing::info!(requests = serving.in_flight(), "stopping");
+        supervision::stopping(&serving);
         tokio::select! {
             () = serving.drain() => {}
             () = stop.wait() => {}
@@ -95,6 +97,7 @@ async fn become_ready(
     context: &Context,
 ) -> Result<(), Failure> {
     let api = Api::bind(node, context).await?;
+    supervision::listen(node, serving).await?;
     let gateway = context.settings()?.gateway(node.config(), args.gateway.as_deref())?;
     let gateway =
         crate::gateway::start(node, gateway, |server, handler| serving.serve_beside(server, handler, node.tasks()))
@@ -104,6 +107,7 @@ async fn become_ready(
     let address = api.serve(node, serving)?;
     membership.finish(node).await?;
     node.tasks().spawn("join addresses", cluster.clone().retry_addresses(node.config().join_addresses.clone()));
+    supervision::started(serving);
     ready::print(node, &address, gateway, context);
     Ok(())
 }

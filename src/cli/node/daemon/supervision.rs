@@ -1,0 +1,45 @@
+//! Reports the daemon's state to a service manager: systemd's notifications, and the listener for probes.
+
+use std::sync::Arc;
+
+use sd_notify::NotifyState;
+use tokio::net::TcpListener;
+
+use crate::{
+    cli::Failure,
+    http::{monitor, serving::Serving},
+    node::Node,
+};
+
+/// Listens on `monitor.address`, if that is set.
+pub(super) async fn listen(node: &Node, serving: &Arc<Serving>) -> Result<(), Failure> {
+    let Some(address) = serving.options.monitor else { return Ok(()) };
+    let failed = |error| Failure::new(format!("cannot listen on {address}: {error}; see the setting monitor.address"));
+    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    let address = listener.local_addr().map_err(failed)?;
+    tracing::info!(%address, "serving /health, /ready and /metrics");
+    monitor::serve(listener, node, serving);
+    Ok(())
+}
+
+/// The API answers. systemd must not wait for the cluster: the other masters may be started only after this one.
+pub(super) fn api_is_up() {
+    notify(&[NotifyState::Ready, NotifyState::Status("Waiting for the cluster")]);
+}
+
+/// The daemon has joined its cluster, or has none.
+pub(super) fn started(serving: &Serving) {
+    serving.readiness.started();
+    notify(&[NotifyState::Status("Running")]);
+}
+
+pub(super) fn stopping(serving: &Serving) {
+    serving.readiness.stopping();
+    notify(&[NotifyState::Stopping, NotifyState::Status("Finishing requests")]);
+}
+
+fn notify(state: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(state) {
+        tracing::warn!(%error, "the service manager at NOTIFY_SOCKET cannot be notified");
+    }
+}

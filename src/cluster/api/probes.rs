@@ -1,0 +1,26 @@
+//! A member's readiness, and the metrics that are read from its state.
+
+use prometheus_client::registry::Registry;
+
+use crate::cluster::link::{RpcRequest, server::status_limit};
+use crate::cluster::{Cluster, ClusterError};
+
+impl Cluster {
+    /// Succeeds if a leader confirms its majority now, and on a master once that has applied the committed log.
+    pub(crate) async fn check_leader(&self) -> Result<(), ClusterError> {
+        let link = self.link()?;
+        if link.master.is_some() {
+            return Box::pin(link.catch_up(status_limit(&link))).await;
+        }
+        // The leader answers it after a read barrier. Unlike the status, it does not grow with the members.
+        Box::pin(link.call_leader(RpcRequest::Settings, status_limit(&link))).await.map(drop)
+    }
+
+    /// On a master, adds the present values of Raft and of the replicated state to `registry`.
+    pub(crate) fn sample(&self, registry: &mut Registry) {
+        let Some(master) = self.services().ok().and_then(|services| services.master.clone()) else { return };
+        if let Err(error) = master.sample(registry.sub_registry_with_prefix("cluster")) {
+            tracing::warn!(%error, "the metrics lack the cluster's state");
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The API tokens that all members accept, by the hashes of their secrets. `http::access` gives them their meaning.
+//!
+//! Every change also replaces the row of [`Version`]. That serialises the changes, and one small read tells a member
+//! whether its copy is current.
+
+use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    link::{LOG_LIMIT, Link},
+    model::{ClusterError, refused},
+    state::rows::{Table, Write},
+};
+use crate::base::{Kind, random};
+
+const MAX_TOKENS: usize = 1_000;
+/// Changes of other masters that may come first.
+const MAX_TRIES: usize = 16;
+
+/// A token without its secret.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ApiTokenRecord {
+    pub name: String,
+    #[serde(with = "serde_bytes")]
+    pub sha256: [u8; 32],
+    /// Text, so that a member can skip the scopes of later releases.
+    pub scopes: Vec<String>,
+    pub created_ms: u64,
+    pub expires_ms: Option<u64>,
+    pub rate_limit: Option<NonZeroU32>,
+    pub max_pins: Option<u64>,
+    pub max_bytes: Option<u64>,
+}
+
+type ByName = BTreeMap<String, ApiTokenRecord>;
+
+struct Records;
+
+impl Table for Records {
+    const NAME: &str = "api-tokens";
+    type Row = ApiTokenRecord;
+
+    fn expires_ms(token: &ApiTokenRecord) -> Option<u64> {
+        token.expires_ms
+    }
+}
+
+/// One random number, because a restored cluster would count a counter's values again.
+struct Version;
+
+impl Table for Version {
+    const NAME: &str = "api-tokens-version";
+    type Row = u64;
+}
+
+/// When each hash came from a file. It is stored once, so that a restart does not undo its revocation.
+struct Imported;
+
+impl Table for Imported {
+    const NAME: &str = "api-tokens-imported";
+    type Row = u64;
+}
+
+/// The handle of the tables. Any member reads them; only masters change them.
+pub(crate) struct ApiTokens(pub(super) Arc<Link>);
+
+impl ApiTokens {
+    /// Differs after every change; `None` before the first.
+    pub async fn version(&self) -> Result<Option<u64>, ClusterError> {
+        Box::pin(self.0.row::<Version>("", LOG_LIMIT)).await
+    }
+
+    pub async fn all(&self) -> Result<ByName, ClusterError> {
+        Box::pin(self.0.rows::<Records>(LOG_LIMIT)).await
+    }
+
+    pub async fn create(&self, token: &ApiTokenRecord) -> Result<(), ClusterError> {
+        let (name, now_ms) = (&token.name, self.0.clock.now_ms());
+        let is_valid = |other: &ApiTokenRecord| other.expires_ms.is_none_or(|end| now_ms < end);
+        self.change(&|all| {
+            let conflict = if all.get(name).is_some_and(is_valid) {
+                format!("the cluster has a token named '{name}'; choose another name, or revoke it first")
+            } else if all.values().filter(|other| is_valid(other)).count() >= MAX_TOKENS {
+                format!("the cluster has {MAX_TOKENS} API tokens; revoke some first")
+            } else {
+                return Ok(vec![Records::write(name, Some(token))]);
+            };
+            Err(refused(Kind::Conflict, conflict))
+        })
+        .await
+    }
+
+    /// Deletes the token with this hash, if there is one.
+    pub async fn revoke(&self, sha256: [u8; 32]) -> Result<(), ClusterError> {
+        self.change(&|all| {
+            let meant = all.values().filter(|token| token.sha256 == sha256);
+            Ok(meant.map(|token| Records::write(&token.name, None)).collect())
+        })
+        .await
+    }
+
+    /// Stores a token in place of any of its name, unless its secret was imported before.
+    pub async fn import(&self, token: &ApiTokenRecord) -> Result<(), ClusterError> {
+        let key = data_encoding::HEXLOWER.encode(&token.sha256);
+        Box::pin(self.0.update::<Imported, _>(&key, LOG_LIMIT, |imported_ms, writes| {
+            if imported_ms.is_none() {
+                *imported_ms = Some(token.created_ms);
+                writes.extend([Records::write(&token.name, Some(token)), Version::write("", Some(&new_version()))]);
+            }
+            Ok(())
+        }))
+        .await
+    }
+
+    /// Commits the writes that `plan` makes of the current tokens.
+    async fn change(
+        &self,
+        plan: &(dyn Fn(&ByName) -> Result<Vec<Write>, ClusterError> + Sync),
+    ) -> Result<(), ClusterError> {
+        self.0.master("change the cluster's API tokens")?;
+        for _ in 0..MAX_TRIES {
+            let seen = self.version().await?;
+            let planned = plan(&self.all().await?)?;
+            let committing = self.0.update::<Version, _>("", LOG_LIMIT, |version, writes| {
+                let is_current = *version == seen;
+                if is_current {
+                    *version = Some(new_version());
+                    writes.extend_from_slice(&planned);
+                }
+                Ok(is_current)
+            });
+            if Box::pin(committing).await? {
+                return Ok(());
+            }
+        }
+        Err(ClusterError::Busy { what: "the cluster's API tokens, which others change at the same time" })
+    }
+}
+
+fn new_version() -> u64 {
+    u64::from_le_bytes(random::bytes())
+}

@@ -1,0 +1,91 @@
+//! Probes and metrics: the listener of `monitor.address`, and the route `/ready`.
+//!
+//! Invariants: the listener takes no token, so it serves only `/health`, `/ready` and `/metrics`; liveness depends on no
+//! other node. Start reading at [`serve`].
+
+mod operations;
+mod readiness;
+mod samples;
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    extract::State,
+    http::{Method, StatusCode, header, request::Parts},
+    response::{IntoResponse, Response},
+};
+use serde_json::json;
+use tokio::net::TcpListener;
+
+pub(super) use operations::{BodySize, OperationMetrics};
+pub(crate) use readiness::{Readiness, Ready};
+
+use super::{
+    HttpError, Route, Scope, rest,
+    serving::{Daemon, Serving},
+};
+use crate::{
+    base::Kind,
+    node::Node,
+    web::{self, Server, ServerOptions},
+};
+
+/// Probes and scrapers are few, and the API needs the open files.
+const MAX_CONNECTIONS: usize = 256;
+
+/// This module's rows of the route table.
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::get("/ready", Scope::Read, "Check that the node can take requests", ready)
+            .note("503 while the daemon starts or stops, and on a member that reaches no leader.")
+            .json::<Ready>()
+            .public(),
+        Route::get("/metrics", Scope::Read, "Read the metrics, as OpenMetrics text", metrics)
+            .bytes("application/openmetrics-text"),
+    ]
+}
+
+/// Answers probes and scrapes until the node stops, also while the API drains.
+pub(crate) fn serve(listener: TcpListener, node: &Node, serving: &Arc<Serving>) {
+    let (own, daemon) = (node.clone(), Daemon { serving: serving.clone(), worker: 0 });
+    let handler = web::handler(move |request, _| respond(request.into_parts().0, own.clone(), daemon.clone()));
+    let options = ServerOptions { max_connections: MAX_CONNECTIONS, ..ServerOptions::default() };
+    Server::new(listener, options).spawn(handler, node.tasks());
+}
+
+async fn respond(request: Parts, node: Node, daemon: Daemon) -> Response {
+    match request.uri.path() {
+        "/health" | "/ready" | "/metrics" if ![Method::GET, Method::HEAD].contains(&request.method) => {
+            (StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, "GET, HEAD")]).into_response()
+        }
+        "/health" => Json(json!({"status": "ok"})).into_response(),
+        "/ready" => ready(State(node), Ok(daemon)).await,
+        "/metrics" => metrics(State(node), Ok(daemon)).await.into_response(),
+        _ => (StatusCode::NOT_FOUND, "this port serves /health, /ready and /metrics\n").into_response(),
+    }
+}
+
+async fn verdict(node: &Node, daemon: Option<&Daemon>) -> Result<(), &'static str> {
+    match daemon {
+        Some(daemon) => daemon.serving.readiness.check(node).await,
+        None => readiness::check_cluster(node).await,
+    }
+}
+
+async fn ready(State(node): State<Node>, daemon: Result<Daemon, HttpError>) -> Response {
+    match verdict(&node, daemon.as_ref().ok()).await {
+        Ok(()) => Json(Ready { ready: true }).into_response(),
+        Err(why) => {
+            let error = HttpError::new(Kind::Offline, format!("not ready: {why}"));
+            (StatusCode::SERVICE_UNAVAILABLE, error).into_response()
+        }
+    }
+}
+
+async fn metrics(State(node): State<Node>, daemon: Result<Daemon, HttpError>) -> Result<Response, HttpError> {
+    let daemon = daemon.as_ref().ok();
+    let is_ready = verdict(&node, daemon).await.is_ok();
+    let text = samples::text(&node, daemon.map(|daemon| &*daemon.serving), is_ready);
+    rest::operations::metrics_after(text, node).await
+}
