@@ -25,6 +25,7 @@ pub mod metadata;
 mod names;
 pub mod net;
 pub mod node;
+mod pinning;
 mod pubsub;
 pub mod routing;
 pub mod store;

@@ -91,6 +91,8 @@ fn types(schema: &Value) -> String {
         Some("integer" | "number") => "number",
         Some("boolean") => "boolean",
         Some("null") => "null",
+        // A map, whose keys are data.
+        Some("object") => "any",
         other => panic!("docs/reference/json.md has no word for a value of type {other:?}"),
     };
     match &schema["type"] {

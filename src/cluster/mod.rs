@@ -51,6 +51,7 @@ use membership::{discovery, join, manage};
 use model::SignedSpec;
 use service::Services;
 
+pub(crate) use api::catalog;
 pub(crate) use api::changes;
 pub(crate) use api::{
     auto_role::{AutoRole, Credential},

@@ -8,6 +8,7 @@ mod import;
 mod metadata;
 mod names;
 mod network;
+mod pins;
 mod retrieval;
 mod serving;
 mod storage;
@@ -145,6 +146,7 @@ const SUBJECTS: &[&[Key]] = &[
     retrieval::KEYS,
     names::KEYS,
     storage::KEYS,
+    pins::KEYS,
     import::KEYS,
     cluster::KEYS,
     tasks::KEYS,

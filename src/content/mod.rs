@@ -41,6 +41,7 @@ mod prefetch;
 mod read;
 mod refs;
 pub mod repo_transfer;
+mod size;
 mod stat;
 pub mod tar;
 #[cfg(test)]

@@ -93,6 +93,11 @@ impl Content {
         })
     }
 
+    /// Replaces a damaged block by a copy from the network, if one is found within `limit`.
+    pub(crate) async fn heal(&self, damage: Damage, limit: Duration) -> Result<Fault, ContentError> {
+        self.repair(damage, Repair::Heal(limit), false).await
+    }
+
     async fn repair(&self, damage: Damage, repair: Repair, drop: bool) -> Result<Fault, ContentError> {
         let Damage { segment, offset, cid, mut reason } = damage;
         let mut mended = false;

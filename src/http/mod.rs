@@ -17,6 +17,7 @@ pub mod model;
 pub(crate) mod monitor;
 mod openapi;
 pub mod params;
+mod pinning;
 pub mod reply;
 pub mod rest;
 pub(crate) mod route;

@@ -19,6 +19,7 @@ use crate::{
     metadata::Metadata,
     names::{NameOptions, Names},
     net::{Connectivity, Net, NetError, NetOptions, Profile, has_ipv6},
+    pinning::Pinning,
     routing::Routing,
     store::{Repo, StoreError},
     work::{Registry, TaskHandler, TaskRunner},
@@ -43,6 +44,7 @@ pub struct NodeBuilder {
     connectivity: Connectivity,
     handlers: Registry,
     names: NameOptions,
+    pins: config::PinOptions,
     settings_search: Option<Search>,
     labels: Vec<Feature>,
     space: Option<MetadataSpace>,
@@ -113,6 +115,12 @@ impl NodeBuilder {
     /// Says where the settings came from, for the routes that read and change them.
     pub(crate) fn settings_search(mut self, search: Search) -> Self {
         self.settings_search = Some(search);
+        self
+    }
+
+    /// Sets the zone and the scrub.
+    pub(crate) fn pins(mut self, options: config::PinOptions) -> Self {
+        self.pins = options;
         self
     }
 
@@ -200,6 +208,9 @@ impl NodeBuilder {
         let join = config.join.clone().filter(|_| !self.offline && !self.join_later);
         let names = Names::start(&repo, online.as_ref().map(|online| &online.net), self.names, &tasks);
         retrieval::add_routers(&names, online.as_ref());
+        let pinning = online.as_ref().map(|Online { net, cluster, .. }| {
+            Pinning::start(content.clone(), names.clone(), net.clone(), cluster.clone(), self.pins, &tasks)
+        });
         let inner = Inner {
             subscriptions: online.as_ref().map(|online| Subscriptions::start(online, &repo, &tasks)),
             config,
@@ -207,6 +218,7 @@ impl NodeBuilder {
             content,
             metadata,
             names,
+            pinning,
             settings_search: self.settings_search,
             tasks,
             online,

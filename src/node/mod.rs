@@ -38,6 +38,7 @@ use crate::{
     metadata::Metadata,
     names::Names,
     net::{Connectivity, Net},
+    pinning::Pinning,
     routing::Routing,
     store::Repo,
     work::TaskRunner,
@@ -62,6 +63,7 @@ struct Inner {
     content: Content,
     metadata: Metadata,
     names: Names,
+    pinning: Option<Arc<Pinning>>,
     settings_search: Option<Search>,
     tasks: Tasks,
     online: Option<Online>,
@@ -119,6 +121,11 @@ impl Node {
     /// The metadata records of this node and other members.
     pub fn metadata(&self) -> &Metadata {
         &self.inner.metadata
+    }
+
+    /// Pin requests and followed names; [`NodeError::Offline`] without a network.
+    pub(crate) fn pinning(&self) -> Result<&Pinning, NodeError> {
+        self.inner.pinning.as_deref().ok_or_else(|| NodeError::Offline { repo: self.inner.config.repo.clone() })
     }
 
     /// IPNS names with their keys, and DNSLink.

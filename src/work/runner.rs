@@ -414,6 +414,11 @@ impl DataPlane for TaskRunner {
         })
     }
 
+    fn stored_bytes(&self, cid: Cid) -> BoxFuture<'static, Option<u64>> {
+        let content = self.content.clone();
+        Box::pin(async move { content.stored_bytes(cid).await.ok() })
+    }
+
     fn damaged(&self) -> BoxFuture<'static, ()> {
         let blocks = self.content.repo().blocks().clone();
         Box::pin(async move { blocks.found_damage().await })

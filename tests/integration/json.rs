@@ -499,6 +499,16 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let added = text(&worker.json(&["cluster-add", &write(&at("flat"), "flat")]), "cid");
     assert_eq!(worker.json(&["cluster-status", &added])["cid"], added.as_str());
     run(worker, "cluster pin recover", &[]);
+    run(worker, "cluster pin import", &[&write(&at("pinset"), &format!(r#"{{"cid": "{added}", "name": "flat"}}"#))]);
+    run(worker, "cluster pin update", &[&added, &added, "--wait"]);
+    let key = text(&master.json(&["auth", "create", "pinner", "--scope", "pinning"]), "token");
+    let endpoint = format!("http://127.0.0.1:{}/pinning", master.api.rsplit(['/', ':']).next().unwrap());
+    run(leecher, "pin remote service add", &["own", &endpoint, &key]);
+    run(leecher, "pin remote add", &["--service", "own", &cid]);
+    run(leecher, "pin remote service ls", &["--stat"]);
+    run(leecher, "pin remote ls", &["--service", "own"]);
+    run(leecher, "pin remote rm", &["--service", "own"]);
+    run(leecher, "pin remote service rm", &["own"]);
     run(leecher, "route optimize", &[&cid]);
     assert_ne!(run(leecher, "meta locations", &[&cid])["locations"][0]["peer"], leecher.peer.as_str());
     assert_ne!(run(leecher, "meta sync", &[])["members"], 0);

@@ -30,6 +30,7 @@ mod links;
 mod metadata;
 mod moving;
 mod names;
+mod pinning;
 mod pins;
 mod programs;
 mod progress;

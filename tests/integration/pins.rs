@@ -103,7 +103,7 @@ fn pin_commands_work() {
     assert!(daemon.fails(&["pin", "rm", &file, &root]).contains("not pinned or pinned indirectly"));
     assert_eq!(daemon.json(&["pin", "rm", &file, &next]), json!({"cid": next, "pins": [file, next]}));
     assert_eq!(daemon.json(&["list-pins"]), json!({"pins": []}));
-    assert!(daemon.fails(&["pin", "remote", "ls"]).contains("not supported"));
+    assert!(daemon.fails(&["pin", "remote", "ls", "--service", "none"]).contains("service not known"));
     assert!(daemon.fails(&["pin", "frobnicate"]).contains("frobnicate"));
     assert!(daemon.fails(&["pin"]).contains("pin CID"));
 

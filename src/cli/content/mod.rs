@@ -12,6 +12,7 @@ pub mod list_pins;
 pub mod ls;
 pub mod meta;
 pub mod pin;
+mod pin_remote;
 pub mod refs;
 pub mod resolve;
 pub mod stat;

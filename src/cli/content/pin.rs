@@ -6,7 +6,7 @@ use clap::{ArgAction, Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{list_pins, unpin};
+use super::{list_pins, pin_remote, unpin};
 use crate::{
     cli::{
         Context, Failure, Item, Listing, Need, json_help,
@@ -94,12 +94,13 @@ Examples:
         #[arg(value_name = "CID[/PATH]")]
         paths: Vec<String>,
     },
-    /// Remote pinning services: not supported
-    #[command(hide = true)]
-    Remote {
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
-        rest: Vec<String>,
-    },
+    /// Pin at remote pinning services
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  ipfs-kit pin remote service ls"
+    )]
+    Remote(pin_remote::RemoteCommand),
 }
 
 /// Arguments of `pin add`.
@@ -184,9 +185,7 @@ pub async fn run(args: PinArgs, context: &Context) -> Result<(), Failure> {
         Some(PinCommand::Ls(args)) => list_pins::list(args, context).await,
         Some(PinCommand::Update { from, to, unpin }) => update(&from, &to, unpin, context).await,
         Some(PinCommand::Verify { paths }) => verify(&paths, context).await,
-        Some(PinCommand::Remote { .. }) => Err(Failure::new(
-            "remote pinning services are not supported; pin on another node with 'ipfs-kit --api-url ADDR pin add CID'",
-        )),
+        Some(PinCommand::Remote(command)) => pin_remote::run(command, context).await,
     }
 }
 

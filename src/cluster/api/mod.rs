@@ -1,7 +1,8 @@
 //! The methods of [`Cluster`](super::Cluster), a file for each subject. They find the running features and call them.
 
-pub mod auto_role;
 mod access;
+pub mod auto_role;
+pub mod catalog;
 pub mod changes;
 mod facts;
 pub mod founding;

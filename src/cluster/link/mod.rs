@@ -2,6 +2,7 @@
 //! handlers, which it reaches through [`Handler`]. Start with [`Link`], [`rpc`] and [`calls`].
 
 pub mod calls;
+pub mod catalog_messages;
 pub mod clock;
 pub mod connections;
 pub mod elections;

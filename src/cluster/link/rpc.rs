@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout_at;
 
+use super::catalog_messages::{CatalogRequest, CatalogResponse};
 use super::pin_messages::{CopiesRequest, CopiesResponse, HeldGroups, PinStatus, PinsPage, ReplicaReport};
 use crate::base::{Cid, Multiaddr, NodeId, PeerId, Role, cbor, frame, time};
 use crate::cluster::local::member_values::MemberValues;
@@ -143,6 +144,8 @@ pub enum RpcRequest {
     PinStatus(Cid),
     /// To the leader: all members try failed copies again.
     RetryPins,
+    /// About the names, labels and owners of pins.
+    Catalog(Box<CatalogRequest>),
     /// To the leader: refused if this member has the only copy of a pin.
     CopiesElsewhere(NodeId),
     /// To the leader: the strings that held settings, tokens and removed leechers before there were tables.
@@ -237,6 +240,7 @@ impl RpcRequest {
             RpcRequest::Members(_) => &[PROTOCOL_1_3],
             RpcRequest::Submit(_) | RpcRequest::Task(_) | RpcRequest::Outcome { .. } => &[PROTOCOL],
             RpcRequest::Propose(_) | RpcRequest::Status => &[PROTOCOL],
+            RpcRequest::Catalog(_) => &[PROTOCOL_1_3],
             RpcRequest::Copies(_) | RpcRequest::Rows { .. } => &[PROTOCOL_1_3],
             _ => &[PROTOCOL_1_1],
         }
@@ -263,6 +267,7 @@ impl RpcRequest {
             RpcRequest::Replicas { .. } => "replicas",
             RpcRequest::PinStatus(_) => "pin_status",
             RpcRequest::RetryPins => "retry_pins",
+            RpcRequest::Catalog(_) => "catalog",
             RpcRequest::CopiesElsewhere(_) => "copies_elsewhere",
             RpcRequest::Settings => "settings",
             RpcRequest::MemberValues { .. } => "member_values",
@@ -301,6 +306,7 @@ impl RpcRequest {
                     | RpcRequest::ChangePins { .. }
                     | RpcRequest::Pins { .. }
                     | RpcRequest::PinStatus(_)
+                    | RpcRequest::Catalog(_)
                     | RpcRequest::Copies(_)
                     | RpcRequest::Settings
                     | RpcRequest::Rows { .. }
@@ -450,6 +456,8 @@ pub enum RpcResponse {
     },
     /// Answers [`RpcRequest::Copies`].
     Copies(CopiesResponse),
+    /// Answers [`RpcRequest::Catalog`].
+    Catalog(Box<CatalogResponse>),
     /// Answers [`RpcRequest::Rows`].
     Rows(Vec<Write>),
     /// The names and labels of the members.

@@ -149,6 +149,12 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { Vec::new() })
     }
 
+    /// The bytes of those blocks of a DAG that are stored; `None` if they cannot be read.
+    fn stored_bytes(&self, cid: Cid) -> BoxFuture<'static, Option<u64>> {
+        let _ = cid;
+        Box::pin(async { Some(0) })
+    }
+
     /// Returns when a stored block was found to be damaged since it last returned.
     fn damaged(&self) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
     PinTracker,
-    status::{page, short_groups, statuses},
+    status::{groups_for, page, short_groups, statuses},
 };
 use crate::base::{NodeId, PeerId, time};
 use crate::cluster::link::pin_messages::{CopiesResponse, PinState};
@@ -83,10 +83,7 @@ pub(crate) async fn list(
     leaving: Option<NodeId>,
     after: Option<PinId>,
 ) -> Result<CopiesResponse, ClusterError> {
-    let groups = match state {
-        PinState::UnderReplicated | PinState::Unavailable => short_groups(tracker, leaving)?,
-        _ => tracker.progress.groups.borrow().all().collect(),
-    };
+    let groups = groups_for(tracker, Some(state), leaving)?;
     let (mut rows, next) = page(tracker, &groups, after)?;
     rows.retain(|(_, pin)| pin.task.is_none());
     let pins = statuses(tracker, rows).await?.into_iter().filter_map(|(_, mut status)| {

@@ -1,4 +1,4 @@
-//! Assigns the groups of pins to members ([`next_holders_with`]).
+//! Assigns the groups of pins to members ([`next_holders_with`]), and removes expired pins.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,6 +8,7 @@ use std::{
 use super::{
     PinTracker,
     placement::{Fitness, next_holders_with},
+    sites::{Sites, Topology},
 };
 use crate::base::{NodeId, Role, cbor};
 use crate::cluster::local::boot_ms;
@@ -18,6 +19,7 @@ use crate::cluster::state::{
     Command, StateError,
     command::MAX_ENTRY_BYTES,
     group::{Copies, Group, Holders, key, to_text},
+    rows::Table,
 };
 
 /// The interval between checks.
@@ -50,6 +52,8 @@ impl PinTracker {
             if !commands.is_empty() {
                 tracing::info!(groups = commands.len(), "groups of pins get other holders");
             }
+            let expiry = self.expiry().inspect_err(|e| tracing::error!("expired pins cannot be read: {e}"));
+            commands.extend(expiry.unwrap_or_default());
             if let Err(e) = self.raft.propose_all(commands).await {
                 tracing::debug!("the placement of pins was not changed: {e}");
             }
@@ -71,14 +75,22 @@ impl PinTracker {
         Ok((copies, members.iter().map(of).collect()))
     }
 
+    fn topology(&self) -> Result<Topology, StateError> {
+        let (state, members) = (self.raft.state(), self.raft.state().members()?);
+        let mut sites = Sites::by_node(Sites::decode(&state.rows(&Sites::path(""), "", usize::MAX)?)?);
+        // The site of a removed member stays, as its tombstone does.
+        sites.retain(|node, _| members.binary_search_by_key(node, |member| member.node).is_ok());
+        let masters = members.iter().filter(|member| member.role == Role::Master);
+        Ok(Topology::new(masters.map(|master| master.node).collect(), &sites))
+    }
+
     fn placement_changes(&self, now: u64) -> Result<Vec<Command>, StateError> {
         let groups = self.progress.groups().borrow().clone();
         if !groups.used {
             return Ok(Vec::new());
         }
         let (copies, mut members) = self.fitness_of_members(now)?;
-        let masters = self.raft.state().members()?.into_iter().filter(|member| member.role == Role::Master);
-        let masters: Vec<NodeId> = masters.map(|master| master.node).collect();
+        let topology = self.topology()?;
         // No holder has these, so none can lose them; they must not keep the rest of their groups from moving.
         let unavailable = self.progress.unavailable(&members, now);
         let (complete, failing) =
@@ -99,13 +111,14 @@ impl PinTracker {
             // The limits keep a group from spreading to all members; beyond them only masters substitute.
             let exhausted = failing.len() > if is_full { FULL_TARGETS * copies.target } else { copies.target };
             if exhausted || is_full {
-                let is_useless = |node: &NodeId| exhausted && !masters.contains(node) || is_full && full.contains(node);
+                let is_useless =
+                    |node: &NodeId| exhausted && !topology.is_master(node) || is_full && full.contains(node);
                 failing
                     .extend(members.keys().filter(|node| is_useless(node) && is_fit(node) && !holders.contains(node)));
             }
             members.extend(failing.iter().map(|node| (*node, Fitness::Failing)));
             let next =
-                next_holders_with(&masters, group.byte, holders, &members, |node| complete.contains(&node), copies);
+                next_holders_with(&topology, group.byte, holders, &members, |node| complete.contains(&node), copies);
             members.extend(failing.iter().map(|node| (*node, Fitness::Fit)));
             next
         };

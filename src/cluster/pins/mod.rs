@@ -4,12 +4,15 @@
 //! [`replicator`] runs on every member that can hold copies: it asks the leader for its groups, reads their pins, fetches
 //! the content in the order of its [`queue`] and reports what is missing. [`progress`] collects the reports, from which the
 //! [`leader`] decides the next holders of the [`groups`], and [`status`] and [`census`] tell which pins lack copies.
-//! [`superseded`] moves pins between pools, and [`server`] answers the calls of members.
+//! [`superseded`] moves pins between pools, and [`server`] answers the calls of members. [`catalog`] and [`listing`] serve
+//! names, labels and owners; [`sites`] has the zones and capacities.
 
 mod audit;
+pub mod catalog;
 pub mod census;
 pub mod groups;
 mod leader;
+mod listing;
 mod origins;
 pub mod placement;
 pub mod probe;
@@ -18,6 +21,7 @@ mod queue;
 mod replicas;
 pub mod replicator;
 pub mod server;
+mod sites;
 pub mod status;
 pub mod superseded;
 

@@ -2,10 +2,11 @@
 //!
 //! A pin belongs to one of the [`GROUPS`] groups of its pool by the first byte of its id, and the log maps groups to members: the loss of a
 //! member changes a few hundred rows, not one for each pin. Each group ranks the members in its own order (rendezvous
-//! hashing), which spreads the groups evenly and moves few of them when members come and go.
+//! hashing), which spreads the groups by capacity and moves few of them when members come and go.
 
 use std::collections::BTreeMap;
 
+use super::sites::Topology;
 use crate::base::NodeId;
 
 pub use crate::cluster::state::group::Copies;
@@ -37,12 +38,13 @@ pub fn next_holders(
     complete: impl Fn(NodeId) -> bool,
     copies: Copies,
 ) -> Vec<NodeId> {
-    next_holders_with(&[], group, holders, members, complete, copies)
+    next_holders_with(&Topology::default(), group, holders, members, complete, copies)
 }
 
-/// As [`next_holders`]. The `masters` among the members hold only the copies for which there are too few workers.
-pub(in crate::cluster) fn next_holders_with(
-    masters: &[NodeId],
+/// As [`next_holders`], in as many zones as possible. Masters hold only the copies for which there are too few workers, or
+/// which add a zone.
+pub(super) fn next_holders_with(
+    topology: &Topology,
     group: u8,
     holders: &[NodeId],
     members: &BTreeMap<NodeId, Fitness>,
@@ -50,52 +52,58 @@ pub(in crate::cluster) fn next_holders_with(
     copies: Copies,
 ) -> Vec<NodeId> {
     let is = |node: &NodeId, fitness| members.get(node) == Some(&fitness);
-    let order = |node: &NodeId| (masters.contains(node), std::cmp::Reverse(rank(group, *node)));
     // Removed members hold nothing any more.
     let mut next: Vec<NodeId> = holders.iter().copied().filter(|node| members.contains_key(node)).collect();
-    let mut fit: Vec<NodeId> = members.keys().copied().filter(|node| is(node, Fitness::Fit)).collect();
-    // Of thousands of members only the first in rank are needed: enough for the target without any current holder.
-    let (target, first) = (copies.target, copies.target + next.len());
-    if first < fit.len() {
-        fit.select_nth_unstable_by_key(first, order);
-        fit.truncate(first);
-    }
-    fit.sort_by_key(order);
+    let fit: Vec<NodeId> = members.iter().filter(|(_, is)| **is == Fitness::Fit).map(|(node, _)| *node).collect();
     let has_min = next.iter().filter(|node| is(node, Fitness::Fit)).count() >= copies.min;
-    let counted = next.iter().filter(|node| is(node, Fitness::Fit) || has_min && is(node, Fitness::Away));
-    let (present, on_workers) = (counted.clone().count(), counted.filter(|node| !masters.contains(node)).count());
-    // A worker also takes a copy that a master has.
-    let is_needed =
-        |(nth, node): &(usize, &NodeId)| nth + if masters.contains(node) { present } else { on_workers } < target;
-    let spare = fit.iter().filter(|node| !next.contains(node)).enumerate().take_while(is_needed);
-    let spare: Vec<NodeId> = spare.map(|(_, node)| *node).collect();
-    let with = |fitness| next.iter().find(|node| is(node, fitness));
-    let lowest = next.iter().max_by_key(|node| order(node)).filter(|_| present > target);
+    let counts = |node: &NodeId| is(node, Fitness::Fit) || has_min && is(node, Fitness::Away);
+    let (counted, target): (Vec<NodeId>, _) = (next.iter().copied().filter(counts).collect(), copies.target);
+    let spare = additions(topology, group, &counted, &fit, target);
+    let with = |fitness| next.iter().copied().find(|node| is(node, fitness));
+    // A failing holder does not stand for its zone.
+    let ranked = if topology.has_zones() { &counted } else { &next };
+    let lowest = topology.best(group, &[], ranked, ranked.len()).pop().filter(|_| counted.len() > target);
     if !spare.is_empty() {
         next.extend(spare);
-    } else if let Some(&dropped) = with(Fitness::Leaving).or(with(Fitness::Lost)).or(lowest) {
+    } else if let Some(dropped) = with(Fitness::Leaving).or(with(Fitness::Lost)).or(lowest) {
         // Only when enough others have everything. Silent and failing members may recover, so they count as able.
         let able = members.values().filter(|is| !matches!(is, Fitness::Lost | Fitness::Leaving)).take(target).count();
-        let others = next.iter().filter(|node| **node != dropped && is(node, Fitness::Fit) && complete(**node)).count();
+        let staying = next.iter().filter(|node| **node != dropped && is(node, Fitness::Fit));
+        let others: Vec<NodeId> = staying.clone().copied().filter(|node| complete(*node)).collect();
+        let keeps_zones = topology.spread(&others) >= topology.spread(staying).min(target);
         // No operator waits for a lost member to be empty, and it may come back with the only copy.
         let needed = if is(&dropped, Fitness::Lost) { copies.target } else { able };
-        if others >= needed.max(copies.min).max(1) {
+        if others.len() >= needed.max(copies.min).max(1) && keeps_zones {
             next.retain(|node| *node != dropped);
         }
     } else if next.len() < copies.max && next.iter().all(|node| is(node, Fitness::Fit) && complete(*node)) {
         // A member that ranks higher takes a copy; the one that ranks lowest gives it up afterwards.
-        next.extend(fit.into_iter().take(target).find(|node| !next.contains(node)));
+        next.extend(topology.best(group, &[], &fit, target).into_iter().find(|node| !next.contains(node)));
     }
     next.sort_unstable();
     next
 }
 
-/// The member's rank in the group. All masters have to compute the same one, so it is fixed: SplitMix64's mixing function.
-fn rank(group: u8, node: NodeId) -> u64 {
-    let mut x = node.0 ^ (u64::from(group) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    x ^ (x >> 31)
+/// The fit members that a group needs beside the holders that count.
+fn additions(topology: &Topology, group: u8, counted: &[NodeId], fit: &[NodeId], target: usize) -> Vec<NodeId> {
+    let (workers, masters): (Vec<NodeId>, Vec<NodeId>) = counted.iter().partition(|node| !topology.is_master(node));
+    let mut zones = topology.spread(counted);
+    if workers.len() >= target && (!topology.has_zones() || zones >= target) {
+        return Vec::new();
+    }
+    // A worker also takes a copy that a master has, unless that is the only one in its zone.
+    let replaceable = masters.len() - (zones - topology.spread(&workers));
+    let candidates: Vec<NodeId> = fit.iter().copied().filter(|node| !counted.contains(node)).collect();
+    let mut holders = counted.to_vec();
+    for node in topology.best(group, counted, &candidates, target) {
+        let adds_zone = zones < target && topology.spread(holders.iter().chain([&node])) > zones;
+        if !adds_zone && holders.len() >= target + if topology.is_master(&node) { 0 } else { replaceable } {
+            break;
+        }
+        zones += usize::from(adds_zone);
+        holders.push(node);
+    }
+    holders.split_off(counted.len())
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{PinTracker, groups, placement::GROUPS, status::state_of, superseded::pins_of};
+use super::{PinTracker, groups, placement::GROUPS, status::state_of};
 use crate::base::{Cid, Kind, NodeId, PeerId, Role, time};
 use crate::cluster::link::{
     LOG_LIMIT, Response, RpcResponse,
@@ -34,14 +34,10 @@ pub async fn change_pins(
     pool: Pool,
     id: [u8; 16],
 ) -> Response {
-    if from.role == Role::Leecher {
-        return Err(refused(Kind::Denied, "leechers cannot change the cluster's pins; use a master or a worker"));
-    }
+    check_role(from)?;
     cids.sort_unstable();
     cids.dedup();
-    // The log keeps a limited number of ids. Settings need some, and a late removal does more harm than a late addition.
-    let most_ids = if add { MAX_REPLIES / 2 } else { MAX_REPLIES / 10 * 9 };
-    let id = if id != NO_ID && tracker.raft.state().meta().map_err(storage)?.replies < most_ids { id } else { NO_ID };
+    let id = id_within_limit(tracker, id, add)?;
     if add {
         check_capacity(tracker, pool.checked()?)?;
         tracker.progress.origins().adding(from.peer, tracker.raft.applied());
@@ -60,7 +56,7 @@ pub async fn change_pins(
     applied.map(|seen| seen.map(drop)).map_err(|_| behind)?.map_err(|_| ClusterError::Stopped)?;
     let mut rest = Vec::new();
     for cid in &cids {
-        let pins = pins_of(tracker.raft.state(), cid).map_err(storage)?.into_iter();
+        let pins = tracker.raft.state().records_of(cid).map_err(storage)?.into_iter();
         let ids = pins.filter(|(_, pin)| pin.index < index).map(|(id, _)| id);
         rest.extend(ids.filter(|id| !Group::of(id).pool.is_default()).map(|id| PinChange::Remove { id }));
     }
@@ -70,9 +66,22 @@ pub async fn change_pins(
     Ok(RpcResponse::Done)
 }
 
+pub(super) fn check_role(from: &Certificate) -> Result<(), ClusterError> {
+    if from.role == Role::Leecher {
+        return Err(refused(Kind::Denied, "leechers cannot change the cluster's pins; use a master or a worker"));
+    }
+    Ok(())
+}
+
+/// The log keeps a limited number of ids. Settings need some, and a late removal does more harm than a late addition.
+pub(super) fn id_within_limit(tracker: &PinTracker, id: [u8; 16], add: bool) -> Result<[u8; 16], ClusterError> {
+    let most_ids = if add { MAX_REPLIES / 2 } else { MAX_REPLIES / 10 * 9 };
+    Ok(if id != NO_ID && tracker.raft.state().meta().map_err(storage)?.replies < most_ids { id } else { NO_ID })
+}
+
 /// Takes a master that forwards changes of pins for the origin of their content.
 pub fn note_forwarded(tracker: &PinTracker, from: PeerId, requests: &[Request]) {
-    if requests.iter().any(|request| matches!(request.command, Command::PinBatch { .. })) {
+    if requests.iter().any(|request| matches!(request.command, Command::PinBatch { .. } | Command::Catalog(_))) {
         tracker.progress.origins().adding(from, tracker.raft.applied());
     }
 }
@@ -84,7 +93,7 @@ async fn log(tracker: &PinTracker, id: [u8; 16], mut changes: Vec<PinChange>) ->
 }
 
 /// Refuses a new pool when [`MAX_POOLS`] are in use.
-fn check_capacity(tracker: &PinTracker, pool: Pool) -> Result<(), ClusterError> {
+pub(super) fn check_capacity(tracker: &PinTracker, pool: Pool) -> Result<(), ClusterError> {
     if pool.is_default() {
         return Ok(());
     }
@@ -119,7 +128,7 @@ pub fn pins(
     let newest_only = of.is_none() && !tracker.progress.groups.borrow().pools().is_empty();
     let holders = of.map(|group| complete_holders(tracker, group)).transpose()?.unwrap_or_default();
     for (id, pin) in rows.into_iter().filter(|(_, pin)| pin.task.is_none() || results) {
-        if newest_only && pins_of(state, &pin.cid).map_err(storage)?.last().is_some_and(|(newest, _)| *newest != id) {
+        if newest_only && state.records_of(&pin.cid).map_err(storage)?.last().is_some_and(|(newest, _)| *newest != id) {
             continue;
         }
         page.scanned += 1;

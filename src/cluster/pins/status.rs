@@ -8,11 +8,11 @@ use std::{
 
 use futures::{StreamExt, stream};
 
-use super::{PinTracker, replicator::FEW, server::is_away, superseded::pins_of};
+use super::{PinTracker, replicator::FEW, server::is_away};
 use crate::base::{Cid, NodeId, PeerId};
 use crate::cluster::link::{
     Response, RpcRequest, RpcResponse,
-    pin_messages::{CopiesRequest, CopiesResponse, PAGE, PinStatus, ReplicaReport, ReplicaStatus},
+    pin_messages::{CopiesRequest, CopiesResponse, PAGE, PinState, PinStatus, ReplicaReport, ReplicaStatus},
 };
 use crate::cluster::local::boot_ms;
 use crate::cluster::model::{ClusterError, MemberState, PinRecord, storage};
@@ -97,7 +97,8 @@ pub(super) async fn statuses(
     let mut open: BTreeMap<PeerId, (Vec<_>, Vec<_>)> = BTreeMap::new();
     for (id, pin) in rows {
         let may_move = has_pools && pin.task.is_none();
-        let mut former = if may_move { pins_of(tracker.raft.state(), &pin.cid).map_err(storage)? } else { Vec::new() };
+        let mut former =
+            if may_move { tracker.raft.state().records_of(&pin.cid).map_err(storage)? } else { Vec::new() };
         if former.pop().is_some_and(|(newest, _)| newest != id) {
             continue;
         }
@@ -152,7 +153,7 @@ async fn ask(tracker: &PinTracker, peer: PeerId, pins: Vec<(PinId, u64)>) -> Vec
 
 /// Where the copies of a pin are.
 pub async fn pin_status(tracker: &PinTracker, cid: Cid) -> Response {
-    let newest = pins_of(tracker.raft.state(), &cid).map_err(storage)?.pop();
+    let newest = tracker.raft.state().records_of(&cid).map_err(storage)?.pop();
     let status = statuses(tracker, Vec::from_iter(newest)).await?.pop();
     Ok(RpcResponse::PinStatus(status.map(|(_, status)| Box::new(status))))
 }
@@ -169,6 +170,18 @@ pub(super) fn short_groups(tracker: &PinTracker, leaving: Option<NodeId>) -> Res
             && complete.of(*group).iter().filter(counts).count() < group.pool.copies(copies).target
     };
     Ok(groups.all().filter(is_short).collect())
+}
+
+/// The groups that may have pins in a state; `leaving` as for [`short_groups`].
+pub(super) fn groups_for(
+    tracker: &PinTracker,
+    state: Option<PinState>,
+    leaving: Option<NodeId>,
+) -> Result<Vec<Group>, ClusterError> {
+    match state {
+        Some(PinState::UnderReplicated | PinState::Unavailable) => short_groups(tracker, leaving),
+        _ => Ok(tracker.progress.groups.borrow().all().collect()),
+    }
 }
 
 /// A page of the records in these groups, and its end if more may follow.

@@ -7,10 +7,9 @@ use std::{sync::Arc, time::Duration};
 
 use super::{PinTracker, status::status_of};
 use crate::base::{Cid, spawn_blocking, time};
-use crate::cluster::model::{ClusterError, PinRecord, storage};
-use crate::cluster::raft::State;
+use crate::cluster::model::{ClusterError, storage};
 use crate::cluster::state::{
-    Command, PinId, Request, StateError,
+    Command, PinId, Request,
     command::MAX_PIN_CHANGES,
     group::{Group, MAX_POOLS},
 };
@@ -22,22 +21,12 @@ const PAUSE_FACTOR: u32 = 20;
 /// The most CIDs that one search returns.
 const MAX_MOVED: usize = 50_000;
 
-/// The cluster's pins of a CID, the newest last; results of tasks are not among them.
-pub(super) fn pins_of(state: &State, cid: &Cid) -> Result<Vec<(PinId, PinRecord)>, StateError> {
-    let mut pins = Vec::new();
-    for id in state.pin_ids_of(cid)?.into_iter().filter(|id| Group::of(id).pool.pin_id(cid) == *id) {
-        pins.extend(state.pin(&id)?.map(|pin| (id, pin)));
-    }
-    pins.sort_by_key(|(_, pin)| pin.index);
-    Ok(pins)
-}
-
 /// The old pins of a CID, each with the newest; empty while that one lacks copies, and `None` if the CID does not move.
 pub(in crate::cluster) fn end_of_move(
     tracker: &PinTracker,
     cid: &Cid,
 ) -> Result<Option<Vec<(PinId, PinId)>>, ClusterError> {
-    let mut old = pins_of(tracker.raft.state(), cid).map_err(storage)?;
+    let mut old = tracker.raft.state().records_of(cid).map_err(storage)?;
     let Some((id, newest)) = old.pop().filter(|_| !old.is_empty()) else { return Ok(None) };
     let status = status_of(tracker, &id, &newest)?;
     let groups = tracker.progress.groups();

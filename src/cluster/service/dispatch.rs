@@ -68,6 +68,10 @@ impl Services {
             RpcRequest::Copies(CopiesRequest::Stored(roots)) => {
                 Ok(RpcResponse::Copies(CopiesResponse::Stored(pins::probe::stored(&link.repo, &roots).await)))
             }
+            RpcRequest::Catalog(request) => {
+                let tracker = self.master.as_ref().map(|master| &*master.pins);
+                pins::catalog::answer(&self.replicator, tracker, from, *request).boxed().await
+            }
             RpcRequest::Copies(CopiesRequest::States(pins)) => {
                 Ok(RpcResponse::Copies(CopiesResponse::States(lock(&self.replicator.replicas).states(&pins))))
             }

@@ -100,6 +100,7 @@ impl EntryContext<'_, '_> {
             Command::ForgetTasks { before_ms } => self.forget_tasks(*before_ms),
             Command::ForgetReplies { before_ms } => dedup::forget(self, *before_ms),
             Command::PinBatch { changes } => self.pin_batch(changes),
+            Command::Catalog(change) => self.change_catalog(change),
             Command::RaiseLevel { level, admission } => self.raise_level(*level, *admission),
             Command::Return { attempts } => self.end_attempts(attempts, "its worker was stopped").map(|()| self.done()),
             Command::Supersede { pins } => self.supersede(pins),

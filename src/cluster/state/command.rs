@@ -257,6 +257,8 @@ pub enum Command {
         /// The cluster's time at the proposer, in milliseconds since 1970.
         now_ms: u64,
     },
+    /// Changes the catalog of pins, and their records with it; from feature level 5 on.
+    Catalog(Box<super::catalog::Change>),
     /// A command of a newer version. The leader refuses to log it; a node that reads one from the log stops, because
     /// its state would diverge.
     #[serde(skip)]

@@ -28,7 +28,7 @@ impl Command {
         match self {
             Command::Return { .. } | Command::Supersede { .. } => RETURN_LEVEL,
             Command::Prune { .. } => PRUNE_LEVEL,
-            Command::Write { .. } => ROWS_LEVEL,
+            Command::Write { .. } | Command::Catalog(_) => ROWS_LEVEL,
             _ => 0,
         }
     }

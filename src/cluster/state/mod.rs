@@ -6,6 +6,7 @@
 
 pub(crate) mod admission;
 pub mod apply;
+pub(crate) mod catalog;
 pub mod command;
 mod dedup;
 mod error;

@@ -107,6 +107,7 @@ impl EntryContext<'_, '_> {
         if self.meta.pins + more > MAX_PINS {
             return Ok(Reply::refused(Kind::Busy, format!("the cluster has room for {MAX_PINS} pins")));
         }
+        let catalogued = self.mirror_batch(changes)?;
         for change in changes {
             let (PinChange::Put { id, .. } | PinChange::Holders { id, .. } | PinChange::Remove { id }) = change;
             let old = records.remove(id).flatten();
@@ -120,10 +121,12 @@ impl EntryContext<'_, '_> {
                     let holders = self.known_holders(holders)?;
                     self.replace_pin(*id, Some(&old), PinRecord { holders, index, time_ms, ..old.clone() });
                 }
+                (PinChange::Remove { .. }, Some(old)) if old.task.is_none() && catalogued.contains(&old.cid) => {}
                 (PinChange::Remove { .. }, Some(old)) => self.remove_pin(*id, &old),
                 (_, None) => {}
             }
         }
+        self.release(catalogued)?;
         Ok(self.done())
     }
 }

@@ -101,6 +101,9 @@ impl Schemas {
             "responses": self.responses(route, dialect),
             "x-endless": route.is_endless,
         });
+        if dialect == Dialect::Pinning {
+            crate::http::pinning::document(route, &mut operation, &mut self.replies);
+        }
         if let Some(body) = route.body {
             operation["requestBody"] = json!({"required": true, "content": self.request(body)});
         }

@@ -62,7 +62,8 @@ fn inputs(route: &Route, operation: &Value) -> Vec<String> {
 
 fn reply(document: &Value, route: &Route, operation: &Value) -> String {
     let mut keys = Vec::new();
-    for media in operation["responses"]["200"]["content"].as_object().into_iter().flat_map(|all| all.values()) {
+    let success = operation["responses"].get("202").unwrap_or(&operation["responses"]["200"]);
+    for media in success["content"].as_object().into_iter().flat_map(|all| all.values()) {
         top_keys(document, &media["schema"], &mut keys);
     }
     let form = |reply: &ReplyBody| match reply {

@@ -6,10 +6,14 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Json;
+use super::{
+    Json,
+    pin_catalog::{self, EntryReply},
+};
 use crate::{
     base::{Cid, Kind, cid},
     cluster::{
+        catalog::PinDetails,
         replication::{PinState, PinStatus, Pool},
         state::PinId,
     },
@@ -37,7 +41,7 @@ pub struct PinsRequest {
 }
 
 impl PinsRequest {
-    fn pool(&self) -> Result<Pool, HttpError> {
+    pub(super) fn pool(&self) -> Result<Pool, HttpError> {
         match (self.copies, self.min_copies.or(self.max_copies)) {
             (Some(target), _) => Ok(Pool::new(self.min_copies, target, self.max_copies)?),
             (None, None) => Ok(Pool::default()),
@@ -72,6 +76,9 @@ pub struct ReplicasReply {
     pub target: u32,
     /// The members that hold it or are to hold it
     pub copies: Vec<CopyReply>,
+    /// The pins that keep it, up to 100; one with another CID was updated, and keeps it until that is copied
+    #[serde(default)]
+    pub(crate) entries: Vec<EntryReply>,
 }
 
 /// A member's copy of a pin.
@@ -84,13 +91,20 @@ pub struct CopyReply {
     pub state: String,
     /// Why it is not pinned there, as far as known; or until when it stays
     pub reason: Option<String>,
+    /// The member's zone
+    pub zone: Option<String>,
 }
 
 impl From<PinStatus> for ReplicasReply {
     fn from(status: PinStatus) -> Self {
         let complete = status.complete();
         let copies = status.replicas.into_iter();
-        let copy = copies.map(|copy| CopyReply { peer: copy.peer.to_string(), state: copy.state, reason: copy.reason });
+        let copy = copies.map(|copy| CopyReply {
+            peer: copy.peer.to_string(),
+            state: copy.state,
+            reason: copy.reason,
+            zone: None,
+        });
         ReplicasReply {
             cid: status.cid.to_string(),
             replicated: complete >= status.min as usize,
@@ -98,7 +112,16 @@ impl From<PinStatus> for ReplicasReply {
             min: status.min,
             target: status.target,
             copies: copy.collect(),
+            entries: Vec::new(),
         }
+    }
+}
+
+impl ReplicasReply {
+    fn detailed(PinDetails { status, zones, entries, .. }: PinDetails) -> Self {
+        let mut reply = ReplicasReply { entries: entries.into_iter().map(Into::into).collect(), ..status.into() };
+        reply.copies.iter_mut().zip(zones).for_each(|(copy, zone)| copy.zone = zone);
+        reply
     }
 }
 
@@ -107,14 +130,29 @@ type Reply<T> = Result<axum::Json<T>, HttpError>;
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get("/api/v1/cluster/pins", Scope::Read, "List the cluster's pins", list)
+        Route::get("/api/v1/cluster/pins", Scope::Read, "List the cluster's pins", pin_catalog::list)
+            .flag("details", "Reply with `pins` too; the next five parameters imply it")
+            .text("name", "Only pins with this name; `START*` for all that begin so, sorted by name")
+            .text("label", "Only pins with this `KEY=VALUE`; the value may end with `*`; may be repeated")
+            .text("owner", "Only pins of this owner; it may end with `*`")
+            .duration("expires_within", "Only pins that expire within this time")
+            .number("limit", "The most pins in the page, up to 2,000")
             .text("after", "`next` of the previous page")
             .choice("state", PinState::NAMES, "Only the pins in this state; pages before the last may be empty")
             .note("The last page has no `next`."),
-        Route::post("/api/v1/cluster/pins", Scope::Write, "Pin DAGs in the cluster", add)
+        Route::post("/api/v1/cluster/pins", Scope::Write, "Pin DAGs in the cluster", pin_catalog::add)
             .note("Replies with the same `cids` once they are in the cluster's log, as `cluster pin add`."),
-        Route::post("/api/v1/cluster/pins/rm", Scope::Write, "Remove pins from the cluster", remove)
-            .note("Replies with the same `cids` once the removal is in the cluster's log."),
+        Route::post("/api/v1/cluster/pins/rm", Scope::Write, "Remove pins from the cluster", pin_catalog::remove)
+            .note("Replies with the same `cids` once the removal is in the cluster's log.")
+            .note("An `/ipns/` path removes the pin that follows it."),
+        Route::post("/api/v1/cluster/pins/update", Scope::Write, "Move a pin to another CID", pin_catalog::update)
+            .note("As `cluster pin update`."),
+        Route::post(
+            "/api/v1/cluster/pins/import",
+            Scope::Write,
+            "Add pins that each have their own details",
+            pin_catalog::import,
+        ),
         Route::get("/api/v1/cluster/pins/status", Scope::Read, "Show where the copies of a pin are", status)
             .or(Scope::Write)
             .text("cid", "The pin's root")
@@ -142,6 +180,11 @@ pub async fn remove(State(node): State<Node>, Json(request): Json<PinsRequest>) 
     Ok(axum::Json(ClusterPinsReply { cids: request.cids, next: None }))
 }
 
+pub(super) fn state(params: &Params) -> Result<Option<PinState>, HttpError> {
+    let unknown = |_| HttpError::invalid(format!("'state' is one of {}", PinState::NAMES.join(", ")));
+    params.text("state").map(|name| serde_json::from_value(name.into())).transpose().map_err(unknown)
+}
+
 /// A page of the cluster's pins.
 pub async fn list(State(node): State<Node>, params: Params) -> Reply<ClusterPinsReply> {
     let wrong = || HttpError::invalid("'after' is no 'next' of an earlier page");
@@ -150,11 +193,8 @@ pub async fn list(State(node): State<Node>, params: Params) -> Reply<ClusterPins
         bytes.try_into().map(PinId).map_err(|_| wrong())
     });
     let (cluster, after) = (&node.online()?.cluster, after.transpose()?);
-    let (cids, next) = match params.text("state") {
-        Some(name) => {
-            let unknown = |_| HttpError::invalid(format!("'state' is one of {}", PinState::NAMES.join(", ")));
-            cluster.pins_in(serde_json::from_value(name.into()).map_err(unknown)?, after).await?
-        }
+    let (cids, next) = match state(&params)? {
+        Some(state) => cluster.pins_in(state, after).await?,
         None => {
             cluster.pins(after).await.map(|page| (page.pins.into_iter().map(|(_, cid)| cid).collect(), page.next))?
         }
@@ -171,10 +211,10 @@ pub async fn status(State(node): State<Node>, params: Params) -> Reply<ReplicasR
     let text = params.text("cid").ok_or_else(|| HttpError::invalid("'cid' is required: the root of a pin"))?;
     let cid = cid::parse(text)?;
     let look = async || {
-        let status = cluster.pin_status(cid).await?;
+        let status = cluster.pin_details(cid).await?;
         let message = || format!("the cluster does not pin {text}; add it with 'ipfs-kit cluster pin add'");
         let unknown = || HttpError::new(Kind::NotFound, message());
-        status.map(ReplicasReply::from).ok_or_else(unknown)
+        status.map(ReplicasReply::detailed).ok_or_else(unknown)
     };
     let wait_ms = params.text("wait_ms").map(str::parse).transpose();
     let Some(wait_ms) = wait_ms.map_err(|_| HttpError::invalid("'wait_ms' is a whole number of milliseconds"))? else {

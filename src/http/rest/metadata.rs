@@ -138,9 +138,9 @@ pub struct MetaLocations {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct MetaLocation {
-    /// Its peer ID, or the address that a record names
+    /// Its peer ID, the name of a service, or the address that a record names
     pub peer: String,
-    /// `here` for this node, `cluster` for a member that pins it, `provider` for a node that says in the DHT that it has it, `record` if only a record names it
+    /// `here` for this node, `cluster` for a member that pins it, `remote` for a pinning service, `provider` for a node that says in the DHT that it has it, `record` if only a record names it
     pub source: String,
 }
 
@@ -359,6 +359,8 @@ pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLo
         let pinned = status.replicas.into_iter().filter(|copy| copy.state == "pinned");
         pinned.for_each(|copy| add(copy.peer.to_string(), "cluster"));
     }
+    let services = Box::pin(crate::pinning::remote::holders(node.repo().dir(), cid)).await;
+    services.into_iter().for_each(|service| add(service, "remote"));
     let mut providers = online.net.dht().find_providers(&cid.hash().to_bytes(), MAX_PROVIDERS).await;
     let searching = async {
         while let Some(record) = providers.recv().await {

@@ -17,6 +17,7 @@ pub mod members;
 pub mod metadata;
 pub mod operations;
 pub mod peers;
+pub(crate) mod pin_catalog;
 pub(crate) mod process;
 pub mod repo;
 pub(super) mod session;

@@ -21,6 +21,7 @@ pub(in crate::http) const GROUPS: &[Group] = &[
     ("Cluster", cluster),
     ("Members", members),
     ("Cluster pins", super::cluster_pins::rows),
+    ("Pinning Service API", crate::http::pinning::rows),
     ("Cluster settings", cluster_settings),
     ("Tasks", tasks),
     ("Metadata", super::metadata::rows),

@@ -18,7 +18,7 @@ use tower::{Layer, ServiceExt, service_fn};
 
 use super::{ReplyBody, Route, Scope, table};
 use crate::{
-    http::{access::Access, error, rpc},
+    http::{access::Access, error, pinning, rpc},
     node::Node,
 };
 
@@ -31,6 +31,8 @@ pub(crate) enum Dialect {
     V1,
     /// `/api/v2`.
     V2,
+    /// `/pinning`.
+    Pinning,
 }
 
 impl Dialect {
@@ -38,6 +40,7 @@ impl Dialect {
         match path.get(..8) {
             Some("/api/v0/") => Dialect::Kubo,
             Some("/api/v2/") => Dialect::V2,
+            Some("/pinning") => Dialect::Pinning,
             _ => Dialect::V1,
         }
     }
@@ -97,6 +100,9 @@ impl Endpoint {
             Some(access) => access.serve(self.route, request, |request| self.run(request, node)).await,
             None => self.run(request, node).await,
         };
+        if self.dialect == Dialect::Pinning {
+            response = pinning::as_specified(response);
+        }
         // Users' content must never run as a page of the API's origin.
         let headers = response.headers_mut();
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
@@ -110,7 +116,7 @@ impl Endpoint {
         route.body_limit.map_or(DefaultBodyLimit::disable(), DefaultBodyLimit::max).apply(&mut request);
         match self.dialect {
             Dialect::Kubo => error::as_kubo(rpc::with_deadline(request, node, &route.handler).await).await,
-            Dialect::V1 => (route.handler)(request, node).await,
+            Dialect::V1 | Dialect::Pinning => (route.handler)(request, node).await,
             Dialect::V2 => {
                 let mut response = error::as_v2((route.handler)(request, node).await);
                 if response.status().is_success() && matches!(route.replies[..], [ReplyBody::Lines(_)]) {

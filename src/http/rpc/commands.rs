@@ -39,7 +39,6 @@ const INSTEAD: &[(&str, &str)] = &[
     ("object/stat", "use files/stat or dag/stat"),
     ("object", "use dag/get"),
     ("p2p", "use pubsub/pub for messages, or an SSH tunnel for ports"),
-    ("pin/remote", "run 'ipfs-kit cluster pin add' for copies on other machines"),
     ("provide/clear", "the queue empties by itself; provide/stat shows it"),
     ("provide/once", "use routing/provide"),
     ("pubsub/reset", "restart the daemon, which forgets the messages that it has seen"),

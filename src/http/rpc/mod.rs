@@ -26,6 +26,7 @@ pub(crate) mod name;
 mod part;
 pub mod peering;
 mod pin;
+pub(crate) mod pin_remote;
 pub mod ping;
 pub mod provide;
 pub(crate) mod pubsub;

@@ -18,6 +18,7 @@ pub(in crate::http) const GROUPS: &[Group] = &[
     ("Content", super::refs::rows),
     ("Files tree", super::files::rows),
     ("Pins", pins),
+    ("Pins", super::pin_remote::rows),
     ("Blocks", blocks),
     ("DAGs", super::dag::rows),
     ("CIDs", super::cid::rows),

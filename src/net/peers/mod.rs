@@ -14,6 +14,7 @@ mod reconnect;
 mod refusal;
 mod refusals;
 mod saved_peers;
+mod several;
 mod state;
 #[cfg(test)]
 mod tests;

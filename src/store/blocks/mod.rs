@@ -28,6 +28,7 @@ mod marks;
 mod open;
 mod record;
 mod scan;
+mod scrub;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

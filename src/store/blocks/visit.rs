@@ -161,7 +161,12 @@ fn verify_part(core: &Core, part: &[(BlockKey, Location)], report: &mut VerifyRe
     Ok(())
 }
 
-fn verify_one(core: &Core, key: BlockKey, mut location: Location, report: &mut VerifyReport) -> io::Result<()> {
+pub(super) fn verify_one(
+    core: &Core,
+    key: BlockKey,
+    mut location: Location,
+    report: &mut VerifyReport,
+) -> io::Result<()> {
     // A block that was moved meanwhile is read again; a removed one is not damaged.
     loop {
         let (cid, reason) = match check(core, location)? {

@@ -9,6 +9,7 @@ use crate::cluster::link::pin_messages::HeldGroups;
 use crate::cluster::pins::{
     groups::batch,
     placement::{Fitness, next_holders_with},
+    sites::Topology,
 };
 use crate::cluster::state::Event;
 
@@ -141,7 +142,8 @@ fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_coul
                 14..24 => {
                     let (holders, complete) = (leader.groups.borrow().holders(group()), leader.complete(0));
                     let is_complete = |node| complete.of(group()).contains(&node);
-                    let next = next_holders_with(&masters, 0, &holders, &members, is_complete, copies);
+                    let topology = Topology::new(masters.to_vec(), &Default::default());
+                    let next = next_holders_with(&topology, 0, &holders, &members, is_complete, copies);
                     if holders.iter().any(|node| members.get(node) == Some(&Leaving) && !next.contains(node)) {
                         floor = floor.min(members.values().filter(|is| !matches!(is, Lost | Leaving)).count()).max(min);
                     }

@@ -1,11 +1,13 @@
 //! `cluster pin`: pins with copies on several members.
 
-use std::time::Instant;
+mod import;
+mod list;
+mod pin_set;
+mod remove;
 
-use clap::{
-    Args, Subcommand,
-    builder::{NonEmptyStringValueParser, PossibleValuesParser},
-};
+use std::{path::PathBuf, time::Instant};
+
+use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
 use futures::{StreamExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -13,12 +15,16 @@ use serde_json::json;
 
 use crate::{
     base::{Cid, Codec, HasKind, Kind, cid, time},
-    cli::{Context, Failure, Item, Listing, content::resolve::cid_of, json_help, tasks::task::with_waiting_line},
-    cluster::replication::{PinState, Pool},
+    cli::{
+        Context, Failure, Listing, content::resolve::cid_of, json_help, output::printable::printable,
+        tasks::task::with_waiting_line,
+    },
+    cluster::replication::Pool,
     http::{
         Client,
         client::ClientError,
         model::{ClusterPinsReply, ReplicasReply},
+        rest::pin_catalog::{ClusterPin, label},
     },
 };
 
@@ -50,15 +56,53 @@ impl CopyOptions {
     }
 }
 
+/// What a pin can have beside its numbers of copies.
+#[derive(Args, Debug)]
+pub struct Details {
+    /// A name, by which 'ls' finds the pin; '' removes it
+    #[arg(long)]
+    name: Option<String>,
+    /// A label; may be repeated; 'KEY=' removes it
+    #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
+    label: Vec<(String, String)>,
+    /// Remove the pin after this time, such as 12h or 30d [default: never]
+    #[arg(long, value_name = "TIME")]
+    expire_in: Option<String>,
+    /// Pin for this owner; the content stays while a user or any owner has a pin of it
+    #[arg(long, conflicts_with = "follow")]
+    owner: Option<String>,
+    /// Move the pin whenever its /ipns/ name changes, and republish the name's record
+    #[arg(long)]
+    follow: bool,
+}
+
+impl Details {
+    /// The request, without the keys that are not given: earlier releases refuse them.
+    fn request(self, copies: &CopyOptions) -> serde_json::Value {
+        let labels = (!self.label.is_empty()).then(|| self.label.into_iter().collect());
+        let texts = [("name", self.name), ("expire_in", self.expire_in), ("owner", self.owner)];
+        let others = [("labels", labels), ("follow", self.follow.then_some(json!(true)))];
+        let mut request = json!(copies);
+        for (key, value) in texts.map(|(key, text)| (key, text.map(Into::into))).into_iter().chain(others) {
+            if let Some(value) = value {
+                request[key] = value;
+            }
+        }
+        request
+    }
+}
+
 /// The subcommands of `cluster pin`.
 #[derive(Subcommand, Debug)]
 pub enum ClusterPinCommand {
     /// Pin content in the cluster: its members copy it
     #[command(after_help = json_help::<AddOutput>("Members fetch it from this node or from others that provide it.
 Pinning a CID again changes its numbers of copies; the old copies stay until the new ones are complete.
+It keeps its name and labels, and expires only if --expire-in is given again.
 
 Examples:
   ipfs-kit cluster pin add CID
+  ipfs-kit cluster pin add CID --name reports/2026 --label team=sales --expire-in 30d
   ipfs-kit cluster pin add CID --copies 5  with more copies than the cluster's settings say
   ipfs-kit cluster pin add CID --wait      until it has the minimum of copies"))]
     Add {
@@ -67,26 +111,52 @@ Examples:
         cids: Vec<String>,
         #[command(flatten)]
         copies: CopyOptions,
+        #[command(flatten)]
+        details: Details,
         /// Wait until each has its minimum of copies
         #[arg(long)]
         wait: bool,
     },
-    /// Remove pins from the cluster; its members drop their copies
-    #[command(after_help = json_help::<RemoveOutput>("Examples:
-  ipfs-kit cluster pin rm CID"))]
-    Rm {
-        /// Roots of what is pinned
-        #[arg(value_name = "CID[/PATH]", required = true)]
-        cids: Vec<String>,
+    /// Move a pin to another CID in one step, with its name, labels, expiry and numbers of copies
+    #[command(after_help = json_help::<AddOutput>("The old content stays until the new has its copies.
+
+Examples:
+  ipfs-kit cluster pin update CID CID2"))]
+    Update {
+        /// Root that is pinned
+        #[arg(value_name = "FROM")]
+        from: String,
+        /// Root that takes its place
+        #[arg(value_name = "TO")]
+        to: String,
+        /// Move the pin of this owner
+        #[arg(long)]
+        owner: Option<String>,
+        /// Wait until it has its minimum of copies
+        #[arg(long)]
+        wait: bool,
     },
+    /// Remove pins from the cluster; its members drop their copies
+    #[command(after_help = json_help::<remove::RemoveOutput>("Examples:
+  ipfs-kit cluster pin rm CID
+  ipfs-kit cluster pin rm --owner pinning:guest --all"))]
+    Rm(remove::RemoveArgs),
     /// List what the cluster pins
     #[command(after_help = json_help::<Listing<ClusterPin>>("Examples:
   ipfs-kit cluster pin ls
+  ipfs-kit cluster pin ls --quiet      only the CIDs
+  ipfs-kit cluster pin ls --name 'reports/*' --label team=sales --limit 50
   ipfs-kit cluster pin ls --state under-replicated"))]
-    Ls {
-        /// Only pins with their target of copies, with fewer, with none, or with a copy in this state
-        #[arg(long, value_parser = PossibleValuesParser::new(PinState::NAMES))]
-        state: Option<String>,
+    Ls(list::ListArgs),
+    /// Add the pins that IPFS Cluster has exported
+    #[command(after_help = json_help::<import::ImportOutput>("Reads the output of 'ipfs-cluster-service state export', with names, metadata, expiry and
+replication factors. Members fetch the content, so keep the old peers running and connected.
+
+Examples:
+  echo '{\"cid\": \"CID\", \"name\": \"notes\"}' | ipfs-kit cluster pin import -"))]
+    Import {
+        /// The exported pin set, or - for standard input
+        file: PathBuf,
     },
     /// Show where the copies of a pin are, and why one is missing
     #[command(after_help = json_help::<ReplicasReply>("Examples:
@@ -111,25 +181,9 @@ struct AddOutput {
 }
 
 #[derive(Serialize, JsonSchema)]
-struct RemoveOutput {
-    /// CIDs that the cluster pins no longer
-    removed: Vec<String>,
-}
-
-#[derive(Serialize, JsonSchema)]
 struct RecoverOutput {
     /// Whether the members were notified
     told: bool,
-}
-
-#[derive(Serialize, JsonSchema)]
-pub struct ClusterPin {
-    /// CID that is pinned
-    cid: String,
-}
-
-impl Item for ClusterPin {
-    const LIST: &'static str = "pins";
 }
 
 /// Pins roots in the cluster.
@@ -195,77 +249,46 @@ async fn cids_of(client: &Client, context: &Context, arguments: Vec<String>) -> 
     Ok(cids)
 }
 
-/// Removes pins, and fails afterwards if some were unknown. The route takes those silently, so that calls can be repeated.
-async fn remove(client: &Client, context: &Context, cids: Vec<String>) -> Result<(), Failure> {
-    let (mut removed, mut unknown) = (Vec::new(), Vec::new());
-    let removing = async {
-        let asked = stream::iter(&cids).map(async |cid| match context.common.cid_base {
-            Some(_) => (cid, find(client, cid).await),
-            // Otherwise a repeated command could remove the pin of the other version.
-            None => (cid, status(client, cid, 0).await),
-        });
-        let mut answers = asked.buffered(CONCURRENT_STATUS);
-        while let Some((cid, answer)) = answers.next().await {
-            match answer {
-                Ok(pin) => removed.push(pin.cid),
-                Err(ClientError::Refused { kind: Kind::NotFound, .. }) => unknown.push(cid.as_str()),
-                Err(error) => return Err(error),
-            }
-        }
-        let all: Vec<String> =
-            removed.iter().map(String::as_str).chain(unknown.iter().copied()).map(String::from).collect();
-        change(client, "/api/v1/cluster/pins/rm", json!({}), &all).await
-    };
-    with_waiting_line(context, "the cluster's log", removing).await?;
-    let output = RemoveOutput { removed };
-    if !output.removed.is_empty() {
-        let lines = || output.removed.iter().map(|cid| format!("unpinned {cid}")).collect::<Vec<_>>().join("\n");
-        context.show(&output, lines)?;
-    }
-    if unknown.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::new(format!(
-        "the cluster does not pin {}; 'ipfs-kit cluster pin ls' lists its pins",
-        unknown.join(", ")
-    )))
+/// Prints new pins; with `wait`, the time at which the command began, once they have their copies.
+async fn show_added(
+    client: &Client,
+    context: &Context,
+    added: Vec<String>,
+    wait: Option<Instant>,
+) -> Result<(), Failure> {
+    let waits = stream::iter(added.iter().filter_map(|cid| Some(replicated(client, context, cid, wait?))));
+    let pins = with_waiting_line(context, "copies", waits.buffered(CONCURRENT_STATUS).try_collect()).await?;
+    let output = AddOutput { pins, added };
+    context.show(&output, || match output.pins.is_empty() {
+        true => output.added.iter().map(|cid| format!("pinned {cid}")).collect::<Vec<_>>().join("\n"),
+        false => output.pins.iter().map(text).collect::<Vec<_>>().join("\n"),
+    })
 }
 
 pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context) -> Result<(), Failure> {
+    let began = time::now();
     match command {
-        ClusterPinCommand::Add { cids, copies, wait } => {
-            let began = time::now();
-            let cids = cids_of(client, context, cids).await?;
-            let added = with_waiting_line(context, "the cluster's log", add(client, &cids, &copies)).await?;
-            let waits = stream::iter(added.iter().filter(|_| wait)).map(|cid| replicated(client, context, cid, began));
-            let pins = with_waiting_line(context, "copies", waits.buffered(CONCURRENT_STATUS).try_collect()).await?;
-            let output = AddOutput { pins, added };
-            context.show(&output, || match output.pins.is_empty() {
-                true => output.added.iter().map(|cid| format!("pinned {cid}")).collect::<Vec<_>>().join("\n"),
-                false => output.pins.iter().map(text).collect::<Vec<_>>().join("\n"),
-            })
+        ClusterPinCommand::Add { cids, copies, details, wait } => {
+            let cids = if details.follow { cids } else { cids_of(client, context, cids).await? };
+            let adding = change(client, "/api/v1/cluster/pins", details.request(&copies), &cids);
+            let added = with_waiting_line(context, "the cluster's log", adding).await?;
+            show_added(client, context, added, wait.then_some(began)).await
         }
-        ClusterPinCommand::Rm { cids } => remove(client, context, cids_of(client, context, cids).await?).await,
-        ClusterPinCommand::Ls { state } => {
-            let (mut listing, mut after) = (Listing::new(context), String::new());
-            loop {
-                let mut query = vec![("after", after.as_str()), ("state", state.as_deref().unwrap_or_default())];
-                query.retain(|(_, value)| !value.is_empty());
-                let page: ClusterPinsReply = client.get_json("/api/v1/cluster/pins", &query).await?;
-                for cid in context.cids(&page.cids)? {
-                    let pin = ClusterPin { cid };
-                    listing.item(&pin, || pin.cid.clone())?;
-                }
-                match page.next {
-                    Some(next) => after = next,
-                    None => return listing.end(),
-                }
-            }
+        ClusterPinCommand::Update { from, to, owner, wait } => {
+            let cids = cids_of(client, context, vec![from, to]).await?;
+            let request = json!({"from": cids[0], "to": cids[1], "owner": owner});
+            let updating = client.post_json::<ClusterPinsReply>("/api/v1/cluster/pins/update", &request);
+            let added = with_waiting_line(context, "the cluster's log", updating).await?.cids;
+            show_added(client, context, added, wait.then_some(began)).await
         }
+        ClusterPinCommand::Rm(args) => remove::run(args, client, context).await,
+        ClusterPinCommand::Ls(args) => list::run(args, client, context).await,
+        ClusterPinCommand::Import { file } => import::run(file, client, context).await,
         ClusterPinCommand::Status { cid } => {
             let cid = cid_of(client, context, cid).await?;
             let status = with_waiting_line(context, "the leader's answer", find(client, &cid)).await?;
-            context.show(&status, || text(&status))
+            let names = super::names::Names::read(client).await;
+            context.show(&status, || names.annotate(&text(&status)))
         }
         ClusterPinCommand::Recover => {
             let _: ClusterPinsReply = client.post_json("/api/v1/cluster/pins/recover", &json!({})).await?;
@@ -279,10 +302,20 @@ fn text(status: &ReplicasReply) -> String {
     let mut out = format!("{}: {} of {} copies{short}", status.cid, status.complete, status.target);
     for copy in &status.copies {
         let reason = copy.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-        out.push_str(&format!("\n  {} {}{reason}", copy.peer, copy.state));
+        let zone = copy.zone.as_ref().map(|zone| format!(" in {}", printable(zone))).unwrap_or_default();
+        out.push_str(&format!("\n  {} {}{zone}{reason}", copy.peer, copy.state));
     }
     if status.copies.len() < status.target as usize {
         out.push_str("\n  no further holder is chosen; if that lasts, there are too few: 'ipfs-kit cluster peers'");
+    }
+    for entry in &status.entries {
+        match list::details(entry) {
+            details if entry.cid != status.cid => {
+                out.push_str(&format!("\nkept until {} is copied{details}", entry.cid))
+            }
+            details if details.is_empty() => {}
+            details => out.push_str(&format!("\npin:{details}")),
+        }
     }
     out
 }

@@ -1,0 +1,110 @@
+//! `cluster pin import`. The whole file is checked before the first pin is made.
+
+use std::{
+    collections::BTreeSet,
+    error::Error,
+    fs::File,
+    io::{BufRead, BufReader, BufWriter, Seek, Write},
+    path::{Path, PathBuf},
+};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use schemars::JsonSchema;
+use serde::{Serialize, de::IgnoredAny};
+use serde_json::value::RawValue;
+
+use super::pin_set;
+use crate::{
+    base::time,
+    cli::{Context, Failure, output::printable::printable, tasks::task::with_waiting_line},
+    cluster::state::group::MAX_POOLS,
+    http::{Client, route::BODY_LIMIT_BYTES},
+};
+
+const CONCURRENT_REQUESTS: usize = 4;
+
+#[derive(Default, Serialize, JsonSchema)]
+pub struct ImportOutput {
+    /// Pins that were made or updated
+    imported: u64,
+    /// Of these, direct pins; they are now recursive
+    direct: u64,
+    /// Of these, pins for every peer, which now follow the cluster's settings, or for more than 16
+    fewer_copies: u64,
+    /// Pins that were left out because they have expired
+    expired: u64,
+    /// Shards that were left out because the pin of their root covers them
+    shards: u64,
+}
+
+impl ImportOutput {
+    fn text(&self) -> String {
+        let remarks = [
+            (self.direct, "direct, now recursive"),
+            (self.fewer_copies, "for every peer or more than 16, now with pins.target_copies or 16 copies"),
+            (self.expired, "expired, left out"),
+            (self.shards, "shards, covered by the pins of their roots"),
+        ];
+        let remarks = remarks.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("\n  {count} {what}"));
+        format!("pins imported: {}{}", self.imported, remarks.collect::<String>())
+    }
+}
+
+pub async fn run(file: PathBuf, client: &Client, context: &Context) -> Result<(), Failure> {
+    context.note_stdin(std::slice::from_ref(&file));
+    let unreadable = |error| Failure::new(printable(&format!("nothing was imported from {}: {error}", file.display())));
+    let (output, requests) = prepare(&file).map_err(unreadable)?;
+    let post = |line: std::io::Result<String>| async move {
+        let body = line.and_then(|line| Ok(RawValue::from_string(line)?)).map_err(|error| error.to_string())?;
+        client
+            .post_json::<IgnoredAny>("/api/v1/cluster/pins/import", &body)
+            .await
+            .map(drop)
+            .map_err(|error| error.to_string())
+    };
+    let posts = stream::iter(BufReader::new(requests).lines()).map(post).buffered(CONCURRENT_REQUESTS);
+    let stopped = |error| Failure::new(format!("{error}; the import is incomplete, and can be run again"));
+    with_waiting_line(context, "the cluster's log", posts.try_collect::<()>()).await.map_err(stopped)?;
+    context.show(&output, || output.text())
+}
+
+/// Checks and counts the pins. Returns a temporary file with the body of a request in each line.
+fn prepare(file: &Path) -> Result<(ImportOutput, File), Box<dyn Error>> {
+    let input: Box<dyn BufRead> = if file == Path::new("-") {
+        Box::new(std::io::stdin().lock())
+    } else {
+        Box::new(BufReader::new(File::open(file)?))
+    };
+    let (mut output, mut pools, mut batch) = (ImportOutput::default(), BTreeSet::new(), String::new());
+    let mut requests = BufWriter::new(tempfile::tempfile()?);
+    let mut write = |batch: String| writeln!(requests, r#"{{"pins":[{}]}}"#, batch.trim_end_matches(','));
+    for (number, pin) in (1u64..).zip(pin_set::read(input)?) {
+        let pin =
+            pin.map_err(|error| format!("{error}; this reads the output of 'ipfs-cluster-service state export'"))?;
+        let (is_shard, is_direct, has_too_many) = (pin.is_shard(), pin.is_direct(), pin.has_too_many_copies());
+        let pin = pin.converted().map_err(|why| format!("pin {number}: {why}"))?;
+        if is_shard {
+            output.shards += 1;
+        } else if pin.expires_ms.is_some_and(|at| at <= time::unix_ms()) {
+            output.expired += 1;
+        } else {
+            pools.extend(pin.checked().map_err(|why| format!("pin {number}: {why}"))?.0);
+            output.imported += 1;
+            output.direct += u64::from(is_direct);
+            output.fewer_copies += u64::from(has_too_many);
+            batch.extend([&serde_json::to_string(&pin)?, ","]);
+        }
+        if batch.len() > BODY_LIMIT_BYTES / 2 {
+            write(std::mem::take(&mut batch))?;
+        }
+    }
+    if pools.len() > MAX_POOLS {
+        return Err(
+            format!("it has {} pairs of replication factors, and a cluster can have {MAX_POOLS}", pools.len()).into()
+        );
+    }
+    write(batch)?;
+    let mut requests = requests.into_inner()?;
+    requests.rewind()?;
+    Ok((output, requests))
+}

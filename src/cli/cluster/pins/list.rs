@@ -1,0 +1,86 @@
+//! `cluster pin ls`.
+
+use std::num::NonZeroUsize;
+
+use clap::{Args, builder::PossibleValuesParser};
+
+use crate::{
+    base::time,
+    cli::{Context, Failure, Item, Listing, output::printable::printable},
+    cluster::replication::PinState,
+    http::{
+        Client,
+        rest::pin_catalog::{ClusterPin, ClusterPinPage, EntryReply},
+    },
+};
+
+#[derive(Args, Debug)]
+pub struct ListArgs {
+    /// Only pins with this name; 'START*' for all that begin so, sorted by name
+    #[arg(long)]
+    name: Option<String>,
+    /// Only pins with this label; the value may end with '*'; may be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    label: Vec<String>,
+    /// Only pins of this owner; it may end with '*'
+    #[arg(long)]
+    owner: Option<String>,
+    /// Only pins that expire within this time
+    #[arg(long, value_name = "TIME")]
+    expires_within: Option<String>,
+    /// Only pins with their target of copies, with fewer, with none, or with a copy in this state
+    #[arg(long, value_parser = PossibleValuesParser::new(PinState::NAMES))]
+    state: Option<String>,
+    /// Stop after this many, and say how to continue
+    #[arg(long, value_name = "N")]
+    limit: Option<NonZeroUsize>,
+    /// Continue a list that --limit has stopped
+    #[arg(long, value_name = "CURSOR")]
+    after: Option<String>,
+}
+
+impl Item for ClusterPin {
+    const LIST: &'static str = "pins";
+}
+
+/// All but the CID, each part after two spaces.
+pub fn details(entry: &EntryReply) -> String {
+    let mut parts = Vec::from_iter(entry.name.clone());
+    parts.extend(entry.labels.iter().map(|(key, value)| format!("{key}={value}")));
+    parts.extend(entry.follows.iter().map(|path| format!("follows {path}")));
+    parts.extend(entry.owner.iter().map(|owner| format!("owner {owner}")));
+    parts.extend(entry.expires_ms.map(|at| format!("expires {}", time::utc(at))));
+    parts.iter().flat_map(|part| ["  ".into(), printable(part)]).collect()
+}
+
+pub async fn run(args: ListArgs, client: &Client, context: &Context) -> Result<(), Failure> {
+    let filters = [("name", &args.name), ("owner", &args.owner), ("expires_within", &args.expires_within)];
+    let mut filters = Vec::from_iter(filters.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))));
+    filters.extend(args.label.iter().map(|label| ("label", label.as_str())));
+    let (mut listing, mut after, mut left) = (Listing::new(context), args.after, args.limit.map(NonZeroUsize::get));
+    while left != Some(0) {
+        let (limit, mut query) = (left.map(|left| left.to_string()), [&filters[..], &[("details", "true")]].concat());
+        let paging = [("after", &after), ("state", &args.state), ("limit", &limit)];
+        query.extend(paging.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))));
+        let ClusterPinPage { roots, pins } = client.get_json("/api/v1/cluster/pins", &query).await?;
+        if pins.is_none() && (!filters.is_empty() || left.is_some()) {
+            return Err(Failure::new("the daemon or the leader runs an earlier release, which can only list all pins"));
+        }
+        let plain = |cid| ClusterPin { entry: EntryReply { cid, ..EntryReply::default() }, ..ClusterPin::default() };
+        for mut pin in pins.unwrap_or_else(|| roots.cids.into_iter().map(plain).collect()) {
+            context.rebase(&mut pin.entry.cid)?;
+            let entry = &pin.entry;
+            listing.item(&pin, || {
+                if context.common.quiet { entry.cid.clone() } else { format!("{}{}", entry.cid, details(entry)) }
+            })?;
+            left = left.map(|left| left.saturating_sub(1));
+        }
+        after = roots.next;
+        if after.is_none() {
+            break;
+        }
+    }
+    listing.end()?;
+    after.iter().for_each(|after| context.note(&format!("more may follow: --after {after}")));
+    Ok(())
+}

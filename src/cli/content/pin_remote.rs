@@ -1,0 +1,265 @@
+//! `pin remote`: pins at other pinning services.
+
+use std::io::Read;
+
+use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::{
+    cli::{
+        Context, Failure, Item, Listing, Need, json_help, output::printable::printable, reach,
+        tasks::task::with_waiting_line,
+    },
+    http::{
+        Client,
+        rpc::pin_remote::{PinCount, RemotePin, RemoteService, RemoteServices},
+    },
+    pinning::wire::STATUSES,
+};
+
+const MAX_KEY_FILE_BYTES: u64 = 64 * 1024;
+
+/// The subcommands of `pin remote`.
+#[derive(Subcommand, Debug)]
+pub enum RemoteCommand {
+    /// Ask a service to pin content, and wait until it has
+    #[command(after_help = json_help::<Pin>("The service fetches the content, so a daemon that has it must be running.
+
+Examples:
+  ipfs-kit pin remote add --service backup --name photos CID"))]
+    Add {
+        /// Root of what is pinned
+        #[arg(value_name = "CID[/PATH]")]
+        path: String,
+        /// Name of the service
+        #[arg(long)]
+        service: String,
+        /// A name for the pin
+        #[arg(long)]
+        name: Option<String>,
+        /// Do not wait until it is pinned
+        #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+        background: Option<bool>,
+    },
+    /// List the pins at a service, the newest first
+    #[command(after_help = json_help::<Listing<Pin>>("Examples:
+  ipfs-kit pin remote ls --service backup --status queued,pinning,failed"))]
+    Ls(Selection),
+    /// Remove the pins at a service that 'ls' lists with the same options
+    #[command(after_help = json_help::<Listing<Pin>>("Examples:
+  ipfs-kit pin remote rm --service backup --name photos"))]
+    Rm {
+        #[command(flatten)]
+        selection: Selection,
+        /// Allow more than one
+        #[arg(long)]
+        force: bool,
+    },
+    /// Add, list and forget services
+    #[command(
+        subcommand,
+        after_help = "Examples:
+  ipfs-kit pin remote service ls"
+    )]
+    Service(ServiceCommand),
+}
+
+#[derive(Args, Debug)]
+pub struct Selection {
+    /// Name of the service
+    #[arg(long)]
+    service: String,
+    /// Only pins with exactly this name
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    name: Option<String>,
+    /// Only pins of these CIDs, up to 10
+    #[arg(long, value_delimiter = ',')]
+    cid: Vec<String>,
+    /// Only pins in these states
+    #[arg(long, value_delimiter = ',', value_parser = STATUSES, default_value = "pinned")]
+    status: Vec<String>,
+}
+
+impl Selection {
+    fn query(&self) -> Vec<(&'static str, &str)> {
+        let lists = [("name", self.name.as_slice()), ("cid", &self.cid), ("status", &self.status)];
+        let pairs = lists.into_iter().flat_map(|(name, values)| values.iter().map(move |value| (name, value.as_str())));
+        pairs.chain([("service", self.service.as_str())]).collect()
+    }
+}
+
+#[derive(Subcommand, Debug)]
+pub enum ServiceCommand {
+    /// Store the endpoint and the key of a service
+    #[command(after_help = json_help::<ServiceName>("Examples:
+  echo secret | ipfs-kit pin remote service add backup https://pins.example/pinning"))]
+    Add {
+        /// A name for the service
+        service: String,
+        /// Its URL, without /pins
+        endpoint: String,
+        /// Its access token [default: standard input]
+        key: Option<String>,
+    },
+    /// List the services
+    #[command(after_help = json_help::<Listing<Service>>("Examples:
+  ipfs-kit pin remote service ls --stat"))]
+    Ls {
+        /// Ask each for its numbers of queued/pinning/pinned/failed pins
+        #[arg(long)]
+        stat: bool,
+    },
+    /// Forget a service; its pins stay there
+    #[command(after_help = json_help::<ServiceName>("Examples:
+  ipfs-kit pin remote service rm backup"))]
+    Rm {
+        /// Name of the service
+        service: String,
+    },
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Pin {
+    /// CID of the pin
+    cid: String,
+    /// `queued`, `pinning`, `pinned` or `failed`
+    status: String,
+    /// Its name, or an empty text
+    name: String,
+}
+
+impl Pin {
+    fn of(RemotePin { cid, status, name }: RemotePin) -> Pin {
+        Pin { cid, status, name }
+    }
+
+    fn cells(&self) -> [String; 3] {
+        [&self.cid, &self.status, &self.name].map(|text| printable(text))
+    }
+}
+
+impl Item for Pin {
+    const LIST: &'static str = "pins";
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ServiceName {
+    /// Name of the service
+    service: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Service {
+    /// Name of the service
+    service: String,
+    /// Its URL
+    endpoint: String,
+    /// With --stat, its numbers of queued, pinning, pinned and failed pins
+    pins: Option<Vec<u64>>,
+    /// With --stat, why it cannot be asked
+    error: Option<String>,
+}
+
+impl Service {
+    fn of(RemoteService { service, api_endpoint, stat }: RemoteService) -> Service {
+        let (count, error) = stat.map(|stat| (stat.pin_count, stat.error)).unwrap_or_default();
+        let pins = count.map(|PinCount { queued, pinning, pinned, failed }| vec![queued, pinning, pinned, failed]);
+        Service { service, endpoint: api_endpoint, pins, error }
+    }
+
+    fn text(&self) -> String {
+        let mut words = vec![self.service.clone(), self.endpoint.clone()];
+        words.extend(self.pins.iter().map(|counts| Vec::from_iter(counts.iter().map(u64::to_string)).join("/")));
+        words.extend(self.error.iter().map(|error| format!("invalid: {error}")));
+        printable(&words.join(" "))
+    }
+}
+
+impl Item for Service {
+    const LIST: &'static str = "services";
+}
+
+pub async fn run(command: RemoteCommand, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Repo).await?;
+    // The node limits each of its calls, and a service may take hours to pin.
+    let client = &node.client().clone().with_timeout(context.timeout_or(None));
+    let result = match command {
+        RemoteCommand::Add { path, service, name, background } => {
+            let mut query = vec![("arg", path.as_str()), ("service", &service)];
+            query.extend(name.as_deref().map(|name| ("name", name)));
+            query.extend((background == Some(true)).then_some(("background", "true")));
+            add(client, context, &query).await
+        }
+        RemoteCommand::Ls(selection) => list(client, context, &selection).await,
+        RemoteCommand::Rm { selection, force } => remove(client, context, &selection, force).await,
+        RemoteCommand::Service(command) => service(client, context, command).await,
+    };
+    node.close().await;
+    result
+}
+
+async fn add(client: &Client, context: &Context, query: &[(&'static str, &str)]) -> Result<(), Failure> {
+    let reply = with_waiting_line(context, "the service", client.call_kubo("/api/v0/pin/remote/add", query)).await?;
+    let pin = Pin::of(reply.json().await?);
+    let [cid, status, name] = pin.cells();
+    context.show(&pin, || format!("CID:    {cid}\nName:   {name}\nStatus: {status}"))
+}
+
+async fn list(client: &Client, context: &Context, selection: &Selection) -> Result<(), Failure> {
+    let mut pins = client.call_kubo("/api/v0/pin/remote/ls", &selection.query()).await?.lines();
+    let mut listing = Listing::new(context);
+    while let Some(pin) = pins.next().await?.map(Pin::of) {
+        listing.item(&pin, || pin.cells().join("\t"))?;
+    }
+    listing.end()
+}
+
+/// Kubo's route does not say what it has removed.
+async fn remove(client: &Client, context: &Context, selection: &Selection, force: bool) -> Result<(), Failure> {
+    let (mut query, mut removed) = (selection.query(), Vec::new());
+    let mut pins = client.call_kubo("/api/v0/pin/remote/ls", &query).await?.lines();
+    while let Some(pin) = pins.next().await? {
+        removed.push(Pin::of(pin));
+    }
+    if removed.is_empty() {
+        context.note("no pin matches; those that are not pinned yet need --status queued,pinning,failed");
+    } else {
+        query.extend(force.then_some(("force", "true")));
+        client.call_kubo("/api/v0/pin/remote/rm", &query).await?;
+    }
+    let mut listing = Listing::new(context);
+    removed.iter().try_for_each(|pin| listing.item(pin, || format!("unpinned {}", printable(&pin.cid))))?;
+    listing.end()
+}
+
+async fn service(client: &Client, context: &Context, command: ServiceCommand) -> Result<(), Failure> {
+    let (verb, service) = match command {
+        ServiceCommand::Add { service, endpoint, key } => {
+            let key = key.map_or_else(|| read_key(context), Ok)?;
+            let query = [("arg", service.as_str()), ("arg", &endpoint), ("arg", key.trim())];
+            client.call_kubo("/api/v0/pin/remote/service/add", &query).await?;
+            ("added", service)
+        }
+        ServiceCommand::Rm { service } => {
+            client.call_kubo("/api/v0/pin/remote/service/rm", &[("arg", &service)]).await?;
+            ("removed", service)
+        }
+        ServiceCommand::Ls { stat } => {
+            let reply = client.call_kubo("/api/v0/pin/remote/service/ls", &[("stat", &stat.to_string())]).await?;
+            let (all, mut listing) = (reply.json::<RemoteServices>().await?.remote_services, Listing::new(context));
+            all.into_iter().map(Service::of).try_for_each(|service| listing.item(&service, || service.text()))?;
+            return listing.end();
+        }
+    };
+    let output = ServiceName { service };
+    context.show(&output, || format!("{verb} {}", output.service))
+}
+
+fn read_key(context: &Context) -> Result<String, Failure> {
+    context.note_stdin(&["-".into()]);
+    let mut bytes = Vec::new();
+    let read = std::io::stdin().take(MAX_KEY_FILE_BYTES).read_to_end(&mut bytes);
+    read.map_err(|error| Failure::new(format!("cannot read the key from standard input: {error}")))?;
+    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
+}

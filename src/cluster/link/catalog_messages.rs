@@ -1,0 +1,84 @@
+//! Sans-IO: messages about the catalog of pins, and about where members are.
+
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+
+use super::pin_messages::{PinState, PinStatus};
+use crate::base::{Cid, Multiaddr};
+use crate::cluster::state::catalog::{Change, Entry, EntryId, Filter, RequestPage, RequestQuery};
+
+/// The leader answers, unless a variant says otherwise.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CatalogRequest {
+    /// To any master. The log applies an `id` once.
+    Change {
+        change: Change,
+        id: [u8; 16],
+    },
+    /// To any master: the caller's zone and capacity.
+    Site(Site),
+    /// From a master to a holder: how many bytes of a DAG it stores. It also connects to the origins.
+    Measure {
+        cid: Cid,
+        origins: Vec<Multiaddr>,
+    },
+    Get(EntryId),
+    List(PinQuery),
+    Requests(RequestQuery),
+    Details(Cid),
+}
+
+/// The response to the [`CatalogRequest`] of the same name.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CatalogResponse {
+    Done,
+    Measure(u64),
+    Get(Option<Box<Entry>>),
+    List(PinList),
+    Requests(RequestPage),
+    Details(Option<PinDetails>),
+}
+
+/// What placement knows of a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Site {
+    pub zone: Option<String>,
+    /// The disk space that its blocks may take, in bytes.
+    pub capacity: u64,
+}
+
+/// Selects a page of pins. Without a filter it has each CID once, and with one each matching entry.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct PinQuery {
+    pub filter: Filter,
+    pub state: Option<PinState>,
+    pub after: Option<ByteBuf>,
+    pub limit: Option<usize>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PinList {
+    pub pins: Vec<ListedPin>,
+    pub next: Option<ByteBuf>,
+}
+
+/// An entry, with the numbers of its complete and of its wanted copies.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ListedPin {
+    pub entry: Entry,
+    pub complete: usize,
+    pub target: u32,
+}
+
+/// All that the leader knows of a pinned CID.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PinDetails {
+    pub status: PinStatus,
+    /// The zone of each of the status's replicas.
+    pub zones: Vec<Option<String>>,
+    /// Some addresses of each holder, with its peer ID.
+    pub addrs: Vec<Multiaddr>,
+    pub entries: Vec<Entry>,
+}

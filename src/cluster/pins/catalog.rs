@@ -1,0 +1,107 @@
+//! Members' answers to calls about the catalog of pins.
+
+use std::time::Duration;
+
+use super::{
+    PinTracker, Replicator, listing,
+    server::{check_capacity, check_role, id_within_limit},
+    sites::Sites,
+};
+use crate::base::{Kind, Role, spawn_blocking};
+use crate::cluster::link::{
+    LOG_LIMIT, Response, RpcResponse,
+    catalog_messages::{CatalogRequest, CatalogResponse, Site},
+};
+use crate::cluster::model::{Certificate, ClusterError, refused, storage};
+use crate::cluster::state::{Command, ROWS_LEVEL, StateError, catalog::Change, rows::Table};
+
+/// How long a change waits for the feature level, which a new cluster reaches moments after its founding.
+const LEVEL_WAIT: Duration = Duration::from_millis(2_500);
+
+pub async fn answer(
+    member: &Replicator,
+    tracker: Option<&PinTracker>,
+    from: &Certificate,
+    request: CatalogRequest,
+) -> Response {
+    let response = match (request, tracker) {
+        (CatalogRequest::Measure { cid, origins }, _) => {
+            from.require(Role::Master)?;
+            for peer in member.link.net.peers().connect_all(origins).await {
+                member.data.hint(cid, peer);
+            }
+            let unreadable = || refused(Kind::Corrupt, format!("the blocks of {cid} cannot be read"));
+            CatalogResponse::Measure(member.data.stored_bytes(cid).await.ok_or_else(unreadable)?)
+        }
+        (_, None) => return Ok(member.link.redirect()),
+        (CatalogRequest::Change { change, id }, Some(tracker)) => tracker.change(from, change, id).await?,
+        (CatalogRequest::Site(site), Some(tracker)) => tracker.set_site(from, site).await?,
+        // A found pin is answered without the barrier's round trip, as its copies are not in the log anyway.
+        (CatalogRequest::Details(cid), Some(tracker))
+            if tracker.leads() && !tracker.raft.state().records_of(&cid).map_err(storage)?.is_empty() =>
+        {
+            CatalogResponse::Details(listing::details(tracker, cid).await?)
+        }
+        (_, Some(tracker)) if !tracker.leads() || tracker.raft.read_barrier().await.is_err() => {
+            return Ok(member.link.redirect());
+        }
+        (CatalogRequest::Details(cid), Some(tracker)) => {
+            CatalogResponse::Details(listing::details(tracker, cid).await?)
+        }
+        (CatalogRequest::List(query), Some(tracker)) => CatalogResponse::List(listing::list(tracker, query).await?),
+        (CatalogRequest::Get(id), Some(tracker)) => {
+            CatalogResponse::Get(tracker.raft.state().catalog().get(&id).map_err(storage)?.map(Box::new))
+        }
+        (CatalogRequest::Requests(query), Some(tracker)) => {
+            let state = tracker.raft.state().clone();
+            let page = spawn_blocking(move || state.catalog().requests(&query)).await;
+            CatalogResponse::Requests(page.map_err(|_| ClusterError::Stopped)?.map_err(storage)?)
+        }
+    };
+    Ok(RpcResponse::Catalog(Box::new(response)))
+}
+
+impl PinTracker {
+    pub fn leads(&self) -> bool {
+        *self.raft.watch_leads().borrow()
+    }
+
+    async fn change(&self, from: &Certificate, change: Change, id: [u8; 16]) -> Result<CatalogResponse, ClusterError> {
+        check_role(from)?;
+        if let Change::Put { pool: Some(pool), .. } = &change {
+            check_capacity(self, pool.checked()?)?;
+        }
+        self.require_tables().await?;
+        let adds = matches!(change, Change::Put { .. } | Change::Request { .. });
+        if adds || matches!(change, Change::Update { .. }) {
+            self.progress.origins().adding(from.peer, self.raft.applied());
+        }
+        self.link.propose_as(id_within_limit(self, id, adds)?, Command::Catalog(Box::new(change)), LOG_LIMIT).await?;
+        Ok(CatalogResponse::Done)
+    }
+
+    async fn set_site(&self, from: &Certificate, site: Site) -> Result<CatalogResponse, ClusterError> {
+        let key = Sites::key(from.node.ok_or_else(|| refused(Kind::Denied, "leechers hold no copies"))?);
+        self.require_tables().await?;
+        let known = self.link.row::<Sites>(&key, LOG_LIMIT).await?;
+        if !known.is_some_and(|known| known.is_close_to(&site)) {
+            let command = Command::Write { writes: vec![Sites::write(&key, Some(&site))], now_ms: self.raft.now_ms() };
+            self.link.propose_one(command, LOG_LIMIT).await?;
+        }
+        Ok(CatalogResponse::Done)
+    }
+
+    async fn require_tables(&self) -> Result<(), ClusterError> {
+        let (mut status, state) = (self.raft.watch(), self.raft.state());
+        let reached = status.wait_for(|_| state.level().is_ok_and(|level| level >= ROWS_LEVEL));
+        let too_old = |_| refused(Kind::Conflict, "the cluster can store this once all its masters are upgraded");
+        tokio::time::timeout(LEVEL_WAIT, reached).await.map_err(too_old)?.map(drop).map_err(|_| ClusterError::Stopped)
+    }
+
+    /// The command that removes expired entries, if there are any.
+    pub(super) fn expiry(&self) -> Result<Option<Command>, StateError> {
+        let now_ms = self.raft.now_ms();
+        let expired = self.raft.state().catalog().expired(now_ms, 1)?;
+        Ok(expired.first().map(|_| Command::Catalog(Box::new(Change::Expire { now_ms }))))
+    }
+}

@@ -1,0 +1,177 @@
+//! Sans-IO: the zones and capacities of members, and the order in which a group prefers members because of them.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use crate::base::NodeId;
+use crate::cluster::link::catalog_messages::Site;
+use crate::cluster::state::rows::Table;
+
+/// The table of sites, by node id.
+pub struct Sites;
+
+impl Table for Sites {
+    const NAME: &str = "sites";
+    type Row = Site;
+}
+
+impl Sites {
+    pub fn key(node: NodeId) -> String {
+        node.0.to_string()
+    }
+
+    pub fn by_node(rows: BTreeMap<String, Site>) -> BTreeMap<NodeId, Site> {
+        rows.into_iter().filter_map(|(key, site)| Some((NodeId(key.parse().ok()?), site))).collect()
+    }
+}
+
+impl Site {
+    /// The default storage limit follows the free disk space; copies should not move with every change of it.
+    pub fn is_close_to(&self, other: &Site) -> bool {
+        self.zone == other.zone && self.capacity.abs_diff(other.capacity) <= self.capacity / 4
+    }
+}
+
+/// Lower is preferred: workers, then the higher score.
+type Preference = (bool, Reverse<u64>);
+
+/// What tells members apart for placement.
+#[derive(Default)]
+pub struct Topology {
+    masters: Vec<NodeId>,
+    /// The number of each member's zone; empty with fewer than two zones.
+    zones: BTreeMap<NodeId, usize>,
+    /// Capacities as multiples of the median, which a member without a site has too.
+    weights: BTreeMap<NodeId, f64>,
+}
+
+impl Topology {
+    pub fn new(masters: Vec<NodeId>, sites: &BTreeMap<NodeId, Site>) -> Topology {
+        let names = Vec::from_iter(sites.values().filter_map(|site| site.zone.as_ref()).collect::<BTreeSet<_>>());
+        let number = |site: &Site| names.binary_search(&site.zone.as_ref()?).ok().filter(|_| names.len() > 1);
+        let zones = sites.iter().filter_map(|(node, site)| Some((*node, number(site)?))).collect();
+        let mut weights = BTreeMap::new();
+        // Masters and workers do not compete, and their default limits differ.
+        for of_masters in [false, true] {
+            let known = sites.iter().filter(|(node, site)| masters.contains(node) == of_masters && site.capacity > 0);
+            let mut known = Vec::from_iter(known.map(|(node, site)| (site.capacity, *node)));
+            known.sort_unstable();
+            let weight = |capacity: u64| capacity as f64 / known[known.len() / 2].0 as f64;
+            weights.extend(known.iter().map(|(capacity, node)| (*node, weight(*capacity))));
+        }
+        Topology { masters, zones, weights }
+    }
+
+    pub fn is_master(&self, node: &NodeId) -> bool {
+        self.masters.contains(node)
+    }
+
+    pub fn has_zones(&self) -> bool {
+        !self.zones.is_empty()
+    }
+
+    /// The number of zones that these members are in.
+    pub fn spread<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> usize {
+        nodes.into_iter().filter_map(|node| self.zones.get(node)).collect::<BTreeSet<_>>().len()
+    }
+
+    /// The `count` candidates that a group prefers beside the holders `given`, the best first: one of each further zone,
+    /// then workers before masters, of the zones with the fewest copies first.
+    pub fn best(&self, group: u8, given: &[NodeId], candidates: &[NodeId], count: usize) -> Vec<NodeId> {
+        let mut zones: BTreeMap<Option<&usize>, Vec<(Preference, NodeId)>> = BTreeMap::new();
+        for node in candidates {
+            zones.entry(self.zones.get(node)).or_default().push((self.preference(group, *node), *node));
+        }
+        let mut ranked = Vec::new();
+        for (zone, mut members) in zones {
+            // Of thousands of members only the first in rank are needed.
+            if count < members.len() {
+                members.select_nth_unstable(count);
+                members.truncate(count);
+            }
+            members.sort_unstable();
+            // A member without a zone may be in any, so it never counts as a further one.
+            let taken = given.iter().filter(|node| self.zones.get(node) == zone).count() + usize::from(zone.is_none());
+            ranked.extend(
+                (taken..).zip(members).map(|(nth, ((master, score), node))| (nth > 0, master, nth, score, node)),
+            );
+        }
+        ranked.sort_unstable();
+        ranked.into_iter().take(count).map(|(.., node)| node).collect()
+    }
+
+    /// Weighted rendezvous hashing. With equal weights the order is that of the ranks.
+    fn preference(&self, group: u8, node: NodeId) -> Preference {
+        let uniform = ((rank(group, node) >> 12) as f64 + 0.5) / (1u64 << 52) as f64;
+        let score = self.weights.get(&node).unwrap_or(&1.0) / -uniform.ln();
+        // The bits of positive numbers sort as the numbers do.
+        (self.is_master(&node), Reverse(score.to_bits()))
+    }
+}
+
+/// The member's rank in the group. All masters have to compute the same one, so it is fixed: SplitMix64's mixing function.
+fn rank(group: u8, node: NodeId) -> u64 {
+    let mut x = node.0 ^ (u64::from(group) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    x ^ (x >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{prelude::*, test_runner::RngSeed};
+
+    use super::super::placement::{Copies, Fitness, next_holders_with};
+    use super::*;
+
+    /// Members from 1 on, by zone and capacity; zone 0 is none.
+    fn topology(masters: u64, sites: &[(u8, u64)]) -> (Topology, Vec<NodeId>) {
+        let site = |&(zone, capacity): &(u8, u64)| Site { zone: (zone > 0).then(|| zone.to_string()), capacity };
+        let sites: BTreeMap<_, _> = (1..).map(NodeId).zip(sites.iter().map(site)).collect();
+        (Topology::new((1..=masters).map(NodeId).collect(), &sites), sites.into_keys().collect())
+    }
+
+    #[test]
+    fn equal_members_are_ordered_by_rank_as_in_earlier_releases() {
+        let (topology, mut nodes) = topology(2, &[(0, 100); 9]);
+        for group in 0..=255 {
+            nodes.sort_by_key(|node| (node.0 <= 2, Reverse(rank(group, *node))));
+            assert_eq!(topology.best(group, &[], &nodes, 9), nodes);
+        }
+    }
+
+    #[test]
+    fn shares_follow_capacity() {
+        let (topology, nodes) = topology(0, &[(0, 100), (0, 100), (0, 200), (0, 400)]);
+        for (node, expected) in nodes.iter().zip([32, 32, 64, 128]) {
+            let held = (0..=255).filter(|group| topology.best(*group, &[], &nodes, 1) == [*node]).count();
+            assert!(held.abs_diff(expected) <= 16, "{node:?} holds {held} groups");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 1_000, ..Default::default() })]
+
+        #[test]
+        fn copies_reach_as_many_zones_as_they_can_and_no_step_loses_one(
+            sites in prop::collection::vec((0u8..4, 1u64..9), 2..10), masters in 0u64..3, group in any::<u8>(),
+            held in any::<u16>(), done in any::<u16>(), target in 1usize..5, spare in 0usize..2,
+        ) {
+            let ((topology, nodes), copies) = (topology(masters, &sites), Copies { min: 1, target, max: target + spare });
+            let members = nodes.iter().map(|node| (*node, Fitness::Fit)).collect();
+            let mut holders: Vec<NodeId> = nodes.iter().copied().filter(|node| held >> node.0 & 1 == 1).collect();
+            for step in 0..40 {
+                let complete = |node: NodeId| step > 5 || (held & done) >> node.0 & 1 == 1;
+                let safe = |nodes: &[NodeId]| topology.spread(nodes.iter().filter(|node| complete(**node))).min(target);
+                let next = next_holders_with(&topology, group, &holders, &members, complete, copies);
+                prop_assert!(safe(&next) >= safe(&holders));
+                prop_assert!(step < 35 || next == holders, "it never settles");
+                holders = next;
+            }
+            prop_assert_eq!(holders.len(), target.min(nodes.len()));
+            prop_assert_eq!(topology.spread(&holders), target.min(topology.spread(&nodes)));
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Sans-IO: an entry of the catalog, and its limits.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{PinRequest, RequestState};
+use crate::base::Cid;
+
+/// The owner of the pins that users add without naming one.
+pub const USER: &str = "";
+/// The owner of the pins that follow a name. Their keys are the paths.
+pub const FOLLOWED: &str = "follow";
+/// The start of the owners of pin requests; the name of a token follows.
+pub const REQUESTS: &str = "pinning:";
+
+/// The longest name, in characters as the Pinning Service API counts it; and the longest owner, in bytes.
+const MAX_NAME: usize = 255;
+const MAX_KEY_BYTES: usize = 1_024;
+const MAX_LABELS: usize = 32;
+/// Of one label with its value, which are part of an index key, and of all.
+const MAX_LABEL_BYTES: usize = 1_024;
+const MAX_LABELS_BYTES: usize = 4_096;
+
+pub type Labels = BTreeMap<String, String>;
+
+/// An owner, and what tells its entries apart: a CID, a followed path or the id of a request.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct EntryId {
+    pub owner: String,
+    pub key: String,
+}
+
+impl EntryId {
+    pub fn new(owner: &str, key: impl ToString) -> EntryId {
+        EntryId { owner: owner.into(), key: key.to_string() }
+    }
+}
+
+/// One reason to keep a DAG.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Entry {
+    pub id: EntryId,
+    pub cid: Cid,
+    pub created_ms: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    #[serde(default, skip_serializing_if = "Labels::is_empty")]
+    pub labels: Labels,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_ms: Option<u64>,
+    /// The root before an update. It is kept until `cid` has its copies, because the two share blocks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<Cid>,
+    /// The newest IPNS record of a followed name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub record: Option<Bytes>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<PinRequest>,
+}
+
+impl Entry {
+    /// An owner's entry for a CID.
+    pub fn new(owner: &str, cid: Cid) -> Entry {
+        let (created_ms, name, labels, expires_ms, previous, record, request) = Default::default();
+        Entry { id: EntryId::new(owner, cid), cid, created_ms, name, labels, expires_ms, previous, record, request }
+    }
+
+    pub fn is_request_in(&self, state: RequestState) -> bool {
+        self.request.as_ref().is_some_and(|request| request.state == state)
+    }
+
+    /// Whether it waits for the copies of its root.
+    pub fn is_pending(&self) -> bool {
+        self.previous.is_some() || self.is_request_in(RequestState::Pinning)
+    }
+
+    /// The roots that it keeps, the older first.
+    pub(super) fn roots(&self) -> impl Iterator<Item = Cid> {
+        self.previous.into_iter().chain([self.cid]).filter(|_| !self.is_request_in(RequestState::Failed))
+    }
+
+    /// Makes it keep the last complete root of the entry that it replaces.
+    pub(super) fn succeed(&mut self, old: &Entry) {
+        self.previous = old.roots().next().filter(|root| *root != self.cid);
+    }
+
+    /// Says which limit it is over.
+    pub fn check(&self) -> Result<(), String> {
+        let (EntryId { owner, key }, name) = (&self.id, self.name.as_deref().unwrap_or_default());
+        let sizes = self.labels.iter().map(|(label, value)| label.len() + value.len());
+        let labels = self.labels.iter().flat_map(|(label, value)| [label, value]);
+        if name.chars().count() > MAX_NAME {
+            Err(format!("a pin's name has at most {MAX_NAME} characters"))
+        } else if owner.len() > MAX_NAME || key.len() > MAX_KEY_BYTES {
+            Err(format!("a pin's owner has at most {MAX_NAME} bytes, and a followed path {MAX_KEY_BYTES}"))
+        } else if sizes.len() > MAX_LABELS
+            || sizes.clone().max() > Some(MAX_LABEL_BYTES)
+            || sizes.sum::<usize>() > MAX_LABELS_BYTES
+        {
+            Err(format!(
+                "a pin has at most {MAX_LABELS} labels, of {MAX_LABEL_BYTES} bytes each and {MAX_LABELS_BYTES} in all"
+            ))
+        } else if name.contains('\0') || labels.chain([owner, key]).any(|text| text.contains('\0')) {
+            Err("a pin's name, labels and owner cannot contain the character NUL".into())
+        } else {
+            Ok(())
+        }
+    }
+}

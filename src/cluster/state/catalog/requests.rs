@@ -1,0 +1,228 @@
+//! Sans-IO: the requests of the Pinning Service API: their states, their owners' quotas, and lists of them.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Catalog, Entry, EntryId, Labels, Writer, change::Verdict, index};
+use crate::base::{Cid, Kind, Multiaddr, cbor};
+use crate::cluster::state::{
+    Row, StateError,
+    reader::{get, next_key},
+    records::{self, META},
+};
+
+/// An owner's requests, the newest first. A list has to count all matches, so the rows have what most filters need: the
+/// state, a checksum of the CID, and the name.
+const BY_AGE: &[u8] = b"pin/t";
+const USAGE: &[u8] = b"pin/u";
+/// Index rows that are read at once.
+const ROWS: usize = 4_096;
+/// A page ends once its entries have this size, so that it fits into a response.
+const PAGE_BYTES: usize = 3 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RequestState {
+    Pinning = 0,
+    Pinned = 1,
+    /// It keeps nothing, and is listed until its owner deletes it.
+    Failed = 2,
+}
+
+/// What a request has beyond other entries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PinRequest {
+    pub state: RequestState,
+    /// Peers that have the content.
+    pub origins: Vec<Multiaddr>,
+    /// What it uses of the quota: the size of its DAG, and until that is known, of the one that it replaces.
+    pub bytes: u64,
+    /// The owner's quota when it was made.
+    pub max_bytes: Option<u64>,
+    /// Why it has failed.
+    pub reason: Option<String>,
+}
+
+/// How far the copies of an entry are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Progress {
+    pub is_complete: bool,
+    /// The size of the blocks that have arrived.
+    pub bytes: u64,
+    /// Why the last attempt has failed.
+    pub error: Option<String>,
+}
+
+impl PinRequest {
+    pub(super) fn settled(self, progress: &Progress, allowance: u64) -> PinRequest {
+        let reason = if progress.bytes > allowance {
+            format!("it has at least {} bytes, and {allowance} are left of the token's quota", progress.bytes)
+        } else if progress.is_complete {
+            return PinRequest { state: RequestState::Pinned, bytes: progress.bytes, ..self };
+        } else {
+            progress.error.clone().unwrap_or_else(|| "it was over the token's quota".into())
+        };
+        PinRequest { state: RequestState::Failed, bytes: 0, reason: Some(reason), ..self }
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Usage {
+    pins: u64,
+    bytes: u64,
+    /// The time of the newest request. Clients page by these times, so no two are equal.
+    last_ms: u64,
+}
+
+/// A condition on the name of a request.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NameMatch {
+    pub text: String,
+    pub is_partial: bool,
+    pub ignores_case: bool,
+}
+
+impl NameMatch {
+    fn matches(&self, name: &str) -> bool {
+        let compare = |name: &str, text: &str| if self.is_partial { name.contains(text) } else { name == text };
+        if self.ignores_case {
+            compare(&name.to_lowercase(), &self.text.to_lowercase())
+        } else {
+            compare(name, &self.text)
+        }
+    }
+}
+
+/// Selects among an owner's requests. The times are exclusive.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct RequestQuery {
+    pub owner: String,
+    pub states: Vec<RequestState>,
+    pub cids: Vec<Cid>,
+    pub name: Option<NameMatch>,
+    pub labels: Labels,
+    pub before_ms: Option<u64>,
+    pub after_ms: Option<u64>,
+    pub limit: usize,
+}
+
+/// The newest matches, and the number of all.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct RequestPage {
+    pub count: u64,
+    pub entries: Vec<Entry>,
+}
+
+fn age_prefix(owner: &str, created_ms: u64) -> Vec<u8> {
+    [BY_AGE, owner.as_bytes(), &(!created_ms).to_be_bytes()].join(&0)
+}
+
+/// The same for both versions of a CID.
+fn checksum(cid: &Cid) -> [u8; 4] {
+    crc32c::crc32c(cid.hash().digest()).to_be_bytes()
+}
+
+pub(super) fn index_row(entry: &Entry) -> Option<Row> {
+    let (state, name) = (entry.request.as_ref()?.state as u8, entry.name.as_deref().unwrap_or_default());
+    let key = index::key(&age_prefix(&entry.id.owner, entry.created_ms), &entry.id);
+    Some((key, [&[state][..], &checksum(&entry.cid), name.as_bytes()].concat()))
+}
+
+impl RequestQuery {
+    fn may_match(&self, index_value: &[u8]) -> bool {
+        let Some(([state, sum @ ..], name)) = index_value.split_first_chunk::<5>() else { return false };
+        self.states.iter().any(|wanted| *wanted as u8 == *state)
+            && (self.cids.is_empty() || self.cids.iter().any(|cid| checksum(cid) == *sum))
+            && self.name.as_ref().is_none_or(|wanted| wanted.matches(&String::from_utf8_lossy(name)))
+    }
+
+    fn matches(&self, entry: &Entry) -> bool {
+        let is_root = |cid: &Cid| (cid.codec(), cid.hash()) == (entry.cid.codec(), entry.cid.hash());
+        self.states.iter().any(|state| entry.is_request_in(*state))
+            && (self.cids.is_empty() || self.cids.iter().any(is_root))
+            && self.labels.iter().all(|(label, value)| entry.labels.get(label) == Some(value))
+    }
+}
+
+impl Catalog<'_> {
+    fn usage(self, owner: &str) -> Result<Usage, StateError> {
+        Ok(get(self.0, META, &[USAGE, owner.as_bytes()].concat())?.unwrap_or_default())
+    }
+
+    /// The size up to which the DAG of an entry fits into its owner's quota.
+    pub fn allowance(self, entry: &Entry) -> Result<u64, StateError> {
+        let Some(PinRequest { max_bytes: Some(quota), bytes, .. }) = entry.request else { return Ok(u64::MAX) };
+        Ok(quota.saturating_sub(self.usage(&entry.id.owner)?.bytes.saturating_sub(bytes)))
+    }
+
+    pub fn requests(self, query: &RequestQuery) -> Result<RequestPage, StateError> {
+        let mut from = index::end_of(&age_prefix(&query.owner, query.before_ms.unwrap_or(u64::MAX)));
+        let end = age_prefix(&query.owner, query.after_ms.unwrap_or(0));
+        let (mut page, mut bytes) = (RequestPage::default(), 0);
+        while from < end {
+            let rows = self.0.range(META, &from, Some(&end), ROWS)?;
+            for (key, _) in rows.iter().filter(|(_, value)| query.may_match(value)) {
+                let is_listed = page.entries.len() < query.limit && bytes < PAGE_BYTES;
+                if is_listed || !query.cids.is_empty() || !query.labels.is_empty() {
+                    let Some(entry) = self.get(&index::id_in(key))?.filter(|entry| query.matches(entry)) else {
+                        continue;
+                    };
+                    if is_listed {
+                        bytes += cbor::to_vec(&entry).len();
+                        page.entries.push(entry);
+                    }
+                }
+                page.count += 1;
+            }
+            let Some((last, _)) = rows.get(ROWS - 1) else { break };
+            from = next_key(last);
+        }
+        Ok(page)
+    }
+}
+
+impl Writer<'_, '_> {
+    pub(super) fn request(
+        &mut self,
+        entry: &Entry,
+        replaces: Option<&str>,
+        max_pins: u64,
+    ) -> Result<Verdict, StateError> {
+        if let Err(why) = entry.check() {
+            return Ok(Err((Kind::Invalid, why)));
+        }
+        // The call was repeated.
+        if self.catalog().get(&entry.id)?.is_some() {
+            return Ok(Ok(()));
+        }
+        let usage = self.catalog().usage(&entry.id.owner)?;
+        let created_ms = entry.created_ms.max(usage.last_ms.saturating_add(1));
+        let mut new = Entry { created_ms, previous: None, ..entry.clone() };
+        if let Some(key) = replaces {
+            let Some(old) = self.catalog().get(&EntryId::new(&entry.id.owner, key))? else {
+                return Ok(Err((Kind::NotFound, "this token has no such pin request".into())));
+            };
+            new.succeed(&old);
+            if let Some((new, old)) = new.request.as_mut().zip(old.request) {
+                new.bytes = old.bytes;
+            }
+            self.remove(&old.id)?;
+        } else if usage.pins >= max_pins || self.catalog().allowance(entry)? == 0 {
+            let Usage { pins, bytes, .. } = usage;
+            let why =
+                format!("the token's quota is used up by {pins} pins of {bytes} bytes; remove some, failed ones too");
+            return Ok(Err((Kind::Conflict, why)));
+        }
+        self.insert(&new).map(Ok)
+    }
+
+    /// Adds a request to its owner's usage, or subtracts it.
+    pub(super) fn account_for(&mut self, entry: &Entry, operation: fn(u64, u64) -> u64) -> Result<(), StateError> {
+        let Some(request) = &entry.request else { return Ok(()) };
+        let Usage { pins, bytes, last_ms } = self.catalog().usage(&entry.id.owner)?;
+        let (pins, bytes) = (operation(pins, 1), operation(bytes, request.bytes));
+        let usage = Usage { pins, bytes, last_ms: last_ms.max(entry.created_ms) };
+        self.view.put(META, [USAGE, entry.id.owner.as_bytes()].concat(), records::encode(&usage));
+        Ok(())
+    }
+}

@@ -1,0 +1,30 @@
+//! The settings of a node's copies: its zone, and the scrub.
+
+use std::time::Duration;
+
+use super::{Settings, value::Value};
+
+#[derive(Clone, Debug)]
+pub(crate) struct PinOptions {
+    pub zone: Option<String>,
+    /// Bytes a second; 0 turns the scrub off.
+    pub scrub_rate: u64,
+    pub scrub_interval: Duration,
+}
+
+impl Default for PinOptions {
+    fn default() -> Self {
+        PinOptions { zone: None, scrub_rate: 8 << 20, scrub_interval: Duration::from_secs(7 * 24 * 3_600) }
+    }
+}
+
+impl Settings {
+    pub(crate) fn pins(&self) -> PinOptions {
+        let number = |name| self.get(name).number().unwrap_or_default();
+        PinOptions {
+            zone: if let Value::Text(zone) = self.get("node.zone") { Some(zone) } else { None },
+            scrub_rate: number("storage.scrub_rate"),
+            scrub_interval: Duration::from_millis(number("storage.scrub_interval")),
+        }
+    }
+}

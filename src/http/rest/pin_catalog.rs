@@ -1,0 +1,277 @@
+//! `/api/v1/cluster/pins`: pins with names, labels, expiry and owners. Plain ones go to `cluster_pins.rs`, which works
+//! with masters of earlier releases too.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use axum::extract::State;
+use data_encoding::HEXLOWER;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Json,
+    cluster_pins::{self, ClusterPinsReply, PinsRequest},
+};
+use crate::{
+    base::{Cid, Kind, cid},
+    cluster::{
+        ClusterError,
+        catalog::{Change, Entry, EntryId, FOLLOWED, Filter, Labels, ListedPin, PinQuery, REQUESTS, USER},
+        replication::Pool,
+    },
+    config::duration,
+    http::{HttpError, params::Params},
+    names::ContentPath,
+    node::Node,
+};
+
+/// The longest life of a pin that expires: its time must be a number that JavaScript can hold.
+const MAX_LIFE: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+type Reply<T> = Result<axum::Json<T>, HttpError>;
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AddRequest {
+    #[serde(flatten)]
+    pins: PinsRequest,
+    /// Their name. An existing pin keeps its own unless one is given; an empty one removes it.
+    name: Option<String>,
+    /// Labels to set; an empty value removes one.
+    labels: Option<Labels>,
+    /// Remove them after this time, such as `30d`; without it they stay.
+    expire_in: Option<String>,
+    /// Pin for this owner, apart from users and other owners.
+    owner: Option<String>,
+    /// `cids` are `/ipns/` paths, and the pins move with their names.
+    follow: Option<bool>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RemoveRequest {
+    #[serde(flatten)]
+    pins: PinsRequest,
+    /// Remove the pins of this owner instead of the user's.
+    owner: Option<String>,
+    /// Remove all pins of the owner.
+    all: Option<bool>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct UpdateRequest {
+    /// The pinned root.
+    from: String,
+    /// The root that takes its place.
+    to: String,
+    /// The pin's owner, if it has one.
+    owner: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ImportRequest {
+    /// Each with `cid`, and optionally `name`, `labels`, `expires_ms`, `copies` and `min_copies`.
+    pins: Vec<ImportedPin>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ImportedPin {
+    pub cid: String,
+    pub name: Option<String>,
+    #[serde(default)]
+    pub labels: Labels,
+    pub expires_ms: Option<u64>,
+    pub copies: Option<u8>,
+    pub min_copies: Option<u8>,
+}
+
+impl ImportedPin {
+    pub fn checked(&self) -> Result<(Option<Pool>, Entry), HttpError> {
+        let (name, labels, expires_ms) = (self.name.clone(), self.labels.clone(), self.expires_ms);
+        let entry = Entry { name, labels, expires_ms, ..Entry::new(USER, cid::parse(&self.cid)?) };
+        entry.check().map_err(HttpError::invalid)?;
+        let pool = PinsRequest { cids: Vec::new(), copies: self.copies, min_copies: self.min_copies, max_copies: None }
+            .pool()?;
+        Ok((self.copies.map(|_| pool), entry))
+    }
+}
+
+/// The pin of a user or of an owner.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ClusterPinEntry")]
+pub(crate) struct EntryReply {
+    /// CID that is pinned
+    pub cid: String,
+    /// Its name
+    pub name: Option<String>,
+    /// Its labels
+    pub labels: Labels,
+    /// When it was made, in milliseconds since 1970
+    pub created_ms: Option<u64>,
+    /// When it expires
+    pub expires_ms: Option<u64>,
+    /// The `/ipns/` path that it follows
+    pub follows: Option<String>,
+    /// The job, token or other owner that has it, if no user does
+    pub owner: Option<String>,
+}
+
+impl From<Entry> for EntryReply {
+    fn from(Entry { id, cid, created_ms, name, labels, expires_ms, .. }: Entry) -> Self {
+        let (follows, owner) = match id.owner.as_str() {
+            USER => (None, None),
+            FOLLOWED => (Some(id.key), None),
+            _ => (None, Some(id.owner)),
+        };
+        EntryReply { cid: cid.to_string(), name, labels, created_ms: Some(created_ms), expires_ms, follows, owner }
+    }
+}
+
+/// A pin in a list.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ClusterPin {
+    #[serde(flatten)]
+    pub entry: EntryReply,
+    /// Its complete copies
+    pub complete: Option<usize>,
+    /// The number of copies that the cluster keeps of it
+    pub target: Option<u32>,
+    /// `pinned`, `under-replicated` or `unavailable`
+    pub state: Option<String>,
+}
+
+impl From<ListedPin> for ClusterPin {
+    fn from(ListedPin { entry, complete, target }: ListedPin) -> Self {
+        let state = match complete {
+            0 => "unavailable",
+            _ if complete < target as usize => "under-replicated",
+            _ => "pinned",
+        };
+        ClusterPin { entry: entry.into(), complete: Some(complete), target: Some(target), state: Some(state.into()) }
+    }
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ClusterPinPage {
+    #[serde(flatten)]
+    pub roots: ClusterPinsReply,
+    /// The details, if asked for and unless the leader runs an earlier release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pins: Option<Vec<ClusterPin>>,
+}
+
+fn changed(cids: Vec<String>) -> Reply<ClusterPinsReply> {
+    Ok(axum::Json(ClusterPinsReply { cids, next: None }))
+}
+
+fn owner(given: Option<&str>) -> Result<&str, HttpError> {
+    match given {
+        Some(owner) if [USER, FOLLOWED].contains(&owner) || owner.starts_with(REQUESTS) => Err(HttpError::invalid(
+            format!("an owner is not empty, not '{FOLLOWED}', and does not begin with '{REQUESTS}'"),
+        )),
+        _ => Ok(given.unwrap_or(USER)),
+    }
+}
+
+/// Reads `KEY=VALUE`.
+pub(crate) fn label(text: &str) -> Result<(String, String), &'static str> {
+    let (key, value) = text.split_once('=').filter(|(key, _)| !key.is_empty()).ok_or("write a label as KEY=VALUE")?;
+    Ok((key.into(), value.into()))
+}
+
+pub(super) async fn add(State(node): State<Node>, Json(request): Json<AddRequest>) -> Reply<ClusterPinsReply> {
+    let AddRequest { pins, name, labels, expire_in, owner: given, follow } = request;
+    let (owner, labels, follow) = (owner(given.as_deref())?, labels.unwrap_or_default(), follow == Some(true));
+    if name.is_none() && labels.is_empty() && expire_in.is_none() && owner == USER && !follow {
+        return cluster_pins::add(State(node), Json(pins)).await;
+    }
+    if follow && owner != USER {
+        return Err(HttpError::invalid("a pin that follows a name has no owner"));
+    }
+    let (cluster, life) = (&node.online()?.cluster, expire_in.as_deref().map(duration::parse).transpose()?);
+    if life.is_some_and(|life| life.is_zero() || life > MAX_LIFE) {
+        return Err(HttpError::invalid("a pin expires in more than 0 seconds and at most 100 years"));
+    }
+    let (pool, expires_ms) = (pins.pool()?, life.map(|life| cluster.time_in(life)));
+    let mut entries = Vec::new();
+    for text in &pins.cids {
+        let entry = match follow {
+            true => Box::pin(node.pinning()?.following(text)).await?,
+            false => Entry::new(owner, cid::parse(text)?),
+        };
+        entries.push(Entry { name: name.clone(), labels: labels.clone(), expires_ms, ..entry });
+    }
+    let cids = if follow { entries.iter().map(|entry| entry.cid.to_string()).collect() } else { pins.cids };
+    cluster.put_entries(entries, pins.copies.map(|_| pool)).await?;
+    changed(cids)
+}
+
+pub(super) async fn remove(State(node): State<Node>, Json(request): Json<RemoveRequest>) -> Reply<ClusterPinsReply> {
+    let (cluster, all) = (&node.online()?.cluster, request.all == Some(true));
+    let (paths, roots): (Vec<&String>, Vec<_>) = request.pins.cids.iter().partition(|text| ContentPath::is_named(text));
+    let roots: Vec<Cid> = roots.into_iter().map(|text| cid::parse(text)).collect::<Result<_, _>>()?;
+    if request.owner.as_deref() == Some(USER) || all && (request.owner.is_none() || !request.pins.cids.is_empty()) {
+        return Err(HttpError::invalid("an owner is not empty; 'all' needs one, and takes no CIDs"));
+    }
+    for path in paths {
+        let id = EntryId::new(FOLLOWED, ContentPath::parse(path)?);
+        if cluster.entry(id.clone()).await?.is_none() {
+            return Err(HttpError::new(Kind::NotFound, format!("no pin follows {}", id.key)));
+        }
+        cluster.change_catalog(Change::Remove(vec![id])).await?;
+    }
+    match &request.owner {
+        Some(owner) => cluster.release_pins(owner, (!all).then_some(roots)).await?,
+        None => cluster.pin_remove(roots).await?,
+    }
+    changed(request.pins.cids)
+}
+
+pub(super) async fn update(State(node): State<Node>, Json(request): Json<UpdateRequest>) -> Reply<ClusterPinsReply> {
+    let (owner, from, to) =
+        (owner(request.owner.as_deref())?.into(), cid::parse(&request.from)?, cid::parse(&request.to)?);
+    node.online()?.cluster.change_catalog(Change::Update { owner, from, to }).await?;
+    changed(vec![request.to])
+}
+
+pub(super) async fn import(State(node): State<Node>, Json(request): Json<ImportRequest>) -> Reply<ClusterPinsReply> {
+    let mut pools: BTreeMap<Option<Pool>, Vec<Entry>> = BTreeMap::new();
+    for pin in &request.pins {
+        let (pool, entry) = pin.checked()?;
+        pools.entry(pool).or_default().push(entry);
+    }
+    for (pool, entries) in pools {
+        node.online()?.cluster.put_entries(entries, pool).await?;
+    }
+    changed(request.pins.into_iter().map(|pin| pin.cid).collect())
+}
+
+pub(super) async fn list(State(node): State<Node>, params: Params) -> Reply<ClusterPinPage> {
+    let (cluster, limit) = (&node.online()?.cluster, params.number("limit")?);
+    let within = params.text("expires_within").map(duration::parse).transpose()?;
+    let filter = Filter {
+        name: params.text("name").map(str::to_owned),
+        labels: params.texts("label").map(label).collect::<Result<_, _>>().map_err(HttpError::invalid)?,
+        owner: params.text("owner").map(str::to_owned),
+        expires_before_ms: within.map(|span| cluster.time_in(span)),
+    };
+    let is_filtered = filter != Filter::default();
+    if is_filtered || limit.is_some() || params.flag("details")? == Some(true) {
+        let after = params.text("after").map(|text| HEXLOWER.decode(text.as_bytes())).transpose();
+        let after = after.map_err(|_| HttpError::invalid("'after' is no 'next' of an earlier page"))?.map(Into::into);
+        match cluster.list_pins(PinQuery { filter, state: cluster_pins::state(&params)?, after, limit }).await {
+            Ok(list) => {
+                let pins = Vec::from_iter(list.pins.into_iter().map(ClusterPin::from));
+                let cids = pins.iter().map(|pin| pin.entry.cid.clone()).collect();
+                let roots = ClusterPinsReply { cids, next: list.next.map(|next| HEXLOWER.encode(&next)) };
+                return Ok(axum::Json(ClusterPinPage { roots, pins: Some(pins) }));
+            }
+            Err(ClusterError::Outdated { .. }) if !is_filtered => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(axum::Json(ClusterPinPage { roots: cluster_pins::list(State(node), params).await?.0, pins: None }))
+}

@@ -1,0 +1,47 @@
+//! The error of this module, which mostly passes on those of the layers below.
+
+use crate::{
+    base::{CidError, HasKind, Kind},
+    cluster::{ClusterError, state::StateError},
+    content::ContentError,
+    names::NameError,
+    store::StoreError,
+    web::WebError,
+};
+
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct PinningError {
+    kind: Kind,
+    message: String,
+}
+
+impl PinningError {
+    pub(super) fn new(kind: Kind, message: impl Into<String>) -> Self {
+        PinningError { kind, message: message.into() }
+    }
+}
+
+impl HasKind for PinningError {
+    fn kind(&self) -> Kind {
+        self.kind
+    }
+}
+
+impl From<tokio::task::JoinError> for PinningError {
+    fn from(error: tokio::task::JoinError) -> Self {
+        PinningError::new(if error.is_panic() { Kind::Bug } else { Kind::Offline }, error.to_string())
+    }
+}
+
+macro_rules! passed_on {
+    ($($source:ty),*) => {$(
+        impl From<$source> for PinningError {
+            fn from(error: $source) -> Self {
+                PinningError::new(error.kind(), error.to_string())
+            }
+        }
+    )*};
+}
+
+passed_on!(CidError, ClusterError, ContentError, NameError, StateError, StoreError, WebError);

@@ -1,0 +1,96 @@
+//! Pins that follow a name. The leader resolves it whenever its TTL has passed, and republishes its record, which is in the
+//! log so that it outlasts both the publisher and the leader.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+
+use super::{Pinning, PinningError, duties::next_turn_as_master, schedule};
+use crate::{
+    base::{Cid, Kind, PeerId},
+    cluster::catalog::{Change, Entry, EntryId, FOLLOWED},
+    names::{ContentPath, Name, Record, Root},
+};
+
+/// The bounds of the pause between two lookups.
+const SHORTEST_PAUSE: Duration = Duration::from_secs(2);
+const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+const AFTER_FAILURE: Duration = Duration::from_secs(30);
+/// A record is republished before one in so many lookups.
+const LOOKUPS_PER_PUBLISHING: u32 = 4;
+
+/// Where a name leads now.
+struct Target {
+    cid: Cid,
+    record: Option<Bytes>,
+    ttl: Option<Duration>,
+}
+
+pub(super) async fn run(pinning: Arc<Pinning>) {
+    let list = |limit| match pinning.cluster.state_as_leader() {
+        Some(state) => state.catalog().owned_by(FOLLOWED, limit),
+        None => Ok(Vec::new()),
+    };
+    while next_turn_as_master(&pinning.cluster).await {
+        schedule::run(&list, &|id, steps| Box::pin(pinning.follow_step(id, steps))).await;
+    }
+}
+
+impl Pinning {
+    /// The entry that follows a path below a name, at its current content.
+    pub async fn following(&self, text: &str) -> Result<Entry, PinningError> {
+        if !ContentPath::is_named(text) {
+            return Err(PinningError::new(Kind::Invalid, "a pin can follow only a name: write /ipns/NAME"));
+        }
+        let path = ContentPath::parse(text)?;
+        let id = EntryId::new(FOLLOWED, &path);
+        let Target { cid, record, .. } = self.target(path).await?;
+        Ok(Entry { id, record, ..Entry::new(FOLLOWED, cid) })
+    }
+
+    async fn follow_step(&self, id: EntryId, steps: u32) -> Result<Duration, PinningError> {
+        let entry = self.cluster.state_as_leader().map(|state| state.catalog().get(&id)).transpose()?.flatten();
+        let Some(entry) = entry else { return Ok(SHORTEST_PAUSE) };
+        let path = ContentPath::parse(&id.key)?;
+        if steps.is_multiple_of(LOOKUPS_PER_PUBLISHING)
+            && let Some(record) = entry.record.clone()
+            && let Some(name) = self.key_of(&path).await
+            && let Err(error) = self.names.put(name, record).await
+        {
+            tracing::debug!(%path, %error, "the record of a followed name has expired or is outdated");
+        }
+        let is_key = matches!(path.root, Root::Name(Name::Key(_)));
+        let Target { cid, record, ttl } = match self.target(path).await {
+            Ok(target) => target,
+            Err(error) => {
+                tracing::warn!(path = id.key, %error, "a followed name does not resolve; its pin stays as it is");
+                return Ok(AFTER_FAILURE);
+            }
+        };
+        // An older record may outlive the one that has replaced it.
+        let sequence = |record: &Option<Bytes>| Some(Record::decode(record.as_ref()?).ok()?.sequence());
+        let is_stale = is_key && sequence(&record) < sequence(&entry.record);
+        if !is_stale && (cid, &record) != (entry.cid, &entry.record) {
+            self.cluster.change_catalog(Change::Follow { id, from: entry.cid, to: cid, record }).await?;
+        }
+        Ok(ttl.unwrap_or(LONGEST_PAUSE).clamp(SHORTEST_PAUSE, LONGEST_PAUSE))
+    }
+
+    async fn target(&self, path: ContentPath) -> Result<Target, PinningError> {
+        let resolved = self.names.fresh().follow(path.clone()).await?;
+        let record = match self.key_of(&path).await {
+            Some(name) => self.names.local().fresh().get(name).await.ok().map(|record| record.bytes().clone()),
+            None => None,
+        };
+        Ok(Target { cid: self.content.resolve_path(&resolved.path).await?.cid, record, ttl: resolved.ttl })
+    }
+
+    /// The IPNS name of a path, or the one that its DNSLink points to.
+    async fn key_of(&self, path: &ContentPath) -> Option<PeerId> {
+        let root = match &path.root {
+            Root::Name(Name::Domain(_)) => self.names.step(path.clone()).await.ok()?.0.root,
+            root => root.clone(),
+        };
+        if let Root::Name(Name::Key(name)) = root { Some(name) } else { None }
+    }
+}

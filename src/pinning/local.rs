@@ -1,0 +1,164 @@
+//! The pin requests of a node without a cluster: a catalog in its repo, and a hold on each root that has been fetched.
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use tokio::sync::Notify;
+
+use super::{PinningError, requests::is_shared};
+use crate::{
+    base::{Cid, Kind, spawn_blocking, time},
+    cluster::{
+        Cluster,
+        catalog::{Catalog, Change, Entry, Progress, RequestPage, RequestQuery, Writer},
+        state::{KvTables, Overlay, Row, StateError, StateRead, tables},
+    },
+    content::{Content, PinProgress},
+    net::Net,
+    store::{Batch, Durability},
+};
+
+const TABLE: &str = "pin_requests";
+/// The start of the owners of the holds; the CID follows.
+const HOLDS: &str = "pinning:";
+/// How often a fetch checks that its request still exists and is within its quota.
+const CHECK: Duration = Duration::from_millis(250);
+/// The wait for one block, after which other requests get their turn.
+const BLOCK_LIMIT: Duration = Duration::from_secs(20);
+const PAGE: usize = 1_000;
+
+/// The catalog's rows in [`TABLE`].
+#[derive(Clone)]
+struct Rows(KvTables);
+
+impl StateRead for Rows {
+    fn get(&self, _: &'static str, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        self.0.get(TABLE, key)
+    }
+
+    fn range(&self, _: &'static str, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StateError> {
+        self.0.range(TABLE, from, to, limit)
+    }
+}
+
+pub(super) struct LocalRequests {
+    content: Content,
+    net: Net,
+    cluster: Cluster,
+    rows: Rows,
+    writing: Arc<Mutex<()>>,
+    /// Keeps a new request's hold from coming between the decision to release a root and its release.
+    holding: tokio::sync::RwLock<()>,
+    pub changed: Arc<Notify>,
+}
+
+impl LocalRequests {
+    pub fn new(content: Content, net: Net, cluster: Cluster) -> Self {
+        let (rows, (writing, holding, changed)) = (Rows(KvTables(content.repo().state().clone())), Default::default());
+        LocalRequests { content: content.with_timeout(BLOCK_LIMIT), net, cluster, rows, writing, holding, changed }
+    }
+
+    pub fn catalog(&self) -> Catalog<'_> {
+        Catalog(&self.rows)
+    }
+
+    pub async fn requests(&self, query: RequestQuery) -> Result<RequestPage, PinningError> {
+        let rows = self.rows.clone();
+        Ok(spawn_blocking(move || Catalog(&rows).requests(&query)).await??)
+    }
+
+    pub async fn change(&self, change: Change) -> Result<(), PinningError> {
+        let (rows, writing, changed) = (self.rows.clone(), self.writing.clone(), self.changed.clone());
+        let committing = spawn_blocking(move || {
+            let _writing = writing.lock().unwrap_or_else(PoisonError::into_inner);
+            let (mut view, mut batch) = (Overlay::new(&rows), Batch::new());
+            let mut writer = Writer::new(&mut view, time::unix_ms());
+            writer.apply(&change)?.map_err(|(kind, why)| PinningError::new(kind, why))?;
+            let released = writer.released;
+            tables::fill(
+                &mut batch,
+                view.into_changes().into_iter().map(|(_, key, value)| (TABLE, key, value)).collect(),
+            );
+            rows.0.0.commit(batch, Durability::Immediate)?;
+            changed.notify_one();
+            Ok::<_, PinningError>(released)
+        });
+        for root in committing.await?? {
+            self.release(root).await?;
+        }
+        Ok(())
+    }
+
+    /// Fetches the content of a request, and holds it. It stops early when the request is deleted or over its quota.
+    pub async fn fetch(&self, entry: &Entry) -> Result<Progress, PinningError> {
+        let origins = entry.request.iter().flat_map(|request| request.origins.clone()).collect();
+        self.net.peers().connect_all(origins).await.into_iter().for_each(|peer| self.content.hint(&entry.cid, peer));
+        let (repo, fetched) = (self.content.repo(), PinProgress::default());
+        let _until_held = (repo.pins().under_way(&entry.cid), repo.blocks().adding());
+        let unwanted = async {
+            while self.catalog().get(&entry.id)?.is_some() && fetched.bytes() <= self.catalog().allowance(entry)? {
+                tokio::time::sleep(CHECK).await;
+            }
+            Ok::<_, PinningError>(())
+        };
+        let (is_complete, error) = tokio::select! {
+            result = self.content.fetch_counted(&entry.cid, &fetched) => (result.is_ok(), result.err().map(|e| e.to_string())),
+            result = unwanted => result.map(|()| (false, None))?,
+        };
+        let _holding = self.holding.read().await;
+        if is_complete && self.catalog().keeps(&entry.cid)? {
+            repo.pins().hold(&format!("{HOLDS}{}", entry.cid), &entry.cid).await?;
+            self.content.announce_later(&entry.cid).await;
+        }
+        Ok(Progress { is_complete, bytes: fetched.bytes(), error })
+    }
+
+    /// Ends the hold on a root unless a request keeps it, or the cluster that took the request has yet to copy it.
+    /// Returns whether it did.
+    async fn release(&self, root: Cid) -> Result<bool, PinningError> {
+        if self.catalog().keeps(&root)? {
+            return Ok(false);
+        }
+        if is_shared(&self.cluster, self.content.repo().dir())
+            && self.cluster.pin_status(root).await?.is_some_and(|pin| pin.complete() < pin.min as usize)
+        {
+            return Ok(false);
+        }
+        let _releasing = self.holding.write().await;
+        let is_unused = !self.catalog().keeps(&root)?;
+        if is_unused {
+            self.content.repo().pins().release(&format!("{HOLDS}{root}")).await?;
+        }
+        Ok(is_unused)
+    }
+
+    /// Ends the holds that a crash or a hand-over has left. Returns whether any hold remains.
+    pub async fn release_unused(&self) -> Result<bool, PinningError> {
+        let (mut after, mut remains) = (None, false);
+        loop {
+            let mut page = self.content.repo().pins().holds_after(HOLDS, after.as_ref(), PAGE)?;
+            for (_, root) in &page {
+                remains |= !self.release(*root).await?;
+            }
+            after = page.pop();
+            if after.is_none() {
+                return Ok(remains);
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Moves the requests into the cluster that this node has founded or joined. They keep their ids, whatever the quota.
+    pub async fn hand_over(&self) -> Result<(), PinningError> {
+        while let Some(id) = self.catalog().first(1)?.pop() {
+            let missing = || PinningError::new(Kind::Conflict, "a pin request was deleted while it was handed over");
+            let mut entry = Box::new(self.catalog().get(&id)?.ok_or_else(missing)?);
+            entry.request.iter_mut().for_each(|request| request.max_bytes = None);
+            self.cluster.change_catalog(Change::Request { entry, replaces: None, max_pins: u64::MAX }).await?;
+            self.change(Change::Remove(vec![id])).await?;
+        }
+        Ok(())
+    }
+}

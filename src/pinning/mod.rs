@@ -1,0 +1,55 @@
+//! Looks after pins while a node runs: requests of the Pinning Service API, followed names, updates that wait for their
+//! copies, the scrub; and [`remote`], the client of other pinning services.
+//!
+//! The HTTP API calls it. Invariants: a request is durable before it is acknowledged; content that an update or a
+//! replacement supersedes stays until its successor is stored. Start with `requests.rs`, which uses the cluster's catalog
+//! or that of `local.rs`; `schedule.rs` runs the steps of `duties.rs` and `follow.rs`.
+
+mod duties;
+mod error;
+mod follow;
+mod local;
+pub mod remote;
+mod requests;
+mod schedule;
+mod scrub;
+pub mod wire;
+
+use std::sync::Arc;
+
+pub use error::PinningError;
+pub use requests::Account;
+
+use crate::{base::Tasks, cluster::Cluster, config::PinOptions, content::Content, names::Names, net::Net};
+use local::LocalRequests;
+
+/// The pin services of a node with a network.
+pub struct Pinning {
+    content: Content,
+    names: Names,
+    net: Net,
+    cluster: Cluster,
+    local: LocalRequests,
+}
+
+impl Pinning {
+    /// Runs until `tasks` stop.
+    pub fn start(
+        content: Content,
+        names: Names,
+        net: Net,
+        cluster: Cluster,
+        options: PinOptions,
+        tasks: &Tasks,
+    ) -> Arc<Pinning> {
+        tasks.spawn("scrub", scrub::Scrub::new(content.clone(), &net, &options).run());
+        tasks.spawn("zone and capacity", duties::publish_site(cluster.clone(), options.zone));
+        let local = LocalRequests::new(content.clone(), net.clone(), cluster.clone());
+        let pinning = Arc::new(Pinning { content, names, net, cluster, local });
+        tasks.spawn("pin requests", duties::fetch_requests(pinning.clone()));
+        tasks.spawn("holds of pin requests", duties::tidy_requests(pinning.clone()));
+        tasks.spawn("pending pins", duties::settle(pinning.clone()));
+        tasks.spawn("followed names", follow::run(pinning.clone()));
+        pinning
+    }
+}

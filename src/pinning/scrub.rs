@@ -1,0 +1,135 @@
+//! Hashes all stored blocks now and then, at a limited rate, and fetches damaged ones again. A member also reports a
+//! damaged copy to its cluster as missing, until it is whole.
+
+use std::{sync::PoisonError, time::Duration};
+
+use futures::{StreamExt, stream};
+use prometheus_client::metrics::counter::Counter;
+use serde::{Deserialize, Serialize};
+
+use super::PinningError;
+use crate::{
+    base::{cbor, spawn_blocking, time},
+    config::PinOptions,
+    content::Content,
+    net::Net,
+    store::{Batch, Cursor, Damage, Durability},
+};
+
+const TABLE: &str = "scrub";
+const KEY: &[u8] = b"position";
+/// Blocks that are read between two pauses.
+const PAGE: usize = 16;
+/// The least that reading a block costs of the rate: a page of the disk.
+const MIN_BLOCK_BYTES: u64 = 4_096;
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the repair of blocks that no peer had is tried again.
+const RETRY: Duration = Duration::from_secs(600);
+const FETCH_LIMIT: Duration = Duration::from_secs(20);
+const CONCURRENT_REPAIRS: usize = 64;
+
+/// Stored, so that restarts neither postpone a pass nor begin it anew.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Position {
+    /// When the last pass ended, or the daemon first ran.
+    ended_ms: u64,
+    /// Segment and offset, while a pass is under way.
+    next: Option<(u32, u32)>,
+}
+
+pub(super) struct Scrub {
+    content: Content,
+    rate: u64,
+    interval: Duration,
+    bytes: Counter,
+    damaged: Counter,
+    repaired: Counter,
+    passes: Counter,
+}
+
+impl Scrub {
+    pub fn new(content: Content, net: &Net, options: &PinOptions) -> Scrub {
+        let counter = |name: &str, about: &str| {
+            let counter: Counter = Counter::default();
+            net.metrics().lock().unwrap_or_else(PoisonError::into_inner).register(name, about, counter.clone());
+            counter
+        };
+        Scrub {
+            content,
+            rate: options.scrub_rate,
+            interval: options.scrub_interval,
+            bytes: counter("ipfs_kit_scrub_bytes", "Bytes of intact blocks that the scrub has hashed"),
+            damaged: counter("ipfs_kit_scrub_damaged_blocks", "Damaged blocks that the scrub has found"),
+            repaired: counter("ipfs_kit_scrub_repaired_blocks", "Damaged blocks that it has replaced"),
+            passes: counter("ipfs_kit_scrub_passes", "Its completed passes over all blocks"),
+        }
+    }
+
+    pub async fn run(self) {
+        if self.rate == 0 {
+            return;
+        }
+        loop {
+            let pause = self.turn().await.inspect_err(|error| tracing::warn!(%error, "the scrub continues later"));
+            tokio::time::sleep(pause.unwrap_or(RETRY).min(RETRY)).await;
+            // With those that reads have found. Right after a start there would be no peer to ask.
+            self.repair(self.content.repo().blocks().lost().await.unwrap_or_default()).await;
+        }
+    }
+
+    /// Makes a pass if one is due. Returns the time until the next.
+    async fn turn(&self) -> Result<Duration, PinningError> {
+        let stored = self.content.repo().soft().get(TABLE, KEY)?;
+        let position = stored.and_then(|bytes| cbor::from_slice::<Position>(&bytes, bytes.len()).ok());
+        if let Some(position) = position {
+            // A clock that was set back does not postpone it for long.
+            let waited = Duration::from_millis(time::unix_ms().abs_diff(position.ended_ms));
+            if position.next.is_none() && waited < self.interval {
+                return Ok(self.interval - waited);
+            }
+            self.pass(position).await?;
+        }
+        self.save(Position { ended_ms: time::unix_ms(), next: None }).await?;
+        Ok(self.interval)
+    }
+
+    async fn pass(&self, position: Position) -> Result<(), PinningError> {
+        let (blocks, (segment, offset)) = (self.content.repo().blocks(), position.next.unwrap_or_default());
+        let (mut next, end, mut saved) = (Some(Cursor { segment, offset }), blocks.end(), time::now());
+        while let Some(from) = next.filter(|next| *next < end) {
+            if saved.elapsed() >= SAVE_INTERVAL {
+                self.save(Position { next: Some((from.segment, from.offset)), ..position }).await?;
+                saved = time::now();
+            }
+            let began = time::timer_now();
+            let report;
+            (report, next) = blocks.verify_page(from, PAGE).await?;
+            self.bytes.inc_by(report.bytes);
+            self.damaged.inc_by(report.damaged.len() as u64);
+            self.repair(report.damaged).await;
+            let cost = report.bytes.max(PAGE as u64 * MIN_BLOCK_BYTES);
+            tokio::time::sleep_until(began + Duration::from_secs_f64(cost as f64 / self.rate as f64)).await;
+        }
+        self.passes.inc();
+        Ok(())
+    }
+
+    async fn repair(&self, damaged: Vec<Damage>) {
+        let repair = |damage| async move {
+            match self.content.heal(damage, FETCH_LIMIT).await {
+                Ok(fault) if fault.mended => _ = self.repaired.inc(),
+                Ok(fault) => {
+                    tracing::warn!(file = fault.file, reason = fault.reason, "a damaged block is not repaired")
+                }
+                Err(error) => tracing::warn!(%error, "a damaged block is not repaired"),
+            }
+        };
+        stream::iter(damaged).for_each_concurrent(CONCURRENT_REPAIRS, repair).await;
+    }
+
+    async fn save(&self, position: Position) -> Result<(), PinningError> {
+        let (table, mut batch) = (self.content.repo().soft().clone(), Batch::new());
+        batch.put(TABLE, KEY, cbor::to_vec(&position));
+        Ok(spawn_blocking(move || table.commit(batch, Durability::Lazy)).await??)
+    }
+}

@@ -1,0 +1,145 @@
+//! `/pinning`, on a lone node and in a cluster.
+
+use serde_json::json;
+
+use super::*;
+use crate::common::http;
+
+pub struct Tenant<'a>(pub &'a Daemon, pub String);
+
+impl Tenant<'_> {
+    fn call(&self, method: &str, rest: &str, body: &Value) -> (u16, Value) {
+        let headers = [("Authorization", &*format!("Bearer {}", self.1)), ("Content-Type", "application/json")];
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let (status, _, reply) = http(self.0, &format!("{method} /pinning/pins{rest}"), &headers, body);
+        (status, serde_json::from_str(&reply).unwrap_or_default())
+    }
+
+    fn get(&self, rest: &str) -> Value {
+        self.call("GET", rest, &Value::Null).1
+    }
+
+    fn delete(&self, path: &str) -> u16 {
+        self.call("DELETE", path, &Value::Null).0
+    }
+
+    /// Returns the path of the new request.
+    pub fn post(&self, rest: &str, pin: Value) -> String {
+        let (status, reply) = self.call("POST", rest, &pin);
+        assert!(status == 202 && text(&reply["delegates"][0]).contains("/p2p/"), "{reply}");
+        format!("/{}", text(&reply["requestid"]))
+    }
+
+    fn wait(&self, path: &str, status: &str) -> Value {
+        eventually(status, || Some(self.get(path)).filter(|reply| reply["status"] == status))
+    }
+}
+
+/// `holder` stores what `server` accepts. Only the origins lead to the source.
+fn tokens_have_their_own_pins_and_quotas(server: &Daemon, holder: &Daemon) {
+    let source = lone(&server.repo.with_file_name("source"), &[]);
+    let [ann, bob] = ["ann --max-pins 2 --max-bytes 1000", "ann2"].map(|name| Tenant(server, token(server, name)));
+    let [shared, other] = [1, 2].map(|byte| add(&source, [byte; 600]));
+    let pin = |cid: &str| json!({"cid": cid, "origins": [source.address()]});
+    let (anns, bobs) = (ann.post("", pin(&shared)), bob.post("", pin(&shared)));
+    assert_eq!(ann.wait(&anns, "pinned")["info"]["dag_size"], "600");
+    bob.wait(&bobs, "pinned");
+    assert_eq!([&ann.get("")["count"], &ann.get(&bobs)["error"]["reason"]], [&json!(1), &json!("NOT_FOUND")]);
+    assert_eq!([ann.delete(&bobs), ann.call("POST", &bobs, &pin(&other)).0, bob.delete(&bobs)], [404, 404, 202]);
+
+    let too_large = ann.post("", pin(&other));
+    assert!(text(&ann.wait(&too_large, "failed")["info"]["status_details"]).contains("400 are left"));
+    let (status, reply) = ann.call("POST", "", &pin(&shared));
+    assert_eq!((status, text(&reply["error"]["reason"])), (409, "INSUFFICIENT_FUNDS".into()));
+    until("what is over the quota goes", || !survives_gc(holder, &other));
+
+    let waiting = ann.post(&anns, pin(ABSENT));
+    assert_eq!(ann.delete(&anns), 404);
+    assert!(survives_gc(holder, &shared));
+    let replaced = ann.post(&waiting, pin(&other));
+    ann.wait(&replaced, "pinned");
+    until("the replaced content goes", || !survives_gc(holder, &shared));
+    assert!(survives_gc(holder, &other));
+    assert_eq!(ann.delete(&replaced), 202);
+    until("the last content goes", || !survives_gc(holder, &other));
+}
+
+#[test]
+fn a_lone_node_is_a_pinning_service() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = lone(&folder.path().join("node"), &[]);
+    tokens_have_their_own_pins_and_quotas(&node, &node);
+}
+
+#[test]
+fn a_cluster_is_a_pinning_service() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[]);
+    run(&master, "cluster config set pins.target_copies 1");
+    let worker = member(&master, "worker", "worker", &[]);
+    tokens_have_their_own_pins_and_quotas(&worker, &worker);
+}
+
+#[test]
+fn lists_filter_count_and_page_as_specified() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = lone(folder.path(), &[]);
+    let ann = Tenant(&node, token(&node, "ann"));
+    std::thread::scope(|scope| {
+        for n in 0..12 {
+            let (ann, meta) = (&ann, json!({"rest": format!("is {}", n % 2)}));
+            scope.spawn(move || ann.post("", json!({"cid": inline(n % 3), "name": format!("Pin{n}"), "meta": meta})));
+        }
+    });
+    ann.post("", json!({"cid": ABSENT}));
+    until("all are pinned", || ann.get("")["count"] == 12);
+    let times = column(&ann.get("")["results"], "created");
+    assert!(times.len() == 10 && times.is_sorted_by(|a, b| a > b), "{times:?}");
+    for (query, count) in [
+        (&*format!("before={}", times[9]), 2),
+        (&format!("before={}", times[9].replace('Z', "1Z")), 3),
+        (&format!("after={}", times[3]), 3),
+        (&format!("cid={},{}&limit=1", inline(0), inline(1)), 8),
+        ("status=queued,pinning", 1),
+        ("name=Pin1", 1),
+        ("name=pin1", 0),
+        ("name=pin1&match=iexact", 1),
+        ("name=IN1&match=ipartial", 3),
+        ("meta=%7B%22rest%22:%22is%201%22%7D", 6),
+        ("meta=map%5Brest:is+1%5D", 6),
+    ] {
+        assert_eq!(ann.get(&format!("?{query}"))["count"], count, "{query}");
+    }
+    for query in ["limit=0", "limit=1001", "status=done", "cid=x", "before=today", "meta=1", "match=x"] {
+        assert_eq!(ann.get(&format!("?{query}"))["error"]["reason"], "BAD_REQUEST", "{query}");
+    }
+    for pin in
+        [json!({}), json!({"cid": "x"}), json!({"cid": ABSENT, "name": "\0"}), json!({"cid": ABSENT, "origins": ["x"]})]
+    {
+        assert_eq!(ann.call("POST", "", &pin).0, 400, "{pin}");
+    }
+    run(&node, "auth revoke ann");
+    for tenant in [ann, Tenant(&node, "mistyped".into())] {
+        assert_eq!(tenant.get("")["error"]["reason"], "UNAUTHORIZED");
+    }
+    assert_eq!(Tenant(&node, token(&node, "ann")).get("")["count"], 12);
+}
+
+#[test]
+fn requests_outlast_a_crash_and_move_into_a_new_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let (node, source) = (lone(&folder.path().join("node"), &[]), lone(&folder.path().join("source"), &[]));
+    let (key, cid) = (token(&node, "ann"), add(&source, "fetched after the crash"));
+    let path = Tenant(&node, key.clone()).post("", json!({"cid": cid}));
+    let node = lone(&node.kill(), &[]);
+    source.ok(&["connect", &node.address()]);
+    let ann = Tenant(&node, key);
+    let before = ann.wait(&path, "pinned");
+    source.kill();
+    run(&node, "cluster init");
+    assert_eq!(ann.wait(&path, "pinned"), before);
+    assert!(survives_gc(&node, &cid));
+    run(&node, &format!("cluster pin rm {cid} --owner pinning:ann"));
+    assert_eq!(ann.get("")["count"], 0);
+    until("the content goes", || !survives_gc(&node, &cid));
+}
