@@ -222,6 +222,8 @@ impl<'a> Parser<'a> {
         // The version 1.10 is not 1.1.
         let is_spelling = !compares && matches!(field, Field::Property(_)) && text.contains('.');
         let number = self.number(&field, &text).filter(|_| !is_spelling);
+        // Only where a number is needed: after `=`, 12e3 may be a code.
+        let number = number.or_else(|| Number::parse(&text, 1).filter(|_| compares && field != Field::Time));
         let is_day = matches!(field, Field::Property(_)) && text.len() == 10 && super::day(&text).is_some();
         if number.is_none() && !is_day && (compares || field == Field::Size || field == Field::Time) {
             return Err(self.wrong(match field {
