@@ -103,8 +103,7 @@ impl Key {
 /// Aliases from settings files of the Python package `ipfs_kit_py`: (alias, name).
 pub const SPELLINGS: &[(&str, &str)] = &[("resources.max_storage", "storage.max")];
 /// Names from such files that are accepted but have no effect yet.
-pub const WITHOUT_EFFECT: &[&str] =
-    &["resources.max_memory", "cache.disk_size", "cache.disk_path", "timeouts.gateway", "plugins"];
+pub const WITHOUT_EFFECT: &[&str] = &["resources.max_memory", "cache.disk_size", "cache.disk_path", "timeouts.gateway"];
 
 /// Finds a setting by its name or alias.
 pub fn find(name: &str) -> Option<&'static Key> {

@@ -9,6 +9,7 @@ use std::{
 use super::{
     Config, ConfigError,
     keys::{self, KEYS, Key},
+    plugins::{self, PluginSpec},
     repo::DEFAULT_FOLDER,
     tree::{self, Content, Node, Position},
     value::Value,
@@ -115,6 +116,7 @@ pub struct Settings {
     pub unknown: Vec<ConfigError>,
     /// Known settings without effect, each name once; and skipped files.
     pub without_effect: Vec<ConfigError>,
+    pub(crate) plugins: Vec<PluginSpec>,
     pub(super) chosen: Vec<(usize, Value, Origin)>,
 }
 
@@ -168,6 +170,7 @@ impl Settings {
         }
         let root = tree::parse(text).map_err(|wrong| at(wrong.position, wrong.reason))?;
         let mut out = Settings { file: Some(path.into()), ..Settings::default() };
+        out.plugins = plugins::read(&root, text, |position, reason| out.without_effect.push(at(position, reason)));
         let mut named = HashSet::new();
         for (names, position, node) in root.leaves() {
             let name = names.join(".");
@@ -175,6 +178,7 @@ impl Settings {
                 match keys::without_effect(&name) {
                     Some(known) if named.insert(known) => out.without_effect.push(at(position, unknown(known))),
                     Some(_) => {}
+                    None if name.split('.').next() == Some(plugins::KEY) => {}
                     None => out.unknown.push(at(position, unknown(&name))),
                 }
                 continue;
@@ -234,6 +238,7 @@ impl Settings {
                 value => set(path, &text, key, &value.to_string())?,
             };
         }
+        let text = plugins::append(text, &self.plugins, is_json(path));
         Ok((text, chosen.iter().map(|(key, _)| key.name).collect()))
     }
 
@@ -283,6 +288,9 @@ pub fn is_json(path: &Path) -> bool {
 
 /// A message about an unknown setting.
 pub fn unknown(name: &str) -> String {
+    if name == plugins::KEY {
+        return "plugins are written into the settings file by hand; 'ipfs-kit plugin list' shows them".into();
+    }
     if let Some(known) = keys::without_effect(name) {
         return format!("'{known}' has no effect yet");
     }
@@ -467,7 +475,7 @@ mod tests {
             "f.yaml:2:3: there is no setting 'swarm.connection'; the nearest is 'swarm.connections'"
         );
         assert_eq!(unknown.len(), 1, "{unknown:?}");
-        assert_eq!(settings.without_effect[0].to_string(), "f.yaml:3:1: 'plugins' has no effect yet");
+        assert_eq!(settings.without_effect, []);
         assert_eq!(settings.config("/r").unwrap().role, Some(crate::base::Role::Worker));
         // Each is valid alone, but not together.
         let settings = read("import: {hash: sha1, cid_version: 0}").unwrap();
@@ -482,7 +490,7 @@ mod tests {
                     cache: {memory_size: 64MB, disk_size: 1GB, disk_path: /tmp/cache}\n\
                     timeouts: {api: 30, gateway: 60, peer_connect: 10}\n\
                     logging: {level: info, file: kit.log}\n\
-                    plugins:\n  - name: one\n    path: x\n  - two\n";
+                    plugins:\n  - name: one\n    path: x\n";
         let settings = read(text).unwrap();
         assert_eq!(settings.unknown, []);
         assert_eq!(settings.without_effect.len(), keys::WITHOUT_EFFECT.len());

@@ -30,6 +30,7 @@ mod gc;
 mod hostile_tests;
 mod ignore_rules;
 mod ls;
+mod many_files;
 pub mod mfs;
 mod open;
 mod options;

@@ -224,6 +224,7 @@ impl NodeBuilder {
             online,
             notices,
             connectivity: self.connectivity,
+            extensions: Default::default(),
             deny,
             bootstrap_turn: Default::default(),
             jobs: Default::default(),

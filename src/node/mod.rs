@@ -10,6 +10,7 @@ mod cluster_settings;
 mod dht_store;
 pub(crate) mod diagnostics;
 mod error;
+mod extensions;
 mod job;
 mod metadata;
 mod reprovide;
@@ -64,6 +65,7 @@ struct Inner {
     metadata: Metadata,
     names: Names,
     pinning: Option<Arc<Pinning>>,
+    extensions: extensions::Extensions,
     settings_search: Option<Search>,
     tasks: Tasks,
     online: Option<Online>,

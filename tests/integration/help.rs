@@ -263,6 +263,7 @@ impl World {
         // A member that founds a cluster must be in none.
         let alone = (command == "cluster" && sub == "init")
             .then(|| Daemon::start(&at.join("alone"), &Start { namespace: &self.namespace, ..Start::default() }));
+        let alone = alone.or_else(|| (command == "plugin").then(|| crate::plugins::start(&at, "")));
         if let Some(daemon) = &alone {
             shell.env("IPFS_KIT_API_URL", &daemon.api);
         } else if online {
@@ -302,6 +303,10 @@ impl World {
             ["pin", "update"] => vec![vec!["pin", "rm", second]],
             ["meta", "get" | "rm"] => vec![vec!["meta", "put", folder, "--tag", "draft"]],
             ["block", "rm"] => vec![vec!["pin", "rm", folder, file]],
+            ["dataset" | "model", ..] => vec![
+                vec!["dataset", "push", "pets", folder],
+                vec!["model", "push", "classifier", second, "--alias", "production"],
+            ],
             _ => Vec::new(),
         }
     }

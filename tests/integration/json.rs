@@ -179,6 +179,7 @@ fn what_commands_print_is_what_the_page_says() {
     without_a_daemon(&mut printed, &["--repo", &repo], &at);
     settings(&mut printed, &["--repo", &repo], &at);
     keeping(&mut printed, &at);
+    versions_and_plugins(&mut printed, &at);
     names(&mut printed, &["--repo", &repo], &at);
     for command in ["daemon", "worker", "leecher"] {
         daemon(&mut printed, &["--repo", &repo], command);
@@ -207,6 +208,22 @@ fn names(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> PathBuf) {
     let record = write(&at("record"), binary().args(base).args(["name", "get", &name]).output().unwrap().stdout);
     run("name inspect", &[&record, "--verify", &name]);
     run("name put", &[&name, &record]);
+}
+
+fn versions_and_plugins(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
+    let daemon = crate::plugins::start(&at(""), "");
+    let mut run = |command: &str, args: &[&str]| printed.run(&["--api-url", &daemon.api], command, args);
+    for kind in ["dataset", "model"] {
+        run(&format!("{kind} push"), &["net", &write(&at("weights"), "1"), "--from", "bafkqaaa"]);
+        run(&format!("{kind} tag"), &["net", "best"]);
+        run(&format!("{kind} ls"), &[]);
+        run(&format!("{kind} log"), &["net"]);
+        run(&format!("{kind} pull"), &["net", "-o", at(kind).to_str().unwrap()]);
+    }
+    run("plugin call", &["Greeter.greet"]);
+    run("plugin list", &[]);
+    run("plugin disable", &["Greeter"]);
+    run("plugin enable", &["Greeter"]);
 }
 
 /// A repo with garbage, and one with damage.

@@ -14,6 +14,7 @@ pub mod meta;
 pub mod pin;
 mod pin_remote;
 pub mod refs;
+pub mod registry;
 pub mod resolve;
 pub mod stat;
 pub mod unpin;
@@ -21,6 +22,7 @@ pub mod unpin;
 use clap::Subcommand;
 
 use super::output::{Context, Failure};
+use crate::registry::Collection;
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
@@ -44,6 +46,10 @@ pub enum Command {
     Files(files::FilesArgs),
     /// Write and search metadata about CIDs
     Meta(meta::MetaArgs),
+    /// Push, pull and tag versions of datasets
+    Dataset(registry::RegistryArgs),
+    /// Push, pull and tag versions of models
+    Model(registry::RegistryArgs),
     /// Resolve a path to a CID
     Resolve(resolve::ResolveArgs),
     /// Read, store and measure DAGs; export and import archives
@@ -70,6 +76,8 @@ pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
         Command::ListPins(args) => list_pins::run(args, context).await,
         Command::Files(args) => files::run(args, context).await,
         Command::Meta(args) => meta::run(args, context).await,
+        Command::Dataset(args) => registry::run(Collection::Dataset, args, context).await,
+        Command::Model(args) => registry::run(Collection::Model, args, context).await,
         Command::Resolve(args) => resolve::run(args, context).await,
         Command::Dag(args) => dag::run(args, context).await,
         Command::Block(args) => block::run(args, context).await,

@@ -15,6 +15,7 @@ pub mod init;
 pub mod log;
 pub mod man;
 mod mcp;
+pub mod plugin;
 pub mod repo;
 pub mod status;
 mod throw_away;
@@ -60,6 +61,8 @@ pub enum Command {
     Repo(repo::RepoArgs),
     /// Check and restart the daemon's backends
     Backend(backend::BackendArgs),
+    /// List, start, stop and call the daemon's plugins
+    Plugin(plugin::PluginArgs),
     /// Measure the node's machine
     Benchmark(benchmark::BenchmarkArgs),
     /// Show the version
@@ -90,6 +93,7 @@ pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
         Command::Mcp(args) => mcp::run(args, context).await,
         Command::Repo(args) => repo::run(args, context).await,
         Command::Backend(args) => backend::run(args, context).await,
+        Command::Plugin(args) => plugin::run(args, context).await,
         Command::Benchmark(args) => benchmark::run(args, context).await,
         Command::Version(args) => version::run(args, context).await,
         Command::Completions(args) => completions::run(&args),

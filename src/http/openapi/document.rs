@@ -15,6 +15,7 @@ const DESCRIPTION: &str = "`/api/v0` is Kubo's RPC API. `/api/v2` has the routes
 /// The options of every route under `/api/v0`.
 const KUBO_PARAMS: &[Param] = &[
     Param::new("timeout", ParamType::Duration, "Time limit of the whole request"),
+    Param::new("block-timeout", ParamType::Duration, "Time limit for each missing block; not in Kubo"),
     Param::new("offline", ParamType::Flag, "Use only blocks in the repo"),
     Param::new("cid-base", ParamType::Text, "Multibase of the CIDs in the reply"),
 ];

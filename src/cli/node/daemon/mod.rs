@@ -8,6 +8,7 @@ mod log_file;
 mod membership;
 mod node;
 mod open_files;
+mod plugins;
 mod ready;
 pub mod roles;
 mod signals;
@@ -105,6 +106,7 @@ async fn become_ready(
     let cluster = &node.online()?.cluster;
     membership.begin(node).await?;
     let address = api.serve(node, serving)?;
+    plugins::start(node, &address, context)?;
     membership.finish(node).await?;
     node.tasks().spawn("join addresses", cluster.clone().retry_addresses(node.config().join_addresses.clone()));
     supervision::started(serving);

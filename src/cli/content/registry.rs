@@ -1,0 +1,259 @@
+//! `dataset` and `model`: the same commands for two collections of named versions.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::{
+    base::time,
+    cli::{
+        Context, Failure, Need, json_help,
+        node::daemon::Stop,
+        output::{
+            bytes,
+            printable::printable,
+            progress::{Progress, ProgressArg},
+        },
+        reach,
+    },
+    content::WalkOptions,
+    http::{
+        Client,
+        client::AddOptions,
+        rest::registry::{RegistryList, RegistryLog, RegistryPush, RegistryTag},
+    },
+    names::ContentPath,
+    registry::{Collection, Draft, Version, check_alias, check_name},
+};
+
+#[derive(Args, Debug)]
+#[command(after_help = "A version is NAME (the latest), NAME@NUMBER, NAME@ALIAS or NAME@ID.
+
+Examples:
+  ipfs-kit dataset push pets photos
+  ipfs-kit model pull classifier@production")]
+pub struct RegistryArgs {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand, Debug)]
+enum Command {
+    /// Store a folder or a file as the next version of a name
+    Push(Box<PushArgs>),
+    /// Write the files of a version to disk
+    #[command(after_help = json_help::<Pulled>("Examples:
+  ipfs-kit dataset pull pets@1
+  ipfs-kit model pull classifier@production -o serving"))]
+    Pull {
+        /// The version
+        #[arg(value_name = "NAME[@VERSION]")]
+        reference: String,
+        /// A new or empty folder [default: NAME@NUMBER]
+        #[arg(short, long, value_name = "PATH")]
+        output: Option<PathBuf>,
+        #[command(flatten)]
+        progress: ProgressArg,
+    },
+    /// List the latest version of each name
+    #[command(alias = "list", after_help = json_help::<RegistryList>("Examples:
+  ipfs-kit dataset ls
+  ipfs-kit model ls"))]
+    Ls,
+    /// Show the versions of a name, with metrics, sources and the moves of aliases
+    #[command(after_help = json_help::<RegistryLog>("Examples:
+  ipfs-kit dataset log pets
+  ipfs-kit model log classifier"))]
+    Log {
+        /// The name
+        name: String,
+    },
+    /// Point an alias to a version
+    #[command(after_help = json_help::<Version>("Examples:
+  ipfs-kit dataset tag pets@1 cleaned
+  ipfs-kit model tag classifier production --remove"))]
+    Tag {
+        /// The version
+        #[arg(value_name = "NAME[@VERSION]")]
+        reference: String,
+        /// A word such as production
+        #[arg(value_parser = check_alias)]
+        alias: String,
+        /// Remove the alias from the version that has it
+        #[arg(long)]
+        remove: bool,
+    },
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<Version>("Symbolic links are followed. Unchanged files are stored once.
+
+Examples:
+  ipfs-kit dataset push pets photos -m 'with the summer pictures'
+  ipfs-kit model push classifier project --from dataset:pets --metric accuracy=0.93"))]
+struct PushArgs {
+    /// A name such as iris or acme/resnet-50
+    #[arg(value_parser = check_name)]
+    name: String,
+    /// A folder, a file, or a CID
+    path: PathBuf,
+    /// What has changed
+    #[arg(short, long)]
+    message: Option<String>,
+    /// A measured number; may be repeated
+    #[arg(long, value_name = "NAME=NUMBER", value_parser = metric)]
+    metric: Vec<(String, f64)>,
+    /// A setting that it was made with; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
+    param: Vec<(String, String)>,
+    /// What it was made from: dataset:NAME, model:NAME@3 or a CID; may be repeated
+    #[arg(long, value_name = "SOURCE")]
+    from: Vec<String>,
+    /// An alias to move to it; may be repeated
+    #[arg(long, value_parser = check_alias)]
+    alias: Vec<String>,
+    /// Include files whose names begin with a dot
+    #[arg(short = 'H', long)]
+    hidden: bool,
+    #[command(flatten)]
+    progress: ProgressArg,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Pulled {
+    /// The version, as `model:NAME@3`
+    reference: String,
+    /// CID of its files
+    cid: String,
+    /// Where they were written
+    path: String,
+    /// Their size in bytes
+    size: u64,
+}
+
+fn pair(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("write it as NAME=VALUE")?;
+    Ok((name.into(), value.into()))
+}
+
+fn metric(text: &str) -> Result<(String, f64), &'static str> {
+    let (name, value) = pair(text)?;
+    Ok((name, value.parse::<f64>().ok().filter(|value| value.is_finite()).ok_or("write a number such as 0.93")?))
+}
+
+pub async fn run(kind: Collection, args: RegistryArgs, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Repo).await?;
+    let done = Box::pin(call(kind, args.command, node.client(), context)).await;
+    node.close().await;
+    done
+}
+
+async fn call(kind: Collection, command: Command, client: &Client, context: &Context) -> Result<(), Failure> {
+    match command {
+        Command::Push(args) => {
+            let version = push(kind, *args, client, context).await?;
+            context.show(&version, || line(&version))
+        }
+        Command::Pull { reference, output, progress } => {
+            let query = [("kind", kind.name()), ("arg", reference.as_str())];
+            let version = client.get_json("/api/v1/registry/version", &query).await?;
+            let pulled = pull(version, output, Progress::new(context, progress, "written", 1), client).await?;
+            context.show(&pulled, || format!("{}: {}, {}", pulled.path, pulled.reference, bytes(pulled.size)))
+        }
+        Command::Ls => {
+            let list: RegistryList = client.get_json("/api/v1/registry", &[("kind", kind.name())]).await?;
+            context.show(&list, || Vec::from_iter(list.versions.iter().map(line)).join("\n"))
+        }
+        Command::Log { name } => {
+            let query = [("kind", kind.name()), ("arg", name.as_str())];
+            let log: RegistryLog = client.get_json("/api/v1/registry/log", &query).await?;
+            context.show(&log, || log_text(&log))
+        }
+        Command::Tag { reference, alias, remove } => {
+            let request = RegistryTag { kind, reference, alias, remove };
+            let version: Version = client.post_json("/api/v1/registry/tag", &request).await?;
+            context.show(&version, || line(&version))
+        }
+    }
+}
+
+async fn push(kind: Collection, args: PushArgs, client: &Client, context: &Context) -> Result<Version, Failure> {
+    let client = client.clone().with_timeout(context.timeout_or(None)).without_cid_base();
+    let content = match args.path.to_str().filter(|text| !args.path.exists() && ContentPath::parse(text).is_ok()) {
+        Some(stored) => stored.to_owned(),
+        None => {
+            let walk = WalkOptions { recursive: true, hidden: args.hidden, dereference: true, ..Default::default() };
+            // A folder around a file keeps its name.
+            let wrap = args.path.is_file();
+            let options = AddOptions { walk, wrap, dereference_args: true, pin: false, ..Default::default() };
+            let (paths, progress) = ([args.path.clone()], Progress::new(context, args.progress, "added", 1));
+            let adding = client.add_all(&paths, &options, progress.of(0));
+            let mut added = progress.while_counting(adding, client.add_total(&paths, &options)).await?;
+            added.pop().ok_or_else(|| Failure::new("nothing was added"))?.cid
+        }
+    };
+    let version = Draft {
+        name: args.name,
+        message: args.message,
+        metrics: args.metric.into_iter().collect(),
+        params: args.param.into_iter().collect(),
+        sources: args.from,
+        aliases: args.alias.into_iter().collect(),
+    };
+    Ok(client.post_json("/api/v1/registry/push", &RegistryPush { kind, content, version }).await?)
+}
+
+async fn pull(
+    version: Version,
+    output: Option<PathBuf>,
+    progress: Progress,
+    client: &Client,
+) -> Result<Pulled, Failure> {
+    let name = version.name.rsplit('/').next().unwrap_or_default();
+    let out = output.unwrap_or_else(|| format!("{name}@{}", version.version).into());
+    let path = out.display().to_string();
+    if !is_free(&out) {
+        return Err(Failure::new(format!(
+            "{path} exists, and versions must not mix; remove it, or choose another with -o"
+        )));
+    }
+    let mut stop = Stop::listen()?;
+    let getting = client.get(&version.cid, &out, progress.of(0));
+    let written = tokio::select! {
+        written = progress.while_counting(getting, std::future::ready(version.size)) => written?,
+        () = stop.wait() => return Err(Failure::Stopped),
+    };
+    Ok(Pulled { reference: version.reference, cid: version.cid, path, size: written.bytes })
+}
+
+fn is_free(path: &Path) -> bool {
+    !path.exists() || path.read_dir().is_ok_and(|mut entries| entries.next().is_none())
+}
+
+fn line(found: &Version) -> String {
+    let Version { name, version, cid, .. } = found;
+    let (size, time) = (bytes(found.size.unwrap_or(0)), time::utc(found.created_ms));
+    let aliases = if found.aliases.is_empty() { String::new() } else { format!("  ({})", found.aliases.join(", ")) };
+    format!("{name}@{version}  {cid}  {size}  {time}{aliases}")
+}
+
+fn log_text(log: &RegistryLog) -> String {
+    let mut lines = Vec::new();
+    for version in &log.versions {
+        lines.push(line(version));
+        lines.extend(version.message.iter().map(|message| format!("  {message}")));
+        lines.push(format!("  id      {}", version.id));
+        lines.extend(version.metrics.iter().map(|(name, value)| format!("  metric  {name}={value}")));
+        lines.extend(version.params.iter().map(|(name, value)| format!("  param   {name}={value}")));
+        let sources = version.sources.iter().map(|source| source.reference.as_ref().unwrap_or(&source.cid));
+        lines.extend(sources.map(|source| format!("  from    {source}")));
+    }
+    for moved in &log.moves {
+        let version = log.versions.iter().find(|version| Some(&version.id) == moved.id.as_ref());
+        let target = version.map_or("removed".into(), |version| format!("-> {}", version.version));
+        lines.push(format!("{}  {} {target}", time::utc(moved.created_ms), moved.alias));
+    }
+    Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
+}

@@ -1,0 +1,87 @@
+//! Many small files at once, for data loaders: a request for each would take longer than reading it.
+
+use std::future::ready;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, future::Either, stream, stream::BoxStream};
+
+use super::{
+    Content, ContentError, EntryKind, LsEntry, LsOptions,
+    block_source::{channel_stream, check_pending_links, stream_closed},
+    read::send_file,
+};
+use crate::{
+    base::Cid,
+    dag::{
+        DagError,
+        read::{DEFAULT_WINDOW_BYTES, UnixFsNode},
+    },
+};
+
+/// Files whose first blocks are read or fetched at once.
+const CONCURRENT_FILES: usize = 64;
+/// Small files are gathered into pieces of this size.
+const PIECE_BYTES: usize = 256 * 1024;
+const PAGE_ENTRIES: usize = 1_024;
+const MAX_PATH_BYTES: u64 = 4_096;
+
+impl Content {
+    /// The files below a directory in pages, each named by its path. The order depends on the CID only.
+    pub(crate) fn files_below(&self, root: Cid) -> BoxStream<'static, Result<Vec<LsEntry>, ContentError>> {
+        let content = self.clone();
+        channel_stream(2, move |sender| async move {
+            let (mut folders, mut page) = (vec![(String::new(), root)], Vec::new());
+            while let Some((prefix, folder)) = folders.pop() {
+                let mut entries = content.ls_stream(folder, LsOptions::default());
+                while let Some(mut entry) = entries.try_next().await? {
+                    entry.name.insert_str(0, &prefix);
+                    let count = entry.name.len() as u64;
+                    if count > MAX_PATH_BYTES {
+                        return Err(DagError::TooLarge { what: "bytes of a path", count, limit: MAX_PATH_BYTES }.into());
+                    }
+                    match entry.kind {
+                        EntryKind::Directory => folders.push((entry.name + "/", entry.cid)),
+                        EntryKind::File => page.push(entry),
+                        EntryKind::Symlink | EntryKind::Unknown => {}
+                    }
+                    check_pending_links(folders.len())?;
+                    if page.len() == PAGE_ENTRIES {
+                        sender.send(Ok(std::mem::take(&mut page))).await.map_err(stream_closed)?;
+                    }
+                }
+            }
+            sender.send(Ok(page)).await.map_err(stream_closed)
+        })
+    }
+
+    /// The bytes of `files`, one after another. Missing blocks are searched at the providers of `root`.
+    pub(crate) fn cat_many(&self, root: Cid, files: Vec<Cid>) -> BoxStream<'static, Result<Bytes, ContentError>> {
+        let source = self.source(root);
+        channel_stream(2, move |sender| async move {
+            let source = &source;
+            let first_block = move |cid: Cid| match source.blocks.at_hand(&cid) {
+                Some(block) => Either::Left(ready(Ok((cid, block)))),
+                None => Either::Right(async move { source.get(&cid).map_ok(|block| (cid, block)).await }.boxed()),
+            };
+            let mut blocks = stream::iter(files).map(first_block).buffered(CONCURRENT_FILES);
+            let mut piece = BytesMut::new();
+            while let Some((cid, block)) = blocks.try_next().await? {
+                let UnixFsNode::File(file) = UnixFsNode::decode(&cid, &block)? else {
+                    return Err(DagError::NotAFile { cid: Box::new(cid), found: "directory or symbolic link" }.into());
+                };
+                let is_whole = file.children.is_empty();
+                if is_whole {
+                    piece.put_slice(&file.data);
+                }
+                if !is_whole || piece.len() >= PIECE_BYTES {
+                    sender.send(Ok(piece.split().freeze())).await.map_err(stream_closed)?;
+                }
+                if !is_whole {
+                    send_file(source, cid, Some(block), 0..file.size, DEFAULT_WINDOW_BYTES, &sender, |bytes| bytes)
+                        .await?;
+                }
+            }
+            sender.send(Ok(piece.freeze())).await.map_err(stream_closed)
+        })
+    }
+}

@@ -1,0 +1,82 @@
+//! `/api/v1/samples`: lists and reads many files in one request, for data loaders.
+
+use axum::{extract::State, response::Response};
+use futures::{StreamExt, TryStreamExt};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Json;
+use crate::{
+    base::cid,
+    content::{EntryKind, LsEntry},
+    http::{
+        HttpError, Route, Scope,
+        params::Params,
+        reply::{self, StreamType},
+        rpc,
+    },
+    node::Node,
+};
+
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::get("/api/v1/samples", Scope::Read, "List all files below a folder", list)
+            .arg("A CID or path")
+            .duration("timeout", "Time limit for each missing block")
+            .lines::<SamplePage>()
+            .note("The same CID gives the same order. Symbolic links are left out."),
+        Route::post("/api/v1/samples/read", Scope::Read, "Read many files", read)
+            .duration("timeout", "Time limit for each missing block")
+            .bytes("text/plain")
+            .note("The reply has their bytes one after another; the list has their sizes."),
+    ]
+}
+
+/// Some files, as columns of equal length.
+#[derive(Serialize, JsonSchema)]
+struct SamplePage {
+    /// Their CIDs
+    cids: Vec<String>,
+    /// Their bytes
+    sizes: Vec<u64>,
+    /// Their paths below the folder
+    paths: Vec<String>,
+}
+
+/// Files to read.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct SampleRequest {
+    /// CID of their folder, whose providers are asked for missing blocks
+    root: String,
+    /// Their CIDs
+    cids: Vec<String>,
+}
+
+async fn list(State(node): State<Node>, params: Params) -> Result<Response, HttpError> {
+    let params = params.resolved(&node).await?;
+    let content = rpc::content(&node, &params)?;
+    let root = content.node_stat(&params.path()?).await?;
+    if root.kind != EntryKind::Directory {
+        return Err(HttpError::invalid(format!("{} is not a directory", root.cid)));
+    }
+    let line = |files: Vec<LsEntry>| {
+        reply::line(&SamplePage {
+            cids: files.iter().map(|file| file.cid.to_string()).collect(),
+            sizes: files.iter().map(|file| file.size).collect(),
+            paths: files.into_iter().map(|file| file.name).collect(),
+        })
+    };
+    let lines = content.files_below(root.cid).map_ok(line).map_err(HttpError::from);
+    reply::stream(StreamType::Lines, params.trailers, lines.boxed()).await
+}
+
+async fn read(
+    State(node): State<Node>,
+    params: Params,
+    Json(request): Json<SampleRequest>,
+) -> Result<Response, HttpError> {
+    let files = request.cids.iter().map(|text| cid::parse(text)).collect::<Result<_, _>>()?;
+    let bytes = rpc::content(&node, &params)?.cat_many(cid::parse(&request.root)?, files);
+    reply::stream(StreamType::Bytes, params.trailers, bytes.map_err(HttpError::from).boxed()).await
+}

@@ -1,0 +1,143 @@
+//! Datasets and models: versions, aliases, lineage, and their way to other members.
+
+use std::{fs, path::Path};
+
+use serde_json::{Value, json};
+
+use crate::common::{Cluster, Daemon, Start, eventually, http};
+
+/// A folder with a large file that never changes, and a note.
+fn files(parent: &Path, note: &str) -> String {
+    let folder = parent.join(note);
+    fs::create_dir_all(folder.join("deep")).unwrap();
+    fs::write(folder.join("deep/weights"), (0..60_000).map(|n| n.to_string()).collect::<String>()).unwrap();
+    fs::write(folder.join("note"), note).unwrap();
+    folder.to_str().unwrap().into()
+}
+
+fn pulled_note(daemon: &Daemon, reference: &str) -> String {
+    let out = tempfile::tempdir().unwrap();
+    daemon.ok(&["model", "pull", reference, "-o", out.path().to_str().unwrap()]);
+    fs::read_to_string(out.path().join("note")).unwrap()
+}
+
+fn alone(parent: &Path, name: &str) -> Daemon {
+    Daemon::start(&parent.join(name), &Start::default())
+}
+
+#[test]
+fn versions_share_files_and_outlast_a_collection_and_a_kill() {
+    let folder = tempfile::tempdir().unwrap();
+    let (daemon, one, two) = (alone(folder.path(), "repo"), files(folder.path(), "one"), files(folder.path(), "two"));
+    let data = daemon.json(&["dataset", "push", "net", &format!("{one}/note")]);
+    assert_eq!(daemon.ok(&["cat", &format!("{}/note", data["cid"].as_str().unwrap())]), b"one");
+    let push = ["model", "push", "net", &one, "--from", "dataset:net", "--metric", "loss=2e-05", "--alias", "best"];
+    let first = daemon.json(&push);
+    assert_eq!(first["sources"], json!([{"cid": data["id"], "reference": "dataset:net@1"}]));
+    assert_eq!((&first["version"], &first["metrics"]), (&json!(1), &json!({"loss": 2e-05})));
+    assert_eq!(daemon.json(&push), first, "a repeated push is no new version");
+    assert_eq!(daemon.json(&["meta", "query", "metrics.loss<0.001"])["records"][0]["cid"], first["id"]);
+
+    let blocks = || daemon.ok(&["refs", "local"]).split(|byte| *byte == b'\n').count();
+    let before = blocks();
+    assert_eq!(daemon.json(&["model", "push", "net", &two, "-m", "\x1b[2J", "--alias", "best"])["version"], 2);
+    assert_eq!(blocks() - before, 3, "the note, its folder and the manifest");
+    assert!(!daemon.ok(&["model", "log", "net"]).contains(&0x1b));
+    assert_eq!(daemon.json(&["model", "push", "Net", first["cid"].as_str().unwrap()])["version"], 1);
+    assert_eq!(pulled_note(&daemon, "net@best"), "two");
+    daemon.ok(&["model", "tag", "net@1", "best"]);
+
+    daemon.ok(&["repo", "gc"]);
+    let daemon = Daemon::start(&daemon.kill(), &Start::default());
+    assert_eq!(["net", "model:net@1", "net@best"].map(|name| pulled_note(&daemon, name)), ["two", "one", "one"]);
+    let listed = daemon.json(&["model", "ls"])["versions"].take();
+    assert_eq!(
+        Vec::from_iter(listed.as_array().unwrap().iter().map(|one| &one["reference"])),
+        ["model:Net@1", "model:net@2"]
+    );
+    daemon.ok(&["model", "tag", "net", "best", "--remove"]);
+    assert_eq!(daemon.json(&["model", "log", "net"])["moves"].as_array().unwrap().len(), 4);
+
+    for (args, why) in [
+        (&["pull", "net@best"][..], "no such alias"),
+        (&["pull", "net@3"], "no such version"),
+        (&["pull", "net", "-o", &one], "must not mix"),
+        (&["log", "other"], "there is no model 'other'"),
+        (&["log", "../n*"], "is no name"),
+        (&["push", "net", &one, "--from", "net"], "is no source"),
+    ] {
+        let error = daemon.fails(&[&["model"], args].concat());
+        assert!(error.contains(why), "{args:?}: {error}");
+    }
+}
+
+#[test]
+fn other_members_continue_a_history_and_keep_its_files() {
+    let (folder, mut cluster) = (tempfile::tempdir().unwrap(), Cluster::start(1, 1));
+    let (master, worker) = (&cluster.masters[0], cluster.workers.remove(0));
+    let first = worker.json(&["model", "push", "acme/net", &files(folder.path(), "one"), "--alias", "best"]);
+    eventually("the master has the record and a copy", || {
+        let copies = master.json(&["cluster", "pin", "status", first["id"].as_str().unwrap()]);
+        (copies["complete"] == 2 && master.run(&["model", "log", "acme/net"]).status.success()).then_some(())
+    });
+    assert_eq!(master.json(&["model", "push", "acme/net", &files(folder.path(), "two")])["version"], 2);
+    worker.kill();
+    master.ok(&["repo", "gc"]);
+    eventually("the leecher has the alias", || {
+        String::from_utf8_lossy(&cluster.leecher.run(&["model", "log", "acme/net"]).stdout).find("(best)")
+    });
+    assert_eq!(pulled_note(&cluster.leecher, "acme/net@best"), "one");
+    assert!(cluster.leecher.fails(&["model", "tag", "acme/net", "mine"]).contains("a leecher only reads"));
+}
+
+#[test]
+fn a_number_that_two_nodes_gave_is_never_guessed() {
+    let folder = tempfile::tempdir().unwrap();
+    let (here, there, one) = (alone(folder.path(), "a"), alone(folder.path(), "b"), files(folder.path(), "one"));
+    let mine = here.json(&["model", "push", "net", &one]);
+    there.ok(&["model", "push", "net", &files(folder.path(), "two")]);
+    let records = folder.path().join("records.jsonl");
+    fs::write(&records, there.ok(&["meta", "export"])).unwrap();
+    here.ok(&["meta", "import", records.to_str().unwrap()]);
+    let id = mine["id"].as_str().unwrap();
+    assert!(["net", "net@1"].iter().all(|name| here.fails(&["model", "pull", name]).contains(id)));
+    assert_eq!(pulled_note(&here, &format!("net@{id}")), "one");
+
+    let mut numbers = std::thread::scope(|scope| {
+        let pushes = ["a", "b", "c", "d"].map(|message| {
+            let mut push = crate::common::binary();
+            push.args(["--api-url", &here.api, "model", "push", "net", &one, "-m", message, "--format", "json"]);
+            scope.spawn(move || serde_json::from_slice::<Value>(&push.output().unwrap().stdout).unwrap())
+        });
+        pushes.map(|push| push.join().unwrap()["version"].as_u64().unwrap())
+    });
+    numbers.sort();
+    assert_eq!(numbers, [2, 3, 4, 5], "one node gives no number twice");
+}
+
+#[test]
+fn samples_are_listed_and_read_together() {
+    let folder = tempfile::tempdir().unwrap();
+    let (daemon, one) = (alone(folder.path(), "repo"), files(folder.path(), "one"));
+    let root = daemon.json(&["add", "-r", &one])["cid"].take();
+    let (_, _, page) = http(&daemon, &format!("GET /api/v2/samples?arg={}", root.as_str().unwrap()), &[], "");
+    let (page, large): (Value, _) = (page.parse().unwrap(), fs::read_to_string(format!("{one}/deep/weights")).unwrap());
+    assert_eq!((&page["paths"], &page["sizes"]), (&json!(["note", "deep/weights"]), &json!([3, large.len()])));
+    let read = |cids: Value| {
+        let body = json!({"root": root, "cids": cids}).to_string();
+        http(&daemon, "POST /api/v2/samples/read", &[("Content-Type", "application/json")], body)
+    };
+    let cids = &page["cids"];
+    assert!(read(json!([cids[1], cids[0], "bafkqaaa", cids[1], cids[0]])).2 == format!("{large}one{large}one"));
+    assert_eq!(read(json!([root])).0, 400);
+}
+
+#[test]
+fn queries_take_numbers_with_exponents() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = alone(folder.path(), "repo");
+    daemon.ok(&["meta", "put", "bafkqaaa", "--property", "rate=0.00001", "--property", "steps=1000"]);
+    for (query, count) in [("rate<2e-05", 1), ("rate>2E-5", 0), ("steps>=1e3", 1), ("steps>1.5e+3", 0)] {
+        assert_eq!(daemon.json(&["meta", "query", query])["records"].as_array().unwrap().len(), count, "{query}");
+    }
+}
