@@ -1,18 +1,20 @@
 #!/bin/bash
 # Lints and type-checks the Python SDK, builds its wheel, and tests that against daemons:  check.sh [--full] [PYTEST ARGUMENT…]
-# --full adds the glob patterns of fsspec's suite, which take three times as long as all else.
+# --full adds the glob patterns of fsspec's suite, and PyTorch, TensorFlow and a model of Hugging Face; it needs micromamba.
 set -euo pipefail
 HERE=$(cd "$(dirname "$0")" && pwd)
 TARGET=$(realpath -m "${CARGO_TARGET_DIR:-$HERE/../../target}")
 IPFS_KIT_BIN=$(realpath -e "${IPFS_KIT_BIN:-$TARGET/debug/ipfs-kit}")
 VENV=$TARGET/ci-tools/python-sdk
+FRAMEWORKS=$TARGET/ci-tools/python-ml
 SCRATCH=$(mktemp -d)
 verdict=FAILED
 trap 'rm -rf "$SCRATCH"; echo "python sdk: $verdict"' EXIT
 export IPFS_KIT_BIN PIP_DISABLE_PIP_VERSION_CHECK=1
 unset PYTHONPATH PYTHONDONTWRITEBYTECODE
 cd "$HERE"
-if [ "${1:-}" = --full ]; then shift; else set -- -k "not glob_edge_cases" "$@"; fi
+full=
+if [ "${1:-}" = --full ]; then full=1; shift; else set -- -k "not glob_edge_cases" "$@"; fi
 
 if ! cmp -s requirements.txt "$VENV/requirements.txt"; then
     python3 -m venv --clear "$VENV"
@@ -21,8 +23,23 @@ if ! cmp -s requirements.txt "$VENV/requirements.txt"; then
 fi
 "$VENV/bin/ruff" check --no-cache
 "$VENV/bin/ruff" format --no-cache --check
-"$VENV/bin/mypy" --cache-dir "$VENV/mypy-cache" src
+"$VENV/bin/mypy" --cache-dir "$VENV/mypy-cache" src ../../examples/{plugins,training} ../../benches/python
 "$VENV/bin/python" -m flit_core.wheel --outdir "$SCRATCH"
 "$VENV/bin/pip" install --quiet --no-index --no-deps --force-reinstall "$SCRATCH"/*.whl
-timeout 600 "$VENV/bin/pytest" -q --tb=short -p no:cacheprovider --basetemp "$SCRATCH/t" "$@"
+timeout 600 "$VENV/bin/pytest" -q --tb=short -p no:cacheprovider --basetemp "$SCRATCH/t" --ignore tests/frameworks "$@"
+
+if [ -n "$full" ]; then
+    export PIP_ROOT_USER_ACTION=ignore HF_HOME=$FRAMEWORKS/huggingface HF_HUB_DISABLE_TELEMETRY=1
+    if ! cmp -s requirements-frameworks.txt "$FRAMEWORKS/requirements-frameworks.txt"; then
+        rm -rf "$FRAMEWORKS"
+        micromamba create --yes --no-pyc -p "$FRAMEWORKS" -c conda-forge python=3.13 pip pytorch-cpu=2.14.1 | tail -3
+        "$FRAMEWORKS/bin/pip" install --quiet --no-compile -r requirements-frameworks.txt
+        cp requirements-frameworks.txt "$FRAMEWORKS/"
+    fi
+    "$FRAMEWORKS/bin/pip" install --quiet --no-index --no-deps --force-reinstall "$SCRATCH"/*.whl
+    # A process each: PyTorch forks its workers, which TensorFlow's threads do not survive.
+    for file in tests/frameworks/test_*.py; do
+        timeout 600 "$FRAMEWORKS/bin/pytest" -q --tb=short -p no:cacheprovider --basetemp "$SCRATCH/t" "$file"
+    done
+fi
 verdict=passed

@@ -1,12 +1,14 @@
 import json
 import os
 import socket
+import sys
 
 import fsspec
 import pytest
+from contract import Contract
 from rig import Daemon
 
-from ipfs_kit_sdk import IPFSClient
+from ipfs_kit_sdk import IPFSClient, _session
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -18,6 +20,8 @@ def master(tmp_path_factory):
     os.environ.update(
         IPFS_KIT_PATH=str(repo), IPFS_KIT_CONFIG=os.devnull, IPFS_KIT_SWARM_LISTEN="/ip4/127.0.0.1/tcp/0", IPFS_KIT_LOG="warn"
     )
+    # Plugins and examples run "python3".
+    os.environ["PATH"] = os.path.dirname(sys.executable) + os.pathsep + os.environ["PATH"]
     with Daemon(repo) as daemon:
         daemon.cli("cluster", "init")
         yield daemon
@@ -27,8 +31,33 @@ def master(tmp_path_factory):
 def worker(master, tmp_path_factory):
     token = json.loads(master.cli("cluster", "token", "create", "--role", "worker", "--format", "json"))["token"]
     flags = ["--join", master.address, "--token", token]
-    with Daemon(tmp_path_factory.mktemp("worker"), *flags, IPFS_KIT_TASKS_HANDLERS="fail=/bin/false") as daemon:
+    with Daemon(
+        tmp_path_factory.mktemp("worker"), *flags, IPFS_KIT_TASKS_HANDLERS="fail=/bin/false", IPFS_KIT_TASKS_LABELS="gpus=2"
+    ) as daemon:
         yield daemon
+
+
+@pytest.fixture(scope="session")
+def contract(master):
+    return Contract(master.url)
+
+
+@pytest.fixture(autouse=True)
+def requests_match_the_api(contract, monkeypatch):
+    build = _session.Session._build
+
+    def checked(session, node, request, seconds):
+        built = build(session, node, request, seconds)
+        contract.check(request.route, {*request.query, *built.url.params}, request.body)
+        return built
+
+    monkeypatch.setattr(_session.Session, "_build", checked)
+
+
+@pytest.fixture(autouse=True)
+def load_causes_no_failover(monkeypatch):
+    monkeypatch.setattr(_session, "SUSPECT_SECONDS", 30)
+    monkeypatch.setattr(_session, "QUICK_CONNECT_SECONDS", 30)
 
 
 @pytest.fixture

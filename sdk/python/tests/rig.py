@@ -8,9 +8,19 @@ import socketserver
 import subprocess
 import sys
 import threading
+import time
 from contextlib import suppress
+from pathlib import Path
 
 BIN = os.environ["IPFS_KIT_BIN"]
+EXAMPLES = Path(__file__).parents[3] / "examples"
+
+
+def eventually(holds):
+    deadline = time.monotonic() + 60
+    while not holds():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
 
 
 def python(code, *args):
@@ -20,9 +30,9 @@ def python(code, *args):
 
 
 class Daemon:
-    def __init__(self, repo, *flags, **env):
+    def __init__(self, repo, *flags, gateway="off", **env):
         self.repo = repo
-        command = [BIN, "--repo", repo, "daemon", "--api", "127.0.0.1:0", "--gateway", "off", "--format", "json", *flags]
+        command = [BIN, "--repo", repo, "daemon", "--api", "127.0.0.1:0", "--gateway", gateway, "--format", "json", *flags]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, env=os.environ | env)
         ready = json.loads(self.process.stdout.readline())
         self.id, self.api = ready["id"], ready["api"]

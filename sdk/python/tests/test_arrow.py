@@ -1,6 +1,8 @@
+import json
+
 import pyarrow as pa
 import pytest
-from rig import python
+from rig import eventually, python
 
 from ipfs_kit_sdk import errors, state
 
@@ -74,3 +76,21 @@ def test_files_are_mapped_and_survive_their_replacement(tmp_path):
         "import sys, pyarrow as pa; t = pa.ipc.open_file(pa.memory_map(sys.argv[1])).read_all(); print(t[0][0], pa.total_allocated_bytes())"
     )
     assert python(code, tmp_path / "t.arrow") == "3 0"
+
+
+def test_needs_and_estimates(client, worker, tmp_path):
+    eventually(lambda: state.find_nodes_with_gpu(client.cluster_state()))
+    cid = client.add(b"needy")["cid"]
+    done = client.wait_task(client.submit_task("word-count", cid, needs="gpus=2")["id"], timeout=60)["id"]
+    waiting = client.submit_task("word-count", cid, needs=["gpus=3", f"memory={4 << 30}"])["id"]
+    state.save(client.cluster_state(), tmp_path)
+    client.cancel_task(waiting)
+    assert [(node["id"], node["resources"]["gpu_count"]) for node in state.find_nodes_with_gpu(tmp_path)] == [(worker.id, 2)]
+    assert state.get_cluster_status_summary(tmp_path)["resources"]["gpu_cores"]["total"] == 2
+    assert [task["id"] for task in state.find_tasks_by_resource_requirements(tmp_path, gpu_cores=1, memory_mb=4096)] == [waiting]
+    assert state.find_available_node_for_task(tmp_path, done)["id"] == worker.id
+    assert state.find_available_node_for_task(tmp_path, waiting) is None
+    state.export_state_to_json(tmp_path, tmp_path / "state.json")
+    seconds = [task["duration_ms"] / 1000 for task in json.loads((tmp_path / "state.json").read_text())["tasks"] if task["result"]]
+    assert min(seconds) <= state.estimate_time_to_completion(tmp_path, waiting) <= max(seconds)
+    assert state.estimate_time_to_completion(tmp_path, done) == 0

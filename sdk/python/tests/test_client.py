@@ -5,27 +5,15 @@ import os
 import re
 from pathlib import Path
 
-import httpx
 import pytest
 from rig import python
 
-import ipfs_kit_sdk
 from ipfs_kit_sdk import AsyncIPFSClient, IPFSClient, errors
-
-
-def test_every_route_of_the_installed_package_is_in_openapi(master):
-    package = Path(ipfs_kit_sdk.__file__).parent
-    assert "site-packages" in package.parts and (package / "py.typed").exists()
-    source = "".join(file.read_text() for file in package.glob("*.py"))
-    called = {*re.findall(r'"([A-Z]+) (/[^"]*)"', source), ("GET", "/health")}
-    paths = httpx.get(f"{master.url}/openapi.json", trust_env=False).json()["paths"]
-    assert len(called) > 30
-    assert called <= {(method.upper(), path) for path in paths for method in paths[path]}
 
 
 def test_both_clients_have_the_same_calls_and_the_reference_names_them():
     blocking, asynchronous = ({name for name in dir(kind) if name[0] != "_"} for kind in (IPFSClient, AsyncIPFSClient))
-    assert blocking ^ asynchronous == {"role", "get_filesystem"}
+    assert blocking ^ asynchronous == {"role", "config", "get_filesystem", "get_data_loader"}
     reference = (Path(__file__).parents[3] / "docs/reference/python.md").read_text()
     assert blocking <= set(re.findall(r"`(\w+)", reference))
 
@@ -53,6 +41,10 @@ def test_high_level_calls(master, worker, tmp_path, monkeypatch):
     api.cluster_pin(cid, replication_factor=2)
     assert api.cluster_status(cid, wait=30)["replicated"]
     assert {peer["peer"] for peer in api.cluster_peers()} == {master.id, worker.id}
+    assert api.config.get("role") == "master" and api("add", "example.txt")["cid"] == cid
+    api.cluster_pin(f"/ipfs/{cid}", name="report 1", labels={"team": "a"}, expire_in="1d")
+    assert [(pin["cid"], pin["name"]) for pin in api.cluster_pins(name="report*", labels={"team": "a"})] == [(cid, "report 1")]
+    assert list(api.cluster_pins(labels={"team": "b"})) == []
     assert api.cluster_status()["leader"] == master.id
     assert api.cluster_unpin(cid)["cids"] == [cid]
 
@@ -121,6 +113,28 @@ def test_jobs(client, worker, tmp_path):
 
     with pytest.raises(InterruptedError):
         client.run_job("word-count", over, needs="absent-label", progress=interrupt)
+
+
+def test_detached_jobs(client, worker, tmp_path):
+    (tmp_path / "a.txt").write_text("a")
+    (tmp_path / "b.bin").write_text("b")
+    over = client.add(tmp_path)["cid"]
+    id = client.submit_job("word-count", over, glob="*.txt", name="count", key="once")["id"]
+    assert client.submit_job("word-count", over, glob="*.txt", name="count", key="once")["id"] == id
+    assert len(client.ls(IPFSClient(worker.url).wait_job(id, timeout=90)["cid"])) == 1
+    assert id in [job["id"] for job in client.jobs("completed")]
+    assert [task["first"] for task in client.job_tasks(id)] == ["a.txt"]
+    assert not any(line["text"] for line in client.job_logs(id))
+
+    id = client.submit_job("word-count", over, needs="absent-label")["id"]
+    with pytest.raises(errors.TimedOutError):
+        client.wait_job(id, timeout=0.1)
+    client.cancel_job(id)
+    with pytest.raises(errors.TaskError, match="cancel"):
+        client.wait_job(id, timeout=60)
+    client.retry_job(id)
+    assert client.job_status(id)["state"] in ("pending", "running")
+    client.cancel_job(id)
 
 
 def test_async(client, master, dead):

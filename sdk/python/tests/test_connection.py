@@ -1,8 +1,11 @@
 import io
+import os
 import pickle
 import random
 import shutil
+import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import fsspec
@@ -110,3 +113,27 @@ def test_keys_and_the_files_tree_stay_with_the_first_node(master, dead):
         client.publish(cid)
     with pytest.raises(errors.OfflineError):
         fsspec.filesystem("mfs", client=client).pipe("/elsewhere", b"x")
+
+
+def test_a_frozen_node_is_left_before_it_gets_a_write(master, tmp_path, monkeypatch):
+    with Daemon(tmp_path) as first:
+        reader, writer = (IPFSClient([first.url, master.url], timeout=3600) for _ in range(2))
+        assert reader.status()["id"] == writer.status()["id"] == first.id
+        monkeypatch.setattr("ipfs_kit_sdk._session.SUSPECT_SECONDS", 1)
+        monkeypatch.setattr("ipfs_kit_sdk._session.QUICK_CONNECT_SECONDS", 2)
+        first.process.send_signal(signal.SIGSTOP)
+        os.waitpid(first.process.pid, os.WUNTRACED)
+        assert reader.status()["id"] == master.id
+        assert reader.get(writer.add(io.BytesIO(b"read once"))["cid"]) == b"read once"
+
+
+def test_a_node_that_is_only_slow_is_waited_for(master, dead, monkeypatch):
+    monkeypatch.setattr("ipfs_kit_sdk._session.SUSPECT_SECONDS", 0.2)
+    client = IPFSClient([master.url, dead])
+    with closing(client.events("pins", heartbeats=True)) as events:
+        next(events)
+        with ThreadPoolExecutor() as thread:
+            event = thread.submit(next, events)
+            assert not client.exists(master.cli("add", "-Q", "--only-hash", input="nowhere"), timeout=1)
+            client.add(b"after a silence")
+            event.result()

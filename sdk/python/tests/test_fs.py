@@ -10,9 +10,9 @@ import pyarrow.dataset as ds
 import pyarrow.parquet as pq
 import pytest
 import zarr
-from rig import Relay
+from rig import Daemon, Relay, python
 
-from ipfs_kit_sdk import errors
+from ipfs_kit_sdk import IPFSClient, errors
 from ipfs_kit_sdk.fs import IPFSFileSystem
 
 
@@ -141,3 +141,25 @@ def test_a_chunk_that_no_peer_supplies_is_not_read_as_zeros(client, master, tmp_
     array = zarr.open_array(f"ipfs://{cid}", mode="r", storage_options={"timeout": 0.3})
     with pytest.raises(errors.NotFoundError):
         array[:]
+
+
+def test_options_and_metrics(client, tmp_path):
+    flags = {"IPFS_KIT_API_SOCKET": str(tmp_path / "s")}
+    with Daemon(tmp_path / "source", gateway="127.0.0.1:0", **flags) as source:
+        cid = IPFSClient(source.url).add(b"by the gateway")["cid"]
+        with pytest.warns(UserWarning, match="IPFS_KIT_CACHE_MEMORY_SIZE"):
+            fs = fsspec.filesystem(
+                "ipfs", socket_path=tmp_path / "s", use_mmap=True, cache_config={"memory_cache_size": 1}, metrics_config={}
+            )
+        with fs.open(cid) as file:
+            assert (file.read(), file.cache.name) == (b"by the gateway", "mmap")
+        assert "(Unix socket): 2 requests" in fs.metrics.generate_connection_report()
+        assert fs.metrics.analyze_metrics()["recommendations"] == []
+        fs.cat_ranges([cid] * 100, 0, 1)
+        assert "are small" in fs.metrics.analyze_metrics()["recommendations"][0]
+
+        gateway = (source.repo / "gateway").read_text().strip() + "/ipfs/{cid}"
+        cache = {"memory_cache_size": 1 << 20, "local_cache_size": 1 << 30, "local_cache_path": str(tmp_path / "cache")}
+        options = {"repo": str(tmp_path / "new"), "gateway_urls": [gateway], "cache_config": cache}
+        assert python(f"import fsspec; print(fsspec.filesystem('ipfs', **{options}).cat({cid!r}))") == "b'by the gateway'"
+        assert (tmp_path / "cache").is_dir()

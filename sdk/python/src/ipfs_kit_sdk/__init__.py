@@ -3,5 +3,7 @@
 from . import errors
 from ._blocking import IPFSClient
 from ._client import AsyncIPFSClient
+from .loader import IPFSDataLoader
+from .plugin import PluginBase
 
-__all__ = ["AsyncIPFSClient", "IPFSClient", "errors"]
+__all__ = ["AsyncIPFSClient", "IPFSClient", "IPFSDataLoader", "PluginBase", "errors"]

@@ -8,17 +8,20 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, ParamSpec, Self, T
 
 from ._client import AsyncIPFSClient, Base
 from ._io import BlockingIO, finish
+from ._registry import AsyncRegistry
+from ._session import Json
 
 if TYPE_CHECKING:
     from .fs import IPFSFileSystem
+    from .loader import IPFSDataLoader
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
-def _call(method: Callable[Concatenate[AsyncIPFSClient, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[IPFSClient, P], T]:
+def _call(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
     @wraps(method)
-    def call(self: IPFSClient, /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def call(self: IPFSClient | Registry, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return finish(method(self._calls, *args, **kwargs))
 
     return call
@@ -39,6 +42,20 @@ def _iterate(
             finish(items.aclose())
 
     return iterate
+
+
+class Registry:
+    """Named versions. A reference is `NAME` for the latest, `NAME@NUMBER`, `NAME@ALIAS` or `NAME@ID`."""
+
+    def __init__(self, calls: AsyncRegistry) -> None:
+        self._calls = calls
+
+    push = _call(AsyncRegistry.push)
+    get = _call(AsyncRegistry.get)
+    pull = _call(AsyncRegistry.pull)
+    ls = _call(AsyncRegistry.ls)
+    log = _call(AsyncRegistry.log)
+    tag = _call(AsyncRegistry.tag)
 
 
 class IPFSClient(Base):
@@ -62,6 +79,25 @@ class IPFSClient(Base):
     def role(self) -> str | None:
         """The node's role in its cluster."""
         return cast(str | None, self.status()["role"])
+
+    @property
+    def config(self) -> Json:
+        """The node's `role`, and this client's `api_url` and `timeouts`."""
+        return {"role": self.role, "api_url": str(self._session._current), "timeouts": {"api": self._session.timeout}}
+
+    @property
+    def datasets(self) -> Registry:
+        return Registry(self._calls.datasets)
+
+    @property
+    def models(self) -> Registry:
+        return Registry(self._calls.models)
+
+    def get_data_loader(self, **options: Any) -> IPFSDataLoader:
+        """An `IPFSDataLoader` over this client."""
+        from .loader import IPFSDataLoader
+
+        return IPFSDataLoader(self, **options)
 
     def get_filesystem(self) -> IPFSFileSystem:
         """The file system of `ipfs://` over this client."""
@@ -90,6 +126,7 @@ class IPFSClient(Base):
     peers = _call(AsyncIPFSClient.peers)
     cluster_add = _call(AsyncIPFSClient.cluster_add)
     cluster_pin = _call(AsyncIPFSClient.cluster_pin)
+    cluster_pins = _iterate(AsyncIPFSClient.cluster_pins)
     cluster_unpin = _call(AsyncIPFSClient.cluster_unpin)
     cluster_status = _call(AsyncIPFSClient.cluster_status)
     cluster_peers = _call(AsyncIPFSClient.cluster_peers)
@@ -100,6 +137,18 @@ class IPFSClient(Base):
     cancel_task = _call(AsyncIPFSClient.cancel_task)
     tasks = _iterate(AsyncIPFSClient.tasks)
     run_job = _call(AsyncIPFSClient.run_job)
+    submit_job = _call(AsyncIPFSClient.submit_job)
+    job_status = _call(AsyncIPFSClient.job_status)
+    wait_job = _call(AsyncIPFSClient.wait_job)
+    cancel_job = _call(AsyncIPFSClient.cancel_job)
+    retry_job = _call(AsyncIPFSClient.retry_job)
+    jobs = _iterate(AsyncIPFSClient.jobs)
+    job_tasks = _iterate(AsyncIPFSClient.job_tasks)
+    job_logs = _iterate(AsyncIPFSClient.job_logs)
+    list_plugins = _call(AsyncIPFSClient.list_plugins)
+    enable_plugin = _call(AsyncIPFSClient.enable_plugin)
+    disable_plugin = _call(AsyncIPFSClient.disable_plugin)
+    call_extension = _call(AsyncIPFSClient.call_extension)
     add_record = _call(AsyncIPFSClient.add_record)
     get_records = _call(AsyncIPFSClient.get_records)
     remove_record = _call(AsyncIPFSClient.remove_record)

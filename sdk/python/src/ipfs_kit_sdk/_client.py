@@ -6,23 +6,30 @@ import json
 import os
 import tempfile
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Self
+from typing import TYPE_CHECKING, Any, ClassVar, Self, TypedDict, Unpack
 
 from . import _address, _content, _daemon, _records
 from ._form import Content, Form
 from ._io import AsyncIO, BlockingIO
-from ._session import PAUSES, Json, Request, Session, duration
+from ._jobs import JobCalls, task_params
+from ._registry import AsyncRegistry
+from ._session import PAUSES, Json, Request, Session, duration, words
 from .errors import InvalidError, NotFoundError, OfflineError, TaskError
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
 MAX_RESULTS = 10_000
-# The list of tasks has no times, so each duration takes a request.
-TIMED_TASKS = 100
+
+
+class PinOptions(TypedDict, total=False):
+    replication_factor: int | None
+    name: str | None
+    labels: Mapping[str, str] | None
+    expire_in: str | None
 
 
 class Base:
@@ -37,8 +44,13 @@ class Base:
         timeout: float = 60,
         repo: str | os.PathLike[str] | None = None,
         start: bool = True,
+        config_path: str | os.PathLike[str] | None = None,
+        settings: Mapping[str, str] | None = None,
     ) -> None:
-        """Connects at the first call: to `api_url`, else to the daemon of `repo`, which with `start` is started if none runs."""
+        """Connects at the first call: to `api_url`, else to the daemon of `repo`, which with `start` is started if none runs.
+
+        A daemon that is started gets the file `config_path`, and `settings` as environment variables.
+        """
         env = os.environ.get
         if api_url is not None and repo is not None:
             raise ValueError("pass api_url or repo, not both")
@@ -51,8 +63,19 @@ class Base:
         nodes = [_address.parse(url) for url in ([api_url] if isinstance(api_url, str) else api_url or [])]
         folder = Path(os.path.expanduser(repo or env("IPFS_KIT_PATH") or "~/.ipfs_kit")).absolute()
         io = self._io(os.fspath(ca_file) if ca_file else env("IPFS_KIT_API_CA_FILE"))
-        self._session = Session(io, nodes or partial(_daemon.locate, folder, start), _tokens(token, nodes), timeout)
+        settings = dict(settings or {}) | ({"IPFS_KIT_CONFIG": os.path.abspath(os.path.expanduser(config_path))} if config_path else {})
+        if nodes:
+            _daemon.warn_unused(settings)
+        self._session = Session(io, nodes or partial(_daemon.locate, folder, start, settings), _tokens(token, nodes), timeout)
         self._copy = partial(type(self), api_url, token=token, ca_file=ca_file, timeout=timeout, repo=repo and folder, start=start)
+
+    def __call__(self, name: str, /, *args: Any, **kwargs: Any) -> Any:
+        """A call by its name, or `PLUGIN.METHOD`."""
+        if "." in name:
+            name, args = "call_extension", (name, *args)
+        if name.startswith("_"):
+            raise AttributeError(f"there is no call {name!r}")
+        return getattr(self, name)(*args, **kwargs)
 
     def __reduce__(self) -> tuple[Callable[[], Base], tuple[()]]:
         return self._copy, ()
@@ -76,16 +99,7 @@ def _checked(token: str) -> str:
     return token
 
 
-def _words(words: Sequence[str]) -> list[str]:
-    return [words] if isinstance(words, str) else list(words)
-
-
-def _params(params: Mapping[str, object] | None, needs: Sequence[str]) -> dict[str, str]:
-    texts = {name: _records.text(value) for name, value in (params or {}).items()}
-    return texts | ({"ipfs-kit.needs": " ".join(_words(needs))} if needs else {})
-
-
-class AsyncIPFSClient(Base):
+class AsyncIPFSClient(Base, JobCalls):
     """A client of one or several nodes, for one asyncio event loop."""
 
     _io = AsyncIO
@@ -188,16 +202,31 @@ class AsyncIPFSClient(Base):
 
     # Cluster
 
-    async def cluster_add(self, content: Content, *, replication_factor: int | None = None, hidden: bool = False) -> Json:
+    async def cluster_add(self, content: Content, *, hidden: bool = False, **options: Unpack[PinOptions]) -> Json:
         """`add`, then `cluster_pin`. The node keeps its own pin, which protects the content until it is copied."""
         added = await self.add(content, hidden=hidden)
-        await self.cluster_pin(added["cid"], replication_factor=replication_factor)
+        await self.cluster_pin(added["cid"], **options)
         return added
 
-    async def cluster_pin(self, path: str, *, replication_factor: int | None = None) -> Json:
+    async def cluster_pin(
+        self,
+        path: str,
+        *,
+        replication_factor: int | None = None,
+        name: str | None = None,
+        labels: Mapping[str, str] | None = None,
+        expire_in: str | None = None,
+    ) -> Json:
         """Pins in the cluster. Copies follow; `cluster_status` can wait for them."""
-        query = {"arg": path, "replication": replication_factor}
-        return await self._session.call(Request("POST /api/v0/cluster/pin/add", query, repeatable=True))
+        cid = (await _content.stat(self._session, path))["cid"] if "/" in path else path
+        body = {"cids": [cid], "copies": replication_factor, "name": name, "labels": labels and dict(labels), "expire_in": expire_in}
+        given = {key: value for key, value in body.items() if value is not None}
+        return await self._session.call(Request("POST /api/v2/cluster/pins", body=given, repeatable=True))
+
+    def cluster_pins(self, *, name: str | None = None, labels: Mapping[str, str] | None = None) -> AsyncGenerator[Json, None]:
+        """The cluster's pins that have the name, or begin as `PREFIX*`, and all the labels."""
+        query = {"details": True, "name": name, "label": [f"{key}={value}" for key, value in (labels or {}).items()]}
+        return self._session.pages(Request("GET /api/v2/cluster/pins", query), "pins")
 
     async def cluster_unpin(self, path: str) -> Json:
         """Removes a pin of the cluster."""
@@ -220,10 +249,6 @@ class AsyncIPFSClient(Base):
 
         # A task that changes its state meanwhile is listed twice.
         tasks = list({task["id"]: task async for task in self.tasks("all")}.values())
-        for task in [task for task in tasks if task["state"] == "completed"][-TIMED_TASKS:]:
-            with suppress(NotFoundError):
-                status = await self.task_status(task["id"])
-                task["duration_ms"] = status["changed_ms"] - status["accepted_ms"]
         return _tables.state(
             members=await self.cluster_peers(),
             resources=(await self._session.call(Request("GET /api/v2/cluster/resources")))["members"],
@@ -231,7 +256,7 @@ class AsyncIPFSClient(Base):
             pins=[pin async for pin in self._session.pages(Request("GET /api/v0/cluster/status"), "pins")],
         )
 
-    # Tasks and jobs
+    # Tasks
 
     async def submit_task(
         self,
@@ -243,7 +268,7 @@ class AsyncIPFSClient(Base):
         priority: int = 0,
     ) -> Json:
         """Returns the task, with its `id`, once a master has accepted it."""
-        body = {"kind": kind, "input": input, "params": _params(params, needs), "priority": priority, "direct": True}
+        body = {"kind": kind, "input": input, "params": task_params(params, needs), "priority": priority, "direct": True}
         return await self._session.call(Request("POST /api/v2/tasks", body=body | {"timeout_ms": round(self._session.timeout * 1000)}))
 
     async def task_status(self, id: str) -> Json:
@@ -266,31 +291,35 @@ class AsyncIPFSClient(Base):
         """The tasks in a state, or "all"; by default those that have not ended."""
         return self._session.pages(Request("GET /api/v2/tasks", {"state": state}), "tasks")
 
-    async def run_job(
-        self,
-        kind: str,
-        over: str,
-        *,
-        params: Mapping[str, object] | None = None,
-        needs: Sequence[str] = (),
-        inputs: Mapping[str, str] | None = None,
-        then: Sequence[str] = (),
-        chunk: int | None = None,
-        parallel: int | None = None,
-        progress: Callable[[Json], object] | None = None,
-    ) -> Json:
-        """Runs tasks over a folder or a list; `cid` of the reply has their results. A failed task raises `TaskError`."""
-        body: Json = {"kind": kind, "over": over, "params": _params(params, needs), "with": dict(inputs or {})}
-        body |= {"then": _words(then), "chunk": chunk, "parallel": parallel}
-        async with aclosing(self._session.lines(Request("POST /api/v2/jobs", body=body))) as lines:
-            async for line in lines:
-                if done := line.get("done"):
-                    if failed := done["failed"]:
-                        raise TaskError(f"{len(failed)} of {done['tasks']} tasks failed, the first with: {failed[0]['error']}", done)
-                    return dict(done)
-                if progress and "progress" in line:
-                    progress(line["progress"])
-        raise OfflineError("the job's reply ended without a result")
+    # Datasets and models
+
+    @property
+    def datasets(self) -> AsyncRegistry:
+        return AsyncRegistry(self._session, "dataset")
+
+    @property
+    def models(self) -> AsyncRegistry:
+        return AsyncRegistry(self._session, "model")
+
+    # Plugins
+
+    async def list_plugins(self) -> list[Json]:
+        """The plugins of the first node, with `name`, `enabled`, `state` and `methods`."""
+        return list((await self._session.call(Request("GET /api/v2/plugins", first_node=True)))["plugins"])
+
+    async def enable_plugin(self, name: str) -> Json:
+        """Starts a plugin."""
+        return await self._session.call(Request("POST /api/v2/plugins/enable", body={"name": name}, first_node=True, unlimited=True))
+
+    async def disable_plugin(self, name: str) -> Json:
+        """Stops a plugin."""
+        return await self._session.call(Request("POST /api/v2/plugins/disable", body={"name": name}, first_node=True))
+
+    async def call_extension(self, method: str, /, *args: Any, **kwargs: Any) -> Any:
+        """Calls `PLUGIN.METHOD` with JSON values, and returns its result."""
+        name, _, method = method.partition(".")
+        body = {"name": name, "method": method, "args": args, "kwargs": kwargs}
+        return (await self._session.call(Request("POST /api/v2/plugins/call", body=body, first_node=True, unlimited=True)))["result"]
 
     # Metadata
 
@@ -346,7 +375,7 @@ class AsyncIPFSClient(Base):
     async def events(self, topics: Sequence[str] = (), *, after: str | None = None, heartbeats: bool = False) -> AsyncGenerator[Json, None]:
         """Follows events from the first iteration on, and reconnects. An event of the type `missed` reports a gap."""
         while True:
-            query = {"format": "lines", "topics": ",".join(_words(topics)) or None, "after": after}
+            query = {"format": "lines", "topics": ",".join(words(topics)) or None, "after": after}
             connected = False
             try:
                 async with aclosing(self._session.lines(Request("GET /api/v2/events", query, unlimited=True))) as events:

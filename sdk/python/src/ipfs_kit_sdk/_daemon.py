@@ -8,6 +8,7 @@ import subprocess
 import tempfile
 import threading
 import time
+import warnings
 from pathlib import Path
 
 import httpx
@@ -22,10 +23,13 @@ RIVAL_SECONDS = 5
 
 # By process, because a fork may copy a lock that is held.
 _starting: dict[int, threading.Lock] = {}
+_started: dict[Path, dict[str, str]] = {}
 
 
-def locate(repo: Path, start: bool) -> Address:
+def locate(repo: Path, start: bool, settings: dict[str, str]) -> Address:
     if address := _find(repo):
+        if _started.get(repo) != settings:
+            warn_unused(settings)
         return address
     if not start:
         raise OfflineError(f"no daemon runs on {repo}: start 'ipfs-kit daemon', or pass api_url")
@@ -33,7 +37,12 @@ def locate(repo: Path, start: bool) -> Address:
     if not program:
         raise OfflineError(f"no daemon runs on {repo}, and the program ipfs-kit was not found: set PATH or IPFS_KIT_BIN, or pass api_url")
     with _starting.setdefault(os.getpid(), threading.Lock()):
-        return _find(repo) or _start(program, repo)
+        return _find(repo) or _start(program, repo, settings)
+
+
+def warn_unused(settings: dict[str, str]) -> None:
+    if settings:
+        warnings.warn(f"the daemon runs already and keeps its settings; start it with {', '.join(settings)} to change them", stacklevel=2)
 
 
 def _find(repo: Path) -> Address | None:
@@ -48,9 +57,10 @@ def _find(repo: Path) -> Address | None:
         return None
 
 
-def _start(program: str, repo: Path) -> Address:
+def _start(program: str, repo: Path, settings: dict[str, str]) -> Address:
+    _started[repo] = settings
     command = [program, "--repo", str(repo), "daemon", "--api", "127.0.0.1:0", "--gateway", "off"]
-    env = {name: value for name, value in os.environ.items() if name != "IPFS_KIT_API_URL"}
+    env = {name: value for name, value in os.environ.items() if name != "IPFS_KIT_API_URL"} | settings
     with tempfile.TemporaryFile() as log:
         # In its own session, so that interrupting a notebook's cell does not stop it.
         daemon = subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)

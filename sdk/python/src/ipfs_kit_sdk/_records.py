@@ -23,11 +23,15 @@ ALIASES = {
 
 def text(value: object) -> str:
     if isinstance(value, float):
-        # The node does not take every exponent for a number.
+        # A query with `=` compares the spelling, so there is only one.
         return format(Decimal(str(value)), "f")
     if isinstance(value, date):
         return value.isoformat()
     return json.dumps(value, ensure_ascii=False) if isinstance(value, bool | list | tuple | dict) else str(value)
+
+
+def texts(values: Mapping[str, object] | None) -> dict[str, str]:
+    return {name: text(value) for name, value in (values or {}).items()}
 
 
 def record(given: Mapping[str, Any]) -> Json:

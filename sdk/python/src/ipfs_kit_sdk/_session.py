@@ -1,8 +1,9 @@
 """Sends requests: chooses the node, repeats what is safe to repeat, and turns failures into errors."""
 
 import json
-from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing
+import time
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -12,6 +13,7 @@ from . import errors
 from ._address import Address
 from ._form import Form
 from ._io import AsyncIO, BlockingIO
+from ._metrics import Metrics
 
 Json = dict[str, Any]
 
@@ -20,6 +22,8 @@ PAUSES = (0, 0.2, 1)
 CONNECT_SECONDS = 10
 # In the first round, if there are other nodes to try.
 QUICK_CONNECT_SECONDS = 0.75
+# The silence after which such a node is asked whether it is alive, and its time for the answer.
+SUSPECT_SECONDS = 0.4
 # Lets the node's time limit pass first, because its error names the cause.
 GRACE_SECONDS = 5
 
@@ -54,6 +58,10 @@ def duration(seconds: float) -> str:
     return f"{max(1, round(seconds * 1000))}ms"
 
 
+def words(given: Sequence[str]) -> list[str]:
+    return [given] if isinstance(given, str) else list(given)
+
+
 class Session:
     def __init__(
         self, io: AsyncIO | BlockingIO, nodes: list[Address] | Callable[[], Address], tokens: str | dict[Address, str], timeout: float
@@ -62,6 +70,7 @@ class Session:
         self._nodes = nodes
         self._current: Address | None = None
         self._tokens = tokens
+        self.metrics = Metrics()
 
     async def call(self, request: Request) -> Json:
         """The reply's object; `{"items": …}` for a list."""
@@ -94,22 +103,31 @@ class Session:
             if pause:
                 await self.io.sleep(pause)
             nodes = await self._candidates(request, again=bool(pause))
-            connect_seconds = QUICK_CONNECT_SECONDS if len(nodes) > 1 and not pause else CONNECT_SECONDS
             for node in nodes:
                 if isinstance(failures.get(node), errors.TimedOutError):
                     continue
+                counts, began = self.metrics.of(node), time.monotonic()
+                counts.requests += 1
                 try:
-                    response = await self.io.send(node, self._build(node, request, connect_seconds))
+                    if len(nodes) > 1 and not pause:
+                        response = await self._send_if_alive(node, request)
+                    else:
+                        response = await self.io.send(node, self._build(node, request, CONNECT_SECONDS))
+                    counts.replies += 1
+                    counts.waited_seconds += time.monotonic() - began
                     async with aclosing(self.io.download(response)) as pieces:
                         if not response.is_success:
                             raise _refusal(response.status_code, b"".join([piece async for piece in pieces]))
                         if not request.first_node:
                             self._current = node
                         if whole:
-                            yield b"".join([piece async for piece in pieces])
+                            body = b"".join([piece async for piece in pieces])
+                            counts.received_bytes += len(body)
+                            yield body
                         else:
                             async for piece in pieces:
                                 repeatable = False
+                                counts.received_bytes += len(piece)
                                 yield piece
                     return
                 except (httpx.ConnectError, httpx.ConnectTimeout) as error:
@@ -125,6 +143,32 @@ class Session:
                     raise failures[node]
         kinds = {type(failure) for failure in failures.values()}
         raise (kinds.pop() if len(kinds) == 1 else errors.OfflineError)("; ".join(map(str, failures.values())))
+
+    async def _send_if_alive(self, node: Address, request: Request) -> httpx.Response:
+        """A frozen or unplugged node closes no connection, and only a second request tells it from one that is working."""
+        probe_seconds = QUICK_CONNECT_SECONDS
+        if request.route.startswith("GET "):
+            with suppress(httpx.ReadTimeout):
+                return await self._send_within(node, request, SUSPECT_SECONDS)
+            probe_seconds = SUSPECT_SECONDS
+        try:
+            async for _ in self.io.download(await self._send_within(node, Request("GET /ready"), probe_seconds)):
+                pass
+        except httpx.TimeoutException:
+            raise httpx.ConnectTimeout("it does not answer") from None
+        except httpx.TransportError:
+            # The request itself will report it.
+            pass
+        return await self.io.send(node, self._build(node, request, QUICK_CONNECT_SECONDS))
+
+    async def _send_within(self, node: Address, request: Request, seconds: float) -> httpx.Response:
+        """The limit is for the start of the reply; its body has the usual one."""
+        built = self._build(node, request, seconds)
+        limits = built.extensions["timeout"]
+        usual, limits["read"] = limits["read"], seconds
+        response = await self.io.send(node, built)
+        limits["read"] = usual
+        return response
 
     async def _candidates(self, request: Request, again: bool) -> list[Address]:
         if isinstance(self._nodes, list):

@@ -26,11 +26,16 @@ RECORDS = _schema(
     ("time", pa.timestamp("ms", "UTC")),
 )
 STATE = {
-    "members": _schema(("peer node role state", TEXT), ("voter", pa.bool_()), ("addresses", TEXTS)),
+    "members": _schema(("peer name node role state", TEXT), ("voter", pa.bool_()), ("addresses", TEXTS)),
     "resources": _schema(
-        ("peer role", TEXT), ("load", pa.float64()), ("tasks cores memory_free memory_total disk_free disk_total disk_trend", NUMBER)
+        ("peer role", TEXT),
+        ("load", pa.float64()),
+        ("tasks cores memory_free memory_total disk_free disk_total disk_trend", NUMBER),
+        ("labels", TEXTS),
     ),
-    "tasks": _schema(("id kind state input worker result error", TEXT), ("attempts accepted_index duration_ms", NUMBER)),
+    "tasks": _schema(
+        ("id kind state input worker result error", TEXT), ("attempts accepted_index accepted_ms duration_ms", NUMBER), ("needs", TEXTS)
+    ),
     "pins": _schema(
         ("cid", TEXT),
         ("replicated", pa.bool_()),
@@ -48,4 +53,7 @@ def records(rows: list[Json]) -> pa.Table:
 
 
 def state(**rows: list[Json]) -> dict[str, pa.Table]:
+    for task in rows["tasks"]:
+        if task["state"] == "completed" and task.get("changed_ms"):
+            task["duration_ms"] = task["changed_ms"] - task["accepted_ms"]
     return {name: pa.Table.from_pylist(rows[name], schema) for name, schema in STATE.items()}

@@ -3,7 +3,7 @@
 import errno
 import os
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from glob import has_magic
 from typing import IO, Any
@@ -16,7 +16,7 @@ from ._blocking import IPFSClient
 from ._files import Reader, Writer
 from ._form import PIECE_BYTES, Content, Form
 from ._io import finish
-from ._session import Json, Request
+from ._session import Json, Request, words
 from .errors import ConflictError, InvalidError, IPFSError, NotFoundError
 
 __all__ = ["IPFSFileSystem", "IPNSFileSystem", "MFSFileSystem"]
@@ -28,6 +28,11 @@ _OS_ERRORS = (
     (InvalidError, "is a directory, not a file|was not a file$", errno.EISDIR),
     (ConflictError, "file already exists", errno.EEXIST),
 )
+_CACHE_VARIABLES = {
+    "memory_cache_size": "IPFS_KIT_CACHE_MEMORY_SIZE",
+    "local_cache_size": "IPFS_KIT_CACHE_DISK_SIZE",
+    "local_cache_path": "IPFS_KIT_CACHE_DISK_PATH",
+}
 
 
 def _os_error(code: int, path: str) -> OSError:
@@ -46,15 +51,34 @@ def _os_errors(path: str) -> Iterator[None]:
 
 
 class _FileSystem(AbstractFileSystem):  # type: ignore[misc]
-    def __init__(self, api_url: str | Sequence[str] | None = None, *, client: IPFSClient | None = None, **options: Any) -> None:
-        """Takes a client, or the arguments of one."""
+    def __init__(
+        self,
+        api_url: str | Sequence[str] | None = None,
+        *,
+        client: IPFSClient | None = None,
+        socket_path: str | os.PathLike[str] | None = None,
+        use_mmap: bool = False,
+        cache_config: Mapping[str, object] | None = None,
+        gateway_urls: Sequence[str] = (),
+        **options: Any,
+    ) -> None:
+        """Takes a client, or the arguments of one. Caches and gateways are settings of a daemon that the client starts."""
         super().__init__()
-        # Libraries pass these to every file system.
-        for name in ("asynchronous", "loop", "use_listings_cache"):
+        # Libraries pass the first three to every file system, and metrics are always on.
+        for name in ("asynchronous", "loop", "use_listings_cache", "metrics_config"):
             options.pop(name, None)
+        if socket_path:
+            api_url = [f"unix:{os.fspath(socket_path)}", *words(api_url or [])]
+        settings = {variable: str(value) for key, value in (cache_config or {}).items() if (variable := _CACHE_VARIABLES.get(key))}
+        if gateway_urls:
+            settings["IPFS_KIT_RETRIEVAL_GATEWAYS"] = ",".join(url.removesuffix("/ipfs/{cid}") for url in words(gateway_urls))
+        if settings:
+            options["settings"] = {**settings, **options.get("settings", {})}
         if client and (api_url or options):
             raise ValueError("pass a client or the arguments of one, not both")
         self.client = client or IPFSClient(api_url, **options)
+        self.metrics = self.client._session.metrics
+        self._use_mmap = use_mmap
 
     def _source(self, path: str) -> str:
         """The path as the client takes it."""
@@ -107,6 +131,8 @@ class _FileSystem(AbstractFileSystem):  # type: ignore[misc]
             raise _os_error(errno.EISDIR, path)
         if info["type"] != "file":
             raise InvalidError(f"{path} is not a file; its type is {info['type']}")
+        if self._use_mmap:
+            options.setdefault("cache_type", "mmap")
         return Reader(self, info, **options)
 
     def _writer(self, path: str, mode: str, **options: Any) -> Writer:

@@ -1,0 +1,5 @@
+plugins:
+  - name: JsonIndexer
+    path: json_indexer.py
+    config:
+      fields: [name, version]

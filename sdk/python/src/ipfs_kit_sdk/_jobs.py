@@ -1,0 +1,116 @@
+"""The calls about jobs."""
+
+import math
+import time
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from contextlib import aclosing
+from typing import TypedDict, Unpack
+
+from . import _records
+from ._session import Json, Request, Session, words
+from .errors import OfflineError, TaskError, TimedOutError
+
+POLL_SECONDS = 20
+PROGRESS_SECONDS = 0.5
+
+
+class JobOptions(TypedDict, total=False):
+    """The flags of `job run`; `inputs` is `--with`, `program` a CID, and `stages` those of a job file."""
+
+    params: Mapping[str, object] | None
+    needs: Sequence[str]
+    inputs: Mapping[str, str] | None
+    then: Sequence[str]
+    glob: Sequence[str]
+    chunk: int | None
+    parallel: int | None
+    name: str
+    reduce: str
+    reuse: bool
+    each: bool
+    program: str
+    retries: int
+    priority: int
+    stages: Sequence[Json]
+
+
+def task_params(params: Mapping[str, object] | None, needs: Sequence[str]) -> dict[str, str]:
+    return _records.texts(params) | ({"ipfs-kit.needs": " ".join(words(needs))} if needs else {})
+
+
+def _job(kind: str | None, over: str | None, options: JobOptions) -> Json:
+    if unknown := options.keys() - JobOptions.__optional_keys__:
+        raise TypeError(f"a job has no option {min(unknown)!r}")
+    job: Json = {"kind": kind, "over": over, **options}
+    job["params"] = task_params(job.get("params"), job.pop("needs", ()))
+    job["with"] = dict(job.pop("inputs", None) or {})
+    job |= {key: words(job[key]) for key in ("then", "glob") if key in job}
+    return {key: value for key, value in job.items() if value is not None}
+
+
+class JobCalls:
+    _session: Session
+
+    async def run_job(
+        self,
+        kind: str | None = None,
+        over: str | None = None,
+        *,
+        progress: Callable[[Json], object] | None = None,
+        **options: Unpack[JobOptions],
+    ) -> Json:
+        """Runs tasks over a folder or a list; `cid` of the reply has their results. A failed task raises `TaskError`."""
+        async with aclosing(self._session.lines(Request("POST /api/v2/jobs", body=_job(kind, over, options)))) as lines:
+            async for line in lines:
+                if done := line.get("done"):
+                    if failed := done["failed"]:
+                        raise TaskError(f"{len(failed)} of {done['tasks']} tasks failed, the first with: {failed[0]['error']}", done)
+                    return dict(done)
+                if progress and "progress" in line:
+                    progress(line["progress"])
+        raise OfflineError("the job's reply ended without a result")
+
+    async def submit_job(
+        self, kind: str | None = None, over: str | None = None, *, key: str | None = None, **options: Unpack[JobOptions]
+    ) -> Json:
+        """Hands a job to the cluster, and returns it with its `id`. The same `key` gives the same job."""
+        return await self._session.call(Request("POST /api/v2/jobs/submit", {"key": key}, _job(kind, over, options), unlimited=True))
+
+    async def job_status(self, id: str) -> Json:
+        """A submitted job as it is now."""
+        return await self._session.call(Request("GET /api/v2/jobs/status", {"id": id}))
+
+    async def wait_job(self, id: str, *, timeout: float = math.inf, progress: Callable[[Json], object] | None = None) -> Json:
+        """The completed job, with its result as `cid`. Any other end raises `TaskError`."""
+        deadline = time.monotonic() + timeout
+        while True:
+            wait = min(PROGRESS_SECONDS if progress else POLL_SECONDS, self._session.timeout, max(0, deadline - time.monotonic()))
+            job = await self._session.call(Request("GET /api/v2/jobs/status", {"id": id, "wait_ms": round(wait * 1000)}))
+            if job["state"] == "completed":
+                return job
+            if job["state"] in ("failed", "cancelled"):
+                raise TaskError(f"job {id} did not complete: {job['error'] or job['state']}", job)
+            if progress:
+                progress(job)
+            if time.monotonic() >= deadline:
+                raise TimedOutError(f"job {id} is still {job['state']}")
+
+    async def cancel_job(self, id: str) -> Json:
+        """Ends a job and its tasks."""
+        return await self._session.call(Request("POST /api/v2/jobs/cancel", {"id": id}))
+
+    async def retry_job(self, id: str) -> Json:
+        """Continues a failed or cancelled job."""
+        return await self._session.call(Request("POST /api/v2/jobs/retry", {"id": id}))
+
+    def jobs(self, state: str | None = None) -> AsyncGenerator[Json, None]:
+        """The submitted jobs, the newest first."""
+        return self._session.pages(Request("GET /api/v2/jobs", {"state": state}), "jobs")
+
+    def job_tasks(self, id: str, state: str | None = None) -> AsyncGenerator[Json, None]:
+        """A job's tasks, in the order of their submission."""
+        return self._session.pages(Request("GET /api/v2/jobs/tasks", {"id": id, "state": state}), "tasks")
+
+    def job_logs(self, id: str, *, follow: bool = False) -> AsyncGenerator[Json, None]:
+        """What a job's tasks have printed, as `text`."""
+        return self._session.lines(Request("GET /api/v2/jobs/logs", {"id": id, "follow": follow}, unlimited=follow))

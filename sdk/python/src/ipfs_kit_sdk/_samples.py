@@ -1,0 +1,46 @@
+"""Lists and reads many files with few requests."""
+
+from collections.abc import Iterator, Sequence
+from itertools import accumulate, pairwise
+
+from . import _content
+from ._session import Request, Session, duration
+from .errors import IPFSError
+
+# Path, CID and size.
+File = tuple[str, str, int]
+
+GROUP_FILES = 1024
+GROUP_BYTES = 4 << 20
+
+
+async def listing(session: Session, root: str) -> list[File]:
+    """The files below a folder, sorted by path."""
+    files: list[File] = []
+    async for page in session.lines(Request("GET /api/v2/samples", {"arg": root, "timeout": duration(session.timeout)})):
+        files += zip(page["paths"], page["cids"], page["sizes"], strict=True)
+    return sorted(files)
+
+
+def groups(files: Sequence[File]) -> Iterator[Sequence[File]]:
+    """Runs of files that fit one request. A large file is alone in its run."""
+    first = total = 0
+    for index, (_, _, size) in enumerate(files):
+        total += size
+        if index > first and (total > GROUP_BYTES or index - first == GROUP_FILES):
+            yield files[first:index]
+            first, total = index, size
+    if files:
+        yield files[first:]
+
+
+async def read(session: Session, root: str, group: Sequence[File]) -> list[bytes]:
+    if len(group) == 1:
+        return [await _content.read(session, group[0][1], 0, None)]
+    body = {"root": root, "cids": [cid for _, cid, _ in group]}
+    request = Request("POST /api/v2/samples/read", {"timeout": duration(session.timeout)}, body, repeatable=True)
+    data = b"".join([piece async for piece in session.stream(request, whole=True)])
+    ends = [0, *accumulate(size for _, _, size in group)]
+    if ends[-1] != len(data):
+        raise IPFSError(f"the folder {root} states wrong sizes for its files")
+    return [data[start:end] for start, end in pairwise(ends)]

@@ -1,0 +1,62 @@
+import asyncio
+import json
+import random
+import re
+import subprocess
+
+import pytest
+from rig import EXAMPLES
+
+from ipfs_kit_sdk import AsyncIPFSClient, IPFSClient, errors
+
+
+def tree(folder):
+    return {str(file.relative_to(folder)): file.read_bytes() for file in folder.rglob("*") if file.is_file()}
+
+
+def test_push_here_and_pull_there(client, master, worker, tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    folder = tmp_path / "net"
+    (folder / "ü b").mkdir(parents=True)
+    (tmp_path / "blob").write_bytes(random.Random(1).randbytes(5 << 20))
+    (folder / "weights").symlink_to("../blob")
+    (folder / "ü b/empty").touch()
+    (folder / "ü b/config").write_text("{}")
+    data = client.datasets.push("raw", folder / "ü b/config")
+    first = client.models.push("acme/net", folder, metrics={"loss": 2e-5}, params={"layers": [1, 2]}, sources="dataset:raw", aliases="best")
+    assert (first["metrics"], first["params"], first["sources"][0]["cid"]) == ({"loss": 2e-5}, {"layers": "[1, 2]"}, data["id"])
+    assert json.loads(master.cli("model", "push", "acme/net", folder, "--format", "json"))["cid"] == first["cid"]
+
+    models = IPFSClient(worker.url).models
+    pulled = models.pull("acme/net@best")
+    assert tree(pulled) == tree(folder) and models.pull("acme/net@1") == pulled
+    assert models.tag("acme/net@2", "best")["aliases"] == ["best"]
+    assert [version["aliases"] for version in models.log("acme/net")["versions"]] == [["best"], []]
+    assert "model:acme/net@2" in [version["reference"] for version in models.ls()]
+
+    async def pull():
+        async with AsyncIPFSClient(worker.url) as api:
+            return await api.datasets.pull("raw", tmp_path / "new/raw")
+
+    assert tree(asyncio.run(pull())) == {"config": b"{}"}
+    with pytest.raises(FileExistsError):
+        models.pull("acme/net", folder)
+    with pytest.raises(FileNotFoundError):
+        models.push("typo", str(tmp_path / "absent"))
+    with pytest.raises(ValueError, match="finite"):
+        models.push("diverged", folder, metrics={"loss": float("nan")})
+
+
+def test_a_pull_stays_in_its_folder(client, master, tmp_path):
+    link = {"Name": "../../outside", "Hash": {"/": client.add(b"x")["cid"]}, "Tsize": 9}
+    folder = master.cli("dag", "put", "--store-codec", "dag-pb", input=json.dumps({"Data": {"/": {"bytes": "CAE"}}, "Links": [link]}))
+    client.models.push("odd", cid=folder)
+    with pytest.raises(errors.InvalidError):
+        client.models.pull("odd", tmp_path / "out")
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_the_training_example():
+    log = subprocess.check_output([EXAMPLES / "training/run.sh"], text=True, timeout=180)
+    assert "dataset:points@1" in log and "samples=3000" in log and "(candidate)" in log
+    assert float(re.search(r"accuracy=(\S+)", log)[1]) > 0.9
