@@ -31,6 +31,7 @@ mod pubsub;
 mod registry;
 pub mod routing;
 pub mod store;
+mod tier;
 mod web;
 pub mod work;
 

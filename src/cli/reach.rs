@@ -81,7 +81,11 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
     let settings = context.settings()?;
     let config = settings.config(folder)?;
     let connectivity = settings.connectivity(&config)?;
-    let builder = Node::builder().config(config).connectivity(connectivity).names(settings.names()?);
+    let builder = Node::builder()
+        .tiers(settings.tiers(&config))
+        .config(config)
+        .connectivity(connectivity)
+        .names(settings.names()?);
     let opened = builder.settings_search(context.search()).offline().start().await?;
     // Without a network there is nothing to wait for.
     Ok(NodeAccess {

@@ -101,9 +101,10 @@ impl Key {
 }
 
 /// Aliases from settings files of the Python package `ipfs_kit_py`: (alias, name).
-pub const SPELLINGS: &[(&str, &str)] = &[("resources.max_storage", "storage.max")];
+pub const SPELLINGS: &[(&str, &str)] =
+    &[("resources.max_storage", "storage.max"), ("timeouts.gateway", "gateway.timeout")];
 /// Names from such files that are accepted but have no effect yet.
-pub const WITHOUT_EFFECT: &[&str] = &["resources.max_memory", "cache.disk_size", "cache.disk_path", "timeouts.gateway"];
+pub const WITHOUT_EFFECT: &[&str] = &[];
 
 /// Finds a setting by its name or alias.
 pub fn find(name: &str) -> Option<&'static Key> {

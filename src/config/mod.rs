@@ -27,6 +27,7 @@ mod retrieval;
 mod serving;
 pub mod settings;
 mod task_programs;
+mod tiers;
 mod tree;
 pub mod value;
 

@@ -44,7 +44,7 @@ impl Settings {
                 Value::Time(limit) => limit,
                 _ => Duration::MAX,
             },
-            memory: size("tasks.memory"),
+            memory: size("tasks.memory").min(self.max_memory().unwrap_or(u64::MAX)),
             processes: size("tasks.processes"),
             disk: size("tasks.disk"),
         })

@@ -13,7 +13,7 @@ pub(crate) struct BlockReader(BlockSource);
 impl Content {
     /// A reader of the blocks below `root`.
     pub(crate) fn block_reader(&self, root: Cid) -> BlockReader {
-        BlockReader(self.source(root))
+        BlockReader(self.source(root).caching())
     }
 }
 
@@ -32,6 +32,6 @@ impl BlockReader {
     pub(crate) fn fetch_ahead(&self, cid: Cid) -> Option<AbortOnDropHandle<()>> {
         let (session, source) = (self.0.unpaced_session()?, self.0.without_prefetch());
         // The reader meets every error itself.
-        Some(session.spawn("fetch ahead", async move { drop(source.claim(&cid).await) }))
+        Some(session.spawn("fetch ahead", async move { drop(source.fetch_ahead(&cid).await) }))
     }
 }

@@ -1,4 +1,4 @@
-//! [`BlockSource`]: reads blocks from the local store, then from the network if there is one.
+//! [`BlockSource`]: reads blocks from the local store, then from the disk cache and the network if there is one.
 
 use std::{
     collections::HashMap,
@@ -19,11 +19,14 @@ use super::{
     prefetch::{BlockPrefetch, Follow},
 };
 use crate::{
-    base::{Block, Cid, Codec, cid},
+    base::{Block, Cid, Codec, Kind, cid},
     dag::{self, DagError, ImportParams, dir::DirBuilder, pb::PbNode},
     exchange::{Exchange, Session},
-    store::Blocks,
+    store::{Blocks, ReaderId, StoreError},
 };
+
+/// How long peers may take to replace a block that is damaged in the archive.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The empty directory, which is available without being stored.
 pub(crate) fn empty_dir() -> &'static Block {
@@ -47,6 +50,8 @@ pub(crate) struct BlockSource {
     prefetch: Option<Arc<BlockPrefetch>>,
     /// The bytes fetched so far, and their limit.
     fetched: Option<Arc<(AtomicU64, u64)>>,
+    /// Set if fetched blocks go to the disk cache in place of the store.
+    reader: Option<ReaderId>,
 }
 
 impl BlockSource {
@@ -58,7 +63,12 @@ impl BlockSource {
         request: Option<Arc<str>>,
     ) -> Self {
         let (session, throttle, prefetch, fetched) = Default::default();
-        BlockSource { blocks, exchange, session, root, timeout, request, throttle, prefetch, fetched }
+        BlockSource { blocks, exchange, session, root, timeout, request, throttle, prefetch, fetched, reader: None }
+    }
+
+    /// The same source for a caller that only passes the bytes on, and relies on no block being stored.
+    pub(super) fn caching(self) -> Self {
+        BlockSource { reader: self.blocks.disk_cache().map(|cache| cache.reader()), ..self }
     }
 
     /// The same source, which fails once it has fetched more than `bytes`.
@@ -110,9 +120,15 @@ impl BlockSource {
 
     async fn get_sized(&self, cid: &Cid, declared: Option<u64>) -> Result<Bytes, ContentError> {
         cid::admit(cid)?;
-        let bytes = match self.blocks.get(cid).await? {
-            Some(bytes) => bytes,
-            None => self.fetch(cid, declared).await?,
+        let bytes = match self.blocks.get(cid).await {
+            Ok(Some(bytes)) => bytes,
+            Ok(None) if self.blocks.disk_cache().is_some() => Box::pin(self.get_by_cache(cid, declared)).await?,
+            Ok(None) => self.fetch(cid, declared).await?,
+            Err(damage @ StoreError::Tier { kind: Kind::Corrupt, .. }) => {
+                let hasty = BlockSource { timeout: self.timeout.min(REPAIR_TIMEOUT), ..self.clone() };
+                Box::pin(hasty.fetch(cid, declared)).await.map_err(|_| damage)?
+            }
+            Err(error) => return Err(error.into()),
         };
         self.count(bytes.len() as u64);
         Ok(bytes)
@@ -125,6 +141,47 @@ impl BlockSource {
             Some(bytes) => Ok(bytes),
             None => self.fetch(cid, None).await,
         }
+    }
+
+    /// Reads a block that is not stored from the disk cache, or fetches it. Unless this source is
+    /// [`caching`](BlockSource::caching), the block is stored in both cases, as it would be without a cache.
+    async fn get_by_cache(&self, cid: &Cid, declared: Option<u64>) -> Result<Bytes, ContentError> {
+        let Some(cache) = self.blocks.disk_cache() else { return self.fetch(cid, declared).await };
+        let bytes = match cache.get(cid, self.reader).await {
+            Some(bytes) => bytes,
+            None => {
+                let _expected = self.reader.map(|reader| cache.expect(cid, reader));
+                self.fetch(cid, declared).await?
+            }
+        };
+        if self.reader.is_none() {
+            self.store(cid, &bytes).await?;
+        }
+        Ok(bytes)
+    }
+
+    /// Stores a block unless it is stored or the store is full.
+    async fn store(&self, cid: &Cid, bytes: &Bytes) -> Result<(), ContentError> {
+        if cid == empty_dir().cid() || self.blocks.has(cid).await? {
+            return Ok(());
+        }
+        let block = dag::with_links(Block::verify(*cid, bytes.clone())?, dag::links(cid, bytes).ok())?;
+        match self.blocks.put(vec![block]).await {
+            Err(StoreError::Limit { .. } | StoreError::Full { .. }) if self.exchange.is_some() => Ok(()),
+            stored => Ok(stored?),
+        }
+    }
+
+    /// Fetches a block to where this source's reader will find it, and returns its size in bytes.
+    pub(super) async fn fetch_ahead(&self, cid: &Cid) -> Result<u64, ContentError> {
+        if self.reader.is_none() {
+            return self.claim(cid).await;
+        }
+        if self.blocks.served_size(cid).await.is_none() && self.get(cid).await? == empty_dir().data() {
+            return Ok(0);
+        }
+        let size = self.blocks.served_size(cid).await;
+        size.map(u64::from).ok_or_else(|| ContentError::NotStored { cid: Box::new(*cid) })
     }
 
     /// Fetches a block that is not stored.
@@ -160,7 +217,11 @@ impl BlockSource {
         if let Some(bytes) = self.blocks.claim(cid) {
             return Ok(bytes.into());
         }
-        self.get_sized(cid, declared).await?;
+        let bytes = self.get_sized(cid, declared).await?;
+        if self.blocks.has_archive() {
+            // The exchange does not report why a block found no space.
+            Box::pin(self.store(cid, &bytes)).await?;
+        }
         match self.blocks.claim(cid) {
             Some(bytes) => Ok(bytes.into()),
             None if cid == empty_dir().cid() => Ok(0),
@@ -184,6 +245,9 @@ impl BlockSource {
                 self.count(self.blocks.size(cid).await?.unwrap_or(0).into());
             }
             return Ok(links);
+        }
+        if self.exchange.is_none() && self.blocks.is_broken(cid) {
+            return Err(ContentError::NotFoundOffline { cid: Box::new(*cid) });
         }
         // Not stored, or stored under another codec.
         let bytes = self.get(cid).await?;

@@ -83,7 +83,10 @@ impl Content {
     pub async fn block_remove(&self, cids: &[Cid], force: bool) -> Result<Vec<Result<(), ContentError>>, ContentError> {
         let mut here = Vec::with_capacity(cids.len());
         for cid in cids {
-            here.push(self.repo.blocks().has(cid).await?);
+            here.push(self.repo.blocks().served_size(cid).await.is_some());
+            if let Some(cache) = self.repo.blocks().disk_cache() {
+                cache.remove(cid).await;
+            }
         }
         let kept = self.remove_unless_kept(cids.to_vec()).await?;
         let outcome = |(cid, here): (&Cid, bool)| match kept.get(cid.hash()) {

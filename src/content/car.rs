@@ -61,7 +61,7 @@ impl Content {
         root: Cid,
         options: ExportOptions,
     ) -> impl Stream<Item = Result<Bytes, ContentError>> + Send + Unpin + 'static {
-        let source = self.source(root);
+        let source = self.source(root).caching();
         let source = if options.partial { source.offline() } else { source.with_prefetch(root, Follow::Links) };
         channel_stream(4, move |sender| async move {
             let mut out = BytesMut::with_capacity(PIECE_BYTES + WHOLE_BYTES);

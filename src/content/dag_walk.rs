@@ -41,7 +41,7 @@ impl Content {
     /// Streams a file, a symbolic link or a whole directory. Entries are fetched ahead, so that small files do not cost
     /// a round trip each.
     pub fn walk(&self, root: Cid) -> impl Stream<Item = Result<TreeEvent, ContentError>> + Send + Unpin + 'static {
-        let source = self.source(root).with_prefetch(root, Follow::Entries);
+        let source = self.source(root).caching().with_prefetch(root, Follow::Entries);
         channel_stream(8, move |sender| async move {
             let bytes = source.get(&root).await?;
             let walk =

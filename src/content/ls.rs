@@ -96,7 +96,7 @@ impl Content {
     ) -> BoxStream<'static, Result<LsEntry, ContentError>> {
         let (path, content) = (path.into(), self.clone());
         channel_stream(QUEUE, move |sender| async move {
-            let source = &content.source(path.root);
+            let source = &content.source(path.root).caching();
             let root = resolve(source, &path).await?;
             // Most blocks are local; their entries are decoded on blocking threads, beside the sender.
             let batches = links(source, root).await?.ready_chunks(BATCH).map(|batch| {

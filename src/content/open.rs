@@ -79,7 +79,7 @@ impl Content {
     /// ```
     pub async fn open(&self, path: impl Into<DagPath>) -> Result<ContentFile, ContentError> {
         let path = path.into();
-        let source = self.source(path.root);
+        let source = self.source(path.root).caching();
         let cid = resolve(&source, &path).await?;
         let bytes = source.get(&cid).await?;
         let (body, size) = match UnixFsNode::decode(&cid, &bytes) {

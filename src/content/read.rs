@@ -111,7 +111,7 @@ impl Content {
     /// Errors other than "not found" are returned.
     pub async fn exists(&self, path: impl Into<DagPath>) -> Result<bool, ContentError> {
         let path = path.into();
-        let source = self.source(path.root);
+        let source = self.source(path.root).caching();
         let found = async { source.get(&resolve(&source, &path).await?).await };
         match found.await {
             Ok(_) => Ok(true),
@@ -122,12 +122,12 @@ impl Content {
 
     /// The CID that a path resolves to.
     pub async fn resolve(&self, path: &DagPath) -> Result<Cid, ContentError> {
-        resolve(&self.source(path.root), path).await
+        resolve(&self.source(path.root).caching(), path).await
     }
 
     /// The CID that a path resolves to, with its type and size.
     pub async fn stat(&self, path: &DagPath) -> Result<Stat, ContentError> {
-        let source = self.source(path.root);
+        let source = self.source(path.root).caching();
         let cid = resolve(&source, path).await?;
         Ok(match node(&source, &cid, &source.get(&cid).await?).await? {
             UnixFsNode::File(file) => Stat { cid, kind: EntryKind::File, size: file.size, links: file.children.len() },

@@ -145,6 +145,12 @@ impl Events {
         self.0.demand.send_modify(|demand| demand.is_met = true);
     }
 
+    /// Reports that an alert of this node itself has opened or closed.
+    pub fn own_alert(&self, kind: &'static str, name: &str, message: &str) {
+        let data = event::Details { name: Some(name.into()), ..Default::default() };
+        self.publish(Notice { topic: Topic::Alerts, kind: kind.into(), message: message.into(), data });
+    }
+
     fn publish(&self, notice: Notice) {
         let topic = notice.topic;
         self.backlog().append(notice, time::unix_ms());

@@ -47,12 +47,22 @@ pub(super) async fn assemble(inner: Arc<Inner>) {
         };
         // Another worker may take the next job.
         inner.to_serve.notify_one();
-        let (peer, bytes) = (job.peer, job.bytes);
-        let reply = read(&inner, job).await;
-        let empty = reply.is_empty();
-        if empty || !hand_over(&inner, peer, ReadyReply { reply, bytes }) {
-            release(&inner, &peer, bytes, empty);
+        // A slow archive must not hold up local blocks. The server's limit of outstanding bytes bounds these tasks.
+        if inner.blocks.has_archive() && job.blocks.iter().any(|(cid, _)| inner.blocks.is_archived(cid)) {
+            let shared = inner.clone();
+            inner.tasks.spawn("bitswap reply from the archive", async move { answer(&shared, job).await });
+        } else {
+            answer(&inner, job).await;
         }
+    }
+}
+
+async fn answer(inner: &Arc<Inner>, job: ReplyJob) {
+    let (peer, bytes) = (job.peer, job.bytes);
+    let reply = read(inner, job).await;
+    let empty = reply.is_empty();
+    if empty || !hand_over(inner, peer, ReadyReply { reply, bytes }) {
+        release(inner, &peer, bytes, empty);
     }
 }
 
@@ -67,7 +77,8 @@ fn release(inner: &Inner, peer: &PeerId, bytes: usize, well: bool) {
 async fn read(inner: &Inner, job: ReplyJob) -> Reply {
     let (peer, before) = (job.peer, inner.stored_blocks.load(Acquire));
     let mut reply = Reply { blocks: Vec::new(), presences: job.presences, pending_bytes: job.pending_bytes };
-    let read = |(cid, send_dont_have): (Cid, bool)| async move { (cid, send_dont_have, inner.blocks.get(&cid).await) };
+    let read =
+        |(cid, send_dont_have): (Cid, bool)| async move { (cid, send_dont_have, inner.blocks.get_served(&cid).await) };
     let mut blocks = stream::iter(job.blocks).map(read).buffered(READ_AHEAD);
     while let Some((cid, send_dont_have, data)) = blocks.next().await {
         match data {

@@ -355,7 +355,7 @@ impl Inner {
 
     /// The size of a stored block that peers may have.
     pub(super) async fn served_size(&self, cid: &Cid) -> Option<u32> {
-        self.blocks.size(cid).await.ok()?.filter(|_| self.deny.check_block(cid).is_ok())
+        self.blocks.served_size(cid).await.filter(|_| self.deny.check_block(cid).is_ok())
     }
 
     /// Serves a newly stored block to the peers that want it.

@@ -168,5 +168,8 @@ impl Session {
 }
 
 async fn local(inner: &Inner, cid: &Cid) -> Result<Option<Bytes>, ExchangeError> {
+    if inner.blocks.is_broken(cid) {
+        return Ok(None);
+    }
     inner.blocks.get(cid).await.map_err(|e| ExchangeError::Store(e.to_string()))
 }

@@ -22,6 +22,7 @@ use crate::{
     pinning::Pinning,
     routing::Routing,
     store::{Repo, StoreError},
+    tier::TierOptions,
     work::{Registry, TaskHandler, TaskRunner},
 };
 
@@ -45,6 +46,7 @@ pub struct NodeBuilder {
     handlers: Registry,
     names: NameOptions,
     pins: config::PinOptions,
+    tiers: TierOptions,
     settings_search: Option<Search>,
     labels: Vec<Feature>,
     space: Option<MetadataSpace>,
@@ -124,6 +126,12 @@ impl NodeBuilder {
         self
     }
 
+    /// Sets the disk cache, the memory budget, and how S3 tiers are reached.
+    pub(crate) fn tiers(mut self, options: TierOptions) -> Self {
+        self.tiers = options;
+        self
+    }
+
     /// Sets how names are resolved.
     pub(crate) fn names(mut self, options: NameOptions) -> Self {
         self.names = options;
@@ -166,6 +174,7 @@ impl NodeBuilder {
         }
         config.swarm = self.swarm.or(config.swarm);
         config.join = self.join.or(config.join);
+        self.tiers.limit_caches(&mut config.store);
 
         let repo = open(&config).await?;
         let (tasks, metadata) = (Tasks::new(), Metadata::new(repo.clone()));
@@ -173,6 +182,7 @@ impl NodeBuilder {
         let unfinished = tasks.stop_on_drop();
         let storage = watch::Sender::new(config.storage.clone());
         storage_limit::apply(&config.storage, &repo)?;
+        let tiers = super::tiering::open(&repo, self.tiers, &tasks)?;
         let deny = retrieval::deny_list(&self.retrieval, self.offline, &repo, &tasks).await?;
         let (content, online, notices, runner) = if self.offline {
             (with_block_timeout(Content::new(repo.clone(), None, None), &config), None, Vec::new(), None)
@@ -212,6 +222,7 @@ impl NodeBuilder {
             Pinning::start(content.clone(), names.clone(), net.clone(), cluster.clone(), self.pins, &tasks)
         });
         let inner = Inner {
+            tiering: super::tiering::Tiering::new(tiers, &content),
             subscriptions: online.as_ref().map(|online| Subscriptions::start(online, &repo, &tasks)),
             config,
             repo,
@@ -232,6 +243,7 @@ impl NodeBuilder {
             runner,
         };
         let node = Node { inner: Arc::new(inner) };
+        node.tiering().start(node.inner.storage.subscribe(), node.events().ok().cloned(), node.tasks());
         if let Some(join) = join
             && let Err(error) = node.join(&join).await
         {

@@ -18,6 +18,7 @@ mod retrieval;
 mod storage_limit;
 mod subscriptions;
 mod tasks;
+mod tiering;
 
 use std::{sync::Arc, time::Duration};
 
@@ -63,6 +64,7 @@ struct Inner {
     repo: Repo,
     content: Content,
     metadata: Metadata,
+    tiering: tiering::Tiering,
     names: Names,
     pinning: Option<Arc<Pinning>>,
     extensions: extensions::Extensions,

@@ -112,7 +112,8 @@ pub fn start(content: &Content, mut settings: watch::Receiver<Storage>, tasks: &
             let limit = blocks.limit().unwrap_or(u64::MAX);
             let due = match demand {
                 Some(demand) => pressure.should_collect(used, demand, watermark, limit, time::now()),
-                None => used >= watermark,
+                // Garbage in a tier takes no disk space, but is paid for.
+                None => used >= watermark || blocks.archived().blocks > 0,
             };
             if !due {
                 continue;

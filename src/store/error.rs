@@ -117,12 +117,25 @@ pub enum StoreError {
         /// The content id.
         cid: String,
     },
+    /// An S3 tier failed, or refused a request.
+    #[error("{message}")]
+    #[non_exhaustive]
+    Tier {
+        /// The kind of failure.
+        kind: Kind,
+        /// The problem and its remedy.
+        message: String,
+    },
     /// The store has been closed.
     #[error("the repo is closed")]
     Closed,
 }
 
 impl StoreError {
+    pub(crate) fn tier(kind: Kind, message: impl Into<String>) -> StoreError {
+        StoreError::Tier { kind, message: message.into() }
+    }
+
     /// Converts an I/O error of the operation `doing`; a full disk has its own variant.
     pub(crate) fn io(doing: &'static str) -> impl Fn(io::Error) -> StoreError {
         move |source| match source.kind() {
@@ -140,6 +153,7 @@ impl StoreError {
             StoreError::Full { doing, source } => StoreError::Full { doing, source: copy(source) },
             StoreError::Io { doing, source } => StoreError::Io { doing, source: copy(source) },
             StoreError::Invalid { what, reason } => StoreError::Invalid { what: what.clone(), reason: reason.clone() },
+            StoreError::Tier { kind, message } => StoreError::tier(*kind, message),
             other => StoreError::Poisoned { reason: other.to_string() },
         }
     }
@@ -163,6 +177,7 @@ impl HasKind for StoreError {
             StoreError::Full { .. } | StoreError::Cramped { .. } | StoreError::Limit { .. } => Kind::Busy,
             StoreError::Io { source, .. } => HasKind::kind(source),
             StoreError::Poisoned { .. } | StoreError::Engine { .. } => Kind::Bug,
+            StoreError::Tier { kind, .. } => *kind,
             StoreError::Closed => Kind::Offline,
         }
     }

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::{
     Repo, StoreError,
     files::{Lock, read_small, write_atomic},
-    repo::{LAYOUT, VERSION_FILE, layout},
+    repo::{LAYOUT, LAYOUT_WITH_STUBS, VERSION_FILE, layout},
 };
 
 /// A migration from one version to the next.
@@ -41,6 +41,12 @@ pub struct Migration {
 }
 
 impl Repo {
+    /// Keeps out programs that know no archived blocks; blocks.
+    pub(crate) fn allow_stubs(&self) -> Result<(), StoreError> {
+        write_atomic(&self.dir().join(VERSION_FILE), LAYOUT_WITH_STUBS.as_bytes())
+            .map_err(StoreError::io("migrating the repo"))
+    }
+
     /// Migrates the repo in `dir` to the layout version `to` (`None` = the newest); blocks. An error if a daemon uses
     /// the repo, or if its layout is newer than this program.
     pub fn migrate(dir: &Path, to: Option<u32>) -> Result<Migration, StoreError> {
@@ -100,6 +106,7 @@ fn run(dir: &Path, steps: &[Step], to: Option<u32>) -> Result<Migration, StoreEr
 fn version(dir: &Path) -> Result<u32, StoreError> {
     let bytes = read_small(&dir.join(VERSION_FILE)).map_err(StoreError::io("reading the repo's version"))?;
     let text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default()).trim().to_owned();
+    let text = if text == LAYOUT_WITH_STUBS { LAYOUT } else { &text };
     let number = text.parse().ok().filter(|number| *number > 0);
     number.ok_or_else(|| {
         layout(dir, format!("its version {text:?} is no number such as {LAYOUT}; restore it from a backup"))

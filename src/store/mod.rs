@@ -26,6 +26,7 @@ pub mod wal;
 
 pub use blocks::{BlockStat, Blocks, Compacted, Cursor, Damage, NewBlock, RemovalGeneration, VerifyReport};
 pub use cache::CacheStat;
+pub(crate) use cache::{DiskCache, ReaderId};
 pub(crate) use drop_behind::DropBehind;
 pub use error::StoreError;
 pub(crate) use files::{sync_dir, write_atomic};

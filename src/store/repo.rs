@@ -86,6 +86,8 @@ struct Inner {
 
 /// Version of the folder layout.
 pub const LAYOUT: &str = "2";
+/// The same layout with stubs of archived blocks. Older programs would take those for torn writes, and cut them off.
+pub(super) const LAYOUT_WITH_STUBS: &str = "102";
 pub(super) const KEY_FILE: &str = "identity.key";
 pub(super) const ID_FILE: &str = "storage_id";
 pub(super) const VERSION_FILE: &str = "version";
@@ -409,7 +411,9 @@ fn check_state(dir: &Path) -> Result<(), StoreError> {
 pub(super) fn check_version(dir: &Path) -> Result<(), StoreError> {
     let bytes = read_small(&dir.join(VERSION_FILE)).map_err(StoreError::io("reading the repo's version"))?;
     let text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default()).trim().to_owned();
-    if matches!((text.parse::<u32>(), LAYOUT.parse::<u32>()), (Ok(found), Ok(known)) if (1..=known).contains(&found)) {
+    if text == LAYOUT_WITH_STUBS
+        || matches!((text.parse::<u32>(), LAYOUT.parse::<u32>()), (Ok(found), Ok(known)) if (1..=known).contains(&found))
+    {
         return Ok(());
     }
     let reason =

@@ -161,8 +161,8 @@ fn settings_are_set_shown_and_checked() {
     let out = sandbox.run(&[], &["--config", named, "config", "check"]);
     let text = String::from_utf8(out.stderr).unwrap();
     assert!(out.status.success(), "{text}");
-    assert!(text.contains("config.yaml:1:13: 'resources.max_memory' has no effect yet"), "{text}");
-    assert_eq!((text.matches("plugin is not started").count(), text.lines().count()), (2, 3), "{text}");
+    assert!(!text.contains("resources.max_memory"), "{text}");
+    assert_eq!((text.matches("plugin is not started").count(), text.lines().count()), (2, 2), "{text}");
     assert_eq!(sandbox.ok(&["--config", named, "config", "get", "storage.max"]), "2GB\n");
     let text = sandbox.fails(&[("IPFS_KIT_ROLE", "king")], &["config", "check"]);
     assert!(text.contains("IPFS_KIT_ROLE") && text.contains("master, worker or leecher"), "{text}");

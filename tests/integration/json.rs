@@ -180,6 +180,7 @@ fn what_commands_print_is_what_the_page_says() {
     settings(&mut printed, &["--repo", &repo], &at);
     keeping(&mut printed, &at);
     versions_and_plugins(&mut printed, &at);
+    tiers(&mut printed, &at);
     names(&mut printed, &["--repo", &repo], &at);
     for command in ["daemon", "worker", "leecher"] {
         daemon(&mut printed, &["--repo", &repo], command);
@@ -224,6 +225,26 @@ fn versions_and_plugins(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     run("plugin list", &[]);
     run("plugin disable", &["Greeter"]);
     run("plugin enable", &["Greeter"]);
+}
+
+fn tiers(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
+    let (server, key) = (crate::s3_server::Server::start(), write(&at("s3.key"), crate::s3_server::KEY));
+    let daemon = common::Daemon::start(&at("tiered"), &common::Start { namespace: "tiers", ..Default::default() });
+    let mut run = |command: &str, args: &[&str]| printed.run(&["--api-url", &daemon.api], command, args);
+    for name in ["cold", "spare"] {
+        run("tier add", &[name, "s3://bucket", "--endpoint", &server.url, "--credentials-file", &key]);
+    }
+    run("tier rm", &["spare"]);
+    let cid = text(&daemon.json(&["add", &key]), "cid");
+    for command in ["tier archive", "tier restore", "tier archive"] {
+        run(command, &[&cid]);
+    }
+    server.objects().retain(|name, _| !name.ends_with(".car"));
+    daemon.fails(&["--offline", "cat", &cid]);
+    run("tier recover", &["cold", "--from", &daemon.peer]);
+    for command in ["tier ls", "tier status", "cache stats", "cache clear"] {
+        run(command, &[]);
+    }
 }
 
 /// A repo with garbage, and one with damage.

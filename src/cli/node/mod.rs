@@ -3,6 +3,7 @@
 pub mod auth;
 pub mod backend;
 pub mod benchmark;
+mod cache;
 pub mod completions;
 pub mod config;
 mod config_kubo;
@@ -19,6 +20,7 @@ pub mod plugin;
 pub mod repo;
 pub mod status;
 mod throw_away;
+mod tier;
 mod top;
 pub mod ui;
 pub mod version;
@@ -59,6 +61,10 @@ pub enum Command {
     Mcp(mcp::McpArgs),
     /// Measure, check, clean, export and import the repo
     Repo(repo::RepoArgs),
+    /// Keep pinned content in S3 buckets
+    Tier(tier::TierArgs),
+    /// Show the hits of each cache, and empty the disk cache
+    Cache(cache::CacheArgs),
     /// Check and restart the daemon's backends
     Backend(backend::BackendArgs),
     /// List, start, stop and call the daemon's plugins
@@ -92,6 +98,8 @@ pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
         Command::Top(_) => top::run(context).await,
         Command::Mcp(args) => mcp::run(args, context).await,
         Command::Repo(args) => repo::run(args, context).await,
+        Command::Tier(args) => tier::run(args, context).await,
+        Command::Cache(args) => cache::run(args, context).await,
         Command::Backend(args) => backend::run(args, context).await,
         Command::Plugin(args) => plugin::run(args, context).await,
         Command::Benchmark(args) => benchmark::run(args, context).await,

@@ -1,7 +1,7 @@
 //! Sans-IO: the settings of the repo and its caches.
 
 use super::{HOUR_MS, Key, SECOND_MS};
-use crate::config::value::{Shape, Value, flag, number, small, span};
+use crate::config::value::{Shape, Value, flag, number, small, span, text};
 
 pub(super) const KEYS: &[Key] = &[
     Key::new(
@@ -86,4 +86,37 @@ pub(super) const KEYS: &[Key] = &[
         |config, value| number(value).map(|value| config.store.soft_cache_bytes = value),
         |config| Value::Bytes(config.store.soft_cache_bytes),
     ),
+    Key::new(
+        "cache.disk_size",
+        "IPFS_KIT_CACHE_DISK_SIZE",
+        Shape::Bytes(0, 1 << 50),
+        "disk space for content that is read from peers or S3, beside storage.max; with 0, fetched content stays in the \
+         repo until garbage is collected",
+    )
+    .default(|| Value::Bytes(0)),
+    Key::new("cache.disk_path", "IPFS_KIT_CACHE_DISK_PATH", Shape::Text("a path, relative to the repo"), "folder of the disk cache")
+    .default(|| Value::Text("cache".into())),
+    Key::new(
+        "resources.max_memory",
+        "IPFS_KIT_RESOURCES_MAX_MEMORY",
+        Shape::Bytes(256 << 20, 1 << 50),
+        "memory budget: caps tasks.memory, cache.memory_size at a quarter of it, and each other cache and S3 buffer at a \
+         sixteenth",
+    )
+    .unset("none"),
+    Key::new(
+        "tier.metadata_service",
+        "IPFS_KIT_TIER_METADATA_SERVICE",
+        Shape::Text("a URL"),
+        "instance metadata service (IMDSv2) that is asked for S3 credentials when a tier has no others",
+    )
+    .unset("none")
+    .check(|value| crate::tier::check_endpoint(text(value)?)),
+    Key::new(
+        "tier.ca_file",
+        "IPFS_KIT_TIER_CA_FILE",
+        Shape::Text("a path, relative to the repo"),
+        "certificates in PEM that are trusted for S3 servers, beside the system's",
+    )
+    .unset("none"),
 ];

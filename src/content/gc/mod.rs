@@ -4,6 +4,7 @@
 //! progress. An add protects blocks that it stored or found with [`crate::store::blocks::Adding`], from its first block
 //! until they are pinned. Start with [`Content::collect`].
 
+mod cold;
 #[cfg(test)]
 mod tests;
 
@@ -32,7 +33,7 @@ use crate::{
     base::{Cid, Codec, cid::Multihash, time},
     dag,
     store::{
-        Pin, PinKind,
+        Pin, PinKind, StoreError,
         blocks::{Collection, MarkStep, Marker, RemovalGeneration, SLICE, TIDY_PERCENT},
     },
 };
@@ -50,6 +51,8 @@ const TOTAL_SEND_TIMEOUT: Duration = Duration::from_secs(300);
 const SWEEP_ROUNDS: usize = 4;
 /// The share of garbage at which a segment is compacted when the limit is near, in percent.
 const NEAR_LIMIT_PERCENT: u8 = 5;
+/// The reason of the last roots whose DAGs have to be complete.
+const HELD: &str = "held for a task or a cluster pin";
 
 /// Serialises collections.
 pub(super) type CollectionLock = Arc<Mutex<()>>;
@@ -216,7 +219,7 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
             self.marker.as_mut().keep(&cid);
             self.mark_reachable(&check_cancelled)?;
         }
-        on_marked(self.marker.as_mut(), Marked::All("held for a task or a cluster pin"));
+        on_marked(self.marker.as_mut(), Marked::All(HELD));
         // The files tree and pins in progress may be incomplete.
         self.strict = false;
         let files = [Some(content.files().root()?), repo.files_root()?];
@@ -270,6 +273,7 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
                     match read.and_then(|bytes| Ok(dag::links(&cid, &bytes)?)) {
                         Ok(links) => links.iter().for_each(|link| self.marker.as_mut().keep(link)),
                         Err(error) if self.strict || self.may_be_unread() => return Err(error),
+                        Err(error @ ContentError::Store(StoreError::Tier { .. })) => return Err(error),
                         Err(error @ ContentError::Store(_)) if self.tree => return Err(error),
                         Err(_) if self.tree && self.is_damaged_branch(&cid)? => {
                             return Err(ContentError::KeptMissing { cid: Box::new(cid) });
@@ -296,7 +300,10 @@ impl CollectionRun {
         let blocks = self.content.repo.blocks();
         let mut collection = blocks.collect()?;
         let walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
-        walk.roots(&self.content, || self.check_cancelled(), |_, _| ())?;
+        let mut pins_lack_blocks = false;
+        let on_marked =
+            |marker: &Marker, marked| pins_lack_blocks |= matches!(marked, Marked::All(HELD)) && marker.lacks_leaves;
+        walk.roots(&self.content, || self.check_cancelled(), on_marked)?;
         let removed = {
             let _exclusive = self.content.sweep_lock.blocking_write();
             self.sweep(&collection)?
@@ -315,7 +322,19 @@ impl CollectionRun {
             }
         })?;
         tracing::info!(removed, disk_bytes = compacted.removed_bytes, "garbage was collected");
-        Ok(())
+        let Some(archive) = blocks.archive() else { return Ok(()) };
+        if pins_lack_blocks {
+            tracing::warn!(
+                "no pack is reclaimed: one may have the pinned blocks that are missing; see 'ipfs-kit pin verify'"
+            );
+            return Ok(());
+        }
+        self.runtime.block_on(async {
+            tokio::select! {
+                done = archive.reclaim() => Ok(done?),
+                () = self.sender.closed() => Ok(()),
+            }
+        })
     }
 
     fn check_cancelled(&self) -> Result<(), ContentError> {

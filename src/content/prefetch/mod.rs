@@ -120,9 +120,10 @@ async fn run(source: &BlockSource, reader: &ReadProgress, root: Cid, follow: Fol
 
 /// Fetches a block if it is missing. Errors when the store is at its limit: the reader would fetch the block again.
 async fn fetch(source: &BlockSource, cid: Cid) -> Result<FetchedBlock, ContentError> {
-    let was_missing = !source.blocks.has(&cid).await?;
-    let bytes = source.claim(&cid).await?;
-    Ok(FetchedBlock { cid, bytes, was_missing, is_leaf: source.blocks.claim_leaves([&cid])[0].is_some() })
+    let was_missing = source.blocks.served_size(&cid).await.is_none();
+    let bytes = source.fetch_ahead(&cid).await?;
+    let is_leaf = source.blocks.claim_leaves([&cid])[0].is_some() || Codec::from(cid.codec()) == Codec::Raw;
+    Ok(FetchedBlock { cid, bytes, was_missing, is_leaf })
 }
 
 /// The bytes that a stored block counts for, and the links to follow.

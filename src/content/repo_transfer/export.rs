@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{PinRow, TransferError};
 use crate::{
-    base::{Cid, spawn_blocking},
+    base::{Cid, Kind, spawn_blocking},
     content::{
         Content, ContentError,
         block_source::{Sender, channel_stream, check_pending_links, empty_dir, stream_closed},
@@ -84,6 +84,11 @@ struct Exporter {
 }
 
 impl Content {
+    /// The pins that an export has, in pages.
+    pub(crate) fn exported_pins(&self) -> BoxStream<'static, Result<Vec<Pin>, ContentError>> {
+        copies_and_pins(self)
+    }
+
     /// Streams a whole repo while it is in use: the archive, the pins, and blocks stored meanwhile.
     pub fn export_repo(&self) -> BoxStream<'static, Result<ExportPiece, ContentError>> {
         let content = self.clone();
@@ -140,7 +145,11 @@ impl Exporter {
                         self.gone.extend((self.gone.len() < MAX_LISTED).then_some(cid));
                     }
                     // Skips unreadable blocks, up to a limit.
-                    Err(StoreError::Io { .. }) if self.unread.len() < MAX_READ_ERRORS => drop(self.unread.insert(cid)),
+                    Err(StoreError::Io { .. } | StoreError::Tier { kind: Kind::Corrupt, .. })
+                        if self.unread.len() < MAX_READ_ERRORS =>
+                    {
+                        self.unread.insert(cid);
+                    }
                     Err(error) => return Err(error.into()),
                 }
             }

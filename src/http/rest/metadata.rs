@@ -353,6 +353,7 @@ pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLo
     };
     if node.content().offline().holds(&cid).await? {
         add(node.peer_id().to_string(), "here");
+        node.tiering().locations(cid).await.into_iter().for_each(|url| add(url, "s3"));
     }
     // Without a cluster, or a leader, the providers are left.
     if let Ok(Some(status)) = online.cluster.pin_status(cid).await {

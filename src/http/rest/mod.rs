@@ -27,6 +27,7 @@ pub(super) mod session;
 mod settings;
 mod table;
 pub mod tasks;
+pub(crate) mod tier;
 pub mod waits;
 
 use axum::{

@@ -46,6 +46,7 @@ pub async fn metrics(State(node): State<Node>) -> Result<Response, HttpError> {
 
 /// `text`, and then the metrics of the node's services.
 pub(in crate::http) async fn metrics_after(mut text: String, node: Node) -> Result<Response, HttpError> {
+    text += &super::tier::metrics(&node).await;
     let blocks = node.repo().blocks().stat();
     let mut number = |name: &str, help: &str, kind: &str, value: u64| {
         let total = if kind == "counter" { "_total" } else { "" };

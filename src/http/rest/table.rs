@@ -28,6 +28,7 @@ pub(in crate::http) const GROUPS: &[Group] = &[
     ("Datasets and models", super::registry::rows),
     ("Datasets and models", super::samples::rows),
     ("Plugins", super::plugins::rows),
+    ("Tiers and caches", super::tier::rows),
     ("Events", super::events::rows),
     ("Operations", super::process::rows),
     ("Operations", super::diagnostics::rows),

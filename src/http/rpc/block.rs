@@ -25,7 +25,7 @@ pub async fn get(State(node): State<Node>, Args(params): Args) -> Result<Respons
     let params = params.resolved(&node).await?;
     let content = content(&node, &params)?;
     let cid = content.resolve_path(&params.path()?).await?.cid;
-    reply::stream(StreamType::Block, params.trailers, reply::once(content.block_get(&cid).await?)).await
+    reply::stream(StreamType::Block, params.trailers, reply::once(content.block_reader(cid).get(&cid).await?)).await
 }
 
 /// Returns the size of a block.

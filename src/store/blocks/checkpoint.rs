@@ -94,7 +94,7 @@ fn entries(mut body: &[u8], out: &mut Vec<FoundRecord>) -> bool {
         let Some((hash, rest)) = rest.split_at_checked(head[13] as usize) else { return false };
         let kind = if head[0] == RecordKind::Put as u8 { RecordKind::Put } else { RecordKind::Delete };
         let (offset, meta_len, data_len) = (u32_at(head, 1), u32_at(head, 5), u32_at(head, 9));
-        if meta_len as usize > MAX_META_BYTES || data_len as usize > MAX_BLOCK_BYTES {
+        if meta_len as usize > MAX_META_BYTES || record::block_len(data_len) as usize > MAX_BLOCK_BYTES {
             return false;
         }
         out.push(FoundRecord { kind, offset, meta_len, data_len, hash: hash.to_vec() });

@@ -90,7 +90,7 @@ impl Blocks {
             return Some(cid.hash().digest().len() as u32);
         }
         let key = self.inner.core.index().key(&cid.hash().to_bytes());
-        self.inner.core.claim(&key).map(|location| location.data_len)
+        self.inner.core.claim(&key).map(|location| location.size())
     }
 
     /// As [`Blocks::claim`], for many blocks, and only for those that the index alone shows to have no links.
@@ -103,13 +103,13 @@ impl Blocks {
         let keyed: Vec<_> = keyed.collect();
         let now = self.inner.core.generations().touch(keyed.len());
         let claim = |(key, cid, hash_len): (BlockKey, &Cid, usize)| {
-            let (location, _) = index.mark(&key, |old| marks::touched(old, now))?;
+            let location = index.claim(&key, now)?;
             let leaf = match Codec::from(cid.codec()) {
                 Codec::Raw => true,
                 Codec::DagPb => record::is_plain_leaf(location.meta_len, hash_len),
                 _ => false,
             };
-            leaf.then_some(location.data_len)
+            leaf.then_some(location.size())
         };
         keyed.into_iter().map(claim).collect()
     }
@@ -175,6 +175,8 @@ pub struct Marker {
     walked: HashSet<Cid>,
     /// Whether it runs beside the collection's own marker.
     concurrent: bool,
+    /// Whether a raw block was missing. It has no links, so the walk does not report it.
+    pub(crate) lacks_leaves: bool,
 }
 
 impl Drop for Marker {
@@ -194,7 +196,14 @@ impl AsMut<Marker> for Marker {
 
 impl Marker {
     fn new(core: Arc<Core>, concurrent: bool) -> Self {
-        Marker { core, pending: Vec::new(), reports: Vec::new(), walked: HashSet::new(), concurrent }
+        Marker {
+            core,
+            pending: Vec::new(),
+            reports: Vec::new(),
+            walked: HashSet::new(),
+            concurrent,
+            lacks_leaves: false,
+        }
     }
 
     /// Marks a block but nothing below it.
@@ -251,7 +260,7 @@ impl Marker {
         let key = index.key(&cid.hash().to_bytes());
         let was_walked = if self.concurrent { marks::was_walked_concurrently } else { marks::was_walked };
         match index.mark(&key, marks::marked) {
-            _ if raw => {}
+            found if raw => self.lacks_leaves |= found.is_none(),
             None => self.reports.push(MarkStep::Missing(*cid)),
             Some((location, _)) if cid.version() == Version::V0 && location.meta_len == BARE_V0 => {}
             Some((_, before)) if was_walked(before, link_codec(cid)) => {}
@@ -379,6 +388,32 @@ impl Collection {
     /// Removes the blocks at these locations, about [`SLICE`] of them, except those protected meanwhile. Returns the
     /// removed ones as raw CIDs, because blocks are stored by multihash. Durable after [`Blocks::sync`].
     pub fn remove(&self, locations: &[u64]) -> Result<Vec<Cid>, StoreError> {
+        self.remove_unreachable(self.read_at_locations(locations)?)
+    }
+
+    /// Reachable and young blocks with about `bytes` of data on this disk, at most `count`, in file order, and their
+    /// bytes. Those without a recent read come first, the oldest of them first. Call it when all roots are walked.
+    pub(crate) fn coldest(&self, bytes: u64, count: usize) -> Result<(Vec<Cid>, u64), StoreError> {
+        let (mut all, last_read) = (Vec::new(), self.core.tiering.last_reads());
+        for shard in 0..=u8::MAX {
+            let index = self.core.index();
+            let local = index.shard(shard).filter(|(_, at, marks)| !at.is_stub() && self.young.protects(*marks));
+            all.extend(local.map(|(key, at, _)| (last_read(&key), at.segment, at.offset, at.size())));
+        }
+        all.sort_unstable();
+        let (mut locations, mut chosen) = (Vec::new(), 0);
+        for (_, segment, offset, size) in all.into_iter().take(count) {
+            if chosen >= bytes {
+                break;
+            }
+            chosen += u64::from(size);
+            locations.push((u64::from(segment) << 32) | u64::from(offset));
+        }
+        locations.sort_unstable();
+        Ok((self.read_at_locations(&locations)?.into_iter().map(|block| block.cid).collect(), chosen))
+    }
+
+    fn read_at_locations(&self, locations: &[u64]) -> Result<Vec<UnreachableBlock>, StoreError> {
         let mut dead = Vec::with_capacity(locations.len());
         let mut at = 0;
         while at < locations.len() {
@@ -387,7 +422,7 @@ impl Collection {
             self.read_unreachable(segment, &locations[at..end], &mut dead)?;
             at = end;
         }
-        self.remove_unreachable(dead)
+        Ok(dead)
     }
 
     /// As [`Collection::remove`], by CID: removes those of the blocks that are unreachable. Call it when all roots are

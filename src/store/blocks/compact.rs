@@ -132,7 +132,7 @@ impl Compactor {
     fn close_active(&self, least: u8) -> Result<(), StoreError> {
         let active = self.core.active().segment;
         let (garbage, enough) = self.core.index().garbage(active, least);
-        if enough && garbage > self.core.segment_bytes / 256 {
+        if enough && garbage > self.core.segment_limit() / 256 {
             self.job(Job::Rotate)?;
         }
         Ok(())
@@ -203,7 +203,7 @@ impl Compactor {
                     continue;
                 }
                 let data_at = u64::from(location.offset) + (RECORD_BYTES + meta.len()) as u64;
-                let data = window.get(data_at, location.data_len as usize).map_err(&io)?;
+                let data = window.get(data_at, record::stored_len(location.data_len) as usize).map_err(&io)?;
                 if !head.data_valid(data) {
                     // After a failed read the data may still be intact.
                     if !window.has_unreadable() {

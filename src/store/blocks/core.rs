@@ -21,9 +21,10 @@ use super::{
     Damage, NewBlock,
     index::{Index, SegmentInfo, Unreadable},
     locations::{BlockKey, Location},
-    marks::{self, Generations},
+    marks::Generations,
     record::{self, CheckedRecord, RECORD_BYTES},
     scan::read_at,
+    tiering::Tiering,
     writer::KeyedBlock,
 };
 use crate::{
@@ -35,7 +36,7 @@ use crate::{
 const OPEN_FILES: NonZeroUsize = NonZeroUsize::new(128).expect("128 is not 0");
 /// Largest block in the block cache, in bytes: nodes and shards, which lead to all other blocks. Larger ones are as
 /// fast from the page cache, and would evict these.
-const CACHED_BYTES: u32 = 64 << 10;
+pub(super) const CACHED_BYTES: u32 = 64 << 10;
 /// Most damaged blocks that are remembered.
 const MAX_LATER_DAMAGE: usize = 10_000;
 /// Batches of CIDs that a subscriber may lag behind.
@@ -62,6 +63,7 @@ pub(super) struct Core {
     pub segment_bytes: u64,
     /// Small blocks that were read recently.
     pub cache: Cache<BlockKey, Arc<CheckedRecord>>,
+    pub tiering: Tiering,
     index: RwLock<Index>,
     files: Mutex<LruCache<u32, Arc<File>>>,
     pub active: Mutex<ActiveSegment>,
@@ -129,6 +131,7 @@ impl Core {
             dir: dir.into(),
             segment_bytes,
             cache: Cache::new(cache_bytes),
+            tiering: Tiering::default(),
             index: RwLock::new(index),
             files: Mutex::new(LruCache::new(OPEN_FILES)),
             synced_at: Mutex::new((active.segment, active.end)),
@@ -178,7 +181,7 @@ impl Core {
     pub(super) fn claim(&self, key: &BlockKey) -> Option<Location> {
         let index = self.index();
         let now = self.generations().touch(1);
-        index.mark(key, |old| marks::touched(old, now)).map(|(location, _)| location)
+        index.claim(key, now)
     }
 
     /// Filters out blocks that are stored already, and protects those from garbage collection.
@@ -189,7 +192,7 @@ impl Core {
             let hash = new.block.cid().hash().to_bytes();
             KeyedBlock { key: index.key(&hash), hash, new }
         });
-        keyed.filter(|keyed| index.mark(&keyed.key, |old| marks::touched(old, now)).is_none()).collect()
+        keyed.filter(|keyed| index.claim(&keyed.key, now).is_none()).collect()
     }
 
     /// Checks `more` bytes of new blocks against the limit and the watermark.
@@ -202,6 +205,7 @@ impl Core {
         if used.saturating_add(more) > watermark {
             self.demand.store(used.saturating_add(more), Ordering::Relaxed);
             self.crossed.notify_one();
+            self.tiering.pressure.notify_one();
         }
         if used.saturating_add(more) > limit { Err(StoreError::Limit { used, more, limit }) } else { Ok(()) }
     }
@@ -302,12 +306,26 @@ impl Core {
         hash: &[u8],
         with_data: bool,
     ) -> Result<Option<(Arc<CheckedRecord>, Location)>, StoreError> {
+        self.read_for(hash, with_data, with_data).await
+    }
+
+    /// As [`Core::read`]. Only a read that `is_use` is counted and cached.
+    pub(super) async fn read_for(
+        &self,
+        hash: &[u8],
+        with_data: bool,
+        is_use: bool,
+    ) -> Result<Option<(Arc<CheckedRecord>, Location)>, StoreError> {
         let io = StoreError::io("reading a block");
         // Compaction may move the block meanwhile, but not this often.
         for _ in 0..8 {
             let Some((key, location, salt)) = self.locate(hash) else { return Ok(None) };
+            let is_use = is_use && !location.is_stub();
+            if is_use {
+                self.tiering.touch(&key);
+            }
             // The index comes first, so that the cache never returns removed blocks.
-            let cached = with_data && location.data_len <= CACHED_BYTES;
+            let cached = is_use && location.data_len <= CACHED_BYTES;
             if cached && let Some(found) = self.cache.get(&key).filter(|found| found.cid.hash().to_bytes() == hash) {
                 return Ok(Some((found, location)));
             }
@@ -330,6 +348,7 @@ impl Core {
             match self.checked(record.into(), location, salt, hash, with_data) {
                 Ok(checked) => {
                     let checked = Arc::new(checked);
+                    self.tiering.disk_hits.fetch_add(is_use.into(), Ordering::Relaxed);
                     if cached {
                         self.cache.put(key, Arc::clone(&checked), len);
                     }
@@ -343,7 +362,7 @@ impl Core {
 
     /// A block's data if it is in the page cache. The block cache is neither read nor changed.
     pub(super) fn at_hand(&self, hash: &[u8]) -> Option<Bytes> {
-        let (_, location, salt) = self.locate(hash)?;
+        let (_, location, salt) = self.locate(hash).filter(|(_, location, _)| !location.is_stub())?;
         let file = self.file(location.segment).ok()??;
         let mut record = vec![0; location.total() as usize];
         let whole = self.read_cached(&file, &mut record, u64::from(location.offset));

@@ -57,7 +57,7 @@ pub fn segment(data: &[u8]) {
         written.iter().filter(|(range, _)| whole(range)).map(|(_, found)| found.clone()).collect();
     assert_eq!(walk.found, expected);
     let end = expected.last().map_or(HEAD_BYTES, |last| {
-        last.offset as usize + RECORD_BYTES + last.meta_len as usize + last.data_len as usize
+        last.offset as usize + RECORD_BYTES + last.meta_len as usize + record::stored_len(last.data_len) as usize
     });
     assert_eq!(walk.end, end as u64);
     let harmed = written.iter().any(|(range, _)| range.end <= end && !whole(range));
@@ -101,7 +101,7 @@ pub fn checkpoint(data: &[u8]) {
         assert!(loaded.end <= bytes.len() as u64);
         assert!(loaded.salt.is_none() || loaded.end >= HEAD_BYTES as u64);
         assert!(loaded.found.iter().all(|found| found.hash.len() <= usize::from(u8::MAX)));
-        let most = |found: &FoundRecord| (found.meta_len as usize).max(found.data_len as usize);
+        let most = |found: &FoundRecord| (found.meta_len as usize).max(record::block_len(found.data_len) as usize);
         assert!(loaded.found.iter().all(|found| most(found) <= MAX_META_BYTES));
     }
 }

@@ -1,13 +1,13 @@
 //! Sans-IO: the in-memory index: locations of all blocks, and sizes of the segments.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, HashMap},
     hash::{BuildHasher, RandomState},
     sync::atomic::Ordering::Relaxed,
 };
 
 use super::{
-    BlockStat,
+    Amount, BlockStat,
     locations::{BlockKey, Location, LocationTable, Slot},
     marks::{self, GenerationId, YoungGenerations},
     record::HEAD_BYTES,
@@ -63,12 +63,24 @@ pub(super) struct Index {
     shards: Vec<LocationTable>,
     pub segments: BTreeMap<u32, SegmentInfo>,
     bytes: u64,
+    /// The blocks of all stubs.
+    pub archived: Amount,
+    /// Stubs whose block was found damaged, each with its pack. The blocks count as missing, but keep their stubs: the
+    /// object may come back.
+    pub broken: HashMap<BlockKey, u64>,
 }
 
 impl Default for Index {
     fn default() -> Self {
         let shards = std::iter::repeat_with(LocationTable::default).take(SHARDS).collect();
-        Index { keys: Default::default(), shards, segments: BTreeMap::new(), bytes: 0 }
+        Index {
+            keys: Default::default(),
+            shards,
+            segments: BTreeMap::new(),
+            bytes: 0,
+            archived: Amount::default(),
+            broken: HashMap::new(),
+        }
     }
 }
 
@@ -94,7 +106,39 @@ impl Index {
 
     /// Inserts a new or moved block in the generation `now`.
     pub(super) fn put(&mut self, key: BlockKey, location: Location, now: GenerationId) {
-        self.insert(key, location, marks::touched(0, now));
+        let marks = if self.broken.is_empty() { 0 } else { self.repaired(&key) };
+        self.insert(key, location, marks::touched(marks, now));
+    }
+
+    /// Gives a block another record, a stub or its data, and keeps its marks.
+    pub(super) fn replace(&mut self, key: BlockKey, location: Location) {
+        let marks = self.repaired(&key);
+        self.insert(key, location, marks);
+    }
+
+    /// Forgets the damage of a block that gets a new record; returns its marks.
+    fn repaired(&mut self, key: &BlockKey) -> u8 {
+        self.broken.remove(key);
+        self.slot(key).map_or(0, |slot| slot.marks.load(Relaxed))
+    }
+
+    /// As [`Index::get`], without broken stubs.
+    pub(super) fn intact(&self, key: &BlockKey) -> Option<Location> {
+        self.get(key).filter(|location| !location.is_stub() || !self.broken.contains_key(key))
+    }
+
+    /// As [`Index::intact`], and moves the block to the generation `now`.
+    pub(super) fn claim(&self, key: &BlockKey, now: GenerationId) -> Option<Location> {
+        let (location, _) = self.mark(key, |old| marks::touched(old, now))?;
+        (!location.is_stub() || !self.broken.contains_key(key)).then_some(location)
+    }
+
+    /// The blocks of a shard, with their marks.
+    pub(super) fn shard(&self, shard: u8) -> impl Iterator<Item = (BlockKey, Location, u8)> {
+        let entry = move |slot: &Slot| {
+            (BlockKey { shard, fingerprint: slot.fingerprint }, slot.location(), slot.marks.load(Relaxed))
+        };
+        self.shards[usize::from(shard)].iter().map(entry)
     }
 
     /// Inserts a block that an earlier process stored.
@@ -103,7 +147,10 @@ impl Index {
     }
 
     fn insert(&mut self, key: BlockKey, location: Location, marks: u8) {
-        self.bytes += u64::from(location.data_len);
+        self.bytes += u64::from(location.local_size());
+        if location.is_stub() {
+            self.archived.count(location.size());
+        }
         if let Some(info) = self.segments.get_mut(&location.segment) {
             info.live += location.total();
         }
@@ -114,6 +161,9 @@ impl Index {
 
     pub(super) fn remove(&mut self, key: &BlockKey) {
         if let Some(old) = self.shard_mut(key).remove(&key.fingerprint) {
+            if old.location().is_stub() {
+                self.broken.remove(key);
+            }
             self.subtract(old.location());
         }
     }
@@ -167,7 +217,11 @@ impl Index {
     }
 
     fn subtract(&mut self, old: Location) {
-        self.bytes -= u64::from(old.data_len);
+        self.bytes -= u64::from(old.local_size());
+        if old.is_stub() {
+            self.archived.blocks -= 1;
+            self.archived.bytes -= u64::from(old.size());
+        }
         if let Some(info) = self.segments.get_mut(&old.segment) {
             info.live -= old.total();
         }

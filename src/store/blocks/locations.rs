@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
-use super::record::{MAX_RECORD_BYTES, RECORD_BYTES};
+use super::record::{self, MAX_RECORD_BYTES, RECORD_BYTES};
 use crate::store::encoding::u32_at;
 
 /// A keyed 96-bit fingerprint of a multihash: of a hundred billion stores with a billion blocks each, one has a
@@ -34,7 +34,22 @@ pub(super) struct Location {
 impl Location {
     /// Size of the record, in bytes.
     pub(super) fn total(&self) -> u64 {
-        RECORD_BYTES as u64 + u64::from(self.meta_len) + u64::from(self.data_len)
+        RECORD_BYTES as u64 + u64::from(self.meta_len) + u64::from(record::stored_len(self.data_len))
+    }
+
+    /// Whether the block's data is in the archive.
+    pub(super) fn is_stub(&self) -> bool {
+        record::is_stub(self.data_len)
+    }
+
+    /// Size of the block, in bytes.
+    pub(super) fn size(&self) -> u32 {
+        record::block_len(self.data_len)
+    }
+
+    /// Bytes of the block on this disk.
+    pub(super) fn local_size(&self) -> u32 {
+        if self.is_stub() { 0 } else { self.data_len }
     }
 }
 

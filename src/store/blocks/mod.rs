@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::{CacheStat, Fault, StoreError, files::Lock};
 use crate::base::{Cid, Codec};
 
+mod archive;
 mod checkpoint;
 mod collect;
 mod compact;
@@ -26,6 +27,7 @@ mod index;
 mod locations;
 mod marks;
 mod open;
+mod parts;
 mod record;
 mod scan;
 mod scrub;
@@ -35,9 +37,14 @@ mod tests;
 mod tests_collect;
 #[cfg(test)]
 mod tests_compact;
+mod tiering;
 mod visit;
 mod writer;
 
+pub(crate) use self::{
+    archive::{Amount, Archive, ArchivedBlock, PackOffset},
+    tiering::Relief,
+};
 pub use self::{
     collect::{AddGuard, Collection, MarkStep, Marker, SLICE},
     compact::{Compacted, TIDY_PERCENT},
@@ -182,7 +189,7 @@ impl Blocks {
         &self,
         blocks: Vec<NewBlock>,
     ) -> Result<impl Future<Output = Result<(), StoreError>> + Send + use<>, StoreError> {
-        let blocks = self.admitted(blocks)?;
+        let blocks = self.admitted(blocks).await?;
         let stored = match blocks.is_empty() {
             true => {
                 self.inner.core.healthy()?;
@@ -200,14 +207,25 @@ impl Blocks {
 
     /// As [`Blocks::put`], for blocks from other peers: a long download leaves the page cache.
     pub(crate) async fn put_fetched(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
-        let blocks = self.admitted(blocks)?;
+        self.inner.core.tiering.fetched.fetch_add(blocks.len() as u64, Ordering::Relaxed);
+        let blocks = match self.disk_cache() {
+            Some(cache) => cache.take_expected(blocks).await,
+            None => blocks,
+        };
+        if blocks.is_empty() {
+            return Ok(());
+        }
+        let blocks = self.admitted(blocks).await?;
         self.put_new(blocks, Job::Fetched).await
     }
 
     /// The blocks that are not stored yet, if they fit within the storage limit.
-    fn admitted(&self, blocks: Vec<NewBlock>) -> Result<Vec<KeyedBlock>, StoreError> {
+    async fn admitted(&self, blocks: Vec<NewBlock>) -> Result<Vec<KeyedBlock>, StoreError> {
         let blocks = self.inner.core.filter_missing(blocks);
-        self.inner.core.admit(blocks.iter().map(|keyed| disk_size(&keyed.new)).sum())?;
+        let more = blocks.iter().map(|keyed| disk_size(&keyed.new)).sum();
+        if self.inner.core.admit(more).is_err() {
+            self.wait_for_space(more).await?;
+        }
         Ok(blocks)
     }
 
@@ -252,13 +270,16 @@ impl Blocks {
         }
     }
 
-    /// The block's data, verified by checksum. A damaged block counts as missing.
+    /// The block's data, verified by checksum. A damaged block counts as missing. An archived block is downloaded and
+    /// hashed, and its damage is an error.
     pub async fn get(&self, cid: &Cid) -> Result<Option<Bytes>, StoreError> {
         if let Some(data) = identity(cid) {
             return Ok(Some(Bytes::copy_from_slice(data)));
         }
-        let found = self.inner.core.read(&cid.hash().to_bytes(), true).await?;
-        Ok(found.map(|(record, _)| record.data.clone()))
+        match self.inner.core.read(&cid.hash().to_bytes(), true).await? {
+            Some((_, location)) if location.is_stub() => self.get_archived(cid).await,
+            found => Ok(found.map(|(record, _)| record.data.clone())),
+        }
     }
 
     /// The block's data if it is in the page cache. For scans that read many blocks once: the block cache is left as it
@@ -271,6 +292,9 @@ impl Blocks {
     pub async fn get_anew(&self, cid: &Cid) -> Result<Option<Bytes>, StoreError> {
         let key = self.inner.core.index().key(&cid.hash().to_bytes());
         self.inner.core.cache.remove([&key]);
+        if self.is_archived(cid) {
+            return Ok(self.load(cid).await?.map(|found| found.block.into_data()));
+        }
         self.get(cid).await
     }
 
@@ -285,7 +309,7 @@ impl Blocks {
             return Ok(Some(data.len() as u32));
         }
         let index = self.inner.core.index();
-        Ok(index.get(&index.key(&cid.hash().to_bytes())).map(|location| location.data_len))
+        Ok(index.intact(&index.key(&cid.hash().to_bytes())).map(|location| location.size()))
     }
 
     /// The block's links, as passed to [`Blocks::put`]. `None` if the block is missing or was put under another codec:
@@ -298,7 +322,8 @@ impl Blocks {
             return Ok(None);
         }
         let found = self.inner.core.read(&cid.hash().to_bytes(), false).await?;
-        let found = found.filter(|(record, _)| record.cid.codec() == cid.codec());
+        let found =
+            found.filter(|(record, at)| record.cid.codec() == cid.codec() && !(at.is_stub() && self.is_broken(cid)));
         Ok(found.and_then(|(record, _)| record::meta_links(&record.meta)))
     }
 

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 
+use super::PackOffset;
 use crate::{
-    base::{Cid, MAX_BLOCK_BYTES, cid, cid::Multihash},
+    base::{Block, BlockError, Cid, MAX_BLOCK_BYTES, cid, cid::Multihash},
     store::encoding::{salted_crc, u32_at, u64_at},
 };
 
@@ -17,6 +18,10 @@ pub(super) const MAGIC: [u8; 4] = *b"IKB1";
 pub(super) const MAX_META_BYTES: usize = 8 << 20;
 /// Longest record, in bytes.
 pub(super) const MAX_RECORD_BYTES: usize = RECORD_BYTES + MAX_META_BYTES + MAX_BLOCK_BYTES;
+
+/// This bit of a data length marks a stub, whose data is a [`PackOffset`]. The other bits are the size of its block.
+const STUB: u32 = 1 << 23;
+const STUB_BYTES: u32 = 8 + 4;
 
 const FILE_MAGIC: [u8; 8] = *b"ipfskits";
 const FORMAT: u32 = 1;
@@ -39,6 +44,25 @@ pub(super) fn decode_head(bytes: &[u8]) -> Option<u64> {
     let fine =
         bytes[..8] == FILE_MAGIC && u32_at(bytes, 8) == FORMAT && crc32fast::hash(&bytes[..20]) == u32_at(bytes, 20);
     fine.then(|| u64_at(bytes, 12))
+}
+
+pub(super) fn is_stub(data_len: u32) -> bool {
+    data_len & STUB != 0
+}
+
+/// The size of the block in a record with this data length.
+pub(super) fn block_len(data_len: u32) -> u32 {
+    data_len & !STUB
+}
+
+/// The bytes after the meta part in a record with this data length.
+pub(super) fn stored_len(data_len: u32) -> u32 {
+    if is_stub(data_len) { STUB_BYTES } else { data_len }
+}
+
+/// The data length and the data of the stub of a block of `size` bytes.
+pub(super) fn stub(size: u32, at: PackOffset) -> (u32, Bytes) {
+    (size | STUB, [&at.pack.to_le_bytes()[..], &at.offset.to_le_bytes()].concat().into())
 }
 
 /// Type of a record.
@@ -69,13 +93,15 @@ impl RecordHead {
             _ => return None,
         };
         let (meta_len, data_len) = (u32_at(bytes, 16), u32_at(bytes, 20));
-        let fine = bytes[..4] == MAGIC && meta_len as usize <= MAX_META_BYTES && data_len as usize <= MAX_BLOCK_BYTES;
+        let fine = bytes[..4] == MAGIC
+            && meta_len as usize <= MAX_META_BYTES
+            && block_len(data_len) as usize <= MAX_BLOCK_BYTES;
         fine.then(|| RecordHead { kind, meta_len, data_len, head_crc: u32_at(bytes, 4), data_crc: u32_at(bytes, 8) })
     }
 
     /// Length of the whole record.
     pub(super) fn total(&self) -> usize {
-        RECORD_BYTES + self.meta_len as usize + self.data_len as usize
+        RECORD_BYTES + self.meta_len as usize + stored_len(self.data_len) as usize
     }
 
     /// Whether the fixed part and meta part at the start of `bytes` match their checksum.
@@ -85,31 +111,41 @@ impl RecordHead {
 
     /// Whether `data` matches its length and checksum.
     pub(super) fn data_valid(&self, data: &[u8]) -> bool {
-        data.len() == self.data_len as usize && crc32fast::hash(data) == self.data_crc
+        data.len() == stored_len(self.data_len) as usize && crc32fast::hash(data) == self.data_crc
     }
 }
 
 /// Appends a block's record without its data; returns the length of the meta part, or `None` if there are too many
 /// links.
 pub(super) fn push_put(out: &mut Vec<u8>, salt: u64, cid: &Cid, links: &[Cid], data: &[u8]) -> Option<u32> {
-    push(out, salt, RecordKind::Put, data, |out| {
-        push_cid(out, cid);
-        out.extend_from_slice(&(links.len() as u32).to_le_bytes());
-        links.iter().for_each(|link| push_cid(out, link));
-    })
+    push(out, salt, RecordKind::Put, data, data.len() as u32, |out| push_meta(out, cid, links))
+}
+
+/// Appends a block's meta part.
+pub(super) fn push_meta(out: &mut Vec<u8>, cid: &Cid, links: &[Cid]) {
+    push_cid(out, cid);
+    out.extend_from_slice(&(links.len() as u32).to_le_bytes());
+    links.iter().for_each(|link| push_cid(out, link));
 }
 
 /// Appends a block's record without its data, with the meta part of an existing record.
-pub(super) fn push_copy(out: &mut Vec<u8>, salt: u64, meta: &[u8], data: &[u8]) -> Option<u32> {
-    push(out, salt, RecordKind::Put, data, |out| out.extend_from_slice(meta))
+pub(super) fn push_copy(out: &mut Vec<u8>, salt: u64, meta: &[u8], data: &[u8], data_len: u32) -> Option<u32> {
+    push(out, salt, RecordKind::Put, data, data_len, |out| out.extend_from_slice(meta))
 }
 
 /// Appends a tombstone.
 pub(super) fn push_delete(out: &mut Vec<u8>, salt: u64, hash: &[u8]) -> Option<u32> {
-    push(out, salt, RecordKind::Delete, &[], |out| out.extend_from_slice(hash))
+    push(out, salt, RecordKind::Delete, &[], 0, |out| out.extend_from_slice(hash))
 }
 
-fn push(out: &mut Vec<u8>, salt: u64, kind: RecordKind, data: &[u8], meta: impl FnOnce(&mut Vec<u8>)) -> Option<u32> {
+fn push(
+    out: &mut Vec<u8>,
+    salt: u64,
+    kind: RecordKind,
+    data: &[u8],
+    data_len: u32,
+    meta: impl FnOnce(&mut Vec<u8>),
+) -> Option<u32> {
     let start = out.len();
     out.resize(start + RECORD_BYTES, 0);
     meta(out);
@@ -123,7 +159,7 @@ fn push(out: &mut Vec<u8>, salt: u64, kind: RecordKind, data: &[u8], meta: impl 
     record[8..12].copy_from_slice(&crc32fast::hash(data).to_le_bytes());
     record[12..16].copy_from_slice(&(kind as u32).to_le_bytes());
     record[16..20].copy_from_slice(&(meta_len as u32).to_le_bytes());
-    record[20..24].copy_from_slice(&(data.len() as u32).to_le_bytes());
+    record[20..24].copy_from_slice(&data_len.to_le_bytes());
     let crc = salted_crc(&record[8..], salt);
     record[4..8].copy_from_slice(&crc.to_le_bytes());
     Some(meta_len as u32)
@@ -181,6 +217,15 @@ pub(super) struct CheckedRecord {
     pub cid: Cid,
     pub meta: Bytes,
     pub data: Bytes,
+    /// Set for a stub that was read with its data, which is then not the block's.
+    pub archived: Option<PackOffset>,
+}
+
+impl CheckedRecord {
+    /// Hashes the block. A stub has only its checksums.
+    pub(super) fn verify(&self) -> Result<(), BlockError> {
+        if self.archived.is_some() { Ok(()) } else { Block::verify(self.cid, self.data.clone()).map(drop) }
+    }
 }
 
 /// Verifies a block's record.
@@ -196,7 +241,9 @@ pub(super) fn check(record: &Bytes, salt: u64, with_data: bool) -> Result<Checke
         return Err("the block's data does not match its checksum");
     }
     let cid = meta_cid(&meta).filter(|_| head.kind == RecordKind::Put).ok_or("the record holds no block")?;
-    Ok(CheckedRecord { cid, meta, data })
+    let archived =
+        (with_data && is_stub(head.data_len)).then(|| PackOffset { pack: u64_at(&data, 0), offset: u32_at(&data, 8) });
+    Ok(CheckedRecord { cid, meta, data, archived })
 }
 
 #[cfg(test)]

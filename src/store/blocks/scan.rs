@@ -29,7 +29,10 @@ pub(super) struct FoundRecord {
 impl FoundRecord {
     /// Where the record ends.
     pub(super) fn end(&self) -> u64 {
-        u64::from(self.offset) + RECORD_BYTES as u64 + u64::from(self.meta_len) + u64::from(self.data_len)
+        u64::from(self.offset)
+            + RECORD_BYTES as u64
+            + u64::from(self.meta_len)
+            + u64::from(record::stored_len(self.data_len))
     }
 }
 

@@ -24,7 +24,7 @@ use super::{
     record::{self, HEAD_BYTES, RECORD_BYTES, RecordHead, RecordKind},
     scan::{self, Window, read_at},
 };
-use crate::base::{Block, Cid, Codec, cid::Multihash};
+use crate::base::{Cid, Codec, cid::Multihash};
 
 /// Read size when only record heads are needed, in bytes.
 const HEADS_BYTES: usize = 8 << 10;
@@ -146,14 +146,14 @@ fn verify_part(core: &Core, part: &[(BlockKey, Location)], report: &mut VerifyRe
     for (key, location) in part {
         let fine = |bytes: &[u8], info: SegmentInfo| {
             let found = record::check(&Bytes::copy_from_slice(bytes), info.salt, true).ok();
-            found.is_some_and(|found| Block::verify(found.cid, found.data).is_ok())
+            found.is_some_and(|found| found.verify().is_ok())
         };
         // After a failure the block is read alone, so that a bad sector affects only its own blocks.
         let bytes =
             window.as_mut().and_then(|window| window.get(u64::from(location.offset), location.total() as usize).ok());
         if bytes.zip(info).is_some_and(|(bytes, info)| fine(bytes, info)) {
             report.blocks += 1;
-            report.bytes += u64::from(location.data_len);
+            report.bytes += u64::from(location.local_size());
         } else {
             verify_one(core, *key, *location, report)?;
         }
@@ -172,7 +172,7 @@ pub(super) fn verify_one(
         let (cid, reason) = match check(core, location)? {
             Ok(()) => {
                 report.blocks += 1;
-                report.bytes += u64::from(location.data_len);
+                report.bytes += u64::from(location.local_size());
                 return Ok(());
             }
             Err(found) => found,
@@ -279,7 +279,7 @@ fn check(core: &Core, location: Location) -> io::Result<Result<(), (Option<Cid>,
     }
     let bytes = bytes.into();
     Ok(match record::check(&bytes, info.salt, true) {
-        Ok(found) => match Block::verify(found.cid, found.data) {
+        Ok(found) => match found.verify() {
             Ok(_) => Ok(()),
             Err(e) => Err((Some(found.cid), e.to_string())),
         },

@@ -3,15 +3,13 @@
 use std::{
     collections::HashMap,
     fs::File,
-    io::{self, IoSlice},
-    mem,
+    io, mem,
     path::Path,
     sync::{Arc, PoisonError, atomic::Ordering},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use rustix::io::{Errno, pwritev};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
@@ -23,6 +21,7 @@ use super::{
     locations::{BlockKey, Location},
     marks::YoungGenerations,
     open,
+    parts::{MAX_SLICES, Part, write_parts},
     record::{self, HEAD_BYTES, RECORD_BYTES, RecordKind},
     scan::FoundRecord,
 };
@@ -47,11 +46,6 @@ const UNCOVERED_BYTES: u64 = 8 << 20;
 const UNSYNCED_BYTES: usize = 512 << 10;
 /// CIDs per event for subscribers.
 const EVENT_CIDS: usize = 1024;
-/// Bytes per `pwritev`. The page cache allocates folios of up to this size, and in fragmented memory the kernel would
-/// compact pages for larger ones.
-const CALL_BYTES: usize = 256 << 10;
-/// Buffers per `pwritev`.
-const MAX_SLICES: usize = 1000;
 /// After this time without a fetched block, the next one begins another download.
 const DOWNLOAD_PAUSE: Duration = Duration::from_secs(1);
 
@@ -85,10 +79,12 @@ pub(super) struct KeyedBlock {
     pub new: NewBlock,
 }
 
-/// A record copied by compaction.
+/// A record copied by compaction, or one that moves a block to or from the archive.
 pub(super) enum MovedRecord {
     /// A block located at `from`.
     Block { hash: Vec<u8>, from: Location, meta: Vec<u8>, data: Bytes },
+    /// The stub or the data of a block. It is written if the block is stored, or with `is_new` if it is not.
+    Other { cid: Box<Cid>, meta: Vec<u8>, data: Bytes, data_len: u32, is_new: bool },
     /// The tombstone of a block that an older segment may still hold.
     Tombstone { hash: Vec<u8> },
 }
@@ -149,13 +145,6 @@ fn duplicate(result: &Result<(), StoreError>) -> Result<(), StoreError> {
     result.as_ref().map_err(StoreError::duplicate).copied()
 }
 
-/// A part of the next write.
-enum Part {
-    /// The scratch buffer up to this offset, from the end of the previous such part.
-    Scratch(usize),
-    Data(Bytes),
-}
-
 /// An index update, applied when its record is written.
 struct Change {
     key: BlockKey,
@@ -167,6 +156,7 @@ struct Change {
 enum Cause {
     New(Cid, SpaceUse),
     Moved(Location),
+    Replaced,
     Removal,
 }
 
@@ -258,6 +248,11 @@ impl Writer {
                 result = self.write();
             }
             self.clear();
+            if result.is_err()
+                && self.core.removing.load(Ordering::Acquire) != self.core.removed.load(Ordering::Acquire)
+            {
+                self.core.tiering.lacks_tombstones.store(true, Ordering::Release);
+            }
             self.core.removed.store(self.core.removing.load(Ordering::Acquire), Ordering::Release);
             for reply in replies {
                 let _ = reply.send(duplicate(&result));
@@ -306,7 +301,7 @@ impl Writer {
                     reason: format!("the limit is {} bytes", record::MAX_META_BYTES),
                 }
             })?;
-            self.gather(Cause::New(cid, usage), key, hash, meta_len, data);
+            self.gather(Cause::New(cid, usage), key, hash, meta_len, data.len() as u32, data);
         }
         Ok(())
     }
@@ -326,9 +321,22 @@ impl Writer {
                     }
                     self.rotate_if_full(data.len())?;
                     // The meta part was within its limit when it was first written.
-                    let meta_len =
-                        record::push_copy(&mut self.scratch, self.salt, &meta, &data).unwrap_or(from.meta_len);
-                    self.gather(Cause::Moved(from), key, hash, meta_len, data);
+                    let meta_len = record::push_copy(&mut self.scratch, self.salt, &meta, &data, from.data_len)
+                        .unwrap_or(from.meta_len);
+                    self.gather(Cause::Moved(from), key, hash, meta_len, from.data_len, data);
+                }
+                MovedRecord::Other { cid, meta, data, data_len, is_new } => {
+                    let hash = cid.hash().to_bytes();
+                    let key = self.core.index().key(&hash);
+                    let cause = match is_new {
+                        true if self.core.claim(&key).is_none() => Cause::New(*cid, SpaceUse::Blocks),
+                        false if self.present(&key) => Cause::Replaced,
+                        _ => continue,
+                    };
+                    self.rotate_if_full(data.len())?;
+                    if let Some(meta_len) = record::push_copy(&mut self.scratch, self.salt, &meta, &data, data_len) {
+                        self.gather(cause, key, hash, meta_len, data_len, data);
+                    }
                 }
                 MovedRecord::Tombstone { hash } => {
                     let key = self.core.index().key(&hash);
@@ -345,7 +353,7 @@ impl Writer {
         self.rotate_if_full(0)?;
         // A multihash is far below the limit of a meta part.
         let meta_len = record::push_delete(&mut self.scratch, self.salt, &hash).unwrap_or_default();
-        self.gather(Cause::Removal, key, hash, meta_len, Bytes::new());
+        self.gather(Cause::Removal, key, hash, meta_len, 0, Bytes::new());
         Ok(())
     }
 
@@ -397,15 +405,14 @@ impl Writer {
             return Ok(());
         }
         let end = self.core.active().end;
-        if end > HEAD_BYTES as u64 && end + more as u64 > self.core.segment_bytes { self.rotate() } else { Ok(()) }
+        if end > HEAD_BYTES as u64 && end + more as u64 > self.core.segment_limit() { self.rotate() } else { Ok(()) }
     }
 
-    fn gather(&mut self, cause: Cause, key: BlockKey, hash: Vec<u8>, meta_len: u32, data: Bytes) {
+    fn gather(&mut self, cause: Cause, key: BlockKey, hash: Vec<u8>, meta_len: u32, data_len: u32, data: Bytes) {
         let kind = if matches!(cause, Cause::Removal) { RecordKind::Delete } else { RecordKind::Put };
-        let data_len = data.len() as u32;
         // Relative to this write; `write` adds its position.
         let found = FoundRecord { kind, offset: self.bytes as u32, meta_len, data_len, hash };
-        self.bytes += RECORD_BYTES + meta_len as usize + data_len as usize;
+        self.bytes += RECORD_BYTES + meta_len as usize + data.len();
         if data.len() <= COPY_BYTES {
             self.scratch.extend_from_slice(&data);
         } else {
@@ -429,7 +436,7 @@ impl Writer {
         // Jobs that share a write are of one kind. Tombstones may use the reserved space.
         let usage = self.changes.iter().find_map(|change| match change.cause {
             Cause::New(_, usage) => Some(usage),
-            Cause::Moved(_) => Some(SpaceUse::Compaction),
+            Cause::Moved(_) | Cause::Replaced => Some(SpaceUse::Compaction),
             Cause::Removal => None,
         });
         if let Some(usage) = usage {
@@ -460,6 +467,7 @@ impl Writer {
             match cause {
                 Cause::New(..) => index.put(*key, location, now),
                 Cause::Moved(from) => index.relocate(*key, *from, location),
+                Cause::Replaced => index.replace(*key, location),
                 Cause::Removal => {
                     index.remove(key);
                     index.add_tombstone(segment, location.total());
@@ -546,46 +554,4 @@ impl Writer {
         *self.core.active() = active;
         Ok(())
     }
-}
-
-/// Writes all parts at offset `at`.
-fn write_parts(file: &File, mut at: u64, scratch: &[u8], parts: &[Part]) -> io::Result<()> {
-    let mut from = 0;
-    let mut slices: Vec<&[u8]> = Vec::with_capacity(parts.len());
-    for part in parts {
-        match part {
-            Part::Scratch(to) => {
-                slices.push(&scratch[from..*to]);
-                from = *to;
-            }
-            Part::Data(data) => slices.push(data),
-        }
-    }
-    let mut rest: &mut [&[u8]] = &mut slices;
-    while !rest.is_empty() {
-        let mut remaining = CALL_BYTES;
-        let within = rest.iter().take(MAX_SLICES).map_while(|slice| {
-            let part = &slice[..slice.len().min(remaining)];
-            (remaining > 0).then(|| IoSlice::new(part)).inspect(|_| remaining -= part.len())
-        });
-        let bufs: Vec<IoSlice<'_>> = within.collect();
-        let mut n = match pwritev(file, &bufs, at) {
-            Ok(n) => n,
-            Err(Errno::INTR) => continue,
-            Err(e) => return Err(e.into()),
-        };
-        if n == 0 && bufs.iter().any(|b| !b.is_empty()) {
-            return Err(io::ErrorKind::WriteZero.into());
-        }
-        at += n as u64;
-        while let Some(first) = rest.first_mut() {
-            if n < first.len() {
-                *first = &first[n..];
-                break;
-            }
-            n -= first.len();
-            rest = &mut rest[1..];
-        }
-    }
-    Ok(())
 }

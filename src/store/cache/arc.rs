@@ -45,6 +45,8 @@ pub(super) struct AdaptiveCache<K: Hash + Eq, V> {
     capacity: u64,
     /// Target size of `recent`, in bytes.
     target: u64,
+    /// The least `target`.
+    floor: u64,
     recent: List<K, V>,
     frequent: List<K, V>,
     recent_ghosts: List<K, ()>,
@@ -57,11 +59,27 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
         AdaptiveCache {
             capacity,
             target: 0,
+            floor: 0,
             recent: List::new(),
             frequent: List::new(),
             recent_ghosts: List::new(),
             frequent_ghosts: List::new(),
         }
+    }
+
+    /// Keeps at least `bytes` for values that were used once.
+    pub(super) fn with_recent_floor(self, bytes: u64) -> Self {
+        AdaptiveCache { target: bytes, floor: bytes, ..self }
+    }
+
+    /// Returns a value without counting a use.
+    pub(super) fn peek(&mut self, key: &K) -> Option<&mut V> {
+        self.recent.items.peek_mut(key).or_else(|| self.frequent.items.peek_mut(key)).map(|(value, _)| value)
+    }
+
+    /// Whether a value of this weight can be cached.
+    pub(super) fn accepts(&self, weight: u64) -> bool {
+        weight > 0 && weight <= self.capacity / LARGEST_SHARE
     }
 
     /// Returns a value and counts the use.
@@ -78,8 +96,13 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
 
     /// Inserts a value after a miss. An existing one stays, and a value that is too large is ignored.
     pub(super) fn put(&mut self, key: K, value: V, weight: u64) {
+        self.put_evicting(key, value, weight, &mut |_| ());
+    }
+
+    /// As [`AdaptiveCache::put`], and reports the keys that it evicts.
+    pub(super) fn put_evicting(&mut self, key: K, value: V, weight: u64, evicted: &mut dyn FnMut(&K)) {
         let there = self.recent.items.contains(&key) || self.frequent.items.contains(&key);
-        if there || weight == 0 || weight > self.capacity / LARGEST_SHARE {
+        if there || !self.accepts(weight) {
             return;
         }
         let (recent_ghost_bytes, frequent_ghost_bytes) = (self.recent_ghosts.bytes, self.frequent_ghosts.bytes);
@@ -87,14 +110,14 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
         let step = |hit: u64, other: u64| weight.max(weight.saturating_mul(other) / hit.max(1));
         if self.recent_ghosts.take(&key).is_some() {
             self.target = (self.target + step(recent_ghost_bytes, frequent_ghost_bytes)).min(self.capacity);
-            self.evict_for(weight, false);
+            self.evict_for(weight, false, evicted);
             self.frequent.push(key, value, weight);
         } else if self.frequent_ghosts.take(&key).is_some() {
-            self.target = self.target.saturating_sub(step(frequent_ghost_bytes, recent_ghost_bytes));
-            self.evict_for(weight, true);
+            self.target = self.target.saturating_sub(step(frequent_ghost_bytes, recent_ghost_bytes)).max(self.floor);
+            self.evict_for(weight, true, evicted);
             self.frequent.push(key, value, weight);
         } else {
-            self.evict_for(weight, false);
+            self.evict_for(weight, false, evicted);
             self.recent.push(key, value, weight);
         }
         self.trim_ghosts();
@@ -117,7 +140,7 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
     }
 
     /// Evicts values until `weight` bytes fit; `frequent`: after a hit on a ghost of that list.
-    fn evict_for(&mut self, weight: u64, frequent: bool) {
+    fn evict_for(&mut self, weight: u64, frequent: bool, evicted: &mut dyn FnMut(&K)) {
         while self.recent.bytes + self.frequent.bytes + weight > self.capacity {
             let over = self.recent.bytes > self.target || (frequent && self.recent.bytes == self.target);
             let from_recent = !self.recent.items.is_empty() && (over || self.frequent.items.is_empty());
@@ -126,6 +149,7 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
                 false => (&mut self.frequent, &mut self.frequent_ghosts),
             };
             let Some((key, _, weight)) = from.oldest() else { return };
+            evicted(&key);
             ghosts.push(key, (), weight);
         }
     }

@@ -3,6 +3,7 @@
 //! Its values never exceed its capacity. Start with [`Cache::get`].
 
 mod arc;
+mod disk;
 
 use std::{
     hash::Hash,
@@ -10,6 +11,7 @@ use std::{
 };
 
 use self::arc::AdaptiveCache;
+pub(crate) use self::disk::{DiskCache, ReaderId};
 
 /// Memory per value beside its own bytes: list and table entries, and the allocation's header.
 const OVERHEAD_BYTES: u64 = 256;

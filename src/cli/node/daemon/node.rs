@@ -25,6 +25,7 @@ pub(super) async fn start(args: &DaemonArgs, config: Config, context: &Context) 
         own.insert("storage.gc");
     }
     let mut builder = Node::builder()
+        .tiers(context.settings()?.tiers(&config))
         .config(config)
         .connectivity(connectivity)
         .mdns(mdns)

@@ -1,0 +1,64 @@
+//! `cache`: where reads find their blocks, and the disk cache.
+
+use clap::{Args, Subcommand};
+
+use crate::{
+    cli::{Context, Failure, Need, json_help, output::bytes, reach},
+    http::{
+        Client,
+        rest::tier::{BlockTotal, CacheStats},
+    },
+};
+
+/// Shows where reads find their blocks, and empties the disk cache.
+#[derive(Args, Debug)]
+#[command(after_help = "The setting cache.disk_size turns the disk cache on.
+
+Examples:
+  ipfs-kit cache stats")]
+pub struct CacheArgs {
+    #[command(subcommand)]
+    command: CacheCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum CacheCommand {
+    /// Show the hits of memory, disk, disk cache, S3 and network since the daemon's start
+    #[command(alias = "stat", after_help = json_help::<CacheStats>("Examples:
+  ipfs-kit cache stats"))]
+    Stats,
+    /// Empty the disk cache; pinned and added content stays
+    #[command(after_help = json_help::<BlockTotal>("Examples:
+  ipfs-kit cache clear"))]
+    Clear,
+}
+
+pub async fn run(args: CacheArgs, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Repo).await?;
+    let done = call(args.command, node.client(), context).await;
+    node.close().await;
+    done
+}
+
+async fn call(command: CacheCommand, client: &Client, context: &Context) -> Result<(), Failure> {
+    match command {
+        CacheCommand::Stats => {
+            let stats: CacheStats = client.get_json("/api/v1/cache/stats", &[]).await?;
+            context.show(&stats, || table(&stats))
+        }
+        CacheCommand::Clear => {
+            let removed: BlockTotal = client.post_json("/api/v1/cache/clear", &()).await?;
+            context.show(&removed, || format!("removed {} blocks, {}", removed.blocks, bytes(removed.bytes)))
+        }
+    }
+}
+
+fn table(stats: &CacheStats) -> String {
+    let all = stats.tiers.iter().map(|row| row.hits).sum::<u64>().max(1);
+    let mut text = format!("{:8}{:>12}{:>7}{:>12}{:>12}{:>12}\n", "tier", "hits", "share", "blocks", "size", "limit");
+    for row in &stats.tiers {
+        let (share, size, limit) = (row.hits * 100 / all, bytes(row.bytes), row.capacity.map_or("-".into(), bytes));
+        text += &format!("{:8}{:>12}{share:>5} %{:>12}{size:>12}{limit:>12}\n", row.tier, row.hits, row.blocks);
+    }
+    text + &format!("{} blocks were evicted from the cache", stats.evictions)
+}

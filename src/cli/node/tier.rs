@@ -1,0 +1,186 @@
+//! `tier`: S3 buckets that hold content beyond the disk.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use crate::{
+    cli::{Context, Failure, Need, json_help, output::bytes, reach},
+    http::{
+        Client,
+        rest::tier::{BlockTotal, MoveContent, RecoverTier, RemoveTier, TierList, TierRecovery, TierStatus},
+    },
+    tier::{Tier, TierSpec},
+};
+
+/// Keeps pinned content in S3 buckets. With a tier, cold content moves there when the disk passes
+/// storage.gc_watermark, and is read from there as if it were local.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit tier ls
+  ipfs-kit tier status")]
+pub struct TierArgs {
+    #[command(subcommand)]
+    command: TierCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum TierCommand {
+    /// Add a bucket, or change how it is reached
+    #[command(after_help = json_help::<Tier>("The access key comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the daemon's environment,
+or from --credentials-file. Releases without tiers cannot open the repo afterwards.
+
+Examples:
+  ipfs-kit tier add cold s3://archive/ipfs --endpoint http://127.0.0.1:3900 --region garage"))]
+    Add {
+        /// Its name
+        name: String,
+        /// s3://BUCKET or s3://BUCKET/PREFIX
+        url: String,
+        /// The server [default: Amazon S3]
+        #[arg(long, value_name = "URL")]
+        endpoint: Option<String>,
+        /// The bucket's region [default: us-east-1]
+        #[arg(long)]
+        region: Option<String>,
+        /// A file on the node's machine with the access key, such as ~/.aws/credentials
+        #[arg(long, value_name = "FILE", value_parser = |file: &str| std::path::absolute(file))]
+        credentials_file: Option<PathBuf>,
+    },
+    /// List the tiers
+    #[command(alias = "list", after_help = json_help::<TierList>("Examples:
+  ipfs-kit tier ls"))]
+    Ls,
+    /// Show how much is archived, and the tiers' alerts
+    #[command(after_help = json_help::<TierStatus>("Examples:
+  ipfs-kit tier status
+  ipfs-kit tier status CID"))]
+    Status {
+        /// Count only the blocks of this content
+        cid: Option<String>,
+    },
+    /// Move content from the disk to a tier
+    #[command(after_help = json_help::<BlockTotal>("It pins nothing: 'repo gc' removes unpinned content from a tier too.
+
+Examples:
+  ipfs-kit tier archive CID
+  ipfs-kit tier archive --all"))]
+    Archive {
+        #[command(flatten)]
+        content: Selection,
+        /// The tier [default: the one that was added last]
+        #[arg(long, value_name = "NAME")]
+        tier: Option<String>,
+    },
+    /// Move archived content back to the disk
+    #[command(after_help = json_help::<BlockTotal>("Examples:
+  ipfs-kit tier restore CID"))]
+    Restore(Selection),
+    /// Take over the content and pins that a lost node has archived
+    #[command(after_help = json_help::<TierRecovery>("The server copies the objects, and the old folder stays as it is. With this node's own peer ID,
+it brings back archived blocks that a damaged repo has lost.
+
+Examples:
+  ipfs-kit tier recover cold"))]
+    Recover {
+        /// The tier, added with the same URL as on the lost node
+        name: String,
+        /// That node's peer ID or folder [default: the only other one]
+        #[arg(long, value_name = "NODE")]
+        from: Option<String>,
+    },
+    /// Remove an empty tier
+    #[command(after_help = json_help::<Tier>("Examples:
+  ipfs-kit tier rm cold"))]
+    Rm {
+        /// Its name
+        name: String,
+    },
+}
+
+#[derive(Args, Debug)]
+#[group(required = true, multiple = false)]
+struct Selection {
+    /// The content
+    #[arg(value_name = "CID")]
+    cids: Vec<String>,
+    /// All pins, the copies of cluster pins, and the files tree
+    #[arg(long)]
+    all: bool,
+}
+
+pub async fn run(args: TierArgs, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Repo).await?;
+    // The answer comes when all is moved; the node limits each S3 request.
+    let client = node.client().clone().with_timeout(context.timeout_or(None));
+    let done = Box::pin(call(args.command, &client, context)).await;
+    node.close().await;
+    done
+}
+
+async fn call(command: TierCommand, client: &Client, context: &Context) -> Result<(), Failure> {
+    match command {
+        TierCommand::Add { name, url, endpoint, region, credentials_file } => {
+            let tier: Tier =
+                client.post_json("/api/v1/tiers", &TierSpec { name, url, endpoint, region, credentials_file }).await?;
+            context.show(&tier, || format!("added {}", line(&tier)))
+        }
+        TierCommand::Ls => {
+            let listed: TierList = client.get_json("/api/v1/tiers", &[]).await?;
+            context.show(&listed, || Vec::from_iter(listed.tiers.iter().map(line)).join("\n"))
+        }
+        TierCommand::Status { cid } => {
+            let query = cid.as_deref().map(|cid| ("arg", cid));
+            let status: TierStatus = client.get_json("/api/v1/tiers/status", query.as_slice()).await?;
+            context.show(&status, || summary(&status))
+        }
+        TierCommand::Archive { content: Selection { cids, all }, tier } => {
+            let moved: BlockTotal = client.post_json("/api/v1/tiers/archive", &MoveContent { cids, all, tier }).await?;
+            context.show(&moved, || format!("archived {}", amount(moved.blocks, moved.bytes)))
+        }
+        TierCommand::Restore(Selection { cids, all }) => {
+            let moved: BlockTotal =
+                client.post_json("/api/v1/tiers/restore", &MoveContent { cids, all, tier: None }).await?;
+            context.show(&moved, || format!("restored {}", amount(moved.blocks, moved.bytes)))
+        }
+        TierCommand::Recover { name, from } => {
+            report(&client.post_json("/api/v1/tiers/recover", &RecoverTier { name, from }).await?, context)
+        }
+        TierCommand::Rm { name } => {
+            let tier: Tier = client.post_json("/api/v1/tiers/remove", &RemoveTier { name }).await?;
+            context.show(&tier, || format!("removed {}", tier.spec.name))
+        }
+    }
+}
+
+fn amount(blocks: u64, size: u64) -> String {
+    format!("{blocks} block(s), {}", bytes(size))
+}
+
+fn line(Tier { spec, folder, packs, bytes: size }: &Tier) -> String {
+    format!("{}  {}/{folder}  {packs} pack(s), {}", spec.name, spec.url.trim_end_matches('/'), bytes(*size))
+}
+
+fn summary(status: &TierStatus) -> String {
+    let mut lines = vec![
+        format!("on disk   {}", amount(status.local_blocks, status.local_bytes)),
+        format!("archived  {}", amount(status.archived_blocks, status.archived_bytes)),
+        format!("requests  {}", status.requests),
+    ];
+    lines.extend(status.alerts.iter().map(|alert| format!("alert     {}: {}", alert.name, alert.message)));
+    lines.join("\n")
+}
+
+fn report(done: &TierRecovery, context: &Context) -> Result<(), Failure> {
+    let mut lines =
+        vec![format!("recovered {} pin(s) and {} from {}", done.pins, amount(done.blocks, done.bytes), done.folder)];
+    lines.extend(done.incomplete.iter().map(|cid| format!("incomplete {cid}")));
+    lines.extend(done.damaged.iter().map(|reason| format!("skipped: {reason}")));
+    context.show(done, || lines.join("\n"))?;
+    if done.incomplete.is_empty() && done.damaged.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(
+        "the bucket does not have everything; 'ipfs-kit pin add CID' fetches the rest of a pin from peers",
+    ))
+}

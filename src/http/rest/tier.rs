@@ -1,0 +1,263 @@
+//! `/api/v1/tiers` and `/api/v1/cache`: S3 tiers, the disk cache, and their metrics.
+
+use std::fmt::Write;
+
+use axum::extract::State;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Json, doctor::Finding};
+use crate::{
+    base::{Cid, cid},
+    http::{HttpError, Route, Scope, params::Params},
+    node::Node,
+    store::blocks::Amount,
+    tier::{ALERTS, Tier, TierAlert, TierSpec},
+};
+
+/// This file's rows of the route table.
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::get("/api/v1/tiers", Scope::Read, "List the S3 tiers", list),
+        Route::post("/api/v1/tiers", Scope::Admin, "Add an S3 tier, or change how it is reached", add),
+        Route::post("/api/v1/tiers/remove", Scope::Admin, "Remove an empty tier", remove),
+        Route::get("/api/v1/tiers/status", Scope::Read, "Show what is archived, and the tiers' alerts", status)
+            .arg("Count only the blocks of this CID")
+            .optional(),
+        Route::post("/api/v1/tiers/archive", Scope::Admin, "Move content to a tier", archive),
+        Route::post("/api/v1/tiers/restore", Scope::Admin, "Move archived content to the disk", restore),
+        Route::post("/api/v1/tiers/recover", Scope::Admin, "Take over a node's content and pins from a tier", recover),
+        Route::get("/api/v1/cache/stats", Scope::Read, "Show the hits of memory, disk, cache, S3 and network", stats),
+        Route::post("/api/v1/cache/clear", Scope::Admin, "Empty the disk cache", clear),
+    ]
+}
+
+/// The tiers of a node.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct TierList {
+    /// The tiers; cold content goes to the last
+    pub tiers: Vec<Tier>,
+}
+
+/// A tier to remove.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RemoveTier {
+    /// Its name
+    pub name: String,
+}
+
+/// Where blocks are.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct TierStatus {
+    /// Blocks on the disk
+    pub local_blocks: u64,
+    /// Their bytes
+    pub local_bytes: u64,
+    /// Blocks in tiers
+    pub archived_blocks: u64,
+    /// Their bytes
+    pub archived_bytes: u64,
+    /// S3 requests since the node's start
+    pub requests: u64,
+    /// The open alerts
+    pub alerts: Vec<TierAlert>,
+}
+
+/// Content to move.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct MoveContent {
+    /// Its roots
+    #[serde(default)]
+    pub cids: Vec<String>,
+    /// In place of `cids`: all pins, the copies of cluster pins, and the files tree
+    #[serde(default)]
+    pub all: bool,
+    /// The tier to archive to; by default the last
+    pub tier: Option<String>,
+}
+
+/// The blocks that were moved or removed.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct BlockTotal {
+    /// Their number
+    pub blocks: u64,
+    /// Their bytes
+    pub bytes: u64,
+}
+
+/// A folder to recover from.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RecoverTier {
+    /// The tier's name
+    pub name: String,
+    /// The folder, or its node's peer ID; by default the only other one
+    pub from: Option<String>,
+}
+
+/// The result of a recovery.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct TierRecovery {
+    /// The folder that was read
+    pub folder: String,
+    /// Blocks that this node lacked
+    pub blocks: u64,
+    /// Their bytes
+    pub bytes: u64,
+    /// Pins of the folder that this node has now
+    pub pins: u64,
+    /// CIDs of the other pins, of which the folder lacks blocks
+    pub incomplete: Vec<String>,
+    /// Why objects were skipped
+    pub damaged: Vec<String>,
+}
+
+/// Where reads have found their blocks since the node's start.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct CacheStats {
+    /// The sources, in the order in which they are tried
+    pub tiers: Vec<CacheTier>,
+    /// Blocks that the disk cache has evicted
+    pub evictions: u64,
+}
+
+/// A source of blocks.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct CacheTier {
+    /// `memory`, `disk` (the repo), `cache` (the disk cache), `s3` or `network`
+    pub tier: String,
+    /// Blocks read from it
+    pub hits: u64,
+    /// Blocks in it
+    pub blocks: u64,
+    /// Their bytes
+    pub bytes: u64,
+    /// Its limit in bytes; null for none
+    pub capacity: Option<u64>,
+}
+
+type Reply<T> = Result<axum::Json<T>, HttpError>;
+
+impl MoveContent {
+    fn roots(&self) -> Result<Vec<Cid>, HttpError> {
+        if self.all != self.cids.is_empty() {
+            return Err(HttpError::invalid("give either 'cids' or 'all'"));
+        }
+        self.cids.iter().map(|text| Ok(cid::parse(text.strip_prefix("/ipfs/").unwrap_or(text))?)).collect()
+    }
+}
+
+fn total(Amount { blocks, bytes }: Amount) -> Reply<BlockTotal> {
+    Ok(axum::Json(BlockTotal { blocks, bytes }))
+}
+
+async fn list(State(node): State<Node>) -> Reply<TierList> {
+    Ok(axum::Json(TierList { tiers: node.tiering().tiers.list() }))
+}
+
+async fn add(State(node): State<Node>, Json(mut spec): Json<TierSpec>) -> Reply<Tier> {
+    spec.credentials_file = spec.credentials_file.map(|file| node.repo().dir().join(file));
+    Ok(axum::Json(node.tiering().tiers.add(spec).await?))
+}
+
+async fn remove(State(node): State<Node>, Json(request): Json<RemoveTier>) -> Reply<Tier> {
+    Ok(axum::Json(node.tiering().tiers.remove(&request.name).await?))
+}
+
+async fn status(State(node): State<Node>, params: Params) -> Reply<TierStatus> {
+    let cid = params.args().next().map(|_| params.cid()).transpose()?;
+    let (found, tiers) = (node.tiering().placement(cid).await?, &node.tiering().tiers);
+    Ok(axum::Json(TierStatus {
+        local_blocks: found.local.blocks,
+        local_bytes: found.local.bytes,
+        archived_blocks: found.archived.blocks,
+        archived_bytes: found.archived.bytes,
+        requests: tiers.requests(),
+        alerts: tiers.alerts(),
+    }))
+}
+
+async fn archive(State(node): State<Node>, Json(request): Json<MoveContent>) -> Reply<BlockTotal> {
+    total(node.tiering().archive(&request.roots()?, request.tier.as_deref()).await?)
+}
+
+async fn restore(State(node): State<Node>, Json(request): Json<MoveContent>) -> Reply<BlockTotal> {
+    total(node.tiering().restore(&request.roots()?).await?)
+}
+
+async fn recover(State(node): State<Node>, Json(request): Json<RecoverTier>) -> Reply<TierRecovery> {
+    let (adopted, incomplete) = node.tiering().recover(&request.name, request.from.as_deref()).await?;
+    Ok(axum::Json(TierRecovery {
+        folder: adopted.folder,
+        blocks: adopted.added.blocks,
+        bytes: adopted.added.bytes,
+        pins: (adopted.pins.len() - incomplete.len()) as u64,
+        incomplete: incomplete.iter().map(Cid::to_string).collect(),
+        damaged: adopted.damaged,
+    }))
+}
+
+async fn stats(State(node): State<Node>) -> Reply<CacheStats> {
+    Ok(axum::Json(measure(&node).await))
+}
+
+async fn clear(State(node): State<Node>) -> Reply<BlockTotal> {
+    let Some(cache) = node.repo().blocks().disk_cache() else { return total(Amount::default()) };
+    let before = cache.stat().await.stored;
+    cache.clear().await;
+    total(before)
+}
+
+async fn measure(node: &Node) -> CacheStats {
+    let store = node.repo().blocks();
+    let cache = match store.disk_cache() {
+        Some(cache) => cache.stat().await,
+        None => Default::default(),
+    };
+    let (memory, disk, archived, hits) = (store.cache_stat(), store.stat(), store.archived(), store.hits());
+    let row =
+        |tier: &str, hits, blocks, bytes, capacity| CacheTier { tier: tier.into(), hits, blocks, bytes, capacity };
+    let tiers = vec![
+        row("memory", memory.hits, memory.entries, memory.bytes, Some(memory.capacity)),
+        row("disk", hits.disk, disk.blocks.saturating_sub(archived.blocks), disk.disk_bytes, store.limit()),
+        row("cache", cache.hits, cache.stored.blocks, cache.stored.bytes, Some(cache.capacity)),
+        row("s3", hits.archive, archived.blocks, archived.bytes, None),
+        row("network", hits.network, 0, 0, None),
+    ];
+    CacheStats { tiers, evictions: cache.evictions }
+}
+
+/// The part of `/metrics` about tiers.
+pub(super) async fn metrics(node: &Node) -> String {
+    let (stats, tiers, mut text) = (measure(node).await, &node.tiering().tiers, String::new());
+    let mut family = |name: &str, help: &str, kind: &str, samples: Vec<(String, u64)>| {
+        let _ = writeln!(text, "# HELP ipfs_kit_{name} {help}\n# TYPE ipfs_kit_{name} {kind}");
+        for (labels, value) in samples {
+            let _ = writeln!(text, "ipfs_kit_{name}{}{labels} {value}", if kind == "counter" { "_total" } else { "" });
+        }
+    };
+    let by_tier = |value: fn(&CacheTier) -> u64| {
+        stats.tiers.iter().map(|row| (format!("{{tier=\"{}\"}}", row.tier), value(row))).collect()
+    };
+    family("tier_hits", "Blocks read, by their source.", "counter", by_tier(|row| row.hits));
+    family("tier_bytes", "Bytes of blocks, by their place.", "gauge", by_tier(|row| row.bytes));
+    family("cache_evictions", "Blocks evicted from the disk cache.", "counter", vec![(String::new(), stats.evictions)]);
+    family("tier_requests", "Requests to S3.", "counter", vec![(String::new(), tiers.requests())]);
+    let open = tiers.alerts();
+    let count = |name| (format!("{{name=\"{name}\"}}"), open.iter().filter(|alert| alert.name == name).count() as u64);
+    family("tier_alerts", "Open alerts of S3 tiers, by name.", "gauge", ALERTS.map(count).into());
+    text
+}
+
+/// The part of `doctor` about tiers.
+pub(super) fn findings(node: &Node) -> Vec<Finding> {
+    let finding = |TierAlert { name, tier, message }| Finding {
+        about: "tier".into(),
+        ok: false,
+        found: format!("The tier {tier} has the alert {name}."),
+        advice: Some(message),
+    };
+    node.tiering().tiers.alerts().into_iter().map(finding).collect()
+}

@@ -1,0 +1,301 @@
+//! Archived blocks. Each has a stub in the log: its record, with a position in a pack in place of the data.
+//!
+//! A stub is indexed, marked, claimed, listed, compacted and removed like any record, so only a read of the data needs
+//! the [`Archive`]. A block's later record counts; after a crash it has the old one or the new one.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    sync::{Arc, atomic::Ordering},
+};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+use super::{
+    Blocks, NewBlock,
+    core::{CACHED_BYTES, Core},
+    locations::BlockKey,
+    record::{self, CheckedRecord},
+    scan::read_at,
+    writer::{Job, MovedRecord},
+};
+use crate::{
+    base::{Block, Cid, HasKind, Kind, spawn_blocking},
+    store::StoreError,
+};
+
+/// Stubs that one job writes: a concurrent put waits for no more than that.
+const STUBS_PER_JOB: usize = 4096;
+/// Most broken stubs that are remembered.
+const MAX_BROKEN: usize = 1 << 20;
+
+/// Where the data of an archived block begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PackOffset {
+    pub pack: u64,
+    pub offset: u32,
+}
+
+/// The content of a stub.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ArchivedBlock {
+    pub cid: Cid,
+    pub links: Vec<Cid>,
+    pub size: u32,
+    pub at: PackOffset,
+}
+
+/// A number of blocks and their bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Amount {
+    pub blocks: u64,
+    pub bytes: u64,
+}
+
+impl Amount {
+    pub(crate) fn count(&mut self, size: u32) {
+        self.blocks += 1;
+        self.bytes += u64::from(size);
+    }
+}
+
+/// Holds the data of archived blocks.
+pub(crate) trait Archive: Send + Sync {
+    /// Reads a block. [`Kind::Corrupt`] means that the pack is missing or has other bytes.
+    fn read(&self, cid: Cid, at: PackOffset, size: u32) -> BoxFuture<'_, Result<Block, StoreError>>;
+    /// Frees the space of blocks that have no stub any more.
+    fn reclaim(&self) -> BoxFuture<'_, Result<(), StoreError>>;
+    /// The names and messages of its open alerts.
+    fn problems(&self) -> Vec<(String, String)>;
+}
+
+impl Blocks {
+    fn key_of(&self, cid: &Cid) -> BlockKey {
+        self.inner.core.index().key(&cid.hash().to_bytes())
+    }
+
+    /// Whether reading the block's data costs a request to the archive.
+    pub(crate) fn is_archived(&self, cid: &Cid) -> bool {
+        let key = self.key_of(cid);
+        self.inner.core.index().get(&key).is_some_and(|location| location.is_stub())
+    }
+
+    /// Whether the last read found the block damaged in the archive. A put then replaces its stub.
+    pub(crate) fn is_broken(&self, cid: &Cid) -> bool {
+        let index = self.inner.core.index();
+        !index.broken.is_empty() && index.broken.contains_key(&index.key(&cid.hash().to_bytes()))
+    }
+
+    /// The number of broken stubs by pack.
+    pub(crate) fn broken_packs(&self) -> BTreeMap<u64, u64> {
+        let mut packs = BTreeMap::new();
+        self.inner.core.index().broken.values().for_each(|pack| *packs.entry(*pack).or_default() += 1);
+        packs
+    }
+
+    /// All archived blocks.
+    pub(crate) fn archived(&self) -> Amount {
+        self.inner.core.index().archived
+    }
+
+    /// The pack of an archived block.
+    pub(crate) async fn pack_of(&self, cid: &Cid) -> Result<Option<u64>, StoreError> {
+        if !self.is_archived(cid) {
+            return Ok(None);
+        }
+        let found = self.inner.core.read_for(&cid.hash().to_bytes(), true, false).await?;
+        Ok(found.and_then(|(record, _)| Some(record.archived?.pack)))
+    }
+
+    /// Reads an archived block from memory, the disk cache or the archive.
+    pub(super) fn get_archived<'a>(&'a self, cid: &'a Cid) -> BoxFuture<'a, Result<Option<Bytes>, StoreError>> {
+        Box::pin(async move {
+            let (core, key) = (&self.inner.core, self.key_of(cid));
+            let is_small = self.size(cid).await?.is_some_and(|size| size <= CACHED_BYTES);
+            if is_small && let Some(found) = core.cache.get(&key).filter(|found| found.cid.hash() == cid.hash()) {
+                return Ok(Some(found.data.clone()));
+            }
+            if let Some(cache) = self.disk_cache()
+                && let Some(data) = cache.get(cid, None).await
+            {
+                return Ok(Some(data));
+            }
+            let Some(NewBlock { block, links }) = self.load(cid).await? else { return Ok(None) };
+            core.tiering.archive_hits.fetch_add(1, Ordering::Relaxed);
+            if let Some(cache) = self.disk_cache() {
+                cache.put(block.clone()).await;
+            }
+            if !is_small {
+                return Ok(Some(block.into_data()));
+            }
+            // A slice would keep the whole download in memory.
+            let (data, meta) = (Bytes::copy_from_slice(block.data()), Bytes::from(meta(block.cid(), &links)));
+            let bytes = data.len() + meta.len();
+            let record = CheckedRecord { cid: *block.cid(), meta, data: data.clone(), archived: None };
+            core.cache.put(key, Arc::new(record), bytes);
+            Ok(Some(data))
+        })
+    }
+
+    /// Reads and hashes a block wherever it is, under the CID of its put. No cache is used, and it counts as no read.
+    pub(crate) fn load<'a>(&'a self, cid: &'a Cid) -> BoxFuture<'a, Result<Option<NewBlock>, StoreError>> {
+        Box::pin(async move {
+            let (core, hash, key) = (&self.inner.core, cid.hash().to_bytes(), self.key_of(cid));
+            let mut failed = None;
+            while let Some((record, location)) = core.read_for(&hash, true, false).await? {
+                let block = match (record.archived, failed.take()) {
+                    (None, _) => Block::verify(record.cid, record.data.clone()).ok(),
+                    (Some(at), Some((tried, damage))) if at == tried => {
+                        let mut index = core.index_mut();
+                        let is_current = index.get(&key) == Some(location) && index.broken.len() < MAX_BROKEN;
+                        if is_current && index.broken.insert(key, at.pack).is_none() {
+                            core.dropped.notify_one();
+                        }
+                        return Err(damage);
+                    }
+                    (Some(at), _) => match self.read_archive(record.cid, at, location.size()).await {
+                        // The block may have moved, and its old pack may be deleted.
+                        Err(damage) if damage.kind() == Kind::Corrupt => {
+                            failed = Some((at, damage));
+                            continue;
+                        }
+                        read => Some(read?),
+                    },
+                };
+                let Some((block, links)) = block.zip(record::meta_links(&record.meta)) else {
+                    core.drop_damaged(&key, location, &hash, "the block does not match its CID");
+                    break;
+                };
+                if self.is_broken(cid) {
+                    core.index_mut().broken.remove(&key);
+                }
+                return Ok(Some(NewBlock { block, links }));
+            }
+            Ok(None)
+        })
+    }
+
+    async fn read_archive(&self, cid: Cid, at: PackOffset, size: u32) -> Result<Block, StoreError> {
+        let absent =
+            || StoreError::tier(Kind::Offline, format!("{cid} is archived, and this repo is open without its tiers"));
+        self.archive().ok_or_else(absent)?.read(cid, at, size).await
+    }
+
+    /// Replaces the records of stored blocks by stubs, durably. Their pack must be durable already.
+    pub(crate) async fn replace_by_stubs(&self, stubs: &[ArchivedBlock]) -> Result<(), StoreError> {
+        self.write_stubs(stubs, false).await
+    }
+
+    /// As [`Blocks::replace_by_stubs`], for blocks that are not stored. They count as put.
+    pub(crate) async fn put_stubs(&self, stubs: &[ArchivedBlock]) -> Result<(), StoreError> {
+        self.inner.core.admit(0)?;
+        self.write_stubs(stubs, true).await
+    }
+
+    async fn write_stubs(&self, stubs: &[ArchivedBlock], is_new: bool) -> Result<(), StoreError> {
+        for some in stubs.chunks(STUBS_PER_JOB) {
+            let records = Vec::from_iter(some.iter().map(|stub| {
+                let (data_len, data) = record::stub(stub.size, stub.at);
+                MovedRecord::Other { cid: stub.cid.into(), meta: meta(&stub.cid, &stub.links), data, data_len, is_new }
+            }));
+            self.job(|reply| Job::Move(records, reply)).await?;
+        }
+        self.sync().await
+    }
+
+    /// Replaces stubs by their blocks, which count as read. Durable after [`Blocks::sync`].
+    pub(crate) async fn restore(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
+        self.inner.core.admit(blocks.iter().map(super::disk_size).sum())?;
+        let records = Vec::from_iter(blocks.into_iter().map(|NewBlock { block, links }| {
+            let (cid, data) = (*block.cid(), block.into_data());
+            self.inner.core.tiering.touch(&self.key_of(&cid));
+            MovedRecord::Other {
+                cid: cid.into(),
+                meta: meta(&cid, &links),
+                data_len: data.len() as u32,
+                data,
+                is_new: false,
+            }
+        }));
+        self.job(|reply| Job::Move(records, reply)).await
+    }
+
+    /// Counts the stubs of every pack, and lists those of the packs in `listed`. A pack without any is not needed again,
+    /// also after a crash, provided that the caller writes no stub meanwhile. Fails if a stub may have been lost.
+    pub(crate) async fn census(&self, listed: HashSet<u64>) -> Result<Census, StoreError> {
+        // A cancelled caller may have left stubs in the queue.
+        self.flush().await?;
+        let core = Arc::clone(&self.inner.core);
+        let census = spawn_blocking(move || core.census(&listed)).await.map_err(|_| StoreError::Closed)??;
+        // Unlike a sync, this waits for the tombstones of blocks that have just left the index.
+        self.flush().await?;
+        let mut is_exact = !self.has_unread() && !self.inner.core.tiering.lacks_tombstones.load(Ordering::Acquire);
+        for damage in self.lost().await? {
+            is_exact &= match damage.cid {
+                Some(cid) => self.has(&cid).await?,
+                None => false,
+            };
+        }
+        if is_exact { Ok(census) } else { Err(inexact()) }
+    }
+}
+
+/// See [`Blocks::census`].
+#[derive(Default)]
+pub(crate) struct Census {
+    pub live: HashMap<u64, Amount>,
+    pub listed: BTreeMap<PackOffset, Cid>,
+}
+
+impl Core {
+    fn census(&self, listed: &HashSet<u64>) -> Result<Census, StoreError> {
+        let mut stubs = Vec::new();
+        for shard in 0..=u8::MAX {
+            stubs.extend(
+                self.index()
+                    .shard(shard)
+                    .filter(|(_, at, _)| at.is_stub())
+                    .map(|(key, at, _)| (at.segment, at.offset, key)),
+            );
+        }
+        stubs.sort_unstable_by_key(|(segment, offset, _)| (*segment, *offset));
+        let mut census = Census::default();
+        for (.., key) in stubs {
+            let Some((cid, at, size)) = self.stub(&key)? else { continue };
+            census.live.entry(at.pack).or_default().count(size);
+            if listed.contains(&at.pack) {
+                census.listed.insert(at, cid);
+            }
+        }
+        Ok(census)
+    }
+
+    /// Reads a block's stub, if it still has one; blocks.
+    fn stub(&self, key: &BlockKey) -> Result<Option<(Cid, PackOffset, u32)>, StoreError> {
+        let io = StoreError::io("reading which packs are in use");
+        // Compaction may move the stub meanwhile, but not this often.
+        for _ in 0..8 {
+            let Some(location) = self.index().get(key).filter(|location| location.is_stub()) else { return Ok(None) };
+            let salt = self.index().segments.get(&location.segment).map(|info| info.salt);
+            let Some((salt, file)) = salt.zip(self.file(location.segment).map_err(&io)?) else { continue };
+            let mut bytes = vec![0; location.total() as usize];
+            read_at(&file, &mut bytes, location.offset.into()).map_err(&io)?;
+            if let Ok(CheckedRecord { cid, archived: Some(at), .. }) = record::check(&bytes.into(), salt, true) {
+                return Ok(Some((cid, at, location.size())));
+            }
+        }
+        Err(inexact())
+    }
+}
+
+fn inexact() -> StoreError {
+    let message = "no pack is deleted while the repo is damaged, as one may have the lost blocks; see 'ipfs-kit repo verify' \
+                   and 'ipfs-kit tier recover --help', or restart if the disk was full";
+    StoreError::tier(Kind::Corrupt, message)
+}
+
+fn meta(cid: &Cid, links: &[Cid]) -> Vec<u8> {
+    let mut meta = Vec::new();
+    record::push_meta(&mut meta, cid, links);
+    meta
+}

@@ -1,0 +1,268 @@
+//! The disk cache: a file for each block, evicted by ARC. Nothing relies on it, so no file is synced, every read is
+//! hashed, and every failure is a miss.
+
+use std::{
+    collections::HashMap,
+    fs::{self, File},
+    io::{self, Read, Write},
+    path::PathBuf,
+    sync::{
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use bytes::Bytes;
+use data_encoding::HEXLOWER;
+
+use super::arc::AdaptiveCache;
+use crate::{
+    base::{Block, Cid, LinkedBlock, spawn_blocking},
+    store::{
+        blocks::Amount,
+        files::{SpaceUse, check_free_space, make_dir},
+    },
+};
+
+/// A file takes whole pages of the disk.
+const PAGE_BYTES: u64 = 4096;
+/// An eighth of the cache, up to this, is kept for new blocks: those that are fetched ahead must last until their read.
+const MAX_FLOOR_BYTES: u64 = 256 << 20;
+
+/// A multihash.
+type Key = Vec<u8>;
+type Entries = AdaptiveCache<Key, Entry>;
+
+/// One request. However often it reads a block, that is one use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ReaderId(u64);
+
+#[derive(Clone, Copy)]
+struct Entry {
+    size: u32,
+    last_reader: Option<ReaderId>,
+}
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct DiskCache(Arc<Shared>);
+
+struct Shared {
+    dir: PathBuf,
+    capacity: u64,
+    /// Read from the folder at the first use: most commands without a daemon have none.
+    entries: OnceLock<Mutex<Entries>>,
+    loaded: tokio::sync::OnceCell<()>,
+    /// Blocks that are being fetched for the cache, each with its first reader and the number of all.
+    expected: Mutex<HashMap<Key, (ReaderId, usize)>>,
+    readers: AtomicU64,
+    hits: AtomicU64,
+    evictions: AtomicU64,
+    is_failing: AtomicBool,
+}
+
+#[derive(Default)]
+pub(crate) struct DiskCacheStat {
+    pub stored: Amount,
+    pub capacity: u64,
+    pub hits: u64,
+    pub evictions: u64,
+}
+
+/// See [`DiskCache::expect`].
+pub(crate) struct Expected<'a>(&'a DiskCache, Key);
+
+impl Drop for Expected<'_> {
+    fn drop(&mut self) {
+        let mut expected = lock(&self.0.0.expected);
+        match expected.get_mut(&self.1) {
+            Some((_, readers)) if *readers > 1 => *readers -= 1,
+            _ => drop(expected.remove(&self.1)),
+        }
+    }
+}
+
+impl DiskCache {
+    /// A cache of `capacity` bytes in `dir`, which belongs to it alone.
+    pub(crate) fn open(dir: PathBuf, capacity: u64) -> io::Result<Self> {
+        match make_dir(&dir) {
+            // A node starts on a full disk too.
+            Err(error) if error.kind() != io::ErrorKind::StorageFull => return Err(error),
+            _ => {}
+        }
+        let (entries, loaded, expected, readers, hits, evictions, is_failing) = Default::default();
+        Ok(DiskCache(Arc::new(Shared {
+            dir,
+            capacity,
+            entries,
+            loaded,
+            expected,
+            readers,
+            hits,
+            evictions,
+            is_failing,
+        })))
+    }
+
+    pub(crate) fn reader(&self) -> ReaderId {
+        ReaderId(self.0.readers.fetch_add(1, Relaxed))
+    }
+
+    /// Sends a block that arrives from the network to the cache, in place of the store, while the guard is held.
+    pub(crate) fn expect(&self, cid: &Cid, reader: ReaderId) -> Expected<'_> {
+        lock(&self.0.expected).entry(key(cid)).or_insert((reader, 0)).1 += 1;
+        Expected(self, key(cid))
+    }
+
+    /// Caches the expected ones among fetched blocks, and returns the others.
+    pub(crate) async fn take_expected(&self, mut blocks: Vec<LinkedBlock>) -> Vec<LinkedBlock> {
+        let mut taken = Vec::new();
+        blocks.retain(|new| {
+            let reader = lock(&self.0.expected).get(&key(new.block.cid())).map(|(reader, _)| *reader);
+            taken.extend(reader.map(|_| (new.block.clone(), reader)));
+            reader.is_none()
+        });
+        if !taken.is_empty() {
+            self.run(move |cache| taken.iter().for_each(|(block, reader)| cache.write(block, *reader))).await;
+        }
+        blocks
+    }
+
+    pub(crate) async fn put(&self, block: Block) {
+        self.run(move |cache| cache.write(&block, None)).await;
+    }
+
+    /// The size of a cached block; this counts as no use.
+    pub(crate) async fn size(&self, cid: &Cid) -> Option<u32> {
+        self.load().await;
+        self.0.entries().peek(&key(cid)).map(|entry| entry.size)
+    }
+
+    pub(crate) async fn get(&self, cid: &Cid, reader: Option<ReaderId>) -> Option<Bytes> {
+        let (size, cache, cid) = (self.size(cid).await?, self.0.clone(), *cid);
+        spawn_blocking(move || cache.read(cid, size, reader)).await.ok()?
+    }
+
+    pub(crate) async fn remove(&self, cid: &Cid) {
+        let key = key(cid);
+        self.run(move |cache| cache.remove(&key)).await;
+    }
+
+    pub(crate) async fn clear(&self) {
+        self.run(|cache| cache.files().iter().for_each(|(key, _)| cache.remove(key))).await;
+    }
+
+    pub(crate) async fn stat(&self) -> DiskCacheStat {
+        self.load().await;
+        let (blocks, bytes) = self.0.entries().size();
+        let (hits, evictions) = (self.0.hits.load(Relaxed), self.0.evictions.load(Relaxed));
+        DiskCacheStat { stored: Amount { blocks: blocks as u64, bytes }, capacity: self.0.capacity, hits, evictions }
+    }
+
+    /// Reads the folder, once.
+    pub(crate) async fn load(&self) {
+        self.0.loaded.get_or_init(|| self.run(|cache| drop(cache.entries()))).await;
+    }
+
+    async fn run(&self, work: impl FnOnce(&Shared) + Send + 'static) {
+        let cache = self.0.clone();
+        let _ = spawn_blocking(move || work(&cache)).await;
+    }
+}
+
+impl Shared {
+    fn entries(&self) -> MutexGuard<'_, Entries> {
+        lock(self.entries.get_or_init(|| {
+            let mut entries = Entries::new(self.capacity).with_recent_floor(MAX_FLOOR_BYTES.min(self.capacity / 8));
+            for (key, size) in self.files() {
+                if !entries.accepts(weight(size)) {
+                    self.unlink(&key);
+                }
+                entries.put_evicting(key, Entry { size, last_reader: None }, weight(size), &mut |old| self.unlink(old));
+            }
+            Mutex::new(entries)
+        }))
+    }
+
+    /// The blocks in the folder with their sizes, the oldest first.
+    fn files(&self) -> Vec<(Key, u32)> {
+        let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten();
+        let block = |file: fs::DirEntry| {
+            let (key, found) = (HEXLOWER.decode(file.file_name().as_encoded_bytes()).ok()?, file.metadata().ok()?);
+            Some((found.modified().ok()?, key, u32::try_from(found.len()).ok()?))
+        };
+        let mut all: Vec<_> = list(self.dir.clone()).flat_map(|dir| list(dir.path())).filter_map(block).collect();
+        all.sort_unstable();
+        all.into_iter().map(|(_, key, size)| (key, size)).collect()
+    }
+
+    fn folder(&self, key: &Key) -> PathBuf {
+        self.dir.join(format!("{:02x}", key.last().unwrap_or(&0)))
+    }
+
+    fn path(&self, key: &Key) -> PathBuf {
+        self.folder(key).join(HEXLOWER.encode(key))
+    }
+
+    fn read(&self, cid: Cid, size: u32, reader: Option<ReaderId>) -> Option<Bytes> {
+        let (key, mut data) = (key(&cid), vec![0; size as usize]);
+        let read = File::open(self.path(&key)).and_then(|mut file| file.read_exact(&mut data));
+        let Some(block) = read.ok().and_then(|()| Block::verify(cid, data).ok()) else {
+            self.remove(&key);
+            return None;
+        };
+        let mut entries = self.entries();
+        let last_reader = entries.peek(&key).and_then(|entry| std::mem::replace(&mut entry.last_reader, reader));
+        if reader.is_none() || reader != last_reader {
+            entries.get(&key);
+            self.hits.fetch_add(1, Relaxed);
+        }
+        Some(block.into_data())
+    }
+
+    fn write(&self, block: &Block, last_reader: Option<ReaderId>) {
+        let (key, size) = (key(block.cid()), block.data().len() as u32);
+        if !self.entries().accepts(weight(size)) || self.entries().peek(&key).is_some() {
+            return;
+        }
+        let create = || File::create(self.path(&key));
+        let written = create().or_else(|_| fs::create_dir_all(self.folder(&key)).and_then(|()| create()));
+        let written = written.and_then(|mut file| {
+            check_free_space(&file, size.into(), SpaceUse::Blocks)?;
+            file.write_all(block.data())
+        });
+        let was_failing = self.is_failing.swap(written.is_err(), Relaxed);
+        if let Err(error) = written {
+            if !was_failing {
+                tracing::warn!(folder = %self.dir.display(), %error, "the disk cache cannot be written");
+            }
+            return self.unlink(&key);
+        }
+        let mut evicted = Vec::new();
+        self.entries()
+            .put_evicting(key, Entry { size, last_reader }, weight(size), &mut |old| evicted.push(old.clone()));
+        self.evictions.fetch_add(evicted.len() as u64, Relaxed);
+        evicted.iter().for_each(|old| self.unlink(old));
+    }
+
+    fn remove(&self, key: &Key) {
+        self.entries().remove(key);
+        self.unlink(key);
+    }
+
+    fn unlink(&self, key: &Key) {
+        let _ = fs::remove_file(self.path(key));
+    }
+}
+
+fn key(cid: &Cid) -> Key {
+    cid.hash().to_bytes()
+}
+
+fn weight(size: u32) -> u64 {
+    u64::from(size).max(1).next_multiple_of(PAGE_BYTES)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

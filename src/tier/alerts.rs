@@ -1,0 +1,58 @@
+//! The alerts of tiers: a failed last request, and damaged packs.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Tiers, format::car_name};
+
+pub(super) const UNREACHABLE: &str = "tier-unreachable";
+pub(super) const THROTTLED: &str = "tier-throttled";
+pub(super) const DENIED: &str = "tier-denied";
+const DAMAGED: &str = "tier-damaged";
+pub(crate) const ALERTS: [&str; 4] = [UNREACHABLE, THROTTLED, DENIED, DAMAGED];
+
+pub(super) const REPAIR: &str = "put the object back, add the content again, or pin it again while a peer has it";
+
+/// A problem of a tier.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct TierAlert {
+    /// `tier-unreachable`, `tier-throttled`, `tier-denied` or `tier-damaged`
+    pub name: String,
+    /// The tier's name
+    pub tier: String,
+    /// The problem and its remedy
+    pub message: String,
+}
+
+impl Tiers {
+    /// The open alerts, at most one of a name for a tier. Sends no request.
+    pub fn alerts(&self) -> Vec<TierAlert> {
+        let (mut alerts, broken) = (Vec::new(), self.blocks().broken_packs());
+        for bucket in self.catalog.buckets() {
+            alerts.extend(bucket.failure());
+            let tier = bucket.spec.name.clone();
+            let is_here = |id: u64| self.catalog.pack(id).is_some_and(|pack| pack.tier == tier);
+            let damaged: Vec<_> = broken.iter().filter(|(id, _)| is_here(**id)).collect();
+            if let Some((first, _)) = damaged.first() {
+                let (count, url, object) =
+                    (damaged.iter().map(|(_, count)| **count).sum::<u64>(), bucket.url(), car_name(**first));
+                let message = format!(
+                    "the tier {tier} has {count} damaged block(s), the first in {url}/{object}: 'ipfs-kit pin verify' names \
+                     the pins; {REPAIR}"
+                );
+                alerts.push(TierAlert { name: DAMAGED.into(), tier, message });
+            }
+        }
+        alerts
+    }
+
+    /// Tries the tiers whose last request has failed, so that their alerts close on an idle node too.
+    pub async fn probe_failing(&self) {
+        for bucket in self.catalog.buckets() {
+            if bucket.failure().is_some() {
+                // The alert has the result.
+                let _ = bucket.probe().await;
+            }
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Reads ranges of packs. A lone block costs its own bytes; neighbours share the download of a whole chunk.
+
+use std::{
+    num::NonZeroUsize,
+    ops::Range,
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Shared},
+};
+use lru::LruCache;
+use tokio::sync::{Semaphore, oneshot};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Result, bucket::Bucket, format::car_name, lock};
+use crate::{
+    base::{Tasks, time},
+    store::StoreError,
+};
+
+const CHUNK_BYTES: u64 = 4 << 20;
+/// Reads of a chunk that fetch only their own range.
+const LONE_READS: u8 = 2;
+/// A chunk is kept for so long after its last read.
+const LINGER: Duration = Duration::from_secs(3);
+const MAX_REQUESTS: usize = 32;
+
+/// A request. It runs in a task, so that a stalled reader holds up no other, and ends with its last reader.
+type Download = Shared<BoxFuture<'static, Result<Bytes, Arc<StoreError>>>>;
+
+struct Chunk {
+    reads: u8,
+    last_read: Instant,
+    whole: Option<Download>,
+}
+
+/// The CAR object of a pack.
+pub(super) struct Object {
+    pub bucket: Arc<Bucket>,
+    pub pack: u64,
+    pub bytes: u64,
+}
+
+pub(super) struct Downloads {
+    /// By pack and number.
+    chunks: Mutex<LruCache<(u64, u64), Chunk>>,
+    permits: Arc<Semaphore>,
+    tasks: Tasks,
+}
+
+impl Downloads {
+    pub fn new(buffer_bytes: u64, tasks: Tasks) -> Self {
+        let chunks = NonZeroUsize::new((buffer_bytes / CHUNK_BYTES) as usize).unwrap_or(NonZeroUsize::MIN);
+        Downloads { chunks: Mutex::new(LruCache::new(chunks)), permits: Arc::new(Semaphore::new(MAX_REQUESTS)), tasks }
+    }
+
+    /// As much of the range as the object has.
+    pub async fn read(&self, object: &Object, range: Range<u64>) -> Result<Bytes> {
+        let mut parts = Vec::new();
+        for (start, download) in self.plan(object, &range) {
+            let data = download.await.map_err(|error| {
+                lock(&self.chunks).pop(&(object.pack, start / CHUNK_BYTES));
+                error.duplicate()
+            })?;
+            let within = |at: u64| data.len().min(at.saturating_sub(start) as usize);
+            parts.push(data.slice(within(range.start)..within(range.end)));
+        }
+        Ok(if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() })
+    }
+
+    /// As [`Downloads::read`], by a request of its own.
+    pub async fn read_anew(&self, object: &Object, range: Range<u64>) -> Result<Bytes> {
+        self.start(object, range).await.map_err(|error| error.duplicate())
+    }
+
+    /// Frees the chunks that are no longer read.
+    pub fn expire(&self) {
+        let mut chunks = lock(&self.chunks);
+        while chunks.peek_lru().is_some_and(|(_, chunk)| chunk.last_read.elapsed() > LINGER) {
+            chunks.pop_lru();
+        }
+    }
+
+    /// The downloads that cover the range, each with its offset.
+    fn plan(&self, object: &Object, range: &Range<u64>) -> Vec<(u64, Download)> {
+        if range.is_empty() {
+            return Vec::new();
+        }
+        let (first, last, now) = (range.start / CHUNK_BYTES, (range.end - 1) / CHUNK_BYTES, time::now());
+        let unread = || Chunk { reads: 0, last_read: now, whole: None };
+        let mut chunks = lock(&self.chunks);
+        let is_sequential =
+            chunks.peek(&(object.pack, first.wrapping_sub(1))).is_some_and(|before| before.reads > LONE_READS);
+        let chunk = chunks.get_or_insert_mut((object.pack, first), unread);
+        (chunk.reads, chunk.last_read) = (chunk.reads.saturating_add(1), now);
+        if chunk.whole.is_none() && chunk.reads <= LONE_READS {
+            return vec![(range.start, self.start(object, range.clone()))];
+        }
+        let mut whole = |number: u64| {
+            let (chunk, start) = (chunks.get_or_insert_mut((object.pack, number), unread), number * CHUNK_BYTES);
+            chunk.last_read = now;
+            (start, chunk.whole.get_or_insert_with(|| self.start(object, start..start + CHUNK_BYTES)).clone())
+        };
+        let needed = (first..=last).map(&mut whole).collect();
+        if is_sequential && (last + 1) * CHUNK_BYTES < object.bytes {
+            drop(whole(last + 1));
+        }
+        needed
+    }
+
+    fn start(&self, object: &Object, range: Range<u64>) -> Download {
+        let (bucket, name, permits) = (object.bucket.clone(), car_name(object.pack), self.permits.clone());
+        let (reply, result) = oneshot::channel();
+        let task = AbortOnDropHandle::new(self.tasks.spawn("tier download", async move {
+            let _permit = permits.acquire().await;
+            let _ = reply.send(bucket.get(&bucket.folder, &name, Some(range)).await);
+        }));
+        let waiting = async move {
+            let _task = task;
+            result.await.unwrap_or(Err(StoreError::Closed)).map_err(Arc::new)
+        };
+        waiting.boxed().shared()
+    }
+}

@@ -1,0 +1,215 @@
+//! The disk cache, and archived blocks in the repo. `tests/rigs/tier.py` has the faults of a real S3 server.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use sha2::{Digest, Sha256};
+
+use crate::{
+    common::{Daemon, Random, Start, http_bytes},
+    s3_server::{KEY, Server},
+};
+
+fn start(repo: &Path, settings: &str) -> Daemon {
+    let file = repo.with_extension("yaml");
+    fs::write(&file, settings).unwrap();
+    Daemon::start(
+        repo,
+        &Start { namespace: "tiers", extra: vec!["--config", file.to_str().unwrap()], ..Start::default() },
+    )
+}
+
+/// The same bytes for the same seed; shorter ones are a prefix of longer ones.
+fn content(seed: u64, kib: u64) -> Vec<u8> {
+    Vec::from_iter((0..kib).map(|at| Sha256::digest(format!("{seed} {at}")).repeat(32))).concat()
+}
+
+fn add(daemon: &Daemon, data: &[u8], flags: &[&str]) -> String {
+    let file = daemon.repo.with_extension("in");
+    fs::write(&file, data).unwrap();
+    daemon.json(&[&["add", file.to_str().unwrap()], flags].concat())["cid"].as_str().unwrap().into()
+}
+
+fn cat(daemon: &Daemon, cid: &str) -> Vec<u8> {
+    http_bytes(daemon, &format!("POST /api/v0/cat?arg={cid}"), &[], []).2
+}
+
+fn stat(daemon: &Daemon, tier: &str, key: &str) -> u64 {
+    let stats = daemon.json(&["cache", "stats"]);
+    stats["tiers"].as_array().unwrap().iter().find(|row| row["tier"] == tier).unwrap()[key].as_u64().unwrap()
+}
+
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+}
+
+fn add_tier(daemon: &Daemon, server: &Server) {
+    let key = daemon.repo.with_extension("key");
+    fs::write(&key, KEY).unwrap();
+    daemon.ok(&[
+        "tier",
+        "add",
+        "cold",
+        "s3://bucket",
+        "--endpoint",
+        &server.url,
+        "--credentials-file",
+        key.to_str().unwrap(),
+    ]);
+}
+
+#[test]
+fn the_hot_set_outlasts_a_scan_a_collection_and_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = |name: &str| folder.path().join(name);
+    let settings = format!("cache: {{disk_size: 2MiB, disk_path: {}}}", at("cache").display());
+    let (source, reader) = (start(&at("source"), ""), start(&at("reader"), &settings));
+    let data = [content(1, 512), content(2, 4096)];
+    let [hot, scan] = data.each_ref().map(|data| add(&source, data, &["--chunker", "size-65536"]));
+    reader.ok(&["connect", &source.address()]);
+    assert!(cat(&reader, &hot) == data[0] && cat(&reader, &hot) == data[0]);
+    assert_eq!((stat(&reader, "network", "hits"), stat(&reader, "cache", "hits")), (9, 9));
+    assert!(cat(&reader, &scan) == data[1]);
+    assert!(reader.ok(&["dag", "export", &scan]) == source.ok(&["dag", "export", &scan]));
+    assert_eq!(stat(&reader, "disk", "blocks"), 0);
+    let used: u64 = files(&at("cache")).iter().map(|file| file.metadata().unwrap().len()).sum();
+    assert!((1 << 20..=2 << 20).contains(&used), "{used}");
+    assert!(cat(&reader, &hot) == data[0]);
+    let other = add(&source, &content(3, 4096), &["--chunker", "size-65536"]);
+    assert!(cat(&reader, &other) == content(3, 4096));
+
+    drop(source);
+    reader.ok(&["repo", "gc"]);
+    let (reader, peer) = (start(&reader.kill(), &settings), start(&at("peer"), ""));
+    assert!(reader.ok(&["--offline", "cat", &hot]) == data[0]);
+    peer.ok(&["connect", &reader.address()]);
+    assert!(cat(&peer, &hot) == data[0], "peers are served from the cache");
+
+    files(&at("cache")).iter().for_each(|file| fs::write(file, vec![0; 70_000]).unwrap());
+    assert!(cat(&reader, &hot) == data[0], "a damaged file is a miss");
+}
+
+#[test]
+fn nothing_that_is_kept_depends_on_the_cache() {
+    let folder = tempfile::tempdir().unwrap();
+    let (source, reader) =
+        (start(&folder.path().join("a"), ""), start(&folder.path().join("b"), "cache.disk_size: 8MiB"));
+    reader.ok(&["connect", &source.address()]);
+    let data = [content(1, 600), content(2, 1), content(3, 1), content(4, 1)];
+    let cids = data.each_ref().map(|data| add(&source, data, &[]));
+    assert!(cids.each_ref().map(|cid| cat(&reader, cid)) == data);
+    drop(source);
+    reader.ok(&["pin", "add", &cids[0]]);
+    reader.ok(&["files", "cp", &format!("/ipfs/{}", cids[1]), "/copy"]);
+    reader.ok(&["block", "rm", &cids[2]]);
+    reader.fails(&["--offline", "cat", &cids[2]]);
+    reader.ok(&["cache", "clear"]);
+    reader.fails(&["--offline", "cat", &cids[3]]);
+    reader.ok(&["repo", "gc"]);
+    assert!(cat(&reader, &cids[0]) == data[0] && cat(&reader, &cids[1]) == data[1]);
+}
+
+#[test]
+fn the_settings_of_the_python_package_take_effect() {
+    let folder = tempfile::tempdir().unwrap();
+    let settings = "resources: {max_memory: 1GB, max_storage: 100GB}\ncache: {memory_size: 500MB, disk_size: 5GB}\n\
+                    timeouts: {api: 60, gateway: 120, peer_connect: 30}";
+    let daemon = start(&folder.path().join("repo"), settings);
+    let limits = ["memory", "disk", "cache"].map(|tier| stat(&daemon, tier, "capacity"));
+    assert_eq!(limits, [250_000_000, 100_000_000_000, 5_000_000_000]);
+    let mut get = crate::common::binary();
+    let out = get
+        .arg("--config")
+        .arg(folder.path().join("repo.yaml"))
+        .args(["config", "get", "gateway.timeout"])
+        .output()
+        .unwrap();
+    assert_eq!((&out.stdout[..], &out.stderr[..]), (&b"2m\n"[..], &b""[..]));
+}
+
+/// Files that share blocks, on a disk that holds a few of them.
+#[test]
+fn pins_survive_any_order_of_moves_collections_and_kills() {
+    let (folder, server, mut random) = (tempfile::tempdir().unwrap(), Server::start(), Random::new());
+    let mut daemon = start(&folder.path().join("repo"), "storage.max: 2MiB");
+    add_tier(&daemon, &server);
+    let mut pinned = BTreeSet::new();
+    for _ in 0..40 {
+        let chosen: Option<(String, u64, u64)> =
+            pinned.iter().nth(random.below(pinned.len() as u64 + 1) as usize).cloned();
+        match (random.below(8), chosen) {
+            (0 | 1, Some(pin)) => drop(daemon.ok(&["tier", "archive", &pin.0])),
+            (2, Some(pin)) => {
+                let said = String::from_utf8(daemon.run(&["tier", "restore", &pin.0]).stderr).unwrap();
+                assert!(said.is_empty() || said.contains("below the watermark"), "{said}");
+            }
+            (3, Some(pin)) => {
+                daemon.ok(&["pin", "rm", &pin.0]);
+                daemon.ok(&["repo", "gc"]);
+                pinned.remove(&pin);
+            }
+            (4, _) => daemon = start(&daemon.kill(), "storage.max: 2MiB"),
+            _ => {
+                let (seed, kib) = (random.below(8), 1 + random.below(700));
+                let version = format!("--cid-version={}", seed % 2);
+                pinned.insert((add(&daemon, &content(seed, kib), &["--chunker=size-32768", &version]), seed, kib));
+            }
+        }
+    }
+    daemon.ok(&["repo", "verify"]);
+    for (cid, seed, kib) in pinned {
+        assert!(daemon.ok(&["--offline", "cat", &cid]) == content(seed, kib));
+        daemon.ok(&["pin", "rm", &cid]);
+    }
+    daemon.ok(&["repo", "gc"]);
+    daemon.ok(&["tier", "rm", "cold"]);
+    assert_eq!(Vec::from_iter(server.objects().keys()), [""; 0]);
+}
+
+#[test]
+fn a_pack_outlasts_the_loss_of_its_stubs() {
+    let (folder, server) = (tempfile::tempdir().unwrap(), Server::start());
+    let daemon = start(&folder.path().join("repo"), "");
+    add_tier(&daemon, &server);
+    // A raw block: its loss does not stop a collection.
+    let cid = add(&daemon, &content(1, 100), &["--cid-version=1"]);
+    daemon.ok(&["tier", "archive", &cid]);
+    let repo = daemon.stop();
+    fs::remove_dir_all(repo.join("blocks")).unwrap();
+    let daemon = start(&repo, "");
+    daemon.ok(&["repo", "gc"]);
+    daemon.fails(&["--offline", "cat", &cid]);
+    daemon.ok(&["tier", "recover", "cold", "--from", &daemon.peer]);
+    daemon.ok(&["repo", "gc"]);
+    assert!(cat(&daemon, &cid) == content(1, 100));
+}
+
+#[test]
+fn wrong_input_is_refused_with_its_remedy() {
+    let (folder, server) = (tempfile::tempdir().unwrap(), Server::start());
+    let daemon = start(&folder.path().join("repo"), "");
+    let refuses = |line: &str, words: &str| {
+        let said = daemon.fails(&Vec::from_iter(line.split(' ')));
+        assert!(said.contains(words) && !said.contains("hunter2"), "{line}: {said}");
+    };
+    let (url, key) = (&server.url, daemon.repo.with_extension("key"));
+    let access = format!("--endpoint {url} --credentials-file {}", key.display());
+    refuses("tier archive --all", "has no tier");
+    refuses(&format!("tier add cold s3://bucket {access}"), "cannot read");
+    fs::write(&key, "id:hunter2").unwrap();
+    refuses(&format!("tier add cold s3://bucket {access}"), "needs the lines");
+    for wrong in ["bucket", "s3://", "s3://id:hunter2@bucket", "s3://bucket/../other"] {
+        refuses(&format!("tier add cold {wrong} {access}"), "s3://BUCKET");
+    }
+    refuses(&format!("tier add cold s3://bucket --endpoint {}", url.replace("//", "//id:hunter2@")), "without a user");
+    add_tier(&daemon, &server);
+    daemon.ok(&["tier", "archive", &add(&daemon, b"text", &[])]);
+    refuses("tier archive --all --tier warm", "no tier \"warm\"");
+    refuses("tier rm cold", "restore or unpin");
+    refuses(&format!("tier add cold s3://bucket/moved {access}"), "its packs are not in");
+    refuses("tier recover cold", "--from");
+}
