@@ -15,7 +15,7 @@ mod storage;
 mod swarm;
 mod tasks;
 
-pub(super) use tasks::handler;
+pub(super) use tasks::{check_handler, handler};
 
 use super::{
     Config,

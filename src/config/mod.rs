@@ -15,6 +15,7 @@ mod file;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
 pub(crate) mod gateway;
+mod handler_tables;
 pub mod keys;
 pub(crate) mod kubo;
 mod membership;
@@ -44,6 +45,7 @@ pub use error::ConfigError;
 pub(crate) use membership::RoleChoice;
 pub(crate) use pins::PinOptions;
 pub(crate) use plugins::PluginSpec;
+pub(crate) use handler_tables::HandlerTable;
 pub use retrieval::Retrieval;
 pub(crate) use serving::{DEFAULT_HEARTBEAT, Rotation, ServingOptions};
 pub use settings::Settings;

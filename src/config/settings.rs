@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    Config, ConfigError,
+    Config, ConfigError, handler_tables,
     keys::{self, KEYS, Key},
     plugins::{self, PluginSpec},
     repo::DEFAULT_FOLDER,
@@ -168,7 +168,8 @@ impl Settings {
                 return Err(at(position, format!("this is no JSON: {reason}")));
             }
         }
-        let root = tree::parse(text).map_err(|wrong| at(wrong.position, wrong.reason))?;
+        let root =
+            tree::parse(text).and_then(handler_tables::fold).map_err(|wrong| at(wrong.position, wrong.reason))?;
         let mut out = Settings { file: Some(path.into()), ..Settings::default() };
         out.plugins = plugins::read(&root, text, |position, reason| out.without_effect.push(at(position, reason)));
         let mut named = HashSet::new();
@@ -261,7 +262,7 @@ impl Settings {
     pub fn value(&self, key: &Key, config: &Config) -> Value {
         // `Config` has only the role that a preset stands for.
         let is_preset = key.name == "role" && self.preset().is_some();
-        if key.is_in_config() && !is_preset { key.value(config) } else { self.get(key.name) }
+        if key.is_in_config() && !is_preset { key.value(config) } else { handler_tables::redact(key.name, self.get(key.name)) }
     }
 
     /// The name of the space in which records about CIDs are shared, if any, and the authors whose records are taken.

@@ -1,14 +1,14 @@
 //! The settings of programs that run tasks.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use super::{Config, ConfigError, Settings, keys, value::Value};
+use super::{Config, ConfigError, HandlerTable, Settings, handler_tables, keys, value::Value};
 use crate::cluster::model::needs::Feature;
 
 /// Programs that run tasks, and their limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskPrograms {
-    /// Kinds, each with its program and arguments.
+    /// Kinds, each with its program and arguments. Handlers in table form are left out, since they need their sandbox.
     pub commands: Vec<(String, Vec<String>)>,
     /// This machine's labels, for tasks that need them.
     pub labels: Vec<Feature>,
@@ -23,6 +23,21 @@ pub struct TaskPrograms {
 }
 
 impl Settings {
+    /// The handlers of both forms, by kind.
+    pub(crate) fn handler_tables(&self) -> Result<BTreeMap<String, HandlerTable>, ConfigError> {
+        let Value::List(items) = self.get("tasks.handlers") else { return Ok(BTreeMap::new()) };
+        let wrong = |reason| ConfigError::Setting { reason: format!("tasks.handlers {reason}") };
+        items.iter().map(|item| handler_tables::item(item).map_err(wrong)).collect()
+    }
+
+    /// The authors whose programs may run: peer IDs, `self` or `any`.
+    pub(crate) fn program_authors(&self) -> Vec<String> {
+        match self.get("tasks.program_authors") {
+            Value::List(authors) => authors,
+            _ => Vec::new(),
+        }
+    }
+
     /// The programs that run tasks, by kind, and their limits.
     pub fn task_programs(&self, _config: &Config) -> Result<TaskPrograms, ConfigError> {
         let size = |name| match self.get(name) {
@@ -30,7 +45,11 @@ impl Settings {
             _ => u64::MAX,
         };
         let commands = match self.get("tasks.handlers") {
-            Value::List(texts) => texts.iter().map(|text| keys::handler(text)).collect::<Result<_, _>>(),
+            Value::List(texts) => texts
+                .iter()
+                .filter(|text| handler_tables::split(text).is_none())
+                .map(|text| keys::handler(text))
+                .collect::<Result<_, _>>(),
             _ => Ok(Vec::new()),
         };
         let reason = |reason| ConfigError::Setting { reason: format!("tasks.handlers {reason}") };

@@ -23,7 +23,7 @@ use crate::{
     routing::Routing,
     store::{Repo, StoreError},
     tier::TierOptions,
-    work::{Registry, TaskHandler, TaskRunner},
+    work::{Programs, Registry, TaskHandler, TaskRunner},
 };
 
 /// The most connections of a node with the profile `lowpower`.
@@ -111,6 +111,12 @@ impl NodeBuilder {
     /// Runs tasks of this kind by `handler`, when the node is a member of a cluster that runs tasks.
     pub fn task_handler(mut self, kind: impl Into<String>, handler: impl TaskHandler) -> Self {
         self.handlers.register(kind, handler);
+        self
+    }
+
+    /// Runs tasks by the handlers of the settings, and follows their changes.
+    pub(crate) fn task_programs(mut self, programs: Arc<Programs>) -> Self {
+        self.handlers.set_programs(programs);
         self
     }
 
@@ -211,6 +217,7 @@ impl NodeBuilder {
             let (net, cluster) = (online.net.clone(), online.cluster.clone());
             let sharing = super::metadata::share(metadata.clone(), net, cluster, self.space);
             tasks.spawn("metadata", sharing);
+            tasks.spawn("handlers of the settings", runner.clone().follow_settings());
             let leftovers = runner.clone();
             tasks.spawn("old results", async move { leftovers.release_old().await });
             (content, Some(online), notices, Some(runner))

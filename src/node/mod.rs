@@ -105,6 +105,12 @@ impl Node {
         &self.inner.config
     }
 
+    /// What an operator should know about the handlers of the settings.
+    pub(crate) async fn handler_notes(&self) -> Vec<crate::work::HandlerNote> {
+        let Some(runner) = &self.inner.runner else { return Vec::new() };
+        runner.handler_notes().await
+    }
+
     /// Where the settings file is looked for; only in the repo, unless the command line has started the node.
     pub(crate) fn settings_search(&self) -> Search {
         let repo = || self.repo().dir().to_owned();

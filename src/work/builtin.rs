@@ -82,6 +82,12 @@ impl InputTask {
 }
 
 impl TaskHandler for InputTask {
+    fn version(&self) -> Option<String> {
+        // The others read or change what the worker stores.
+        matches!(self, InputTask::Hash | InputTask::DagStat | InputTask::CarExport)
+            .then(|| super::handler::BUILT_IN.into())
+    }
+
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
         Box::pin(self.work(context.without_syncs()))
     }

@@ -1,7 +1,8 @@
 //! Errors of task attempts.
 
 use crate::{
-    base::{HasKind, Kind},
+    base::{HasKind, Kind, PeerId},
+    cluster::model::handlers,
     content::ContentError,
 };
 
@@ -37,6 +38,24 @@ pub enum WorkError {
         /// Whether another attempt may succeed.
         retryable: bool,
     },
+    /// The program crashed, probably on this input. A cluster tries it once more.
+    #[error("{message}")]
+    Crashed {
+        /// How it ended.
+        message: String,
+    },
+    /// This task did not run here, which says nothing about other tasks of its kind. Another attempt may succeed.
+    #[error("{message}")]
+    Unsuited {
+        /// Why.
+        message: String,
+    },
+    /// The worker's operator has not allowed programs of the task's author.
+    #[error("{}", handlers::not_allowed(*author))]
+    NotAllowed {
+        /// The author.
+        author: PeerId,
+    },
 }
 
 impl WorkError {
@@ -48,8 +67,8 @@ impl WorkError {
     /// Whether another attempt, maybe on another worker, may succeed.
     pub fn retryable(&self) -> bool {
         match self {
-            WorkError::UnknownKind { .. } | WorkError::Stopped => true,
-            WorkError::NoInput { .. } => false,
+            WorkError::UnknownKind { .. } | WorkError::Stopped | WorkError::Unsuited { .. } => true,
+            WorkError::NoInput { .. } | WorkError::Crashed { .. } | WorkError::NotAllowed { .. } => false,
             // An invalid DAG fails on every worker; a disk error does not.
             WorkError::Content(ContentError::Dag(_)) => false,
             WorkError::Content(error) => error.kind() != Kind::Invalid,
@@ -64,7 +83,8 @@ impl HasKind for WorkError {
             WorkError::UnknownKind { .. } | WorkError::NoInput { .. } => Kind::Invalid,
             WorkError::Stopped => Kind::Busy,
             WorkError::Content(error) => error.kind(),
-            WorkError::Failed { .. } => Kind::Bug,
+            WorkError::NotAllowed { .. } => Kind::Denied,
+            WorkError::Failed { .. } | WorkError::Crashed { .. } | WorkError::Unsuited { .. } => Kind::Bug,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The [`TaskHandler`] trait, and the registry of handlers by task kind.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     sync::{Arc, Mutex, PoisonError, Weak},
 };
@@ -10,10 +10,10 @@ use bytes::Bytes;
 use futures::Stream;
 use tokio_util::sync::CancellationToken;
 
-use super::{InputTask, WordCount, WorkError, process::Printer};
+use super::{InputTask, ProcessHandler, Programs, WordCount, WorkError, process::Printer};
 use crate::{
     base::Cid,
-    cluster::{BoxFuture, Fence, TaskId},
+    cluster::{BoxFuture, Fence, TaskId, model::handlers::Invocation},
     content::{AddOptions, Content, ContentError},
     store::blocks::AddGuard,
 };
@@ -46,6 +46,7 @@ pub struct TaskContext {
     pub cancel: CancellationToken,
     /// Whether the input is a folder that a job has made for this task.
     pub(super) in_job: bool,
+    pub(super) invocation: Invocation,
     /// The owner of holds on outputs; without one the runner holds the result.
     pub(super) owner: Option<String>,
     pub(super) printed: Printer,
@@ -119,13 +120,25 @@ pub trait TaskHandler: Send + Sync + 'static {
     fn reads_whole_input(&self) -> bool {
         false
     }
+
+    /// A text that changes whenever the handler's results may. Without one, jobs do not reuse its results.
+    fn version(&self) -> Option<String> {
+        None
+    }
 }
+
+/// The version of the built-in handlers.
+pub(super) const BUILT_IN: &str = env!("CARGO_PKG_VERSION");
 
 /// The kind `noop`: does nothing and has no result.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Noop;
 
 impl TaskHandler for Noop {
+    fn version(&self) -> Option<String> {
+        Some(BUILT_IN.into())
+    }
+
     fn run(&self, _: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
         Box::pin(std::future::ready(Ok(TaskResult::default())))
     }
@@ -135,6 +148,8 @@ impl TaskHandler for Noop {
 #[derive(Clone, Default)]
 pub struct Registry {
     handlers: BTreeMap<String, Arc<dyn TaskHandler>>,
+    /// They replace the other handlers of their kinds.
+    programs: Option<Arc<Programs>>,
 }
 
 impl Registry {
@@ -163,11 +178,28 @@ impl Registry {
     /// Adds all handlers of `others`, which replace those of the same kinds.
     pub fn extend(&mut self, others: Registry) -> &mut Self {
         self.handlers.extend(others.handlers);
+        self.programs = others.programs.or(self.programs.take());
         self
+    }
+
+    /// Adds the handlers of the settings.
+    pub(crate) fn set_programs(&mut self, programs: Arc<Programs>) {
+        self.programs = Some(programs);
+    }
+
+    pub(super) fn programs(&self) -> Option<&Arc<Programs>> {
+        self.programs.as_ref()
+    }
+
+    pub(super) fn program(&self, kind: &str) -> Option<ProcessHandler> {
+        self.programs()?.get(kind)
     }
 
     /// The handler of a kind.
     pub fn get(&self, kind: &str) -> Result<Arc<dyn TaskHandler>, WorkError> {
+        if let Some(program) = self.program(kind) {
+            return Ok(Arc::new(program));
+        }
         self.handlers.get(kind).cloned().ok_or_else(|| {
             let known = self.kinds().join(", ");
             WorkError::UnknownKind { kind: kind.chars().take(64).collect(), known }
@@ -176,7 +208,8 @@ impl Registry {
 
     /// The names of all kinds, sorted.
     pub fn kinds(&self) -> Vec<String> {
-        self.handlers.keys().cloned().collect()
+        let programs = self.programs.iter().flat_map(|programs| programs.kinds());
+        self.handlers.keys().cloned().chain(programs).collect::<BTreeSet<_>>().into_iter().collect()
     }
 }
 

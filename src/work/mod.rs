@@ -9,6 +9,7 @@ mod compat;
 mod error;
 mod handler;
 mod process;
+mod programs;
 mod runner;
 mod suspension;
 #[cfg(test)]
@@ -19,6 +20,7 @@ pub use builtin::InputTask;
 pub use error::WorkError;
 pub use handler::{Noop, Registry, TaskContext, TaskHandler, TaskResult};
 pub use process::{ProcessHandler, ProcessLimits, run_supervisor};
+pub(crate) use programs::{HandlerNote, Programs};
 pub use runner::TaskRunner;
 pub use word_count::{WordCount, WordCounter, WordCounts};
 

@@ -4,6 +4,8 @@
 //! Raft log has accepted the completion, the hold moves to `cluster:<task>:<fence>` until the cluster deletes the task;
 //! when it was refused, only the holds of that attempt are released.
 
+mod catalog;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     panic::AssertUnwindSafe,
@@ -11,24 +13,29 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, future::join_all};
+use futures::{
+    FutureExt,
+    future::{OptionFuture, join_all},
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use super::{Registry, TaskContext, TaskResult, WorkError, process, suspension::Suspensions};
 use crate::{
-    base::{Cid, PeerId, alongside, time},
+    base::{Cid, Codec, PeerId, alongside, time},
     cluster::{
         Assignment, BoxFuture, ClusterId, CopyError, DataPlane, Fence, Outcome, SUSPENDED, TaskId, TaskOutcome,
         TaskOutput, TaskSpec,
         model::{
-            needs::{FEATURE, Feature},
+            handlers::{BYTES, HandlerInfo, Invocation},
+            needs::{FEATURE, Feature, Needs},
             spec::{BULK, IN_JOB, NEAR},
         },
         settings::ClusterKey,
     },
     config::cluster_keys,
     content::{CONCURRENT_PINS, Content, ContentError, PrefetchBudget, Throttle},
+    dag::pb::PbNode,
 };
 
 /// Pins of more than one block that are copied at once; each wants many blocks.
@@ -113,14 +120,18 @@ impl TaskRunner {
         input: Option<Cid>,
         params: BTreeMap<String, String>,
     ) -> Result<TaskResult, WorkError> {
-        let (author, cluster) = (self.content.repo().keypair().public().to_peer_id(), ClusterId([0; 32]));
+        let (author, cluster) = (self.peer(), ClusterId([0; 32]));
+        let (needs, program) = (Needs::of(&params).unwrap_or_default(), self.registry.program(&kind));
+        let cores = needs.amounts().find(|(name, _)| *name == "cores").map_or(1, |(_, cores)| cores);
+        let slots = cores.clamp(1, self.capacity.into()) as u32;
         let (nonce, not_after_ms, priority) = ([0; 16], u64::MAX, 0);
         let spec = TaskSpec { cluster, author, nonce, kind, input, params, not_after_ms, priority };
         let prefetch = (self.here.available_permits() == 0).then(|| self.prefetch(&spec));
         let assignment =
             Assignment { task, fence: Fence { epoch: 0, index: 0 }, spec, cancel: CancellationToken::new() };
         let attempt = async {
-            let slot = self.here.clone().acquire_owned().await.map_err(|_| WorkError::Stopped)?;
+            let _of_kind = OptionFuture::from(program.as_ref().map(|program| program.slot())).await;
+            let slot = self.here.clone().acquire_many_owned(slots).await.map_err(|_| WorkError::Stopped)?;
             self.attempt(assignment, &format!("{HERE}{task}"), Some(slot)).await
         };
         alongside(attempt, prefetch).await
@@ -152,7 +163,9 @@ impl TaskRunner {
                 Ok(TaskResult { cid, bytes }) => Outcome::Success { result: cid, bytes },
                 Err(error) => {
                     runner.release(&owner).await;
-                    Outcome::Failure { message: error.to_string(), retryable: error.retryable() }
+                    // Once, in case this worker is the cause.
+                    let again = !is_retry && matches!(error, WorkError::Crashed { .. } | WorkError::NotAllowed { .. });
+                    Outcome::Failure { message: error.to_string(), retryable: again || error.retryable() }
                 }
             }
         })
@@ -166,14 +179,13 @@ impl TaskRunner {
         slot: Option<OwnedSemaphorePermit>,
     ) -> Result<TaskResult, WorkError> {
         let Assignment { task, fence, mut spec, cancel } = assignment;
+        let invocation = Invocation::take(&mut spec.params);
+        self.admit(&spec.kind, spec.author, &invocation).await?;
+        let handler = self.registry.get(&spec.kind)?;
+        spec.input.iter().chain(&invocation.program).for_each(|cid| self.hint_author(cid, &spec));
         let in_job = spec.params.remove(IN_JOB).is_some();
         // The result must not depend on the scheduling.
-        spec.params.retain(|name, _| name != NEAR && name != BULK);
-        let handler = self.registry.get(&spec.kind)?;
-        // The author may have it without announcing it, as a part of a folder.
-        if let Some(input) = &spec.input {
-            self.content.hint(input, spec.author);
-        }
+        spec.params.retain(|name, _| ![NEAR, BULK, BYTES].contains(&name.as_str()));
         // These protect from garbage collection: the blocks that it adds or fetches, and its input.
         let adding = Arc::new(Mutex::new(Some(self.content.repo().blocks().adding())));
         let _input = spec.input.map(|input| self.content.repo().pins().under_way(&input));
@@ -187,11 +199,12 @@ impl TaskRunner {
             content: self.content.clone(),
             task,
             fence,
-            kind: spec.kind,
+            kind: spec.kind.clone(),
             input: spec.input,
             params: spec.params,
             cancel: cancel.clone(),
             in_job,
+            invocation: invocation.clone(),
             owner: Some(owner.to_owned()),
             printed: process::Printer::default(),
             adding: Arc::downgrade(&adding),
@@ -208,6 +221,8 @@ impl TaskRunner {
         // The next attempts run meanwhile, and share the syncs.
         drop(slot);
         let result = done.map_err(|_| WorkError::failed("the handler panicked; see the worker's log"))??;
+        // The program may have been edited while it ran.
+        self.check_version(&spec.kind, &invocation).await?;
         if let Some(cid) = &result.cid {
             let repo = self.content.repo();
             // `TaskContext::output` may have done this.
@@ -224,6 +239,13 @@ impl TaskRunner {
         Ok(result)
     }
 
+    /// The author may have content without announcing it, as a part of a folder. That of a detached job may be gone.
+    fn hint_author(&self, cid: &Cid, spec: &TaskSpec) {
+        if spec.params.get(IN_JOB).is_none_or(String::is_empty) {
+            self.content.hint(cid, spec.author);
+        }
+    }
+
     fn suspensions(&self) -> MutexGuard<'_, Suspensions> {
         self.suspensions.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -235,7 +257,7 @@ impl TaskRunner {
             // The task may fail everywhere.
             Err(WorkError::Failed { .. }) if is_retry && !self.suspensions().was_suspended(kind) => return,
             Err(WorkError::Failed { .. }) => true,
-            // The input is missing or wrong, or the attempt was stopped.
+            // The cause is the task or its input, or the attempt was stopped.
             Err(_) => return,
         };
         if let Some(pause_ms) = self.suspensions().ended(kind, failed, boot_ms()) {
@@ -281,7 +303,27 @@ impl DataPlane for TaskRunner {
             kind.insert(0, SUSPENDED);
         }
         kinds.extend(self.labels.iter().map(|label| format!("{FEATURE}{label}")));
+        kinds.extend(self.handler_features());
         kinds
+    }
+
+    fn handler(&self, kind: String) -> BoxFuture<'static, Option<HandlerInfo>> {
+        let runner = self.clone();
+        Box::pin(async move { runner.describe(&kind).await.ok() })
+    }
+
+    fn size(&self, cid: Cid) -> BoxFuture<'static, Option<u64>> {
+        let content = self.content.offline();
+        Box::pin(async move {
+            let root = content.block_get(&cid).await.ok()?;
+            let links = match Codec::from(cid.codec()) {
+                Codec::Raw => Vec::new(),
+                Codec::DagPb => PbNode::decode_shared(&root).ok()?.links,
+                // Their links have no sizes.
+                _ => return None,
+            };
+            Some(links.iter().map(|link| link.tsize).fold(root.len() as u64, u64::saturating_add))
+        })
     }
 
     fn capacity(&self) -> u32 {
@@ -318,7 +360,7 @@ impl DataPlane for TaskRunner {
     fn prefetch(&self, spec: &TaskSpec) -> BoxFuture<'static, ()> {
         let is_read = |_: &Cid| self.registry.get(&spec.kind).is_ok_and(|handler| handler.reads_whole_input());
         let Some(input) = spec.input.filter(is_read) else { return Box::pin(async {}) };
-        self.content.hint(&input, spec.author);
+        self.hint_author(&input, spec);
         let (content, budget) = (self.content.clone(), self.prefetches.clone());
         Box::pin(async move {
             if let Err(error) = content.prefetch(input, &budget).await {

@@ -69,6 +69,10 @@ impl WordCounter {
 pub struct WordCount;
 
 impl TaskHandler for WordCount {
+    fn version(&self) -> Option<String> {
+        Some(super::handler::BUILT_IN.into())
+    }
+
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
         let context = context.without_syncs();
         Box::pin(async move {

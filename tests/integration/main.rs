@@ -18,6 +18,7 @@ mod files;
 mod flood;
 mod formats;
 mod gateway;
+mod handlers;
 mod help;
 mod interface;
 mod jobs;

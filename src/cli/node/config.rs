@@ -295,7 +295,8 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
     if let Ok(Origin::Variable(name)) = all.map(|all| all.origin(key)) {
         context.note(&format!("note: ${name} is set and overrides the file"));
     }
-    if context.repo().is_ok_and(|repo| api_file(&repo).exists()) {
+    let is_reloaded = key.name.starts_with("tasks.") && !matches!(key.name, "tasks.parallel" | "tasks.labels");
+    if !is_reloaded && context.repo().is_ok_and(|repo| api_file(&repo).exists()) {
         context.note("note: restart the running daemon to apply it");
     }
     Ok(())

@@ -2,11 +2,18 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::base::{Cid, Kind};
-use crate::cluster::link::{REQUEST_TIMEOUT, RpcRequest, RpcResponse, payload, server::MAX_WAIT_MS, unexpected};
+use crate::base::{Cid, Kind, PeerId};
+use crate::cluster::link::{
+    REQUEST_TIMEOUT, RpcRequest, RpcResponse, payload,
+    server::MAX_WAIT_MS,
+    unexpected,
+    worker_messages::{WorkerRequest, WorkerResponse},
+};
 use crate::cluster::local::lock;
 use crate::cluster::model::{
-    Fence, Receipt, SignedSpec, TaskId, TaskRecord, TaskState, refused,
+    Fence, Receipt, SignedSpec, TaskId, TaskRecord, TaskState,
+    handlers::HandlerInfo,
+    refused,
     reports::{TaskExplanation, TaskOutput},
     spec::IN_JOB,
     view::Via,
@@ -130,6 +137,15 @@ impl Cluster {
         link.clock.settled().await;
         let spec = submit::spec(&link, priority, kind, input, params, timeout.max(MIN_TASK_LIFETIME));
         submit::run(&self.services()?.submitter, spec.transient(link.log_ms()), timeout, wait_ms(wait)).await
+    }
+
+    /// The handlers that would run an author's tasks of a kind now: one for each version, that with most slots first.
+    pub(crate) async fn handlers(&self, kind: &str, author: PeerId) -> Result<Vec<HandlerInfo>, ClusterError> {
+        let (link, request) = (self.link()?, WorkerRequest::Handlers { kind: kind.into(), author });
+        match Box::pin(link.wait_for_leader(RpcRequest::Worker(request), REQUEST_TIMEOUT)).await? {
+            RpcResponse::Worker(WorkerResponse::Handlers(handlers)) => Ok(handlers),
+            _ => Err(unexpected(link.peer)),
+        }
     }
 
     /// Signs a task of this node whose deadline is `life` from now, but at least an hour.

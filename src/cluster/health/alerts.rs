@@ -28,7 +28,7 @@ impl Monitor {
     pub async fn watch_alerts(&self) {
         let (mut alerts, mut unreached) = (Alerts::default(), UnreachedMasters::default());
         loop {
-            let of_tasks = self.tasks.ask(LeaderMsg::Problem).await.ok().flatten();
+            let of_tasks = self.tasks.ask(LeaderMsg::Problem).await.unwrap_or_default();
             match self.problems(&mut unreached, boot_ms()) {
                 Ok(mut problems) => {
                     problems.extend(of_tasks);

@@ -14,6 +14,7 @@ pub mod rpc;
 pub mod server;
 pub mod session;
 pub mod tables;
+pub mod worker_messages;
 
 use std::{
     sync::{Arc, Mutex, OnceLock, Weak},

@@ -9,6 +9,7 @@ use tokio::time::timeout_at;
 
 use super::catalog_messages::{CatalogRequest, CatalogResponse};
 use super::pin_messages::{CopiesRequest, CopiesResponse, HeldGroups, PinStatus, PinsPage, ReplicaReport};
+use super::worker_messages::{WorkerRequest, WorkerResponse};
 use crate::base::{Cid, Multiaddr, NodeId, PeerId, Role, cbor, frame, time};
 use crate::cluster::local::member_values::MemberValues;
 use crate::cluster::model::{
@@ -220,6 +221,8 @@ pub enum RpcRequest {
     Elected(PeerId),
     /// About the copies of many pins.
     Copies(CopiesRequest),
+    /// About the handlers and inputs that members have.
+    Worker(WorkerRequest),
     /// To the leader: a page of the rows of typed tables.
     Rows {
         /// The start of their paths.
@@ -238,6 +241,7 @@ impl RpcRequest {
         match self {
             RpcRequest::Join(_) | RpcRequest::Hello { .. } => &[PROTOCOL_1_1, PROTOCOL],
             RpcRequest::Members(_) => &[PROTOCOL_1_3],
+            RpcRequest::Worker(_) => &[PROTOCOL_1_3],
             RpcRequest::Submit(_) | RpcRequest::Task(_) | RpcRequest::Outcome { .. } => &[PROTOCOL],
             RpcRequest::Propose(_) | RpcRequest::Status => &[PROTOCOL],
             RpcRequest::Catalog(_) => &[PROTOCOL_1_3],
@@ -276,6 +280,7 @@ impl RpcRequest {
             RpcRequest::Tasks { .. } => "tasks",
             RpcRequest::Cancel(_) => "cancel",
             RpcRequest::Explain(_) => "explain",
+            RpcRequest::Worker(_) => "worker",
             RpcRequest::TaskChange { .. } => "task_change",
             RpcRequest::Output { .. } => "output",
             RpcRequest::Run { .. } => "run",
@@ -303,6 +308,7 @@ impl RpcRequest {
                     | RpcRequest::Members(_)
                     | RpcRequest::Waits(_)
                     | RpcRequest::Explain(_)
+                    | RpcRequest::Worker(_)
                     | RpcRequest::ChangePins { .. }
                     | RpcRequest::Pins { .. }
                     | RpcRequest::PinStatus(_)
@@ -458,6 +464,8 @@ pub enum RpcResponse {
     Copies(CopiesResponse),
     /// Answers [`RpcRequest::Catalog`].
     Catalog(Box<CatalogResponse>),
+    /// Answers [`RpcRequest::Worker`].
+    Worker(WorkerResponse),
     /// Answers [`RpcRequest::Rows`].
     Rows(Vec<Write>),
     /// The names and labels of the members.

@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::{Cid, PeerId};
 use crate::cluster::model::{
-    Fence, Outcome, TaskId, TaskSpec, reports::TaskOutput, setting::ClusterKey, timing::Timing,
+    Fence, Outcome, TaskId, TaskSpec, handlers::HandlerInfo, reports::TaskOutput, setting::ClusterKey, timing::Timing,
 };
 use crate::net::Net;
 use crate::store::Repo;
@@ -89,6 +89,20 @@ pub trait DataPlane: Send + Sync + 'static {
             let _slot = slot;
             attempt.await
         })
+    }
+
+    /// This node's handler of a kind, as it is now.
+    #[doc(hidden)]
+    fn handler(&self, kind: String) -> BoxFuture<'static, Option<HandlerInfo>> {
+        let handler =
+            self.kinds().contains(&kind).then(|| HandlerInfo { slots: self.capacity(), ..Default::default() });
+        Box::pin(async { handler })
+    }
+
+    /// About how many bytes the stored DAG under `cid` has, if that is cheap to tell.
+    fn size(&self, cid: Cid) -> BoxFuture<'static, Option<u64>> {
+        let _ = cid;
+        Box::pin(async { None })
     }
 
     /// Fetches the input of an attempt that waits for a slot. The future is dropped when the attempt ends.

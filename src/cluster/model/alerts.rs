@@ -26,7 +26,7 @@ pub struct Alert {
 /// The names of the first twelve alerts; [`OF_THE_LEADER`] has the later ones too.
 pub const NAMES: [&str; 12] = *ALL.first_chunk().expect("none is removed");
 /// The names of all alerts.
-pub(in crate::cluster) const ALL: [&str; 13] = [
+pub(in crate::cluster) const ALL: [&str; 14] = [
     "no-leader",
     "member-lost",
     "member-silent",
@@ -40,6 +40,7 @@ pub(in crate::cluster) const ALL: [&str; 13] = [
     "member-outdated",
     "tasks-full",
     "pins-under-replicated",
+    "kind-suspended",
 ];
 /// Those that [`problems`] does not find.
 pub const OF_THE_LEADER: &[&str] = ALL.split_at(4).1;
@@ -105,6 +106,15 @@ pub(in crate::cluster) fn tasks_full(author: Option<PeerId>) -> Alert {
          numbers of tasks as jobs or with wait_ms, whose records go sooner"
     );
     alert("tasks-full", None, message)
+}
+
+/// The problem of a member that has suspended kinds of tasks.
+pub(in crate::cluster) fn suspended(peer: PeerId, kinds: &[&str]) -> Alert {
+    let message = format!(
+        "{peer} has suspended its tasks of kind {}, because its last attempts failed: see 'ipfs-kit doctor' and the log there",
+        kinds.join(", ")
+    );
+    alert("kind-suspended", Some(peer), message)
 }
 
 /// Since when members have no connection to masters that the leader hears from, by master and member.

@@ -4,6 +4,8 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
+use super::handlers::{self, ANY_AUTHOR, AUTHOR};
+
 /// The parameter with a task's needs: words such as `gpu` or `memory=8589934592`, with spaces between them.
 pub const NEEDS: &str = "ipfs-kit.needs";
 /// The first character of a feature among a member's kinds. No kind of a task begins with it.
@@ -26,7 +28,12 @@ impl Feature {
 
     /// Whether a member has it, or at least as much of it.
     fn is_met_by(&self, kinds: &[String]) -> bool {
-        let features = kinds.iter().filter_map(|kind| kind.strip_prefix(FEATURE)?.parse::<Feature>().ok());
+        if self.name.starts_with(AUTHOR) && handlers::has(kinds, ANY_AUTHOR) {
+            return true;
+        }
+        let named =
+            kinds.iter().filter_map(|kind| kind.strip_prefix(FEATURE)).filter(|has| has.starts_with(&self.name));
+        let features = named.filter_map(|has| has.parse::<Feature>().ok());
         features.into_iter().any(|has| has.name == self.name && has.number.unwrap_or(1) >= self.number.unwrap_or(0))
     }
 }
@@ -74,6 +81,11 @@ impl Needs {
             0..=MAX_NEEDS => Ok(Needs(needs)),
             count => Err(format!("{count} needs, at most {MAX_NEEDS} are allowed")),
         }
+    }
+
+    /// The needs that have a number, which a task reserves.
+    pub(crate) fn amounts(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.0.iter().filter_map(|need| Some((need.name.as_str(), need.number?)))
     }
 
     /// Whether any machine will do.

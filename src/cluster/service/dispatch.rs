@@ -19,7 +19,7 @@ use crate::cluster::pins;
 use crate::cluster::raft::ProposeError;
 use crate::cluster::settings::members;
 use crate::cluster::state::{Reply, Request};
-use crate::cluster::tasks::server as tasks;
+use crate::cluster::tasks::{inquiry, server as tasks};
 use crate::net::Stream;
 
 impl Handler for Services {
@@ -65,6 +65,7 @@ impl Services {
                 Ok(tasks::own_output(&*self.worker.data, task, fence, offset, wait_ms.min(MAX_WAIT_MS)).await)
             }
             RpcRequest::Meet { peer, addrs } => introduction::meet(link, &self.meetings, from, peer, addrs),
+            RpcRequest::Worker(request) => inquiry::answer(&self.worker, from, request).boxed().await,
             RpcRequest::Copies(CopiesRequest::Stored(roots)) => {
                 Ok(RpcResponse::Copies(CopiesResponse::Stored(pins::probe::stored(&link.repo, &roots).await)))
             }

@@ -74,12 +74,12 @@ impl Services {
             })
         });
         let server = master.as_ref().map(|master| master.tasks.clone());
-        let (logged, replicas, receipts, stopping, tasks_returned) = Default::default();
+        let (logged, replicas, receipts, specs, stopping, tasks_returned) = Default::default();
         let services = Arc::new(Services {
             link: link(),
             values: Arc::new(ValueFeed { link: link(), adopted: parts.member_values.clone(), logged }),
             replicator: Arc::new(Replicator { link: link(), data: data(), replicas }),
-            submitter: Arc::new(Submitter { link: link(), receipts, server: server.clone() }),
+            submitter: Arc::new(Submitter { link: link(), receipts, specs, server: server.clone() }),
             worker: Arc::new(Worker { link: link(), data: data(), server, stopping, tasks_returned }),
             master,
             leaving: AtomicBool::new(false),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::{leader::LeaderMsg, receipt_waiters::ReceiptWaiters, signals::TaskSignals};
+use super::{leader::LeaderMsg, publisher::SpecQueue, receipt_waiters::ReceiptWaiters, signals::TaskSignals};
 use crate::cluster::link::Link;
 use crate::cluster::local::options::DataPlane;
 use crate::cluster::membership::Members;
@@ -18,6 +18,7 @@ pub struct Submitter {
     pub link: Arc<Link>,
     /// Task receipts and the callers that wait for them.
     pub receipts: ReceiptWaiters,
+    pub specs: SpecQueue,
     /// `Some` on masters only.
     pub server: Option<Arc<TaskServer>>,
 }

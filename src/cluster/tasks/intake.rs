@@ -1,4 +1,4 @@
-//! Validates the messages of the tasks and receipts topics: only valid ones are forwarded and used.
+//! Validates the messages of the topics of specs, receipts and refusals: only valid ones are forwarded and used.
 
 use std::sync::Arc;
 
@@ -8,17 +8,24 @@ use super::{
     Submitter,
     bucket::Buckets,
     leader::LeaderMsg,
-    topics::{read_receipts, read_specs, receipts_topic, tasks_topic},
+    publisher,
+    topics::{
+        Audience, read_receipts, read_refusals, refusals_topic, submissions_topic, tasks_topic, unpack, verify_spec,
+    },
 };
+use crate::base::{HasKind, Kind};
 use crate::cluster::link::Link;
 use crate::cluster::local::{
     boot_ms,
     metrics::{MessageVerdict, RECEIPTS, TASKS},
 };
+use crate::cluster::model::{SignedSpec, refusal::RefusalBody};
 use crate::net::{Incoming, NetError};
 
 /// Most messages that wait for validation; further ones are not forwarded.
 const BOUND: usize = 1_024;
+/// What a spec for the masters alone takes from its publisher's bucket: 5,000 a second.
+const SUBMISSION_COST: f64 = 0.04;
 const RETRY: std::time::Duration = std::time::Duration::from_secs(1);
 
 async fn subscribe(link: &Link, topic: &str) -> Option<mpsc::Receiver<Incoming>> {
@@ -35,45 +42,111 @@ async fn subscribe(link: &Link, topic: &str) -> Option<mpsc::Receiver<Incoming>>
 /// Validates specs, and on a master hands them to the leader task. Forged, foreign and long expired specs are rejected,
 /// floods are not forwarded.
 pub async fn specs(submitter: Arc<Submitter>) {
-    let Some(mut incoming) = subscribe(&submitter.link, &tasks_topic(&submitter.link.cluster)).await else { return };
+    let tasks = &submitter.link.tasks;
+    tasks.spawn("own task specs", publisher::run(submitter.clone()));
+    if submitter.server.is_some() {
+        tasks.spawn("task submissions", specs_of(submitter.clone(), true));
+    }
+    specs_of(submitter, false).await;
+}
+
+async fn specs_of(submitter: Arc<Submitter>, masters_only: bool) {
+    let link = &submitter.link;
+    let (topic, cost) = match masters_only {
+        true => (submissions_topic(&link.cluster), SUBMISSION_COST),
+        false => (tasks_topic(&link.cluster), 1.0),
+    };
+    let Some(mut incoming) = subscribe(link, &topic).await else { return };
     let mut buckets = Buckets::default();
     while let Some(message) = incoming.recv().await {
-        let now = boot_ms();
-        if !buckets.take(message.author, 1.0, now) {
-            submitter.link.metrics.judged(TASKS, MessageVerdict::Ignored);
-            message.ignore();
-            continue;
-        }
-        match read_specs(&message.data, &submitter.link.cluster, submitter.link.log_ms()) {
-            Err(e) => {
-                tracing::debug!(author = %message.author, via = %message.via, "a task message is refused: {e}");
-                submitter.link.metrics.judged(TASKS, MessageVerdict::Rejected);
-                message.reject();
-            }
+        let judged =
+            judge(&submitter, &message, &mut |specs| buckets.take(message.author, specs as f64 * cost, boot_ms()));
+        match judged {
             Ok(specs) => {
-                if !buckets.take(message.author, specs.len() as f64 - 1.0, now) {
-                    submitter.link.metrics.judged(TASKS, MessageVerdict::Ignored);
-                    message.ignore();
-                    continue;
-                }
-                submitter.link.metrics.judged(TASKS, MessageVerdict::Accepted);
+                link.metrics.judged(TASKS, MessageVerdict::Accepted);
                 message.accept();
-                let Some(side) = &submitter.server else { continue };
-                for signed in specs {
-                    let msg = LeaderMsg::Spec { task: signed.spec.id(), signed: Box::new(signed) };
-                    // A full queue drops the spec: its author publishes it again.
-                    if side.leader_task.try_send(msg).is_err() {
-                        tracing::debug!("the leader task's queue is full; a spec is dropped");
-                    }
+                for signed in specs.into_iter().filter(|_| submitter.server.is_some()) {
+                    tell_leader(
+                        &submitter,
+                        LeaderMsg::Spec { task: signed.spec.id(), signed: Box::new(signed), masters_only },
+                    );
                 }
+            }
+            Err(MessageVerdict::Ignored) => {
+                link.metrics.judged(TASKS, MessageVerdict::Ignored);
+                message.ignore();
+            }
+            Err(verdict) => {
+                link.metrics.judged(TASKS, verdict);
+                message.reject();
             }
         }
     }
 }
 
-/// Validates receipts and stores them.
+/// The specs of a valid message; `allow` says whether so many more are within its publisher's rate.
+fn judge(
+    submitter: &Submitter,
+    message: &Incoming,
+    allow: &mut dyn FnMut(usize) -> bool,
+) -> Result<Vec<SignedSpec>, MessageVerdict> {
+    let (cluster, now_ms) = (&submitter.link.cluster, submitter.link.log_ms());
+    let rejected = |e| {
+        tracing::debug!(author = %message.author, via = %message.via, "a task message is refused: {e}");
+        MessageVerdict::Rejected
+    };
+    // Only for a member's own message: another peer could have altered the signature.
+    let refuse = |SignedSpec { spec, certificate, .. }: &SignedSpec, kind, why| {
+        if spec.author == message.author
+            && certificate.verify_shown_by(spec.author, cluster, certificate.issued_ms).is_ok()
+        {
+            tell_leader(submitter, LeaderMsg::Refuse(spec.author, RefusalBody { task: spec.id(), kind, message: why }));
+        }
+    };
+    if !allow(1) {
+        return Err(MessageVerdict::Ignored);
+    }
+    let specs: Vec<SignedSpec> = unpack(&message.data).map_err(rejected)?;
+    if !allow(specs.len() - 1) {
+        refuse(&specs[0], Kind::Busy, "its author publishes too many tasks a second".into());
+        return Err(MessageVerdict::Ignored);
+    }
+    for signed in &specs {
+        verify_spec(signed, cluster, now_ms)
+            .inspect_err(|e| refuse(signed, e.kind(), e.to_string()))
+            .map_err(rejected)?;
+    }
+    Ok(specs)
+}
+
+/// Does nothing unless this member is a master. A full queue drops the message: the author publishes its spec again.
+fn tell_leader(submitter: &Submitter, message: LeaderMsg) {
+    if submitter.server.as_ref().is_some_and(|server| server.leader_task.try_send(message).is_err()) {
+        tracing::debug!("the leader task's queue is full; a spec is dropped");
+    }
+}
+
+/// Validates receipts and refusals, and stores them.
 pub async fn receipts(submitter: Arc<Submitter>) {
-    let Some(mut incoming) = subscribe(&submitter.link, &receipts_topic(&submitter.link.cluster)).await else { return };
+    let own = Audience::Author(submitter.link.peer);
+    futures::join!(receipts_for(&submitter, own), receipts_for(&submitter, Audience::Everyone), refusals(&submitter));
+}
+
+async fn refusals(Submitter { link, receipts, .. }: &Submitter) {
+    let Some(mut incoming) = subscribe(link, &refusals_topic(&link.cluster, link.peer)).await else { return };
+    while let Some(message) = incoming.recv().await {
+        match read_refusals(&message.data, &link.cluster, link.clock.now_ms()) {
+            Ok(refusals) => {
+                message.accept();
+                refusals.into_iter().for_each(|refusal| receipts.note_refusal(refusal.body));
+            }
+            Err(_) => message.reject(),
+        }
+    }
+}
+
+async fn receipts_for(submitter: &Submitter, audience: Audience) {
+    let Some(mut incoming) = subscribe(&submitter.link, &audience.topic(&submitter.link.cluster)).await else { return };
     while let Some(message) = incoming.recv().await {
         match read_receipts(&message.data, &submitter.link.cluster, submitter.link.clock.now_ms()) {
             Err(e) => {

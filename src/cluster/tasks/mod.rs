@@ -7,10 +7,12 @@
 pub mod bucket;
 mod compat;
 mod handles;
+pub(in crate::cluster) mod inquiry;
 pub mod intake;
 pub(in crate::cluster) mod kinds;
 pub(super) mod leader;
 pub mod plan;
+mod publisher;
 pub mod receipt_cache;
 pub mod receipt_waiters;
 pub(in crate::cluster) mod server;
@@ -23,3 +25,8 @@ pub use super::model::reports;
 #[doc(hidden)]
 pub use compat::{book, desk};
 pub(super) use handles::{Submitter, TaskServer, Worker};
+
+/// The memory that this member offers to tasks, in bytes.
+pub(crate) fn memory_total(repo: &std::path::Path) -> u64 {
+    super::local::resources::measure(repo, 0).memory_total
+}

@@ -64,12 +64,14 @@ impl ReceiptCache {
 #[derive(Clone, Debug, Default)]
 pub struct UnacceptedSpecs {
     specs: BTreeMap<TaskId, (u64, SignedSpec)>,
+    /// No spec expires before this time.
+    next_expiry_ms: u64,
 }
 
 impl UnacceptedSpecs {
     /// Stores a verified spec. A full cache drops it, since its author publishes it again.
     pub fn remember(&mut self, task: TaskId, spec: SignedSpec, now_ms: u64) {
-        if self.specs.len() >= MAX_SPECS {
+        if self.specs.len() >= MAX_SPECS && now_ms >= self.next_expiry_ms {
             self.forget_old(now_ms);
         }
         if self.specs.len() < MAX_SPECS {
@@ -84,6 +86,7 @@ impl UnacceptedSpecs {
 
     fn forget_old(&mut self, now_ms: u64) {
         self.specs.retain(|_, (at, _)| now_ms.saturating_sub(*at) < REMEMBER_MS);
+        self.next_expiry_ms = self.specs.values().map(|(at, _)| at + REMEMBER_MS).min().unwrap_or(0);
     }
 
     /// The specs that a new leader should propose.

@@ -1,21 +1,26 @@
 //! Lets submitters wait for the receipts of their tasks.
 
-use std::sync::Mutex;
+use std::{collections::VecDeque, sync::Mutex};
 
 use super::{
     receipt_cache::{ReceiptCache, TaskReceipts},
     signals::TaskSignals,
 };
 use crate::cluster::local::lock;
-use crate::cluster::model::{Receipt, TaskId};
+use crate::cluster::model::{Receipt, TaskId, refusal::RefusalBody};
 
 #[allow(deprecated)]
 pub use super::compat::ReceiptDesk;
+
+/// Most refusals that are kept.
+const MAX_REFUSALS: usize = 64;
 
 /// A [`ReceiptCache`] that submitters can wait on.
 #[derive(Default)]
 pub struct ReceiptWaiters {
     cache: Mutex<ReceiptCache>,
+    /// The latest first.
+    refusals: Mutex<VecDeque<RefusalBody>>,
     changes: TaskSignals,
 }
 
@@ -27,6 +32,19 @@ impl ReceiptWaiters {
         if new {
             self.changes.wake(&task);
         }
+    }
+
+    /// Stores a verified refusal and wakes the waiters.
+    pub(crate) fn note_refusal(&self, refusal: RefusalBody) {
+        let (task, mut refusals) = (refusal.task, lock(&self.refusals));
+        refusals.push_front(refusal);
+        refusals.truncate(MAX_REFUSALS);
+        self.changes.wake(&task);
+    }
+
+    /// The latest refusal of a task.
+    pub(crate) fn refusal(&self, task: &TaskId) -> Option<RefusalBody> {
+        lock(&self.refusals).iter().find(|refusal| refusal.task == *task).cloned()
     }
 
     /// The receipts of a task that have arrived.

@@ -4,9 +4,14 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::broadcast::error::RecvError;
 
-use super::{TaskServer, leader::LeaderMsg};
+use super::{TaskServer, inquiry, leader::LeaderMsg};
 use crate::base::{Kind, Role, cbor, time};
-use crate::cluster::link::{LOG_LIMIT, Response, RpcRequest, RpcResponse, server::status_limit, unexpected};
+use crate::cluster::link::{
+    LOG_LIMIT, Response, RpcRequest, RpcResponse,
+    server::status_limit,
+    unexpected,
+    worker_messages::{WorkerRequest, WorkerResponse},
+};
 use crate::cluster::local::options::DataPlane;
 use crate::cluster::model::{
     Certificate, ClusterError, Fence, ReceiptBody, SignedSpec, TaskId, TaskRecord, TaskSpec, TaskState, refused,
@@ -18,6 +23,8 @@ use crate::cluster::state::{Command, Event, Reply};
 const LEADER_LIMIT: Duration = Duration::from_millis(2_500);
 /// The same for the output of an attempt, from its worker.
 const WORKER_LIMIT: Duration = LEADER_LIMIT;
+/// How long a worker has to say whether it has fetched an input.
+const INPUT_LIMIT: Duration = Duration::from_secs(1);
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
 /// How long a master waits for its own log before it asks the leader about an unknown task.
 const APPLY_WAIT: Duration = Duration::from_millis(250);
@@ -110,12 +117,21 @@ pub async fn waits(server: &TaskServer, task: TaskId) -> Response {
     let raft = server.raft.watch().borrow().clone();
     if raft.is_leader {
         if let Ok(waits) = server.ask(|answer| LeaderMsg::PendingReason { task, answer }).await {
-            return Ok(RpcResponse::Waits(waits));
+            let runs = waits.is_some() && tokio::time::timeout(INPUT_LIMIT, has_input(server, task)).await == Ok(true);
+            return Ok(RpcResponse::Waits(waits.filter(|_| !runs)));
         }
     } else if let Some(leader) = raft.leader_info.filter(|leader| leader.peer != server.link.peer) {
         return server.link.call(leader.peer, RpcRequest::Waits(task), status_limit(&server.link)).await;
     }
     Ok(RpcResponse::Waits(Some("the masters are electing a leader; a majority of them must run".into())))
+}
+
+/// Whether a task is assigned, and its worker has all of its input by now.
+async fn has_input(server: &TaskServer, task: TaskId) -> bool {
+    let record = server.raft.state().task(&task).ok().flatten().filter(|record| record.state == TaskState::Assigned);
+    let Some((worker, input)) = record.and_then(|record| record.worker.zip(record.spec.input)) else { return false };
+    let answer = Box::pin(inquiry::ask(&server.link, &*server.data, worker, WorkerRequest::Holds(input))).await;
+    matches!(answer, Ok(WorkerResponse::Holds(true)))
 }
 
 pub async fn outcome(server: &TaskServer, task: TaskId, wait_ms: u32) -> Response {

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use super::{
     Submitter,
     leader::LeaderMsg,
+    publisher,
     topics::{Payload, tasks_topic},
 };
 use crate::base::{Cid, Kind, backoff::Backoff, random, time};
@@ -16,10 +17,11 @@ use crate::cluster::model::{
     spec::{IN_JOB, MAX_LIFE_MS},
     view::Submitted,
 };
-use crate::net::NetError;
 
 /// The backoff between publications of the same spec.
 const REPEAT: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(15) };
+/// After so many publications without a receipt, all members forward the spec: the leader may be out of reach.
+const DIRECT_PUBLICATIONS: u32 = 3;
 /// The retry interval while no peer subscribes to the topic or no leader is known.
 const RETRY: Duration = Duration::from_millis(100);
 /// The backoff between calls while the cluster has no capacity for a task.
@@ -79,20 +81,23 @@ pub(crate) fn spec(
 /// Publishes a spec. A master also hands it to its own leader task, because gossipsub does not deliver to the sender.
 /// False if no peer received it.
 pub async fn publish(author: &Submitter, signed: &SignedSpec) -> Result<bool, ClusterError> {
-    let mut received = false;
+    publish_to(author, signed, true).await
+}
+
+async fn publish_to(author: &Submitter, signed: &SignedSpec, masters_only: bool) -> Result<bool, ClusterError> {
+    // The receipts of another author's spec would not come to this member.
+    let (link, masters_only) = (&author.link, masters_only && signed.spec.author == author.link.peer);
     if let Some(side) = &author.server {
-        let msg = LeaderMsg::Spec { task: signed.spec.id(), signed: Box::new(signed.clone()) };
+        let msg = LeaderMsg::Spec { task: signed.spec.id(), signed: Box::new(signed.clone()), masters_only };
         side.leader_task.send(msg).await.map_err(|_| ClusterError::Stopped)?;
-        received = true;
     }
-    for payload in Payload::pack(vec![signed.clone()], random::u64) {
-        match author.link.net.gossip().publish(&tasks_topic(&author.link.cluster), payload).await {
-            Ok(()) => received = true,
-            Err(NetError::NoPeers { .. } | NetError::Busy { .. }) => {}
-            Err(e) => return Err(e.into()),
+    let received = match masters_only {
+        true => publisher::to_masters(author, signed.clone()).await,
+        false => {
+            publisher::publish(link, &tasks_topic(&link.cluster), Payload::pack(vec![signed], random::u64)).await?
         }
-    }
-    Ok(received)
+    };
+    Ok(received || author.server.is_some())
 }
 
 /// Submits by gossip: publishes the spec until the accepted receipt arrives. Calls a master only shortly before `limit`, to
@@ -106,7 +111,8 @@ pub async fn by_gossip(
     let repeating = async {
         let mut sent = 0;
         loop {
-            let wait = if publish(author, signed).await? {
+            let is_heard = sent < DIRECT_PUBLICATIONS || author.receipts.refusal(&id).is_some();
+            let wait = if publish_to(author, signed, is_heard).await? {
                 sent += 1;
                 REPEAT.wait(sent, random::fraction() / 4.0)
             } else {
@@ -126,8 +132,17 @@ pub async fn by_gossip(
         };
         ClusterError::Timeout { what, limit }
     };
+    let refused = || {
+        let refusal = author.receipts.refusal(&id).filter(|refusal| refusal.kind != Kind::Busy)?;
+        Some(Err(ClusterError::Refused {
+            kind: refusal.kind,
+            message: format!("task {id} is refused: {}", refusal.message),
+        }))
+    };
     tokio::select! {
-        accepted = author.receipts.wait(&id, |r| r.accepted) => Ok(Submitted { id, accepted }),
+        answer = author.receipts.wait(&id, |r| r.accepted.map(Ok).or_else(refused)) => {
+            answer.map(|accepted| Submitted { id, accepted })
+        }
         failed = repeating => failed,
         ended = membership_ended(&author.link) => Err(ended),
         timed_out = timing_out => Err(timed_out),

@@ -1,10 +1,10 @@
-//! Sans-IO: the payloads of the topics `ipfs-kit/<cluster>/tasks` and `ipfs-kit/<cluster>/receipts`.
+//! Sans-IO: the topics of specs, receipts and refusals, and their payloads.
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::cbor;
+use crate::base::{PeerId, cbor};
 use crate::cluster::{
-    model::{ClusterId, Receipt, SignedSpec, SpecError},
+    model::{ClusterId, Receipt, SignedSpec, SpecError, refusal::Refusal},
     state::TASK_KEPT_MS,
 };
 
@@ -21,6 +21,33 @@ pub fn tasks_topic(cluster: &ClusterId) -> String {
 /// The topic on which masters publish receipts.
 pub fn receipts_topic(cluster: &ClusterId) -> String {
     format!("ipfs-kit/{cluster}/receipts")
+}
+
+/// The topic of specs to which only masters subscribe. Their receipts go to the author alone.
+pub(crate) fn submissions_topic(cluster: &ClusterId) -> String {
+    format!("ipfs-kit/{cluster}/submissions")
+}
+
+/// The topic on which the leader refuses an author's specs.
+pub(crate) fn refusals_topic(cluster: &ClusterId, author: PeerId) -> String {
+    format!("ipfs-kit/{cluster}/refusals/{author}")
+}
+
+/// The receivers of a task's receipts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Audience {
+    #[default]
+    Everyone,
+    Author(PeerId),
+}
+
+impl Audience {
+    pub fn topic(self, cluster: &ClusterId) -> String {
+        match self {
+            Audience::Everyone => receipts_topic(cluster),
+            Audience::Author(author) => format!("{}/{author}", receipts_topic(cluster)),
+        }
+    }
 }
 
 /// A message on a topic.
@@ -55,7 +82,7 @@ impl<T: Serialize> Payload<T> {
     }
 }
 
-fn unpack<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<Vec<T>, SpecError> {
+pub(super) fn unpack<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<Vec<T>, SpecError> {
     let malformed = |why: String| SpecError::Malformed { why };
     let payload: Payload<T> = cbor::from_slice(bytes, MAX_PAYLOAD_BYTES).map_err(|e| malformed(e.to_string()))?;
     match payload.items.len() {
@@ -71,12 +98,21 @@ fn unpack<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<Vec<T>, SpecEr
 /// may have missed the receipts.
 pub fn read_specs(bytes: &[u8], cluster: &ClusterId, now_ms: u64) -> Result<Vec<SignedSpec>, SpecError> {
     let specs: Vec<SignedSpec> = unpack(bytes)?;
-    for signed in &specs {
-        let last_ms = signed.spec.not_after_ms.saturating_sub(1);
-        let is_kept = now_ms.saturating_sub(last_ms) <= TASK_KEPT_MS;
-        signed.verify(cluster, if is_kept { now_ms.min(last_ms) } else { now_ms })?;
-    }
+    specs.iter().try_for_each(|signed| verify_spec(signed, cluster, now_ms))?;
     Ok(specs)
+}
+
+pub(super) fn verify_spec(signed: &SignedSpec, cluster: &ClusterId, now_ms: u64) -> Result<(), SpecError> {
+    let last_ms = signed.spec.not_after_ms.saturating_sub(1);
+    let is_kept = now_ms.saturating_sub(last_ms) <= TASK_KEPT_MS;
+    signed.verify(cluster, if is_kept { now_ms.min(last_ms) } else { now_ms }).map(drop)
+}
+
+/// Decodes and verifies a payload of a topic of refusals.
+pub(crate) fn read_refusals(bytes: &[u8], cluster: &ClusterId, now_ms: u64) -> Result<Vec<Refusal>, SpecError> {
+    let refusals: Vec<Refusal> = unpack(bytes)?;
+    refusals.iter().try_for_each(|refusal| refusal.verify(cluster, now_ms))?;
+    Ok(refusals)
 }
 
 /// Decodes and verifies a payload of the receipts topic.

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::*;
 use crate::base::cbor;
-use crate::cluster::local::metrics::{MessageVerdict, TASKS};
+use crate::cluster::local::metrics::{MessageVerdict, RECEIPTS, TASKS};
 use crate::cluster::model::{SignedSpec, Subject};
 use crate::cluster::tasks::topics::{Payload, tasks_topic};
 
@@ -230,4 +230,22 @@ async fn specs_of_a_removed_member_are_not_accepted() {
     }
     assert!(matches!(master.cluster.task(id).await, Err(ClusterError::NoTask { .. })));
     stop_all([leecher, removed, master]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn workers_check_neither_the_specs_nor_the_receipts_of_other_members() {
+    let master = Node::founder().await;
+    let (worker, leecher) = (Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Leecher).await);
+    let topic = tasks::topics::submissions_topic(&master.cluster.link().unwrap().cluster);
+    poll("the master subscribes", async || leecher.net.gossip().subscribers(&topic).await.pop()).await;
+    let run = async |_| {
+        let task = leecher.cluster.submit("noop", None, BTreeMap::new(), Via::Gossip, TIMEOUT).await.unwrap();
+        leecher.cluster.wait_outcome(task.id, TIMEOUT).await.unwrap();
+    };
+    futures::future::join_all((0..20).map(run)).await;
+    let heard = |node: &Node| {
+        [TASKS, RECEIPTS].map(|topic| node.cluster.inner.parts.metrics.messages(topic, MessageVerdict::Accepted) > 0)
+    };
+    assert_eq!([&master, &leecher, &worker].map(heard), [[true, false], [false, true], [false, false]]);
+    stop_all([leecher, worker, master]).await;
 }

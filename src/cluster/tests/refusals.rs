@@ -68,3 +68,29 @@ async fn a_master_without_a_majority_names_the_task_that_it_was_to_wait_for() {
     assert!(error.to_string().contains("task status"), "{error}");
     first.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refusals_reach_their_author_at_a_limited_rate() {
+    use tasks::topics::{Payload, tasks_topic};
+    let (master, leecher) = at_quota().await;
+    let author = leecher.cluster.services().unwrap().submitter.clone();
+    let sign = |life| tasks::submit::sign(&author.link, "noop", None, [].into(), life).unwrap();
+    let topic = tasks_topic(&author.link.cluster);
+    let publish =
+        async |specs| author.link.net.gossip().publish(&topic, Payload::pack(specs, random::u64).remove(0)).await;
+    let refusal = async |signed: SignedSpec| {
+        let refused = async || publish(vec![signed.clone()]).await.ok().and(author.receipts.refusal(&signed.spec.id()));
+        poll("the refusal", refused).await.kind
+    };
+    assert_eq!(refusal(sign(TIMEOUT)).await, Kind::Busy);
+    assert_eq!(refusal(SignedSpec { signature: Vec::new(), ..sign(TIMEOUT) }).await, Kind::Denied);
+
+    let (many, began) = ([(); 64].map(|()| sign(TIMEOUT)), time::now());
+    publish(many.to_vec()).await.unwrap();
+    let late = TaskSpec { not_after_ms: author.link.log_ms() - 60_000, ..sign(TIMEOUT).spec };
+    assert_eq!(refusal(late.sign(author.link.certificate(), author.link.repo.keypair()).unwrap()).await, Kind::Timeout);
+    let refused = many.iter().filter_map(|signed| author.receipts.refusal(&signed.spec.id())).count() as u128;
+    assert!(refused <= 41 + began.elapsed().as_millis() / 100, "{refused}");
+    drop(author);
+    stop_all([leecher, master]).await;
+}

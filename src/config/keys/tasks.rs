@@ -4,8 +4,12 @@ use std::time::Duration;
 
 use super::Key;
 use crate::{
-    cluster::model::needs::Feature,
-    config::value::{Shape, Value, list, small, unusable},
+    base::PeerId,
+    cluster::model::{handlers::SENT_KIND, needs::Feature},
+    config::{
+        handler_tables,
+        value::{Shape, Value, list, small, unusable},
+    },
 };
 
 pub(super) const KEYS: &[Key] = &[
@@ -18,11 +22,19 @@ pub(super) const KEYS: &[Key] = &[
     Key::new(
         "tasks.handlers",
         "IPFS_KIT_TASKS_HANDLERS",
-        Shape::List("KIND=PROGRAM ARGUMENT…"),
-        "programs that run tasks of further kinds",
+        Shape::List("KIND=PROGRAM ARGUMENT…, or a table for each kind"),
+        "programs that run tasks of further kinds; changes need no restart",
     )
     .unset("none")
-    .check(|value| list(value)?.iter().try_for_each(|text| handler(text).map(drop))),
+    .check(|value| list(value)?.iter().try_for_each(|text| handler_tables::item(text).map(drop))),
+    Key::new(
+        "tasks.program_authors",
+        "IPFS_KIT_TASKS_PROGRAM_AUTHORS",
+        Shape::List("peer IDs, self or any"),
+        "the nodes whose tasks may bring their own programs, which run in the sandbox",
+    )
+    .unset("none")
+    .check(|value| list(value)?.iter().try_for_each(|text| author(text))),
     Key::new(
         "tasks.labels",
         "IPFS_KIT_TASKS_LABELS",
@@ -61,20 +73,32 @@ pub(super) const KEYS: &[Key] = &[
     .default(|| Value::Bytes(4 << 30)),
 ];
 
+fn author(text: &str) -> Result<(), String> {
+    let is_valid = matches!(text, "self" | "any") || text.parse::<PeerId>().is_ok();
+    if is_valid { Ok(()) } else { Err(format!("has '{text}'")) }
+}
+
 /// Parses an entry of `tasks.handlers` into the kind and the command with its arguments.
 pub(in crate::config) fn handler(text: &str) -> Result<(String, Vec<String>), String> {
     let (kind, command) = text.split_once('=').ok_or_else(|| format!("has '{text}'; write KIND=PROGRAM ARGUMENT…"))?;
     let command: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
+    check_handler(kind, &command).map(|()| (kind.to_owned(), command))
+}
+
+pub(in crate::config) fn check_handler(kind: &str, command: &[String]) -> Result<(), String> {
+    if kind == SENT_KIND {
+        return Err(format!("has the kind '{kind}', which is that of sent programs; see tasks.program_authors"));
+    }
     let named = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.');
     if !(1..=64).contains(&kind.len()) || !kind.bytes().all(named) {
         return Err(format!("has the kind '{kind}'; use 1 to 64 lower-case letters, digits, '-', '_' or '.'"));
     }
-    if command.is_empty() {
+    if command.first().is_none_or(String::is_empty) {
         return Err(format!("names no program for the kind '{kind}'"));
     }
     // It would be searched in the folder of the attempt.
     if command[0].contains('/') && !command[0].starts_with('/') {
         return Err(format!("has the program '{}'; give its absolute path, or a name in PATH", command[0]));
     }
-    Ok((kind.to_owned(), command))
+    Ok(())
 }

@@ -26,7 +26,7 @@ pub struct DoctorReply {
 /// One finding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist` or `tier`
+    /// `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier` or `handler`
     pub about: String,
     /// Whether it is as it should be
     pub ok: bool,
@@ -59,6 +59,7 @@ pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpE
     findings.extend(join_all(online.exchange.http().services().into_iter().map(|one| service(online, one))).await);
     findings.extend(node.deny_list().files().iter().map(deny_list));
     findings.extend(super::tier::findings(&node));
+    findings.extend(node.handler_notes().await.into_iter().map(|note| finding("handler", note.found, note.advice)));
     Ok(Json(DoctorReply { healthy: findings.iter().all(|finding| finding.ok), findings }))
 }
 

@@ -136,7 +136,7 @@ fn tasks() -> Vec<Route> {
             .note("`progress` comes twice a second: `stage` from 1, its input `over`, `tasks`, `ended`,")
             .note("`seconds_left`, and `waiting` (why a task waits, or null). `done` has the keys of `job run`.")
             .lines::<jobs::JobEvent>(),
-        Route::get("/api/v1/tasks", Read, "List tasks", tasks::list)
+        Route::get("/api/v1/tasks", Read, "List tasks", tasks::page)
             .or(Tasks)
             .text("state", "A state, or `all`; by default those that have not ended. `running` includes `assigned`")
             .text("after", "`next` of the previous page")

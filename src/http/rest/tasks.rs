@@ -12,7 +12,7 @@ use crate::{
     base::{HasKind, Kind, Role, cid},
     cluster::{
         FailedAttempt, Fence, MemberFit, Receipt, ReceiptBody, TaskExplanation, TaskId, TaskOutput, TaskRecord,
-        TaskState, Via,
+        TaskState, Via, model::handlers,
     },
     http::{
         HttpError,
@@ -129,6 +129,9 @@ pub struct TaskReport {
     /// Peer ID of the node that submitted it; null while only its receipt is known
     #[serde(default)]
     pub author: Option<String>,
+    /// What it needs of a worker, such as `gpu` or `cores=4`
+    #[serde(default)]
+    pub needs: Vec<String>,
 }
 
 impl From<TaskReply> for TaskReport {
@@ -141,8 +144,9 @@ impl From<TaskRecord> for TaskReport {
     fn from(record: TaskRecord) -> Self {
         let (changed_index, changed_ms) = (Some(record.changed_index), Some(record.changed_ms));
         let (accepted_ms, expires_ms) = (Some(record.accepted_ms), Some(record.spec.not_after_ms));
+        let needs = handlers::own_needs(&record.spec.params);
         let (author, task) = (Some(record.spec.author.to_string()), record_reply(record));
-        TaskReport { task, waiting: None, changed_index, changed_ms, accepted_ms, expires_ms, author }
+        TaskReport { task, waiting: None, changed_index, changed_ms, accepted_ms, expires_ms, author, needs }
     }
 }
 
@@ -162,6 +166,15 @@ pub struct TasksReply {
     pub tasks: Vec<TaskReply>,
     /// For the next page; none at the end.
     pub next: Option<String>,
+}
+
+/// A page of tasks, with their times and needs.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct TaskPage {
+    /// The tasks.
+    tasks: Vec<TaskReport>,
+    /// For the next page; none at the end.
+    next: Option<String>,
 }
 
 /// A part of what the last attempt at a task has printed.
@@ -303,6 +316,12 @@ fn hint_result(node: &Node, task: &TaskRecord) {
 
 /// A page of the tasks in one state, in several or in all.
 pub async fn list(State(node): State<Node>, params: Params) -> Result<axum::Json<TasksReply>, HttpError> {
+    let TaskPage { tasks, next } = page(State(node), params).await?.0;
+    Ok(axum::Json(TasksReply { tasks: tasks.into_iter().map(|report| report.task).collect(), next }))
+}
+
+/// As [`list`], with the tasks' times and needs.
+pub(crate) async fn page(State(node): State<Node>, params: Params) -> Result<axum::Json<TaskPage>, HttpError> {
     let named = |text: &str| TaskState::ALL.into_iter().find(|state| state.as_str() == text);
     let mut states: Vec<TaskState> = match params.text("state") {
         None => TaskState::ALL.into_iter().filter(|state| !state.is_final()).collect(),
@@ -326,10 +345,10 @@ pub async fn list(State(node): State<Node>, params: Params) -> Result<axum::Json
         let page = node.online()?.cluster.tasks(state, after.take()).await?;
         if let Some(last) = page.last() {
             let next = Some(format!("{state}/{}/{}", last.accepted_index, last.id));
-            return Ok(axum::Json(TasksReply { tasks: page.into_iter().map(record_reply).collect(), next }));
+            return Ok(axum::Json(TaskPage { tasks: page.into_iter().map(TaskReport::from).collect(), next }));
         }
     }
-    Ok(axum::Json(TasksReply { tasks: Vec::new(), next: None }))
+    Ok(axum::Json(TaskPage { tasks: Vec::new(), next: None }))
 }
 
 /// Cancels a task.

@@ -5,7 +5,8 @@ use std::{
     fs, io,
 };
 
-use rustix::process::{Pid, Signal, getpid, kill_process};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, getpid, kill_process, test_kill_process};
 
 /// The total resource usage of the descendants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -114,7 +115,8 @@ pub fn kill(roots: Roots<'_>) -> io::Result<usize> {
     let mut stopped = 0;
     loop {
         // In a chain of processes that each start the next and end, one is only caught at once.
-        let living = living(roots, true)?;
+        let mut living = living(roots, true)?;
+        living.retain(|pid| !is_foreign(*pid));
         // A process that was started before its parent was stopped is in the next list.
         if living.len() == stopped {
             living.iter().for_each(|pid| send(*pid, Signal::KILL));
@@ -123,6 +125,21 @@ pub fn kill(roots: Roots<'_>) -> io::Result<usize> {
         living.iter().for_each(|pid| send(*pid, Signal::STOP));
         stopped = living.len();
     }
+}
+
+/// Sends SIGTERM to this process's descendants.
+pub fn terminate() -> io::Result<()> {
+    living(Roots::Children, false)?.into_iter().for_each(|pid| send(pid, Signal::TERM));
+    Ok(())
+}
+
+/// A descendant that this process may not signal, as a command under `sudo`.
+pub fn foreign() -> io::Result<Option<Pid>> {
+    Ok(living(Roots::Children, false)?.into_iter().find(|pid| is_foreign(*pid)))
+}
+
+fn is_foreign(pid: Pid) -> bool {
+    test_kill_process(pid) == Err(Errno::PERM)
 }
 
 fn send(to: Pid, signal: Signal) {

@@ -194,7 +194,7 @@ pub fn disk_space(folder: &Path) -> u64 {
 }
 
 /// Calls `visit` for `path` and everything below it; follows no symbolic links.
-fn entries(path: &Path, visit: &mut dyn FnMut(&Path, &fs::Metadata) -> std::io::Result<()>) -> std::io::Result<()> {
+pub fn entries(path: &Path, visit: &mut dyn FnMut(&Path, &fs::Metadata) -> std::io::Result<()>) -> std::io::Result<()> {
     let mut open = vec![path.to_owned()];
     while let Some(path) = open.pop() {
         let found = fs::symlink_metadata(&path)?;

@@ -2,41 +2,74 @@
 //!
 //! An attempt has a folder of its own among the repo's temporary files, in which the program starts: `input` (read-only),
 //! `params.json` (the parameters), `output` (becomes the result) and `tmp`. The program runs below a
-//! [supervisor], which ends when nothing of the attempt runs any more.
+//! [supervisor], which ends when nothing of the attempt runs any more, and below a [launcher] if it has a [sandbox].
 
 mod descendants;
 mod folder;
+mod launcher;
 mod printed;
+mod sandbox;
 mod supervisor;
+mod syscalls;
+mod version;
 
 use std::{
     os::unix::ffi::OsStrExt,
-    path::Path,
+    path::{Path, PathBuf},
     process::{ExitCode, Stdio},
+    sync::Arc,
     time::Duration,
 };
 
-use futures::FutureExt;
+use futures::{FutureExt, TryStreamExt};
 use tokio::{
-    io::AsyncReadExt,
+    io::{AsyncReadExt, AsyncWriteExt},
     process::{Child, Command},
+    sync::{Semaphore, SemaphorePermit},
 };
 
-pub(super) use self::printed::{Printer, printed};
 use self::{
     descendants::Roots,
     folder::{Folder, Output},
+    sandbox::Sandbox,
     supervisor::{End, Job, Verdict},
+    version::Version,
+};
+pub(super) use self::{
+    printed::{Printer, printed},
+    version::Stamp,
 };
 use super::{TaskContext, TaskHandler, TaskResult, WorkError};
 use crate::{
-    cluster::BoxFuture,
+    cluster::{
+        BoxFuture,
+        model::handlers::{PROGRAM, SENT_KIND},
+    },
+    config::HandlerTable,
     content::{AddOptions, ContentError},
     dag::DagPath,
 };
 
 /// The exit status by which a program says that another worker may succeed: `EX_TEMPFAIL` of sysexits.h.
 const TRY_ELSEWHERE: i32 = 75;
+/// The time from SIGTERM to SIGKILL, unless the handler has its own.
+const GRACE: Duration = Duration::from_secs(5);
+/// Where a program that was sent with its task is in the attempt's folder, and its largest size in bytes.
+pub(super) const SENT_PROGRAM: &str = "./program";
+const MAX_SENT_BYTES: u64 = 256 << 20;
+/// The signals by which a program's own fault ends it, and some that come from outside.
+const CRASHES: [(i32, &str); 8] = [
+    (libc::SIGSEGV, "SIGSEGV"),
+    (libc::SIGABRT, "SIGABRT"),
+    (libc::SIGBUS, "SIGBUS"),
+    (libc::SIGFPE, "SIGFPE"),
+    (libc::SIGILL, "SIGILL"),
+    (libc::SIGPIPE, "SIGPIPE"),
+    (libc::SIGSYS, "SIGSYS"),
+    (libc::SIGTRAP, "SIGTRAP"),
+];
+const KILLS: [(i32, &str); 4] =
+    [(libc::SIGKILL, "SIGKILL"), (libc::SIGTERM, "SIGTERM"), (libc::SIGINT, "SIGINT"), (libc::SIGHUP, "SIGHUP")];
 /// Longest answer of a supervisor, in bytes.
 const MAX_VERDICT_BYTES: u64 = 64 * 1024;
 /// The environment variables that name the folder `tmp` of an attempt.
@@ -61,18 +94,79 @@ pub struct ProcessLimits {
 /// A [`TaskHandler`] that runs a program. The running binary must call [`run_supervisor`] first thing in `main`.
 #[derive(Clone, Debug)]
 pub struct ProcessHandler {
-    command: Vec<String>,
+    table: Arc<HandlerTable>,
     limits: ProcessLimits,
+    /// The paths that its sandbox must not show.
+    private: Vec<PathBuf>,
+    version: Arc<Version>,
+    /// For tasks without a cluster; in one the leader counts them.
+    slots: Arc<Semaphore>,
 }
+
+// A panic returns the semaphore's permits.
+impl std::panic::UnwindSafe for ProcessHandler {}
+impl std::panic::RefUnwindSafe for ProcessHandler {}
 
 impl ProcessHandler {
     /// A handler that runs this program with these arguments.
     pub fn new(command: Vec<String>, limits: ProcessLimits) -> Self {
-        ProcessHandler { command, limits }
+        Self::from_table(HandlerTable { command, ..HandlerTable::default() }, limits, Vec::new())
+    }
+
+    pub(super) fn from_table(table: HandlerTable, limits: ProcessLimits, private: Vec<PathBuf>) -> Self {
+        let slots = Arc::new(Semaphore::new(table.slots.map_or(Semaphore::MAX_PERMITS, |slots| slots as usize)));
+        ProcessHandler { table: Arc::new(table), limits, private, version: Arc::default(), slots }
+    }
+
+    pub(super) fn has_settings_of(&self, other: &Self) -> bool {
+        (&self.table, self.limits, &self.private) == (&other.table, other.limits, &other.private)
+    }
+
+    pub(super) fn table(&self) -> &HandlerTable {
+        &self.table
+    }
+
+    pub(super) fn memory(&self) -> u64 {
+        self.limits.memory
+    }
+
+    pub(super) async fn slot(&self) -> Option<SemaphorePermit<'_>> {
+        self.slots.acquire().await.ok()
+    }
+
+    /// Reads the program's files for [`TaskHandler::version`]. It blocks.
+    pub(super) fn refresh_version(&self) -> std::io::Result<()> {
+        self.version.refresh(&self.table)
+    }
+
+    /// Says why no attempt could start. It blocks.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let program = &self.table.command[0];
+        if program != SENT_PROGRAM && version::executable(&self.table).is_none() {
+            return Err(format!("{program} is missing or not executable"));
+        }
+        self.sandbox().map(drop)
+    }
+
+    /// Its sandbox, if it has one, or why that cannot be enforced. It blocks.
+    fn sandbox(&self) -> Result<Option<Sandbox>, String> {
+        if !self.table.sandbox {
+            return Ok(None);
+        }
+        let read = [version::parts(&self.table), self.table.read.clone()].concat();
+        let sandbox = Sandbox { read, write: self.table.write.clone() };
+        sandbox.check(&self.private).map(|()| Some(sandbox))
     }
 
     async fn attempt(self, context: TaskContext) -> Result<TaskResult, WorkError> {
+        if context.invocation.each.is_some() {
+            context.input()?;
+        }
         let folder = Folder::create(&context).await?;
+        let is_sent = context.kind == SENT_KIND;
+        if is_sent {
+            fetch_program(&folder, &context).await?;
+        }
         if let Some(input) = context.input {
             let (path, out) = (DagPath::from(input), folder.input());
             // A small DAG can stand for any number of files.
@@ -89,14 +183,20 @@ impl ProcessHandler {
             }
             folder.protect_input().await?;
         }
-        let Verdict { end, tail } = context.without_blocks(self.supervise(&folder, &context)).await?;
+        let Verdict { end, tail, file, survivor } = context.without_blocks(self.supervise(&folder, &context)).await?;
         // Progress bars end their lines with a carriage return.
         let last = printable(tail.trim_end().rsplit(['\n', '\r']).next().unwrap_or_default().trim());
-        let said = if last.is_empty() { String::new() } else { format!(": {last}") };
-        let program = &self.command[0];
+        let said = match survivor {
+            Some(pid) => format!("; its process {pid} is another user's and keeps running"),
+            None if last.is_empty() => String::new(),
+            None => format!(": {last}"),
+        };
+        let on_file = file.map(|file| format!(" on {}", printable(&file))).unwrap_or_default();
+        let program = format!("{}{on_file}", self.table.command[0]);
         let failed = |retryable, message| Err(WorkError::Failed { message, retryable });
         let too_large = || failed(false, format!("{program} wrote more than {} of files", size(self.limits.disk)));
         match end {
+            End::Exited(0) if survivor.is_some() => failed(false, format!("{program} has ended{said}")),
             End::Exited(0) => match folder.inspect_output().await? {
                 Output::Empty => Ok(TaskResult::default()),
                 // Holes take no disk space, but adding them takes time.
@@ -119,16 +219,33 @@ impl ProcessHandler {
                 }
             },
             End::Exited(code) => {
-                failed(code == TRY_ELSEWHERE, format!("{program} ended with exit status {code}{said}"))
+                // Shells report the signal of their last command so.
+                let signal = signal_name(code - 128);
+                let message = format!("{program} ended with exit status {code}{signal}{said}");
+                match code {
+                    // One author's program must not suspend those of the others.
+                    TRY_ELSEWHERE if is_sent => Err(WorkError::Unsuited { message }),
+                    _ => failed(code == TRY_ELSEWHERE, message),
+                }
             }
-            End::Signal(signal) => failed(true, format!("{program} was ended by signal {signal}{said}")),
-            End::Memory => failed(true, format!("{program} used more than {} of memory", size(self.limits.memory))),
+            End::Signal(signal) => {
+                let message = format!("{program} was ended by signal {signal}{}{said}", signal_name(signal));
+                let crashed = CRASHES.iter().any(|(crash, _)| *crash == signal);
+                Err(if crashed { WorkError::Crashed { message } } else { WorkError::Unsuited { message } })
+            }
+            End::Memory => Err(WorkError::Unsuited {
+                message: format!("{program} used more than {} of memory", size(self.limits.memory)),
+            }),
+            End::NoFile(why) => failed(false, format!("{program} has no input or output: {why}")),
             End::Processes => failed(false, format!("{program} started more than {} processes", self.limits.processes)),
             End::Disk => too_large(),
             End::Time => {
                 failed(false, format!("{program} ran for more than {} s{said}", self.limits.time.as_secs_f32()))
             }
-            End::NotStarted(why) => failed(true, format!("{program} cannot be started: {why}")),
+            End::NotStarted(why) => {
+                let message = format!("{program} cannot be started: {}", printable(&why));
+                if is_sent { Err(WorkError::Crashed { message }) } else { failed(true, message) }
+            }
         }
     }
 
@@ -138,12 +255,17 @@ impl ProcessHandler {
         let ProcessLimits { time, memory, processes, disk } = self.limits;
         let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (repo, task, fence) = (context.content.repo().dir().to_owned(), context.task, context.fence);
-        let prepared = crate::base::spawn_blocking(move || printed::prepare(&repo, &task, &fence));
-        let printed = prepared.await.map_err(|_| WorkError::Stopped)?.map_err(|e| io(folder.path(), e))?;
-        let job = Job { command: self.command.clone(), time_ms, memory, processes, disk, printed };
+        let handler = self.clone();
+        let prepared = crate::base::spawn_blocking(move || (printed::prepare(&repo, &task, &fence), handler.sandbox()));
+        let (printed, sandbox) = prepared.await.map_err(|_| WorkError::Stopped)?;
+        let printed = printed.map_err(|e| io(folder.path(), e))?;
+        let (command, each) = (self.table.command.clone(), context.invocation.each.clone());
+        let refused = |why| WorkError::Failed { message: format!("{} is not run: {why}", command[0]), retryable: true };
+        let (sandbox, grace_ms) = (sandbox.map_err(refused)?, self.table.grace.unwrap_or(GRACE).as_millis() as u64);
+        let job = Job { command, sandbox, each, time_ms, grace_ms, memory, processes, disk, printed };
         let job = serde_json::to_string(&job).map_err(|e| WorkError::failed(e.to_string()))?;
         let here = folder.path();
-        let mut supervisor = start(here, &job, context).map_err(|e| internal("cannot be started", e))?;
+        let mut supervisor = start(here, &job, &self.table, context).map_err(|e| internal("cannot be started", e))?;
         let (mut answer, lifeline) = (String::new(), supervisor.stdin.take());
         folder.lend(true);
         let read = match supervisor.stdout.take() {
@@ -166,6 +288,10 @@ impl TaskHandler for ProcessHandler {
         Box::pin(self.clone().attempt(context.without_syncs()))
     }
 
+    fn version(&self) -> Option<String> {
+        self.version.last()
+    }
+
     fn reads_whole_input(&self) -> bool {
         true
     }
@@ -176,7 +302,7 @@ pub fn run_supervisor() -> Option<ExitCode> {
     supervisor::run_if_asked()
 }
 
-fn start(here: &Path, job: &str, context: &TaskContext) -> std::io::Result<Child> {
+fn start(here: &Path, job: &str, table: &HandlerTable, context: &TaskContext) -> std::io::Result<Child> {
     // Not the binary's path, where an upgrade may have put another one or none.
     let mut command = Command::new("/proc/self/exe");
     command.arg0(supervisor::NAME).args([supervisor::ARGUMENT, job]).current_dir(here).env_clear();
@@ -188,7 +314,30 @@ fn start(here: &Path, job: &str, context: &TaskContext) -> std::io::Result<Child
     command.envs(TMP_VARIABLES.map(|name| (name, here.join("tmp"))));
     command.envs([("LANG", "C.UTF-8"), ("IPFS_KIT_KIND", &context.kind)]);
     command.env("IPFS_KIT_TASK", context.task.to_string()).env("IPFS_KIT_FENCE", context.fence.to_string());
-    command.spawn()
+    command.env(launcher::ENVIRONMENT, serde_json::to_string(&table.env)?).spawn()
+}
+
+/// Writes the program that was sent with a task into the attempt's folder.
+async fn fetch_program(folder: &Folder, context: &TaskContext) -> Result<(), WorkError> {
+    let unnamed = || WorkError::failed(format!("the parameter {PROGRAM} has no CID of a program"));
+    let mut pieces = context.content.cat(context.invocation.program.ok_or_else(unnamed)?, None);
+    let (path, mut bytes) = (folder.path().join(SENT_PROGRAM), 0);
+    let file = tokio::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o700).open(&path).await;
+    let mut file = file.map_err(|e| io(&path, e))?;
+    while let Some(piece) = pieces.try_next().await? {
+        bytes += piece.len() as u64;
+        if bytes > MAX_SENT_BYTES {
+            return Err(WorkError::failed(format!("the program has more than {}", size(MAX_SENT_BYTES))));
+        }
+        file.write_all(&piece).await.map_err(|e| io(&path, e))?;
+    }
+    file.flush().await.map_err(|e| io(&path, e))
+}
+
+/// The name of a common signal, in parentheses after a space.
+fn signal_name(signal: i32) -> String {
+    let known = CRASHES.iter().chain(&KILLS).find(|(number, _)| *number == signal);
+    known.map(|(_, name)| format!(" ({name})")).unwrap_or_default()
 }
 
 /// Kills the processes of an attempt whose supervisor has died. Only their environment still tells them from others.

@@ -6,10 +6,10 @@
 
 use std::{
     collections::VecDeque,
-    io::{PipeReader, Read, Write},
+    io::{PipeReader, PipeWriter, Read, Write},
     os::{fd::AsFd, unix::process::CommandExt},
     path::{Path, PathBuf},
-    process::{ExitCode, Stdio},
+    process::{Child, Command, ExitCode, Stdio},
     thread::JoinHandle,
     time::Duration,
 };
@@ -23,13 +23,15 @@ use tokio::{
     io::AsyncReadExt,
     net::unix::pipe,
     signal::unix::{Signal, SignalKind, signal},
-    time::{MissedTickBehavior, interval, sleep},
+    time::sleep,
 };
 
 use super::{
     descendants::{self, Roots},
     folder,
+    launcher::{self, Report},
     printed::Writer,
+    sandbox::Sandbox,
 };
 
 /// The first argument of a supervisor; the second is its [`Job`] in JSON.
@@ -41,17 +43,30 @@ const MEASURE: Duration = Duration::from_millis(200);
 const DISK_EVERY: u32 = 5;
 /// How much of the end of the program's output is kept.
 const TAIL_BYTES: usize = 4096;
+/// How readily the kernel kills this process when memory runs out, up to 1000.
+const OOM_SCORE: &str = "/proc/self/oom_score_adj";
 
 /// The command to run, and its limits.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Job {
     pub command: Vec<String>,
+    pub sandbox: Option<Sandbox>,
+    /// The entries to skip, if the program runs once for each file.
+    pub each: Option<Vec<String>>,
     pub time_ms: u64,
+    /// The time from SIGTERM to SIGKILL.
+    pub grace_ms: u64,
     pub memory: u64,
     pub processes: u64,
     pub disk: u64,
     /// Path and beginning of the names of the files for what the program prints.
     pub printed: PathBuf,
+}
+
+impl Job {
+    fn has_launcher(&self) -> bool {
+        self.sandbox.is_some() || self.each.is_some()
+    }
 }
 
 /// How the program ended.
@@ -64,6 +79,8 @@ pub enum End {
     Processes,
     Disk,
     NotStarted(String),
+    /// The files of a run cannot be opened.
+    NoFile(String),
 }
 
 /// The supervisor's answer.
@@ -72,15 +89,20 @@ pub struct Verdict {
     pub end: End,
     /// The end of what the program printed.
     pub tail: String,
+    /// The file on which it failed.
+    pub file: Option<String>,
+    /// A process of another user, which could not be killed.
+    pub survivor: Option<i32>,
 }
 
 /// Runs the supervisor if this process was started as one; returns the process's exit code.
 pub fn run_if_asked() -> Option<ExitCode> {
-    let mut arguments = std::env::args().skip(1);
-    if arguments.next().as_deref() != Some(ARGUMENT) {
-        return None;
+    let mut arguments = std::env::args_os().skip(1);
+    let role = arguments.next().filter(|role| role == ARGUMENT || role == launcher::ARGUMENT)?;
+    let job = arguments.next().and_then(|text| serde_json::from_slice::<Job>(text.as_encoded_bytes()).ok());
+    if let Some(job) = job.as_ref().filter(|_| role == launcher::ARGUMENT) {
+        return Some(launcher::main(job));
     }
-    let job = arguments.next().and_then(|text| serde_json::from_str::<Job>(&text).ok());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let (Some(job), Ok(runtime)) = (job, runtime) else {
         let _ = writeln!(std::io::stderr(), "error: '{ARGUMENT}' is not a command; the daemon runs tasks by it");
@@ -117,57 +139,86 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
     let mut lifeline = pipe::Receiver::from_owned_fd(std::io::stdin().as_fd().try_clone_to_owned()?)?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let child_ended = signal(SignalKind::child())?;
+    let mut child_ended = signal(SignalKind::child())?;
     // The input does not count.
     let most = folder::disk_space(Path::new(".")).saturating_add(job.disk);
     let is_full = || folder::disk_space(Path::new(".")) > most;
     let (printed, output) = std::io::pipe()?;
-    let mut command = std::process::Command::new(&job.command[0]);
-    command.args(&job.command[1..]).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-    // A process group of its own: scripts end their children by `kill 0`.
-    let started = command.process_group(0).spawn();
-    // Its copies of the pipe would keep the reader waiting.
-    drop(command);
-    let program = match started {
-        Ok(child) => Pid::from_child(&child),
+    let mut child = match start(job, output) {
+        Ok(child) => child,
         Err(error) => {
-            return Ok(Some(Verdict {
-                end: End::NotStarted(why_not_started(&job.command[0], &error)),
-                tail: String::new(),
-            }));
+            let end = launcher::not_started(job, &error);
+            return Ok(Some(Verdict { end, tail: String::new(), file: None, survivor: None }));
         }
     };
     let reader = save_output(printed, Writer::new(job.printed.clone()));
     let mut byte = [0];
     let end = tokio::select! {
-        end = reap_until(program, child_ended) => Some(end?),
+        end = reap_until(Pid::from_child(&child), &mut child_ended) => Some(end?),
         exceeded = exceeded(job, is_full) => Some(exceeded?),
         () = sleep(Duration::from_millis(job.time_ms)) => Some(End::Time),
         _ = lifeline.read(&mut byte) => None,
         _ = terminate.recv() => None,
         _ = interrupt.recv() => None,
     };
-    kill_all().await?;
-    let end = end.map(|end| if end == End::Exited(0) && is_full() { End::Disk } else { end });
-    let tail = reader.join().unwrap_or_default();
-    Ok(end.map(|end| Verdict { end, tail }))
+    // A program beyond its memory, processes or disk gets no time to take more.
+    if matches!(end, None | Some(End::Time)) {
+        descendants::terminate()?;
+        tokio::select! {
+            () = reap_all(&mut child_ended) => {}
+            _ = exceeded(job, is_full) => {}
+            () = sleep(Duration::from_millis(job.grace_ms)) => {}
+        }
+    }
+    let survivor = kill_all().await?.map(|pid| pid.as_raw_nonzero().get());
+    let tail = match survivor {
+        None => reader.join().unwrap_or_default(),
+        // It keeps the pipe open.
+        Some(pid) => {
+            let _ = writeln!(std::io::stderr(), "warning: process {pid} of a task is another user's and keeps running");
+            String::new()
+        }
+    };
+    let Report { end, file } = match (end, child.stdout.take()) {
+        (Some(End::Exited(0)), Some(report)) => serde_json::from_str(&std::io::read_to_string(report)?)?,
+        (Some(end), _) => end.into(),
+        (None, _) => return Ok(None),
+    };
+    let end = if end == End::Exited(0) && is_full() { End::Disk } else { end };
+    Ok(Some(Verdict { end, tail, file, survivor }))
 }
 
-/// The kernel reports a script's missing interpreter as if the script were missing.
-fn why_not_started(program: &str, error: &std::io::Error) -> String {
-    let mut start = Vec::new();
-    let _ = std::fs::File::open(program).and_then(|file| file.take(256).read_to_end(&mut start));
-    let start = String::from_utf8_lossy(&start);
-    match (Errno::from_io_error(error), start.strip_prefix("#!").and_then(|rest| rest.split('\n').next())) {
-        (Some(Errno::NOENT), Some(line)) if line.ends_with('\r') => "it has Windows line ends; save it with LF".into(),
-        (Some(Errno::NOENT), Some(line)) => format!("its interpreter {:?} is missing", line.trim()),
-        (Some(Errno::NOEXEC), None) => format!("{error}; a script needs a first line such as #!/bin/sh"),
-        _ => error.to_string(),
+/// Starts the program, or its launcher.
+fn start(job: &Job, output: PipeWriter) -> std::io::Result<Child> {
+    let mut command;
+    if job.has_launcher() {
+        command = Command::new("/proc/self/exe");
+        command.arg0("task-launcher").args([launcher::ARGUMENT, &serde_json::to_string(job)?]);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(0);
+    } else {
+        command = launcher::command(job, None);
+        command.stdout(output.try_clone()?);
+    }
+    // The child inherits the score, so that the kernel kills it before the daemon or the supervisor.
+    let own = std::fs::read(OOM_SCORE).and_then(|own| std::fs::write(OOM_SCORE, "1000").map(|()| own));
+    let started = command.stderr(output).spawn();
+    let _ = own.and_then(|own| std::fs::write(OOM_SCORE, own));
+    started
+}
+
+/// Waits until this process has no child.
+async fn reap_all(child_ended: &mut Signal) {
+    loop {
+        match wait(WaitOptions::NOHANG) {
+            Ok(Some(_)) | Err(Errno::INTR) => tokio::task::yield_now().await,
+            Ok(None) => drop(child_ended.recv().await),
+            Err(_) => return,
+        }
     }
 }
 
 /// Waits for the end of `program`. Reaps its orphans meanwhile, which would stay zombies and use up process ids.
-async fn reap_until(program: Pid, mut child_ended: Signal) -> std::io::Result<End> {
+async fn reap_until(program: Pid, child_ended: &mut Signal) -> std::io::Result<End> {
     loop {
         match wait(WaitOptions::NOHANG) {
             Ok(Some((pid, status))) if pid == program => {
@@ -183,12 +234,10 @@ async fn reap_until(program: Pid, mut child_ended: Signal) -> std::io::Result<En
 
 /// Returns when a limit is exceeded.
 async fn exceeded(job: &Job, is_full: impl Fn() -> bool) -> std::io::Result<End> {
-    let mut measuring = interval(MEASURE);
-    measuring.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for round in 1u32.. {
-        measuring.tick().await;
+        sleep(MEASURE).await;
         let usage = descendants::usage(job.memory)?;
-        if usage.processes > job.processes {
+        if usage.processes > job.processes.saturating_add(job.has_launcher().into()) {
             return Ok(End::Processes);
         }
         if usage.memory > job.memory {
@@ -202,13 +251,18 @@ async fn exceeded(job: &Job, is_full: impl Fn() -> bool) -> std::io::Result<End>
 }
 
 /// Kills until this process has no child. Orphans become its children, so that it has no other descendants then either.
-async fn kill_all() -> std::io::Result<()> {
+/// Gives up when only processes of other users are left, and returns one.
+async fn kill_all() -> std::io::Result<Option<Pid>> {
     loop {
         match wait(WaitOptions::NOHANG) {
-            Err(Errno::CHILD) => return Ok(()),
+            Err(Errno::CHILD) => return Ok(None),
             Ok(Some(_)) => {}
             Ok(None) | Err(Errno::INTR) => {
-                descendants::kill(Roots::Children)?;
+                if descendants::kill(Roots::Children)? == 0
+                    && let Some(survivor) = descendants::foreign()?
+                {
+                    return Ok(Some(survivor));
+                }
                 sleep(Duration::from_millis(1)).await;
             }
             Err(error) => return Err(error.into()),

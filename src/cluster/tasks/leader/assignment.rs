@@ -48,12 +48,16 @@ impl Leader {
             self.prefetch.bulk_submitted(boot_ms());
         }
         let node = self.choose_idle_member(&task, &spec);
+        let (author, audience) = (spec.author, self.audiences.get(&task).copied().unwrap_or_default());
+        if let Some(node) = node {
+            self.reserve(task, node, &spec);
+        }
         let mut commands = vec![Command::Submit { task, spec }];
         if let Some(node) = node {
             self.pending.in_flight.insert(task, node);
             commands.push(Command::Assign { task, node, attempt: 1 });
         }
-        let submission = Submission { task, placed: node.is_some(), answer };
+        let submission = Submission { task, author, audience, placed: node.is_some(), answer };
         let proposal = self.propose(commands);
         self.start(async move { Completion::Submitted(submission, proposal.await) });
     }
@@ -72,13 +76,15 @@ impl Leader {
             Candidates::new(&self.sessions, &self.loads(), &self.accepting(now), &self.draining, missing);
         let want = TaskRequirements { kind, holders: &BTreeSet::new(), avoid: None, waited_ms: 0, all_here: false };
         let needs = Needs::of(&spec.params).unwrap_or_default();
-        Round::new(&self.reliability, &self.prefetch, now).choose(&want, 0, &fitting(candidates.of(kind), kind, &needs))
+        let mut fit = fitting(candidates.of(kind), kind, &needs);
+        self.reservations.mask(&mut fit, kind, &needs);
+        Round::new(&self.reliability, &self.prefetch, now).choose(&want, 0, &fit)
     }
 
     /// A spec's proposal ended: a submitter by RPC gets the reply, one by gossip a receipt. If the assignment failed,
     /// the task is queued.
     pub(super) fn submitted(&mut self, submission: Submission, replies: Result<Vec<Reply>, ProposeError>) {
-        let Submission { task, placed, answer } = submission;
+        let Submission { task, author, audience, placed, answer } = submission;
         let mut replies = replies.map(Vec::into_iter);
         let reply = match &mut replies {
             Ok(replies) => replies.next().ok_or(ProposeError::Timeout),
@@ -86,6 +92,7 @@ impl Leader {
         };
         if !matches!(reply, Ok(Reply::Task { .. })) {
             self.submitted_via.remove(&task);
+            self.audiences.remove(&task);
         }
         if placed {
             self.assigned(vec![task], replies.map(Iterator::collect));
@@ -94,12 +101,9 @@ impl Leader {
             // A submitter that no longer waits submits again.
             (Some(answer), reply) => drop(answer.send(reply)),
             (None, Ok(Reply::Task { id, index, .. })) => {
-                self.receipt(ReceiptBody::Accepted { task: id, log_index: index });
+                self.receipt(audience, ReceiptBody::Accepted { task: id, log_index: index });
             }
-            (None, Ok(Reply::Refused { message, .. })) => {
-                tracing::info!(%task, "a spec is refused: {message}");
-                self.refused_specs.put(task, message);
-            }
+            (None, Ok(Reply::Refused { kind, message })) => self.refuse_spec(author, task, kind, &message),
             (None, Ok(_)) => {}
             (None, Err(e)) => tracing::debug!(%task, "a spec was not proposed: {e}"),
         }
@@ -125,7 +129,13 @@ impl Leader {
             let PendingTask { kind, holders, avoid, needs, attempts, .. } = waiting;
             let all_here = missing == AbsentWorkers::None;
             let want = TaskRequirements { kind, holders, avoid: *avoid, waited_ms, all_here };
-            let node = round.choose(&want, *attempts, &fitting(candidates, kind, needs))?;
+            let mut fit = fitting(candidates, kind, needs);
+            self.reservations.mask(&mut fit, kind, needs);
+            let Some(node) = round.choose(&want, *attempts, &fit) else {
+                self.reservations.wait(&fit, needs);
+                return None;
+            };
+            self.reservations.reserve(task, node, kind, needs.clone());
             if waiting.input.is_some() {
                 self.pending.held.insert(task, holders.contains(&node));
             }
@@ -177,7 +187,9 @@ impl Leader {
             let stalled_ms = waiting.holders.iter().map(|node| self.prefetch.stalled_ms(*node, now));
             match place(*task, waiting, stalled_ms.fold(waited_ms, u64::min), candidates) {
                 Some(assignment) => chosen.push(assignment),
-                None if !waiting.holders.is_empty() && waited_ms >= PATIENCE_MS => movable.push((*task, &*waiting)),
+                None if !waiting.holders.is_empty() && waited_ms >= waiting.size.patience_ms() => {
+                    movable.push((*task, &*waiting))
+                }
                 None => {}
             }
         }
@@ -186,6 +198,7 @@ impl Leader {
             .into_iter()
             .filter_map(|(task, waiting)| place(task, waiting, PATIENCE_MS, candidates.of(&waiting.kind)));
         chosen.extend(moved.take(MAX_ASSIGN - chosen.len()));
+        self.reservations.end_round();
         for (node, query, cid) in ask {
             self.send(node, ToWorker::HoldsQuery { query, cid });
         }
@@ -221,6 +234,9 @@ impl Leader {
                     tracing::debug!(%task, "an assignment is refused: {message}");
                 }
                 self.pending.in_flight.remove(task);
+                if self.leases.current(task).is_none() {
+                    self.reservations.release(task);
+                }
                 self.enqueue(*task);
             }
         }

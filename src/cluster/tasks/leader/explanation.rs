@@ -89,6 +89,9 @@ impl Leader {
             if !missing.is_empty() {
                 return format!("has no {missing}");
             }
+            if let Some(what) = self.reservations.obstacle(member.node, kind, &needs) {
+                return format!("has reserved its {what} for other tasks");
+            }
             let again = match tried.contains(&member.node) {
                 true => ", but an attempt failed there",
                 false if self.reliability.is_unreliable(member.node, now) => ", but its last attempts at tasks failed",

@@ -10,7 +10,10 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered}
 use lru::LruCache;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{LeaderMsg, NewSession, queue::PendingTasks, quota::Quota, retention::Retention};
+use super::{
+    LeaderMsg, NewSession, queue::PendingTasks, quota::Quota, receipts::Notice, reservations::Reservations,
+    retention::Retention,
+};
 use crate::base::{HasKind, Kind, NodeId, PeerId, Role};
 use crate::cluster::link::{Link, session::ToWorker};
 use crate::cluster::local::{
@@ -19,7 +22,7 @@ use crate::cluster::local::{
 };
 use crate::cluster::membership::Members;
 use crate::cluster::model::{
-    Fence, Member, MemberState, ReceiptBody, SignedSpec, TaskId, TaskSpec, TaskState,
+    Fence, Member, MemberState, Needs, ReceiptBody, TaskId, TaskSpec, TaskState,
     needs::FEATURE,
     spec::{IN_JOB, RETRY},
     view::Via,
@@ -28,11 +31,13 @@ use crate::cluster::raft::{ProposeError, Raft};
 use crate::cluster::state::{Command, Event, Reply, StateError};
 use crate::cluster::tasks::{
     TaskServer,
+    bucket::Buckets,
     plan::{
         lease::{self, Leases},
         prefetch::{PREFETCHES, Prefetch, RETURNED},
         reliability::Reliability,
     },
+    topics::Audience,
 };
 
 /// Proposals and other background work at once; specs beyond it are dropped.
@@ -65,11 +70,15 @@ pub(super) enum Completion {
     Counted(HashMap<PeerId, u64>),
     /// A task of a kind that no member runs was failed, or is left to the next refill.
     Refused(TaskId),
+    /// The sizes of these tasks' inputs.
+    Sized(Vec<TaskId>, Vec<Option<u64>>),
 }
 
 /// A spec that is being proposed.
 pub(super) struct Submission {
     pub task: TaskId,
+    pub author: PeerId,
+    pub audience: Audience,
     /// Whether the same entry assigns it to a worker.
     pub placed: bool,
     /// The submitter that waits for the reply; none for a spec from the tasks topic.
@@ -109,17 +118,22 @@ pub(super) struct Leader {
     pub raft: Raft,
     pub data: Arc<dyn DataPlane>,
     pub members: Arc<Members>,
-    pub bodies: mpsc::Sender<ReceiptBody>,
+    pub bodies: mpsc::Sender<Notice>,
     pub sessions: BTreeMap<NodeId, MemberSession>,
     /// The task kinds of every member that had a session with this leader, until its removal.
     pub kinds: BTreeMap<NodeId, Vec<String>>,
     pub leases: Leases,
+    pub reservations: Reservations,
     pub pending: PendingTasks,
     /// Deadlines of tasks that have not ended: (milliseconds since 1970, task).
     pub deadlines: BTreeSet<(u64, TaskId)>,
     /// How the tasks that this leader proposed were submitted, until they end.
     pub submitted_via: HashMap<TaskId, Via>,
-    /// Why the latest specs from the tasks topic were refused, which no receipt says.
+    /// The receivers of the receipts of those that were published.
+    pub audiences: HashMap<TaskId, Audience>,
+    /// Limits the refusals for each author, and under this master's own ID all together.
+    pub refusals: Buckets,
+    /// Why the latest specs from the tasks topic were refused.
     pub refused_specs: LruCache<TaskId, String>,
     pub draining: BTreeSet<NodeId>,
     /// Members that said that they stop, until their next session.
@@ -139,7 +153,7 @@ pub(super) struct Leader {
 }
 
 impl Leader {
-    pub fn new(server: &TaskServer, bodies: mpsc::Sender<ReceiptBody>) -> Self {
+    pub fn new(server: &TaskServer, bodies: mpsc::Sender<Notice>) -> Self {
         Leader {
             link: server.link.clone(),
             raft: server.raft.clone(),
@@ -152,6 +166,9 @@ impl Leader {
             pending: PendingTasks::default(),
             deadlines: BTreeSet::new(),
             submitted_via: HashMap::new(),
+            audiences: HashMap::new(),
+            refusals: Buckets::default(),
+            reservations: Reservations::default(),
             refused_specs: LruCache::new(MAX_REFUSED_SPECS),
             draining: BTreeSet::new(),
             stopped: BTreeSet::new(),
@@ -225,10 +242,12 @@ impl Leader {
         let now = boot_ms();
         let state = self.raft.state().clone();
         self.submitted_via.retain(|task, _| state.task(task).is_ok_and(|r| r.is_none_or(|r| !r.state.is_final())));
+        self.audiences.retain(|task, _| self.submitted_via.contains_key(task));
         self.deadlines.clear();
         // Attempts whose end was missed must not count as load for ever.
         self.leases = Leases::extended(lease::extension_ms(self.raft.timing().election_max_ms));
         self.pending.settle(|task| state.task(task).is_ok_and(|r| r.is_none_or(|r| r.state == TaskState::Pending)));
+        self.reservations.retain(|task| self.pending.in_flight.contains_key(task));
         self.pending.cursor = None;
         state.members()?.into_iter().for_each(|m| self.watch(&m));
         let mut after = None;
@@ -239,6 +258,7 @@ impl Leader {
             for record in page {
                 if let (Some(fence), Some(node)) = (record.fence, record.node) {
                     self.leases.grant(record.id, fence, node, now);
+                    self.reserve(record.id, node, &record.spec);
                     self.deadlines.insert((record.spec.not_after_ms, record.id));
                 }
             }
@@ -280,49 +300,12 @@ impl Leader {
             Completion::Forgotten => self.forgetting = false,
             Completion::Pruned(refused) => self.retention.checked(refused),
             Completion::Refused(task) => self.pending.forget(&task),
+            Completion::Sized(tasks, sizes) => self.sized(tasks, sizes),
         }
     }
 
-    pub fn receipt(&self, body: ReceiptBody) {
-        if self.bodies.try_send(body).is_err() {
-            tracing::debug!("the receipt queue is full; a receipt is dropped, its submitter repeats the spec");
-        }
-    }
-
-    /// A verified spec from the tasks topic: a known task is answered with its receipts, a new one is proposed.
-    pub fn submit_gossiped(&mut self, task: TaskId, signed: SignedSpec) {
-        match self.raft.state().task(&task) {
-            Ok(Some(record)) => {
-                self.receipt(ReceiptBody::accepted(&record));
-                if record.state.is_final() {
-                    self.receipt(ReceiptBody::of(&record));
-                } else {
-                    self.submitted_via.insert(task, Via::Gossip);
-                }
-            }
-            Ok(None) if signed.spec.not_after_ms <= self.link.log_ms() => {
-                tracing::debug!(%task, "a spec is dropped: its deadline has passed");
-            }
-            Ok(None) if self.work.len() < MAX_WORK => {
-                let author = &signed.certificate;
-                let removed = match author.node {
-                    Some(node) => self.raft.state().was_removed(&author.peer, node),
-                    None => crate::cluster::membership::leechers::removed_at(self.raft.state(), &author.peer)
-                        .map(|at| at.is_some()),
-                };
-                if removed.unwrap_or(true) {
-                    return tracing::debug!(%task, "a spec is dropped: its author was removed");
-                }
-                if let Some(why) = self.over_quota(&signed.spec.author) {
-                    tracing::debug!(%task, "a spec is dropped: {why}");
-                    return drop(self.refused_specs.put(task, why));
-                }
-                self.submitted_via.insert(task, Via::Gossip);
-                self.submit(task, signed.spec, None);
-            }
-            Ok(None) => tracing::debug!(%task, "too many proposals are running; a spec is dropped"),
-            Err(e) => tracing::error!("a task cannot be read: {e}"),
-        }
+    pub fn reserve(&mut self, task: TaskId, node: NodeId, spec: &TaskSpec) {
+        self.reservations.reserve(task, node, &spec.kind, Needs::of(&spec.params).unwrap_or_default());
     }
 
     /// A verified spec submitted by RPC: a known task is answered at once, a new one is proposed.
@@ -348,7 +331,14 @@ impl Leader {
 
     pub fn handle_message(&mut self, msg: LeaderMsg) {
         match msg {
-            LeaderMsg::Spec { task, signed } => self.submit_gossiped(task, *signed),
+            LeaderMsg::Spec { task, signed, masters_only } => {
+                let audience = if masters_only { Audience::Author(signed.spec.author) } else { Audience::Everyone };
+                self.submit_gossiped(task, *signed, audience);
+            }
+            // An accepted task may be repeated too often, or after its certificate has expired.
+            LeaderMsg::Refuse(_, body) if !matches!(self.raft.state().task(&body.task), Ok(None)) => {}
+            LeaderMsg::Refuse(author, body) => self.refuse_spec(author, body.task, body.kind, &body.message),
+            LeaderMsg::Runners { kind, author, answer } => drop(answer.send(self.runners(&kind, author))),
             LeaderMsg::Submit { task, spec, answer } => self.submit_direct(task, *spec, answer),
             LeaderMsg::PendingReason { task, answer } => drop(answer.send(self.pending_reason(&task))),
             LeaderMsg::Explain { task, answer } => drop(answer.send(self.explain(&task))),
@@ -365,7 +355,7 @@ impl Leader {
                 }
             }
             LeaderMsg::Holds { node, query, held } => self.pending.answer(query, node, held),
-            LeaderMsg::Problem(answer) => drop(answer.send(self.retention.problem())),
+            LeaderMsg::Problem(answer) => drop(answer.send(self.problems())),
             LeaderMsg::Idle(mut nodes, answer) => {
                 nodes.retain(|node| self.ready && !self.sessions.contains_key(node) && self.leases.load(*node) == 0);
                 let _ = answer.send(nodes);
@@ -380,6 +370,7 @@ impl Leader {
             self.leases.expire_lost(node, &running);
         }
         self.kinds.insert(node, kinds.clone());
+        self.reservations.offer(node, &kinds);
         let outdated = !kinds.iter().any(|kind| kind.starts_with(FEATURE));
         self.members.session_opened(node, self.sessions.contains_key(&node), outdated);
         if self.members.takeovers(node) <= Some(1) {
@@ -435,9 +426,11 @@ impl Leader {
     }
 
     fn send_assignment(&mut self, node: NodeId, task: TaskId, fence: Fence) {
+        let offers =
+            |kind: &str| self.sessions.get(&node).is_some_and(|session| session.runs(kind) || session.suspends(kind));
         match self.raft.state().task(&task) {
             // This master assigned the task to itself only to fail it, see `refuse`.
-            Ok(Some(record)) if Some(node) == self.link.node && !self.data.kinds().contains(&record.spec.kind) => {}
+            Ok(Some(record)) if Some(node) == self.link.node && !offers(&record.spec.kind) => {}
             Ok(Some(mut record)) if record.fence == Some(fence) && record.state == TaskState::Assigned => {
                 // Workers of the first release, which do not prefetch, would pass it to the handler.
                 if record.attempts > 1 && self.sessions.get(&node).is_some_and(|session| session.runs(PREFETCHES)) {
@@ -468,6 +461,12 @@ impl Leader {
             Event::TaskSubmitted { id } => self.enqueue(id),
             Event::TaskAssigned { id, node, fence } => {
                 self.pending.placed(&id);
+                // Its proposal may have timed out before.
+                if self.reservations.member_of(&id) != Some(node)
+                    && let Ok(Some(record)) = self.raft.state().task(&id)
+                {
+                    self.reserve(id, node, &record.spec);
+                }
                 self.leases.grant(id, fence, node, boot_ms());
                 self.send_assignment(node, id, fence);
             }
@@ -478,12 +477,15 @@ impl Leader {
                     self.reliability.failed(node, boot_ms());
                 }
                 self.leases.end(&id);
+                self.reservations.release(&id);
                 self.send(node, ToWorker::Cancel { task: id, fence });
                 self.enqueue(id);
             }
             Event::TaskEnded { id, state, attempt } => {
                 self.leases.end(&id);
                 self.pending.ended(&id);
+                self.reservations.release(&id);
+                let audience = self.audiences.remove(&id).unwrap_or_default();
                 match attempt {
                     Some((node, _)) if state == TaskState::Completed => self.reliability.succeeded(node),
                     Some((node, fence)) => self.send(node, ToWorker::Cancel { task: id, fence }),
@@ -499,7 +501,7 @@ impl Leader {
                         // Submitters by RPC ask for the outcome by RPC. Of an earlier leader's tasks only jobs are known to.
                         let in_job = record.spec.params.contains_key(IN_JOB);
                         if self.submitted_via.remove(&id).map_or(!in_job, |via| via != Via::Direct) {
-                            self.receipt(ReceiptBody::of(&record));
+                            self.receipt(audience, ReceiptBody::of(&record));
                         }
                     }
                     Ok(None) => {}
@@ -515,6 +517,7 @@ impl Leader {
                 self.sessions.remove(&node);
                 self.prefetch.forget(node);
                 self.kinds.remove(&node);
+                self.reservations.forget(node);
                 self.draining.remove(&node);
                 self.stopped.remove(&node);
             }

@@ -7,14 +7,18 @@
 mod assignment;
 mod candidates;
 mod explanation;
+mod handlers;
 mod leader_core;
 mod pending_reason;
 mod periodic;
+mod published;
 mod queue;
 mod quota;
 mod receipts;
+mod reservations;
 mod retention;
 mod round;
+mod transfers;
 mod turns;
 
 use std::sync::Arc;
@@ -25,11 +29,13 @@ use tokio::sync::{
     mpsc, oneshot, watch,
 };
 
-use super::{Submitter, TaskServer, receipt_cache::UnacceptedSpecs};
+use super::{Submitter, TaskServer, receipt_cache::UnacceptedSpecs, topics::Audience};
 use crate::base::{NodeId, PeerId, Role};
 use crate::cluster::link::session::ToWorker;
 use crate::cluster::local::boot_ms;
-use crate::cluster::model::{Fence, SignedSpec, TaskId, TaskSpec, alerts::Alert, reports::TaskExplanation};
+use crate::cluster::model::{
+    ClusterError, Fence, SignedSpec, TaskId, TaskSpec, alerts::Alert, refusal::RefusalBody, reports::TaskExplanation,
+};
 use crate::cluster::raft::ProposeError;
 use crate::cluster::state::Reply;
 
@@ -96,8 +102,12 @@ pub enum LeaderMsg {
         /// Whether it holds the input.
         held: bool,
     },
-    /// Asks for the alert of a cluster with too many task records.
-    Problem(oneshot::Sender<Option<Alert>>),
+    /// Asks for the alerts about tasks.
+    Problem(oneshot::Sender<Vec<Alert>>),
+    /// Asks for the members that would run an author's tasks of a kind, with their capacities.
+    Runners { kind: String, author: PeerId, answer: oneshot::Sender<Result<Vec<(PeerId, u32)>, ClusterError>> },
+    /// This author has published a spec that is invalid, or beyond its rate.
+    Refuse(PeerId, RefusalBody),
     /// Asks which of these members have neither a session nor an attempt.
     Idle(Vec<NodeId>, oneshot::Sender<Vec<NodeId>>),
     /// A verified spec from the tasks topic.
@@ -106,6 +116,8 @@ pub enum LeaderMsg {
         task: TaskId,
         /// The spec.
         signed: Box<SignedSpec>,
+        /// Whether it was published for the masters alone, so that only its author gets the receipts.
+        masters_only: bool,
     },
     /// A verified spec submitted by RPC. The submitter waits for `answer`; a master that does not lead drops it.
     Submit {
@@ -143,7 +155,7 @@ pub async fn run(server: Arc<TaskServer>, submitter: Arc<Submitter>, mut inbox: 
                 changed = leads.changed() => if changed.is_err() { return },
                 msg = inbox.recv() => match msg {
                     // A follower sends no receipt; it keeps the spec in case it becomes the leader.
-                    Some(LeaderMsg::Spec { task, signed }) => unaccepted.remember(task, *signed, boot_ms()),
+                    Some(LeaderMsg::Spec { task, signed, .. }) => unaccepted.remember(task, *signed, boot_ms()),
                     // Dropping a session or an answer makes the worker or submitter look for the leader.
                     Some(_) => {}
                     None => return,
@@ -177,7 +189,7 @@ async fn run_as_leader(
             for signed in unaccepted.all(boot_ms()) {
                 let task = signed.spec.id();
                 unaccepted.accepted(&task);
-                leader.submit_gossiped(task, signed);
+                leader.submit_gossiped(task, signed, Audience::Everyone);
             }
         }
         tokio::select! {

@@ -69,14 +69,16 @@ impl Leader {
         if !open.iter().any(|(node, session)| loads.get(*node).is_none_or(|load| *load < session.capacity)) {
             return Some(format!("no worker has a free slot: the {who} run as many tasks as they can; {ADD_WORKER}"));
         }
-        None
+        let taken = open.iter().map(|(node, _)| self.reservations.obstacle(**node, kind, &needs));
+        let what = taken.collect::<Option<Vec<_>>>()?.pop()?;
+        Some(format!("the {who} have reserved their {what} for other tasks"))
     }
 
     fn no_member_runs(&self, kind: &str) -> String {
         if self.sessions.values().any(|session| session.suspends(kind)) {
             return format!(
                 "every member that runs tasks of kind '{kind}' has suspended it, because its last attempts failed there; it \
-                 tries again within an hour, or when its daemon is restarted"
+                 tries again within an hour, or when its settings change"
             );
         }
         let unknown = kinds::unknown(kind, &self.known_kinds());

@@ -33,6 +33,7 @@ impl Leader {
             self.propose_due(now);
         }
         self.count_tasks(now);
+        self.ask_sizes();
         if self.pending.runs_dry() || now.saturating_sub(self.last_refill_ms) >= REFILL.as_millis() as u64 {
             self.refill();
         }

@@ -8,11 +8,12 @@ use std::{
 
 use super::{
     leader_core::Leader,
+    transfers::InputSize,
     turns::{TaskClass, Turn, Turns},
 };
 use crate::base::{Cid, NodeId};
 use crate::cluster::local::boot_ms;
-use crate::cluster::model::{Needs, TaskId, TaskRecord, TaskState};
+use crate::cluster::model::{Needs, TaskId, TaskRecord, TaskState, handlers::BYTES};
 use crate::cluster::state::StateError;
 use crate::cluster::tasks::plan::prefetch::RETURNED;
 
@@ -39,6 +40,7 @@ pub(super) struct PendingTask {
     pub kind: String,
     pub needs: Needs,
     pub input: Option<Cid>,
+    pub size: InputSize,
     pub attempts: u32,
     pub avoid: Option<NodeId>,
     pub not_before_ms: u64,
@@ -88,11 +90,13 @@ impl PendingTasks {
         let turn = self.turns.give(record);
         let key = (turn.position, record.accepted_index, record.id);
         let input = record.spec.near();
+        let bytes = record.spec.params.get(BYTES).and_then(|bytes| bytes.parse().ok());
         let waiting = PendingTask {
             turn,
             kind: record.spec.kind.clone(),
             needs: needs_of(record),
             input,
+            size: bytes.map_or(InputSize::Unasked, InputSize::Bytes),
             attempts: record.attempts,
             avoid: tried.filter(|_| record.error.as_deref() != Some(RETURNED)),
             not_before_ms: record.not_before_ms,
@@ -290,6 +294,7 @@ impl Leader {
             self.deadlines.insert((record.spec.not_after_ms, record.id));
             let kind = &record.spec.kind;
             let refusal = refusals.entry(kind.clone()).or_insert_with(|| self.refusal(kind)).clone();
+            let refusal = refusal.or_else(|| self.version_gone(&record));
             if refusal.is_some_and(|why| !self.pending.is_in_flight(&record.id) && self.refuse(&record, why)) {
                 continue;
             }

@@ -1,48 +1,64 @@
-//! Signs receipts and publishes them on the receipts topic, batched when many are queued.
+//! Signs receipts and refusals, and publishes them, batched when many are queued.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::sync::mpsc;
 
-use crate::base::random;
-use crate::cluster::model::ReceiptBody;
+use crate::base::{PeerId, random};
+use crate::cluster::model::{ClusterError, Receipt, ReceiptBody, refusal::RefusalBody};
 use crate::cluster::tasks::{
-    Submitter,
-    topics::{MAX_ITEMS, Payload, receipts_topic},
+    Submitter, publisher,
+    topics::{Audience, Payload, refusals_topic},
 };
-use crate::net::NetError;
 
 /// Most queued receipts; more are dropped, and their submitters repeat the spec.
 const QUEUE: usize = 4_096;
+/// Most that are signed before they are published.
+const BATCH: usize = 256;
 
-/// Starts the task that publishes receipts.
-pub(super) fn start(submitter: &Arc<Submitter>) -> mpsc::Sender<ReceiptBody> {
+/// An answer to a published spec.
+pub(super) enum Notice {
+    Receipt(Audience, Box<ReceiptBody>),
+    Refusal(PeerId, RefusalBody),
+}
+
+/// Starts the task that publishes them.
+pub(super) fn start(submitter: &Arc<Submitter>) -> mpsc::Sender<Notice> {
     let (bodies, queue) = mpsc::channel(QUEUE);
-    submitter.link.tasks.spawn("receipts", publish(submitter.clone(), queue));
+    submitter.link.tasks.spawn("receipts", run(submitter.clone(), queue));
     bodies
 }
 
-async fn publish(submitter: Arc<Submitter>, mut queue: mpsc::Receiver<ReceiptBody>) {
-    let topic = receipts_topic(&submitter.link.cluster);
-    let mut due = Vec::with_capacity(MAX_ITEMS);
-    while queue.recv_many(&mut due, MAX_ITEMS).await > 0 {
-        let mut receipts = Vec::with_capacity(due.len());
-        for body in due.drain(..) {
-            match body.sign(submitter.link.certificate(), submitter.link.repo.keypair()) {
-                Ok(receipt) => {
-                    submitter.receipts.note(receipt.clone());
-                    receipts.push(receipt);
-                }
-                Err(e) => tracing::error!("a receipt cannot be signed: {e}"),
-            }
+async fn run(submitter: Arc<Submitter>, mut queue: mpsc::Receiver<Notice>) {
+    let mut due = Vec::new();
+    while let count @ 1.. = queue.recv_many(&mut due, BATCH).await {
+        if let Err(e) = publish(&submitter, std::mem::take(&mut due)).await {
+            tracing::debug!("receipts were not published: {e}");
         }
-        for payload in Payload::pack(receipts, random::u64) {
-            match submitter.link.net.gossip().publish(&topic, payload).await {
-                Ok(()) | Err(NetError::NoPeers { .. }) => {}
-                Err(e) => tracing::debug!("receipts were not published: {e}"),
+        publisher::linger(count, BATCH).await;
+    }
+}
+
+async fn publish(Submitter { link, receipts, .. }: &Submitter, due: Vec<Notice>) -> Result<(), ClusterError> {
+    let mut batches: BTreeMap<Audience, Vec<Receipt>> = BTreeMap::new();
+    for notice in due {
+        match notice {
+            Notice::Receipt(audience, body) => {
+                let receipt = body.sign(link.certificate(), link.repo.keypair())?;
+                receipts.note(receipt.clone());
+                batches.entry(audience).or_default().push(receipt);
+            }
+            Notice::Refusal(author, body) if author == link.peer => receipts.note_refusal(body),
+            Notice::Refusal(author, body) => {
+                let payloads = Payload::pack(vec![body.sign(link.certificate(), link.repo.keypair())?], random::u64);
+                publisher::publish(link, &refusals_topic(&link.cluster, author), payloads).await?;
             }
         }
     }
+    for (audience, batch) in batches {
+        publisher::publish(link, &audience.topic(&link.cluster), Payload::pack(batch, random::u64)).await?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -20,9 +20,11 @@ use crate::cluster::link::{
 };
 use crate::cluster::local::{boot_ms, resources};
 use crate::cluster::model::{
-    ClusterError, MasterInfo,
+    ClusterError, MasterInfo, TaskSpec,
+    handlers::PROGRAM,
     needs::{FEATURE, Feature},
     resources::Resources,
+    spec::IN_JOB,
 };
 use crate::cluster::tasks::{
     Worker,
@@ -269,6 +271,16 @@ async fn open(
     }
 }
 
+/// The leader coordinates detached jobs, so it has the inputs and programs of their tasks.
+fn hint_leader(worker: &Worker, spec: &TaskSpec) {
+    if spec.params.get(IN_JOB).is_some_and(|job| !job.is_empty())
+        && let Some(leader) = worker.link.leader()
+    {
+        let program = spec.params.get(PROGRAM).and_then(|cid| cid.parse().ok());
+        spec.input.into_iter().chain(program).for_each(|cid| worker.data.hint(cid, leader));
+    }
+}
+
 /// Updates the masters' addresses; a master has them from its own log.
 fn update_masters(link: &Link, masters: Vec<MasterInfo>) {
     if link.master.is_none() {
@@ -396,7 +408,10 @@ async fn serve(
                     }
                     // The leader learns that this node stops, and assigns it again.
                     ToWorker::Assign { .. } if worker.stopping.is_cancelled() => {}
-                    ToWorker::Assign { task, fence, spec } => runner.assign(task, fence, *spec),
+                    ToWorker::Assign { task, fence, spec } => {
+                        hint_leader(worker, &spec);
+                        runner.assign(task, fence, *spec);
+                    }
                     ToWorker::Cancel { task, fence } => runner.cancel(task, fence),
                     ToWorker::CompleteAck { seq, verdict } => runner.settle(seq, verdict),
                     ToWorker::Masters { masters } => update_masters(&worker.link, masters),

@@ -1,0 +1,167 @@
+//! Sans-IO: what members say about their handlers, and how a task asks for a version, a mode or a sent program.
+//!
+//! Each request is a [need](super::needs) that begins with `ipfs-kit.`, so no leader assigns the task to a worker that
+//! would ignore it. The worker checks it again, and hides it from the handler.
+
+use std::collections::BTreeMap;
+
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::needs::{FEATURE, NEEDS};
+use crate::base::{Cid, PeerId};
+
+type Params = BTreeMap<String, String>;
+
+/// The kind of tasks that bring their program.
+pub const SENT_KIND: &str = "ipfs-kit.program";
+/// The parameter with the CID of that program.
+pub const PROGRAM: &str = "ipfs-kit.program";
+/// The parameter with the size of the input, in bytes.
+pub const BYTES: &str = "ipfs-kit.bytes";
+/// The need and the parameter of a task whose program runs once for each file. The value has the entries to skip, with `/`
+/// between them.
+pub const EACH: &str = "ipfs-kit.each";
+/// Part of the error of a task whose version is not installed.
+pub const OTHER_VERSION: &str = "the handler has changed since the task was submitted";
+/// The feature of a worker that runs the programs of all authors.
+pub const ANY_AUTHOR: &str = "ipfs-kit.author.any";
+
+pub(super) const AUTHOR: &str = "ipfs-kit.author.";
+const VERSION: &str = "ipfs-kit.version.";
+const SLOTS: &str = "#ipfs-kit.slots ";
+
+/// A handler of one member, or of all members that have the same version.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HandlerInfo {
+    /// A hash of all that decides its results; without one they cannot be reused.
+    pub version: Option<String>,
+    /// Whether its operator has declared that equal inputs give equal results.
+    pub deterministic: bool,
+    /// Whether it can run once for each file.
+    pub each: bool,
+    /// How many of its tasks run at once.
+    pub slots: u32,
+}
+
+/// A hash that fits into the name of a feature.
+pub fn digest(bytes: &[u8]) -> String {
+    HEXLOWER.encode(&Sha256::digest(bytes)[..16])
+}
+
+/// The feature of a worker that has this version of a handler.
+pub fn version_feature(version: &str) -> String {
+    format!("{VERSION}{version}")
+}
+
+/// The feature of a worker that runs this author's programs.
+pub fn author_feature(author: PeerId) -> String {
+    format!("{AUTHOR}{}", digest(&author.to_bytes()))
+}
+
+/// Whether a member with these kinds and features runs this author's programs.
+pub fn allows(kinds: &[String], author: PeerId) -> bool {
+    has(kinds, ANY_AUTHOR) || has(kinds, &author_feature(author))
+}
+
+/// Whether a member with these kinds and features has a feature without a number.
+pub fn has(kinds: &[String], feature: &str) -> bool {
+    kinds.iter().any(|entry| entry.strip_prefix(FEATURE) == Some(feature))
+}
+
+/// The error of a task whose program may not run.
+pub fn not_allowed(author: PeerId) -> String {
+    format!("programs sent by {author} are not allowed; a worker allows them in its setting tasks.program_authors")
+}
+
+/// The entry among a member's kinds that limits the tasks of one kind.
+pub fn slots_entry(kind: &str, slots: u32) -> String {
+    format!("{SLOTS}{kind} {slots}")
+}
+
+/// Reads a [`slots_entry`].
+pub fn read_slots(entry: &str) -> Option<(&str, u64)> {
+    let (kind, slots) = entry.strip_prefix(SLOTS)?.split_once(' ')?;
+    Some((kind, slots.parse().ok()?))
+}
+
+fn add_need(params: &mut Params, need: &str) {
+    params.entry(NEEDS.into()).and_modify(|needs| *needs = format!("{needs} {need}")).or_insert_with(|| need.into());
+}
+
+/// Lets the task complete only by this version of its handler.
+pub fn require_version(params: &mut Params, version: &str) {
+    add_need(params, &version_feature(version));
+}
+
+/// The version of [`require_version`].
+pub fn required_version(params: &Params) -> Option<&str> {
+    params.get(NEEDS)?.split_whitespace().find_map(|need| need.strip_prefix(VERSION))
+}
+
+/// Lets the program run once for each file of the input, except in the entries `shared`.
+pub fn run_for_each_file(params: &mut Params, shared: &[&str]) {
+    add_need(params, EACH);
+    params.insert(EACH.into(), shared.join("/"));
+}
+
+/// Names the program of `author`'s task of the kind [`SENT_KIND`].
+pub fn send_program(params: &mut Params, program: Cid, author: PeerId) {
+    add_need(params, &author_feature(author));
+    params.insert(PROGRAM.into(), program.to_string());
+}
+
+/// The needs that the task's submitter has named.
+pub fn own_needs(params: &Params) -> Vec<String> {
+    let needs = params.get(NEEDS).into_iter().flat_map(|needs| needs.split_whitespace());
+    needs.filter(|need| !need.starts_with("ipfs-kit.")).map(str::to_owned).collect()
+}
+
+/// What a task asks of its worker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Invocation {
+    pub version: Option<String>,
+    /// The entries to skip, if the program runs once for each file.
+    pub each: Option<Vec<String>>,
+    pub program: Option<Cid>,
+}
+
+impl Invocation {
+    /// Takes it out of a task's parameters, so that the result cannot depend on its form.
+    pub fn take(params: &mut Params) -> Self {
+        let (version, own) = (required_version(params).map(str::to_owned), own_needs(params));
+        if own.is_empty() {
+            params.remove(NEEDS);
+        } else {
+            params.insert(NEEDS.into(), own.join(" "));
+        }
+        let each = params.remove(EACH).map(|shared| shared.split_terminator('/').map(str::to_owned).collect());
+        Invocation { version, each, program: params.remove(PROGRAM).and_then(|cid| cid.parse().ok()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::model::{Needs, spec::tests::cid};
+
+    #[test]
+    fn requests_are_needs_that_the_handler_does_not_see() {
+        let (own, author, version) = (Params::from([(NEEDS.into(), "gpu".into())]), PeerId::random(), digest(b"1"));
+        let mut params = own.clone();
+        require_version(&mut params, &version);
+        run_for_each_file(&mut params, &["a", "b"]);
+        send_program(&mut params, cid("program"), author);
+        let fits = |allowed: &str| {
+            let features = ["gpu", EACH, &version_feature(&version), allowed].map(|name| format!("#{name}"));
+            Needs::of(&params).unwrap().are_met_by(&features)
+        };
+        assert!(fits(ANY_AUTHOR) && fits(&author_feature(author)) && !fits(&author_feature(PeerId::random())));
+        let (each, program) = (Some(vec!["a".into(), "b".into()]), Some(cid("program")));
+        assert_eq!(Invocation::take(&mut params), Invocation { version: Some(version), each, program });
+        assert_eq!(params, own);
+    }
+}

@@ -1,0 +1,71 @@
+//! Weighs the transfer of an input against the wait for a worker that stores it.
+//!
+//! The leader cannot know when a slot becomes free. A task therefore waits as long as the transfer would take, which is at
+//! worst twice as slow as the best choice.
+
+use std::collections::BTreeMap;
+
+use super::leader_core::{Completion, Leader};
+use crate::base::{Cid, NodeId};
+use crate::cluster::link::worker_messages::{MAX_SIZES, WorkerRequest, WorkerResponse};
+use crate::cluster::model::TaskId;
+use crate::cluster::tasks::{inquiry, plan::scheduler::PATIENCE_MS};
+
+/// The assumed cost of a transfer: its start, and then 50 MB a second.
+const START_MS: u64 = 250;
+const BYTES_PER_MS: u64 = 50_000;
+
+/// What the leader knows of the size of a task's input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum InputSize {
+    Unasked,
+    Unknown,
+    Bytes(u64),
+}
+
+impl InputSize {
+    /// How long the task waits for a holder, in milliseconds.
+    pub fn patience_ms(self) -> u64 {
+        match self {
+            InputSize::Bytes(bytes) => (START_MS + bytes / BYTES_PER_MS).min(PATIENCE_MS),
+            InputSize::Unasked | InputSize::Unknown => PATIENCE_MS,
+        }
+    }
+}
+
+impl Leader {
+    /// Asks holders for the sizes of the inputs whose tasks wait for them.
+    pub(super) fn ask_sizes(&mut self) {
+        let mut wanted: BTreeMap<NodeId, (Vec<TaskId>, Vec<Cid>)> = BTreeMap::new();
+        for ((.., task), waiting) in &mut self.pending.queue {
+            if let (InputSize::Unasked, Some(input), Some(holder)) =
+                (waiting.size, waiting.input, waiting.holders.first())
+            {
+                let (tasks, inputs) = wanted.entry(*holder).or_default();
+                if tasks.len() < MAX_SIZES {
+                    waiting.size = InputSize::Unknown;
+                    tasks.push(*task);
+                    inputs.push(input);
+                }
+            }
+        }
+        for (holder, (tasks, inputs)) in wanted {
+            let Some(peer) = self.sessions.get(&holder).map(|session| session.peer) else { continue };
+            let (link, data) = (self.link.clone(), self.data.clone());
+            self.start(async move {
+                match inquiry::ask(&link, &*data, peer, WorkerRequest::Sizes(inputs)).await {
+                    Ok(WorkerResponse::Sizes(sizes)) => Completion::Sized(tasks, sizes),
+                    _ => Completion::Sized(tasks, Vec::new()),
+                }
+            });
+        }
+    }
+
+    pub(super) fn sized(&mut self, tasks: Vec<TaskId>, sizes: Vec<Option<u64>>) {
+        for (task, size) in tasks.iter().zip(sizes) {
+            if let Some(waiting) = self.pending.keys.get(task).and_then(|key| self.pending.queue.get_mut(key)) {
+                waiting.size = size.map_or(InputSize::Unknown, InputSize::Bytes);
+            }
+        }
+    }
+}

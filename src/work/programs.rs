@@ -1,0 +1,164 @@
+//! The handlers of the daemon's settings, which are read again when their file changes.
+
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use super::{ProcessHandler, ProcessLimits, process::Stamp};
+use crate::{
+    base::{PeerId, spawn_blocking},
+    cluster::model::{
+        handlers::{self, ANY_AUTHOR, EACH, SENT_KIND},
+        needs::FEATURE,
+    },
+    config::{Config, ConfigError, HandlerTable, Settings, settings::Search},
+};
+
+/// What an operator should know about a handler.
+pub(crate) struct HandlerNote {
+    pub found: String,
+    /// The remedy, if something is wrong.
+    pub advice: Option<String>,
+}
+
+#[derive(Default)]
+struct Loaded {
+    handlers: BTreeMap<String, ProcessHandler>,
+    /// The value of `tasks.program_authors`.
+    authors: Vec<String>,
+    /// Why the file's last change is not in force.
+    error: Option<String>,
+}
+
+/// The handlers of the settings.
+pub(crate) struct Programs {
+    search: Search,
+    repo: PathBuf,
+    /// Those of the files that may have the settings; locked during a reload.
+    stamps: Mutex<Vec<Option<Stamp>>>,
+    loaded: Mutex<Loaded>,
+}
+
+impl Programs {
+    /// The handlers of `settings`, which `search` has found. It blocks while it hashes their programs.
+    pub fn new(settings: &Settings, search: Search, repo: PathBuf) -> Result<Arc<Self>, ConfigError> {
+        let programs = Programs { search, repo, stamps: Mutex::default(), loaded: Mutex::default() };
+        programs.adopt(settings)?;
+        Ok(Arc::new(programs))
+    }
+
+    fn loaded(&self) -> MutexGuard<'_, Loaded> {
+        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn adopt(&self, settings: &Settings) -> Result<(), ConfigError> {
+        let (shared, mut tables) = (settings.task_programs(&Config::new(&self.repo))?, settings.handler_tables()?);
+        let authors = settings.program_authors();
+        if !authors.is_empty() {
+            let command = vec![super::process::SENT_PROGRAM.into()];
+            tables.insert(SENT_KIND.into(), HandlerTable { command, sandbox: true, ..HandlerTable::default() });
+        }
+        let file = settings.file.clone().filter(|file| file.is_file());
+        let private: Vec<PathBuf> = file.into_iter().chain([self.repo.clone()]).collect();
+        let mut handlers = BTreeMap::new();
+        for (kind, table) in tables {
+            let limits = ProcessLimits {
+                time: table.time.unwrap_or(shared.time),
+                memory: table.memory.unwrap_or(shared.memory),
+                processes: table.processes.unwrap_or(shared.processes),
+                disk: table.disk.unwrap_or(shared.disk),
+            };
+            let new = ProcessHandler::from_table(table, limits, private.clone());
+            let handler = self.get(&kind).filter(|old| old.has_settings_of(&new)).unwrap_or(new);
+            // `notes` reports the error.
+            let _ = handler.refresh_version();
+            handlers.insert(kind, handler);
+        }
+        *self.loaded() = Loaded { handlers, authors, error: None };
+        Ok(())
+    }
+
+    fn current_stamps(&self) -> Vec<Option<Stamp>> {
+        let stamp = |path: &PathBuf| path.metadata().ok().filter(|found| found.is_file()).as_ref().map(Stamp::of);
+        self.search.candidates().iter().map(stamp).collect()
+    }
+
+    /// Reads the settings again if their file has changed; returns whether new ones are in force. It blocks.
+    fn reload_now(&self) -> bool {
+        let mut stamps = self.stamps.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = self.current_stamps();
+        // Editors remove a file before they write it, and a pipe cannot be read twice.
+        if *stamps == current || current.iter().all(Option::is_none) {
+            return false;
+        }
+        *stamps = current;
+        let settings = Settings::load(&self.search, &|name| std::env::var(name).ok());
+        let Err(error) = settings.and_then(|settings| self.adopt(&settings)) else { return true };
+        tracing::warn!("the task handlers stay as they were: {error}");
+        self.loaded().error = Some(error.to_string());
+        false
+    }
+
+    /// As [`Programs::reload_now`], on another thread.
+    pub(super) async fn reload(self: &Arc<Self>) -> bool {
+        let programs = self.clone();
+        spawn_blocking(move || programs.reload_now()).await.unwrap_or(false)
+    }
+
+    pub(super) fn get(&self, kind: &str) -> Option<ProcessHandler> {
+        self.loaded().handlers.get(kind).cloned()
+    }
+
+    pub(super) fn kinds(&self) -> Vec<String> {
+        self.loaded().handlers.keys().cloned().collect()
+    }
+
+    /// The entries among the kinds of the member `own` that announce authors and slots.
+    pub(super) fn features(&self, own: PeerId) -> Vec<String> {
+        let loaded = self.loaded();
+        let authors = loaded.authors.iter().filter_map(|author| match author.as_str() {
+            "any" => Some(ANY_AUTHOR.into()),
+            "self" => Some(handlers::author_feature(own)),
+            peer => peer.parse().ok().map(handlers::author_feature),
+        });
+        let slots =
+            loaded.handlers.iter().filter_map(|(kind, one)| Some(handlers::slots_entry(kind, one.table().slots?)));
+        authors.chain([EACH.into()]).map(|name: String| format!("{FEATURE}{name}")).chain(slots).collect()
+    }
+
+    /// Examines the handlers, of which `parallel` run at once in `memory` bytes. It blocks.
+    pub(super) fn notes(&self, parallel: u32, memory: u64) -> Vec<HandlerNote> {
+        let note = |found: String, advice: Option<&str>| HandlerNote { found, advice: advice.map(Into::into) };
+        let (mut notes, handlers) = (Vec::new(), self.loaded().handlers.clone());
+        if let Some(error) = &self.loaded().error {
+            notes.push(note(format!("The changed handlers are not in force: {error}."), Some("Correct the file.")));
+        }
+        let mut limits = Vec::new();
+        for (kind, handler) in &handlers {
+            limits.extend(std::iter::repeat_n(handler.memory(), handler.table().slots.unwrap_or(parallel) as usize));
+            let setting = if kind == SENT_KIND { "program_authors" } else { "handlers" };
+            let see = format!("See the setting tasks.{setting}.");
+            notes.push(if let Err(why) = handler.check() {
+                note(format!("All tasks of kind '{kind}' fail on this node: {why}."), Some(&see))
+            } else if let Err(why) = handler.refresh_version() {
+                note(format!("The handler '{kind}' has no version, so its results are not reused: {why}."), Some(&see))
+            } else if handler.table().sandbox {
+                note(format!("The handler '{kind}' runs in the sandbox."), None)
+            } else {
+                let rights =
+                    "it can read this node's keys and call its API. Handlers in table form have one by default";
+                note(format!("The handler '{kind}' runs without a sandbox: {rights}."), None)
+            });
+        }
+        limits.sort_unstable();
+        let most: u64 = limits.iter().rev().take(parallel as usize).sum();
+        if memory > 0 && most > memory {
+            let found =
+                format!("Tasks may use {} MiB of memory together, but this node has {}.", most >> 20, memory >> 20);
+            notes.push(note(found, Some("Lower tasks.memory or tasks.parallel.")));
+        }
+        notes
+    }
+}

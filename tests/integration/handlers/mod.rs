@@ -1,0 +1,125 @@
+//! Handlers of the settings: their tables, sandbox and processes, and how their tasks are scheduled.
+
+mod processes;
+mod sandbox;
+mod scheduling;
+mod tables;
+
+use std::{fs, path::PathBuf};
+
+use landlock::{CompatLevel, Compatible, Ruleset, RulesetAttr, Scope};
+use serde_json::{Value, json};
+
+use crate::common::{Daemon, Start, eventually, http, loudly};
+
+/// A daemon with a script and settings, in both of which `DIR` stands for their folder.
+struct Site {
+    daemon: Daemon,
+    folder: tempfile::TempDir,
+}
+
+impl Site {
+    fn start(tasks: &Value, script: &str, start: Start) -> Site {
+        let folder = tempfile::tempdir().unwrap();
+        let (dir, settings) = (folder.path().to_str().unwrap(), folder.path().join("settings.yaml"));
+        fs::write(folder.path().join("script"), script.replace("DIR", dir)).unwrap();
+        fs::write(&settings, json!({"tasks": tasks}).to_string().replace("DIR", dir)).unwrap();
+        let extra = vec!["--config", settings.to_str().unwrap()];
+        Site { daemon: Daemon::start(&folder.path().join("repo"), &Start { extra, ..start }), folder }
+    }
+
+    fn alone(tasks: &Value, script: &str) -> Site {
+        Site::start(tasks, script, Start::default())
+    }
+
+    fn master(tasks: &Value, script: &str) -> Site {
+        let site = Site::alone(tasks, script);
+        site.daemon.json(&["cluster", "init"]);
+        site
+    }
+
+    fn admit(&self, role: &str, tasks: &Value, script: &str) -> Site {
+        let (token, address) =
+            (self.daemon.json(&["cluster", "token", "create", "--role", role]), self.daemon.address());
+        Site::start(
+            tasks,
+            script,
+            Start { join: Some((&address, token["token"].as_str().unwrap(), role)), ..Start::default() },
+        )
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
+        fs::write(self.path("new"), text.replace("DIR", self.folder.path().to_str().unwrap())).unwrap();
+        fs::rename(self.path("new"), self.path(name)).unwrap();
+    }
+
+    fn appears(&self, name: &str) {
+        eventually(name, || self.path(name).exists().then_some(()));
+    }
+
+    fn add(&self, name: &str) -> String {
+        text(&self.daemon.json(&["add", "-r", self.path(name).to_str().unwrap()])["cid"]).into()
+    }
+
+    fn call(&self, request: &str, body: &str) -> Value {
+        let (status, _, answer) = http(&self.daemon, request, &[("Content-Type", "application/json")], body);
+        assert_eq!(status, 200, "{request}: {answer}");
+        serde_json::from_str(&answer).unwrap()
+    }
+
+    /// Runs one attempt without the cluster.
+    fn run(&self, order: Value) -> Value {
+        self.call("POST /api/v1/tasks/run", &order.to_string())
+    }
+
+    fn submit(&self, mut order: Value) -> String {
+        order["direct"] = true.into();
+        text(&self.call("POST /api/v1/tasks", &order.to_string())["id"]).into()
+    }
+
+    fn status(&self, task: &str) -> Value {
+        self.call(&format!("GET /api/v1/tasks/status?id={task}"), "")
+    }
+
+    fn ended(&self, task: &str) -> Value {
+        eventually("the task's end", || Some(self.status(task)).filter(|task| task["outcome_index"].is_u64()))
+    }
+
+    /// A file of a task's result.
+    fn result(&self, task: &Value, file: &str) -> String {
+        assert_eq!(task["state"], "completed", "{task}");
+        String::from_utf8(self.daemon.ok(&["cat", &format!("{}/{file}", text(&task["result"]))])).unwrap()
+    }
+
+    fn doctor(&self) -> String {
+        self.call("GET /api/v1/doctor", "").to_string()
+    }
+}
+
+/// The empty text for other values.
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+#[track_caller]
+fn assert_fails(task: &Value, why: &str) {
+    assert!(task["state"] == "failed" && text(&task["error"]).contains(why), "{why}: {task}");
+}
+
+/// Settings that run the script as the kind `script`, without a sandbox.
+fn plain(parallel: u32) -> Value {
+    json!({"parallel": parallel, "handlers": ["script=/bin/sh DIR/script"]})
+}
+
+fn has_sandbox() -> bool {
+    let has = Ruleset::default().set_compatibility(CompatLevel::HardRequirement).scope(Scope::Signal).is_ok();
+    if !has {
+        loudly("SKIPPED: this kernel cannot enforce the sandbox");
+    }
+    has
+}
