@@ -2,6 +2,7 @@
 //!
 //! `load API_URL WORK CLIENTS SECONDS` prints the rate and the p99 in milliseconds. The kinds of work:
 //! - `tasks`, `receipts`: no-op tasks from submission to outcome, in one request, or in two with signed receipts;
+//! - `pubsub`: as `receipts`, but the daemon publishes them;
 //! - `pins`, `churn`: new pins of the cluster, or in turns a new pin and its removal;
 //! - `ipfs-cluster`: new pins at the REST API of IPFS Cluster.
 
@@ -16,8 +17,8 @@ use serde_json::json;
 
 use crate::Fail;
 
-async fn task(client: &Client, wait_ms: Option<u64>) -> Result<(), Fail> {
-    let order = json!({"kind": "noop", "direct": true, "wait_ms": wait_ms});
+async fn task(client: &Client, direct: bool, wait_ms: Option<u64>) -> Result<(), Fail> {
+    let order = json!({"kind": "noop", "direct": direct, "wait_ms": wait_ms});
     let mut task: TaskReply = client.post_json("/api/v1/tasks", &order).await?;
     if task.outcome_index.is_none() {
         task = client.task_wait(&task.id).await?;
@@ -36,8 +37,10 @@ async fn change_pin(client: &Client, route: &'static str, number: u64) -> Result
 
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
-    let [url, what @ ("tasks" | "receipts" | "pins" | "churn" | "ipfs-cluster"), clients, seconds] = *arguments else {
-        return Err("usage: load API_URL tasks|receipts|pins|churn|ipfs-cluster CLIENTS SECONDS".into());
+    let [url, what @ ("tasks" | "receipts" | "pubsub" | "pins" | "churn" | "ipfs-cluster"), clients, seconds] =
+        *arguments
+    else {
+        return Err("usage: load API_URL tasks|receipts|pubsub|pins|churn|ipfs-cluster CLIENTS SECONDS".into());
     };
     let (length, began) = (Duration::from_secs(seconds.parse()?), Instant::now());
     let one_client = async |_| {
@@ -46,8 +49,9 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
         while began.elapsed() < length {
             let start = Instant::now();
             match what {
-                "tasks" => task(&client, Some(5_000)).await?,
-                "receipts" => task(&client, None).await?,
+                "tasks" => task(&client, true, Some(5_000)).await?,
+                "receipts" => task(&client, true, None).await?,
+                "pubsub" => task(&client, false, None).await?,
                 "ipfs-cluster" => {
                     // The client takes static routes, and this process ends in seconds.
                     client.post_json::<IgnoredAny>(format!("/pins/{}", cid(random::u64())?).leak(), &()).await?;
