@@ -162,6 +162,8 @@ impl Schemas {
 }
 
 fn add_alternative(schema: &mut Value, other: Value) {
+    // OpenAPI Generator refuses the schema `true`.
+    let other = if other == true { json!({}) } else { other };
     *schema = match schema.take() {
         Value::Null => other,
         first => json!({"anyOf": [first, other]}),
