@@ -1,0 +1,108 @@
+/** Calls any route, with the types that were generated from OpenAPI. */
+import { IPFSError, refusal } from './errors.js'
+import type { components } from './schema.js'
+import { type Entry, sendForm } from './upload.js'
+
+/** The types of replies, by their names in `/openapi.json`. */
+export type Schemas = Omit<components['schemas'], 'Routes'>
+/** Request and reply of each route, by `METHOD /path`. */
+export type Routes = components['schemas']['Routes']
+
+export interface ClientOptions {
+  /** The node's API; `http://127.0.0.1:5001` by default. */
+  apiUrl?: string
+  /** A token of `ipfs-kit auth create`. */
+  token?: string
+}
+
+export interface Abortable {
+  signal?: AbortSignal
+}
+
+export interface UploadOptions extends Abortable {
+  /** Called with the bytes sent so far, the form's headers included. */
+  onProgress?: (bytes: number) => void
+}
+
+interface Options extends UploadOptions {
+  /** For routes that take a multipart form. */
+  files?: Entry[]
+}
+
+type Request<R extends keyof Routes> = Routes[R]['request'] & Options
+/** The request may be left out if nothing in it is required. */
+type Arguments<R extends keyof Routes> = Options extends Request<R> ? [Request<R>?] : [Request<R>]
+type Replying<Form extends string> = { [R in keyof Routes]: Form extends keyof Routes[R] ? R : never }[keyof Routes]
+type AnyRequest = Options & { query?: Record<string, string | number | boolean | string[] | undefined>; body?: unknown }
+
+export class Api {
+  readonly url: string
+  readonly #headers: Record<string, string>
+
+  constructor({ apiUrl = 'http://127.0.0.1:5001', token }: ClientOptions = {}) {
+    if (!/^https?:\/\/[^@?#]+$/.test(apiUrl))
+      throw new IPFSError('apiUrl must have the form http://HOST:PORT', 'invalid')
+    // The error of `fetch` would repeat the token.
+    if (token && /[^!-~]/.test(token.trim())) throw new IPFSError('the token has invalid characters', 'invalid')
+    this.url = apiUrl.replace(/\/+$/, '')
+    this.#headers = token ? { authorization: `Bearer ${token.trim()}` } : {}
+  }
+
+  /** The reply of a route that answers with one JSON value; null if it answers with nothing. */
+  async call<R extends Replying<'json'>>(route: R, ...[request]: Arguments<R>): Promise<Routes[R]['json']> {
+    const decoder = new TextDecoder()
+    let text = ''
+    for await (const piece of this.#send(route, request as AnyRequest)) text += decoder.decode(piece, { stream: true })
+    return JSON.parse(text || 'null') as Routes[R]['json']
+  }
+
+  /** The values of a route that streams JSON lines. Leaving the loop ends the request. */
+  async *lines<R extends Replying<'line'>>(route: R, ...[request]: Arguments<R>): AsyncGenerator<Routes[R]['line']> {
+    const decoder = new TextDecoder()
+    let rest = ''
+    for await (const piece of this.#send(route, request as AnyRequest)) {
+      const lines = decoder.decode(piece, { stream: true }).split('\n')
+      lines[0] = rest + lines[0]
+      rest = lines.pop() ?? ''
+      for (const line of lines) if (line) yield JSON.parse(line) as Routes[R]['line']
+    }
+    if (rest) yield JSON.parse(rest) as Routes[R]['line']
+  }
+
+  /** The reply of any route, piece by piece. */
+  bytes<R extends keyof Routes>(route: R, ...[request]: Arguments<R>): AsyncGenerator<Uint8Array> {
+    return this.#send(route, request as AnyRequest)
+  }
+
+  async *#send(route: string, request: AnyRequest = {}): AsyncGenerator<Uint8Array> {
+    const failed = (what: string) => (cause: unknown) => {
+      request.signal?.throwIfAborted()
+      throw cause instanceof IPFSError ? cause : new IPFSError(what, 'connection', undefined, { cause })
+    }
+    const response = await this.#fetch(route, request).catch(failed(`cannot reach the node at ${this.url}`))
+    if (!response.ok) throw await refusal(response)
+    const reader = response.body?.getReader()
+    try {
+      while (reader) {
+        // Without trailers, which `fetch` hides, the node reports a late error by closing the connection.
+        const { done, value } = await reader.read().catch(failed(`the reply to ${route} broke off`))
+        if (done) return
+        yield value
+      }
+    } finally {
+      await reader?.cancel().catch(() => {})
+    }
+  }
+
+  #fetch(route: string, { query = {}, body, files, signal, onProgress }: AnyRequest): Promise<Response> {
+    const [method, path] = route.split(' ')
+    const url = new URL(this.url + path)
+    for (const [name, values] of Object.entries(query)) {
+      for (const value of [values ?? []].flat()) url.searchParams.append(name, String(value))
+    }
+    if (files) return sendForm(url, this.#headers, files, { signal, onProgress })
+    const headers = body ? { ...this.#headers, 'content-type': 'application/json' } : this.#headers
+    // With credentials a browser would answer a 401 with its own password prompt.
+    return fetch(url, { method, headers, body: JSON.stringify(body), signal, credentials: 'omit' })
+  }
+}

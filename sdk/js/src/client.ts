@@ -1,0 +1,199 @@
+/** The common calls, with plain arguments and results. */
+import { type Abortable, Api, type ClientOptions, type Routes, type Schemas, type UploadOptions } from './api.js'
+import { IPFSError } from './errors.js'
+import type { Content, Entry } from './upload.js'
+
+type Query<R extends keyof Routes> = Routes[R]['request'] extends { query?: infer Q }
+  ? Omit<Q, 'arg'> & Abortable
+  : never
+type Body<R extends keyof Routes> = Routes[R]['request'] extends { body: infer B } ? B : never
+
+export type AddOptions = Omit<Query<'POST /api/v0/add'>, 'progress' | 'silent' | 'roots-only'> & UploadOptions
+
+export interface Added {
+  cid: string
+  name: string
+  /** Bytes of all its blocks. */
+  size: number
+}
+
+export interface DirectoryEntry {
+  cid: string
+  name: string
+  type: 'file' | 'directory' | 'symlink'
+  /** Bytes of a file. */
+  size: number
+}
+
+export interface EventOptions extends Abortable {
+  /** All by default. */
+  topics?: Schemas['EventTopic'][]
+  /** The `id` of the last event that was handled. */
+  after?: number
+}
+
+/** Bytes that read as UTF-8 text where a string is expected. */
+export class Bytes extends Uint8Array {
+  override toString(): string {
+    return new TextDecoder().decode(this)
+  }
+}
+
+const UNIXFS_TYPES: Record<number, DirectoryEntry['type']> = { 1: 'directory', 4: 'symlink', 5: 'directory' }
+const RETRY_MS = 500
+const LONG_POLL_MS = 20_000
+
+const pause = () => new Promise((resolve) => setTimeout(resolve, RETRY_MS))
+const hasKind = (error: unknown, ...kinds: IPFSError['kind'][]) =>
+  error instanceof IPFSError && kinds.includes(error.kind)
+
+/** A client of one node. A `path` is a CID, or begins with one, `/ipfs/` or `/ipns/`. */
+export class IPFSClient {
+  /** Calls any route. */
+  readonly api: Api
+
+  constructor(options?: ClientOptions) {
+    this.api = new Api(options)
+  }
+
+  /** Adds and pins one file. */
+  async add(content: Content, options?: AddOptions): Promise<Added> {
+    if (content === undefined) throw new IPFSError('there is no content to add', 'invalid')
+    const added = (
+      await this.addAll([{ path: content instanceof File ? content.name : 'content', content }], options)
+    ).at(-1)
+    if (!added) throw new IPFSError('the node has named no CID', 'bug')
+    return added
+  }
+
+  /** Adds and pins files and folders; returns those of the top level. */
+  async addAll(files: Entry[], { signal, onProgress, ...options }: AddOptions = {}): Promise<Added[]> {
+    const query = { ...options, 'roots-only': true }
+    const roots = []
+    for await (const { Hash, Name, Size } of this.api.lines('POST /api/v0/add', { query, files, signal, onProgress })) {
+      if (Hash) roots.push({ cid: Hash, name: Name, size: Number(Size) })
+    }
+    return roots
+  }
+
+  /** Reads a file, or a range of it, piece by piece. */
+  cat(path: string, { signal, ...query }: Query<'POST /api/v0/cat'> = {}): AsyncGenerator<Uint8Array> {
+    return this.api.bytes('POST /api/v0/cat', { query: { ...query, arg: [path] }, signal })
+  }
+
+  /** Reads a file, or a range of it, into memory. */
+  async get(path: string, options?: Query<'POST /api/v0/cat'>): Promise<Bytes> {
+    const pieces = []
+    for await (const piece of this.cat(path, options)) pieces.push(piece)
+    return new Bytes(await new Blob(pieces as BlobPart[]).arrayBuffer())
+  }
+
+  /** Lists a folder; a sharded one is not sorted by name. */
+  async *ls(path: string, { signal }: Abortable = {}): AsyncGenerator<DirectoryEntry> {
+    for await (const { Objects } of this.api.lines('POST /api/v0/ls', {
+      query: { arg: [path], stream: true },
+      signal,
+    })) {
+      for (const { Hash, Name, Type, Size } of Objects.flatMap((folder) => folder.Links)) {
+        yield { cid: Hash, name: Name, type: UNIXFS_TYPES[Type] ?? 'file', size: Size }
+      }
+    }
+  }
+
+  /** Fetches content and pins it on this node; returns its CID. */
+  async pin(path: string, { signal, ...query }: Query<'POST /api/v0/pin/add'> = {}): Promise<string> {
+    for await (const { Pins } of this.api.lines('POST /api/v0/pin/add', { query: { ...query, arg: [path] }, signal })) {
+      if (Pins?.[0]) return Pins[0]
+    }
+    throw new IPFSError('the node has named no pin', 'bug')
+  }
+
+  async unpin(path: string, { signal }: Abortable = {}): Promise<void> {
+    await this.api.call('POST /api/v0/pin/rm', { query: { arg: [path] }, signal })
+  }
+
+  /** Points an IPNS name to a path; returns `/ipns/NAME`. */
+  async publish(path: string, { signal, ...query }: Query<'POST /api/v0/name/publish'> = {}): Promise<string> {
+    const { Name } = await this.api.call('POST /api/v0/name/publish', { query: { ...query, arg: path }, signal })
+    return `/ipns/${Name}`
+  }
+
+  /** The `/ipfs/` path to which an IPNS name or a DNSLink points. */
+  async resolve(name: string, { signal, ...query }: Query<'POST /api/v0/name/resolve'> = {}): Promise<string> {
+    return (await this.api.call('POST /api/v0/name/resolve', { query: { ...query, arg: name }, signal })).Path
+  }
+
+  async peers({ signal }: Abortable = {}): Promise<Schemas['SwarmPeer'][]> {
+    return (await this.api.call('POST /api/v0/swarm/peers', { query: { verbose: true }, signal })).Peers ?? []
+  }
+
+  /** The metadata records that match conditions such as `tag=report size>1MiB`. */
+  async search(
+    conditions: string,
+    { signal, ...query }: Omit<Query<'GET /api/v2/meta/query'>, 'q'> = {},
+  ): Promise<Schemas['MetaRecord'][]> {
+    return (await this.api.call('GET /api/v2/meta/query', { query: { ...query, q: conditions }, signal })).records
+  }
+
+  clusterStatus({ signal }: Abortable = {}): Promise<Routes['GET /api/v2/cluster/status']['json']> {
+    return this.api.call('GET /api/v2/cluster/status', { signal })
+  }
+
+  /** Resolves when the cluster has accepted the pin; its copies follow. */
+  async clusterPin(
+    cid: string,
+    { signal, ...options }: Omit<Body<'POST /api/v2/cluster/pins'>, 'cids'> & Abortable = {},
+  ): Promise<void> {
+    await this.api.call('POST /api/v2/cluster/pins', { body: { ...options, cids: [cid] }, signal })
+  }
+
+  async clusterUnpin(cid: string, { signal }: Abortable = {}): Promise<void> {
+    await this.api.call('POST /api/v2/cluster/pins/rm', { body: { cids: [cid] }, signal })
+  }
+
+  /** Hands a job to the cluster, where it outlives this program. */
+  submitJob(
+    job: Body<'POST /api/v2/jobs/submit'>,
+    { signal, ...query }: Query<'POST /api/v2/jobs/submit'> = {},
+  ): Promise<Schemas['JobStatus']> {
+    return this.api.call('POST /api/v2/jobs/submit', { body: job, query, signal })
+  }
+
+  /** Waits, also through elections, until a job has completed, failed or was cancelled. */
+  async waitJob(id: string, { signal }: Abortable = {}): Promise<Schemas['JobStatus']> {
+    for (;;) {
+      try {
+        const job = await this.api.call('GET /api/v2/jobs/status', { query: { id, wait_ms: LONG_POLL_MS }, signal })
+        if (job.ended_ms) return job
+      } catch (error) {
+        if (!hasKind(error, 'offline', 'timeout', 'busy')) throw error
+        await pause()
+      }
+    }
+  }
+
+  /** Follows the node's events; the first is a `heartbeat`. After that it reconnects by itself, and `missed` marks a gap. */
+  async *events({ topics, after, signal }: EventOptions = {}): AsyncGenerator<Schemas['Event']> {
+    let heartbeatMs: number | undefined
+    for (;;) {
+      const silent = new AbortController()
+      let watchdog: ReturnType<typeof setTimeout> | undefined
+      const query = { format: 'lines', topics: topics?.join(), after } as const
+      try {
+        const either = signal ? AbortSignal.any([signal, silent.signal]) : silent.signal
+        for await (const event of this.api.lines('GET /api/v2/events', { query, signal: either })) {
+          clearTimeout(watchdog)
+          after = event.id
+          heartbeatMs = event.data.interval_ms ?? heartbeatMs
+          yield event
+          if (heartbeatMs) watchdog = setTimeout(() => silent.abort(), 3 * heartbeatMs)
+        }
+      } catch (error) {
+        if (!heartbeatMs || !(silent.signal.aborted || hasKind(error, 'connection', 'offline', 'busy'))) throw error
+      } finally {
+        clearTimeout(watchdog)
+      }
+      await pause()
+    }
+  }
+}

@@ -1,0 +1,5198 @@
+// Written by `npm run generate` from /openapi.json. Do not edit.
+export type paths = Record<string, never>
+export type webhooks = Record<string, never>
+export interface components {
+  schemas: {
+    /** A line of `add`: progress (`Bytes`), or a file or folder that was added (`Hash`, `Size`). */
+    AddEvent: {
+      /** Bytes read so far. */
+      Bytes?: number | null
+      /** The CID. */
+      Hash?: string | null
+      /** Permissions, as octal digits behind a 0. */
+      Mode?: string | null
+      /** Modification time in seconds since 1970. */
+      Mtime?: number | null
+      /** Nanoseconds of the modification time. */
+      MtimeNsecs?: number | null
+      /**
+       * The path of the file or folder, or its CID when it has no name.
+       * @default
+       */
+      Name: string
+      /** Size of the DAG in bytes, as text. */
+      Size?: string | null
+    }
+    /** The reply of `swarm/addrs`. */
+    AddrsReply: {
+      /** The known addresses by peer ID. */
+      Addrs: {
+        [key: string]: string[]
+      }
+    }
+    /** A problem that the operator has to look at. */
+    AlertReply: {
+      /** The problem and its remedy */
+      message: string
+      /** The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full` or `no-leader` */
+      name: string
+      /** Peer ID of the member that has it; null when it is the cluster's */
+      peer: string | null
+      /** Since when the leader knows it, in milliseconds since 1970 */
+      since_ms: number
+    }
+    /** The open alerts of the cluster. */
+    AlertsReply: {
+      /** Problems to look at, the oldest first */
+      alerts: components['schemas']['AlertReply'][]
+    }
+    /** A token without its secret. */
+    ApiToken: {
+      /** When it was created, in milliseconds since 1970 */
+      created_ms: number
+      /** Whether it has expired */
+      expired: boolean
+      /** When it expires, in milliseconds since 1970; null for never */
+      expires_ms: number | null
+      /** Its name */
+      name: string
+      /** Most requests a second; null for the setting `api.rate_limit` */
+      rate_limit: number | null
+      /** `read`, `write`, `tasks` or `admin` */
+      scopes: string[]
+    }
+    /** The tokens of a node. */
+    ApiTokens: {
+      /** The tokens, the oldest first */
+      tokens: components['schemas']['ApiToken'][]
+    }
+    /** The reply of `swarm/addrs/autonat`. */
+    AutonatReply: {
+      /** `Public`, `Private` or `Unknown`. */
+      reachability: string
+      /** Addresses that others have reached. */
+      reachable?: string[]
+      /** Addresses that another peer could not reach. */
+      unreachable?: string[]
+    }
+    /** The result of a backend's check. */
+    Backend: {
+      /** What was found */
+      detail: string
+      /** `storage`, `ipfs`, `dht`, `cluster`, `api`, or the URL of a gateway or router */
+      name: string
+      /** `ok`, `failed`, or `idle` when it has nothing to work with */
+      status: string
+      /** How long the check took */
+      time_ms: number
+    }
+    /** The result of checking all backends. */
+    BackendsReply: {
+      backends: components['schemas']['Backend'][]
+      /** Whether none has failed */
+      healthy: boolean
+    }
+    /** A block that is missing or damaged. */
+    BadNode: {
+      /** Its CID. */
+      Cid: string
+      /** The problem. */
+      Err: string
+    }
+    /** The reply to it. */
+    BanReply: {
+      /** Whether it is banned now. */
+      banned: boolean
+      /** The peer's ID. */
+      id: string
+    }
+    /** Bytes since the start, and bytes a second. */
+    BandwidthLine: {
+      RateIn: number
+      RateOut: number
+      TotalIn: number
+      TotalOut: number
+    }
+    /** The results of a run. */
+    Benchmark: {
+      /** Size of each file */
+      file_bytes: number
+      results: components['schemas']['Measurement'][]
+      /** Concurrent operations */
+      workers: number
+    }
+    /** `block/put` and `block/stat`. */
+    BlockReply: {
+      /** The CID. */
+      Key: string
+      /** Its size in bytes. */
+      Size: number
+    }
+    /** Addresses of bootstrap peers. */
+    BootstrapReply: {
+      /** The addresses, sorted. */
+      Peers: string[]
+    }
+    /** A change of the cluster's settings. */
+    ChangeReply: {
+      /** Node ID of the master that made it */
+      node: string
+      /** Revision that it made */
+      revision: number
+      /** Settings that it changed */
+      settings: components['schemas']['ChangedSetting'][]
+      /** When, in milliseconds since 1970 */
+      time_ms: number
+    }
+    /** A member after a change. */
+    ChangedMember: {
+      /** Its node ID in the cluster; null for a removed leecher */
+      node: string | null
+      /** Its peer ID */
+      peer: string
+      /** `master`, `worker` or `leecher` */
+      role: string
+      /** `alive`, `lost`, `draining` or `removed` */
+      state: string
+      /**
+       * Set when pins are below their target of copies without this member
+       * @default null
+       */
+      warning: string | null
+    }
+    /** A setting before and after a change. */
+    ChangedSetting: {
+      /** Value after; null for the default */
+      after: number | null
+      /** Value before; null for the default */
+      before: number | null
+      /** Its name */
+      key: string
+    }
+    /** A line of `cid/format` and `cid/base32`. */
+    CidFormatted: {
+      /**
+       * The CID as it was given.
+       * @default
+       */
+      CidStr: string
+      /**
+       * Why it cannot be converted.
+       * @default
+       */
+      ErrorMsg: string
+      /**
+       * The converted CID.
+       * @default
+       */
+      Formatted: string
+    }
+    /** `cid/inspect`; its keys begin in lower case, as in Kubo. */
+    CidInspected: {
+      /**
+       * The CID as it was given.
+       * @default
+       */
+      cid: string
+      /** The same CID as version 0; empty when there is none. */
+      cidV0?: string
+      /**
+       * The same CID as version 1.
+       * @default
+       */
+      cidV1: string
+      /** Why it is not a valid CID. */
+      errorMsg?: string
+      /**
+       * The multibase.
+       * @default {
+       *       "name": "",
+       *       "prefix": ""
+       *     }
+       */
+      multibase: components['schemas']['InspectedBase']
+      /**
+       * The codec.
+       * @default {
+       *       "code": 0,
+       *       "name": ""
+       *     }
+       */
+      multicodec: components['schemas']['InspectedCodec']
+      /**
+       * The hash.
+       * @default {
+       *       "code": 0,
+       *       "digest": "",
+       *       "length": 0,
+       *       "name": ""
+       *     }
+       */
+      multihash: components['schemas']['InspectedHash']
+      /**
+       * 0 or 1.
+       * @default 0
+       */
+      version: number
+    }
+    /** A CID in the form of a DAG-JSON link. */
+    CidLink: {
+      /** The CID as text. */
+      '/': string
+    }
+    /** A line of `dag/put`. */
+    CidReply: {
+      /** The CID. */
+      Cid: components['schemas']['CidLink']
+    }
+    /** Pins of the cluster. */
+    ClusterPinsReply: {
+      /** The roots. */
+      cids: string[]
+      /** For the next page; none at the end. */
+      next: string | null
+    }
+    /** [`StatusReply`] with fields of later versions. */
+    ClusterReply: {
+      /** Last log index that the answering master has applied */
+      applied: number
+      /** ID of the cluster */
+      cluster: string
+      /** Last committed Raft log index */
+      committed: number
+      /**
+       * Version of the formats that the masters use; it rises by itself when all of them are upgraded
+       * @default 0
+       */
+      feature_level: number
+      /**
+       * Whether there are no such problems
+       * @default false
+       */
+      healthy: boolean
+      /** Peer ID of the leader; null when none is known */
+      leader: string | null
+      /** The node that was asked. */
+      me: components['schemas']['MeReply']
+      /** The masters and workers, lost ones too. */
+      members: components['schemas']['MemberReply'][]
+      /** Raft term */
+      term: number
+      /**
+       * Problems for the operator to look at, such as a lost member or a wrong clock, each with its remedy
+       * @default []
+       */
+      warnings: string[]
+    }
+    /** The free resources of the members' machines. */
+    ClusterResources: {
+      /** Masters and workers that have reported to the leader lately */
+      members: components['schemas']['MemberResourcesReply'][]
+    }
+    /** An item of `cid/bases`, `cid/codecs` and `cid/hashes`. */
+    CodeAndName: {
+      /** Its number. */
+      Code: number
+      /** Its name. */
+      Name: string
+    }
+    /** What runs in the process. */
+    Concurrency: {
+      /** Requests whose response has not ended */
+      active_requests: number
+      /** Acceptors of the API */
+      api_workers: number
+      /** Asynchronous tasks on them */
+      runtime_tasks: number
+      /** Threads that all services share */
+      runtime_threads: number
+    }
+    ConfigField: {
+      Key: string
+      /** What a change has done; not in Kubo. */
+      Notes?: string[]
+      Value: unknown
+    }
+    /** Where a CID can be had. */
+    ContentRoute: {
+      /** The CID */
+      cid: string
+      /** Whether the search has ended within its time limit */
+      complete: boolean
+      /** Whether its block is stored here */
+      local: boolean
+      /** The best first */
+      sources: components['schemas']['Source'][]
+    }
+    /** A member's copy of a pin. */
+    CopyReply: {
+      /** Peer ID of the member */
+      peer: string
+      /** Why it is not pinned there, as far as known; or until when it stays */
+      reason: string | null
+      /** `pinned`, `queued`, `copying`, `failed` or `away` */
+      state: string
+    }
+    /** A setting of a daemon. */
+    DaemonSetting: {
+      /** Its description */
+      about: string
+      /** Its name */
+      key: string
+      /** `default`, a file and line, an environment variable, an option or a revision of the cluster's settings */
+      origin: string
+      /** Unit of its value in `cluster/config`: `bytes`, `ms`, `flag` or `number`; null if a cluster cannot set it */
+      unit: string | null
+      /** Its value, as `config get` prints it */
+      value: string
+    }
+    /** The settings of a daemon. */
+    DaemonSettings: {
+      /** File that was read; null when there is none */
+      file: string | null
+      settings: components['schemas']['DaemonSetting'][]
+    }
+    /** The daemon at a glance. */
+    DaemonStatus: {
+      /** The agent version. */
+      agent_version: string
+      /** Their bytes */
+      block_bytes: number
+      /** Stored blocks */
+      blocks: number
+      /** The peer id. */
+      id: string
+      /** Connected peers */
+      peers: number
+      process: components['schemas']['Process']
+      /** The repo's folder, without symlinks. */
+      repo: string
+      requests: components['schemas']['RequestStatistics']
+      /** `master`, `worker` or `leecher`; null outside a cluster */
+      role: string | null
+      /** `ok`. */
+      status: string
+      /** Seconds since the daemon's start */
+      uptime: number
+      workers: components['schemas']['WorkerStatus'][]
+    }
+    /** The size of a DAG. */
+    DagStatReply: {
+      /**
+       * CID of its root.
+       * @default
+       */
+      Cid: string
+      /** Number of its blocks. */
+      NumBlocks?: number
+      /** Bytes of its blocks. */
+      Size?: number
+    }
+    DhtBucket: {
+      Peers: components['schemas']['DhtServer'][]
+    }
+    DhtLine: {
+      Buckets: components['schemas']['DhtBucket'][]
+      Name: string
+    }
+    DhtServer: {
+      AgentVersion: string
+      Connected: boolean
+      ID: string
+      /** When it has last answered. */
+      LastQueriedAt: string
+    }
+    /** The result of `doctor`. */
+    DoctorReply: {
+      /** The result of each check */
+      findings: components['schemas']['Finding'][]
+      /** Whether nothing needs a change */
+      healthy: boolean
+    }
+    /** The JSON body of an error response. */
+    ErrorBody: {
+      /** Kubo's error code: 0 for a failure, 1 for a client error. */
+      Code: number
+      /** `not_found`, `invalid`, `denied`, `conflict`, `busy`, `timeout`, `offline`, `corrupt` or `bug`; not in Kubo. */
+      Kind?: string | null
+      /** The message. */
+      Message: string
+      /** Always `error`. */
+      Type: string
+    }
+    /** Something that happened on a node or in its cluster. */
+    Event: {
+      /** The facts by name, which depend on the type */
+      data: components['schemas']['EventData']
+      /** Position in this node's events, after which a reader can resume */
+      id: number
+      /** The facts in a line of text */
+      message: string
+      /** When this node learned of it, as `2026-12-31T10:00:00.000Z` */
+      time: string
+      /** What happened, such as `pin.added`; `missed` stands for events that were lost */
+      type: string
+    }
+    /** The facts of an event; those that its type does not have are left out. */
+    EventData: {
+      /** The root of a pin, or the result of a task */
+      cid?: string | null
+      /** How many were missed, if that is known */
+      count?: number | null
+      /** Why a task or its attempt failed */
+      error?: string | null
+      /** The longest time from a heartbeat to the next event, in milliseconds */
+      interval_ms?: number | null
+      /** The task's kind */
+      kind?: string | null
+      /** The name of a pin or an alert */
+      name?: string | null
+      /** The peer, the member, or the worker of a task */
+      peer?: string | null
+      /** The member's role */
+      role?: string | null
+      /** The member's state */
+      state?: string | null
+      /** The task's id */
+      task?: string | null
+      /** The topic whose events were missed */
+      topic?: components['schemas']['EventTopic'] | null
+    }
+    /**
+     * What a reader can choose.
+     * @enum {string}
+     */
+    EventTopic: 'peers' | 'members' | 'pins' | 'tasks' | 'alerts'
+    /** Why a task runs where it does, or why nowhere. */
+    ExplainReply: {
+      /**
+       * Its failed attempts, the oldest first
+       * @default []
+       */
+      failures: components['schemas']['FailureReply'][]
+      /** Task ID */
+      id: string
+      /** For a pending task, all members, with what speaks for and against each */
+      members: components['schemas']['FitReply'][]
+      /** Why it runs where it does, or why nowhere */
+      reason: string
+      /** Its state, as in `task status` */
+      state: string
+    }
+    /** A task of a job that did not complete. */
+    FailedTask: {
+      /** Names of its entries */
+      entries: string[]
+      /** Why it failed */
+      error: string
+      /** Task ID; null if it was not accepted */
+      id: string | null
+    }
+    /** An attempt that failed. */
+    FailureReply: {
+      /** When it was assigned, in milliseconds since 1970 */
+      assigned_ms: number
+      /** When it ended */
+      ended_ms: number
+      /** Why it failed */
+      error: string
+      /** Peer ID of the member that ran it */
+      worker: string
+    }
+    /** Damage in the repo. */
+    FaultReply: {
+      /**
+       * CID of the damaged block; null when there is none or it is not known
+       * @default null
+       */
+      cid: string | null
+      /**
+       * Damaged file, relative to the repo's folder
+       * @default
+       */
+      file: string
+      /**
+       * Whether it was repaired, or removed where that was asked for
+       * @default false
+       */
+      mended: boolean
+      /**
+       * Offset of the damage in bytes; null when it is the whole file
+       * @default null
+       */
+      offset: number | null
+      /**
+       * The problem and its remedy
+       * @default
+       */
+      reason: string
+    }
+    /** One finding. */
+    Finding: {
+      /** `peers`, `dht`, `reachability`, `peering`, `router`, `gateway` or `denylist` */
+      about: string
+      /** The remedy; null when none is needed */
+      advice: string | null
+      /** The result of the check */
+      found: string
+      /** Whether it is as it should be */
+      ok: boolean
+    }
+    /** Whether a member can take a task. */
+    FitReply: {
+      /** Whether it can take the task, or why not */
+      note: string
+      /** Peer ID of the member */
+      peer: string
+      /** `master` or `worker` */
+      role: string
+    }
+    /** `files/flush`. */
+    FlushReply: {
+      /** CID of the file or directory at the path. */
+      Cid: string
+    }
+    /** A line of `repo/gc`: a block that was removed, or an error. */
+    GcLine: {
+      /** The error; only with the option `stream-errors`. */
+      Error?: string
+      /**
+       * CID of the block, with the codec `raw`.
+       * @default null
+       */
+      Key: components['schemas']['CidLink'] | null
+    }
+    /** The latest changes of the cluster's settings. */
+    HistoryReply: {
+      /** The changes, the latest first */
+      changes: components['schemas']['ChangeReply'][]
+    }
+    /** `id`. */
+    IdReply: {
+      /** The addresses on which it listens, with `/p2p/…`. */
+      Addresses: string[]
+      /** Its agent version. */
+      AgentVersion: string
+      /** The peer id. */
+      ID: string
+      /** The protocols that it supports. */
+      Protocols: string[]
+      /** The public key as protobuf in base64; empty when unknown. */
+      PublicKey: string
+    }
+    /** An event of an import. */
+    ImportEvent:
+      | {
+          progress: components['schemas']['ImportProgress']
+        }
+      | {
+          left_behind: components['schemas']['Skipped']
+        }
+      | {
+          done: components['schemas']['ImportProgress']
+        }
+    /** A line of `dag/import`: a root or, at the end, the totals. */
+    ImportEvent2: {
+      /** A root of an archive, and whether it was pinned. */
+      Root?: components['schemas']['ImportRoot'] | null
+      /** The totals. */
+      Stats?: components['schemas']['ImportStats'] | null
+    }
+    /** Progress of an import, and its final totals. */
+    ImportProgress: {
+      /** Blocks stored by this import. */
+      blocks: number
+      /** Links to blocks that were already stored. */
+      blocks_here: number
+      /** Their bytes. */
+      bytes: number
+      /** Blocks of that tree that the source does not have. */
+      files_missing: number
+      /** The root of the imported files tree, if any. */
+      files_root: string | null
+      /** Items that were not imported. */
+      left_behind: number
+      /** Pins of the source repo. */
+      pins: number
+      /** Pins added by this import. */
+      pins_brought: number
+      /** Pins that existed before. */
+      pins_here: number
+    }
+    /** A root of an archive. */
+    ImportRoot: {
+      /** Its CID. */
+      Cid: components['schemas']['CidLink']
+      /** Why it is not pinned; empty when it is. */
+      PinErrorMsg: string
+    }
+    /** The totals of the imported archives. */
+    ImportStats: {
+      /** Their bytes. */
+      BlockBytesCount: number
+      /** Number of blocks, repeated ones counted each time. */
+      BlockCount: number
+    }
+    /** A multibase. */
+    InspectedBase: {
+      /**
+       * Name of the multibase
+       * @default
+       */
+      name: string
+      /**
+       * Character that text in this multibase begins with
+       * @default
+       */
+      prefix: string
+    }
+    /** A codec. */
+    InspectedCodec: {
+      /**
+       * Multicodec number of the codec
+       * @default 0
+       */
+      code: number
+      /**
+       * Name of the codec
+       * @default
+       */
+      name: string
+    }
+    /** A hash. */
+    InspectedHash: {
+      /**
+       * Multicodec number of the hash function
+       * @default 0
+       */
+      code: number
+      /**
+       * Digest in hexadecimal
+       * @default
+       */
+      digest: string
+      /**
+       * Length of the digest in bytes
+       * @default 0
+       */
+      length: number
+      /**
+       * Name of the hash function
+       * @default
+       */
+      name: string
+    }
+    Inspection: {
+      Entry: components['schemas']['RecordFields']
+      HexDump: string
+      PbSize: number
+      SignatureType: string
+      Validation: components['schemas']['Validation'] | null
+    }
+    /** A line of the reply. */
+    JobEvent:
+      | {
+          progress: components['schemas']['JobProgress']
+        }
+      | {
+          done: components['schemas']['JobOutput']
+        }
+    /** The outcome of a job. */
+    JobOutput: {
+      /** CID of the folder with the results */
+      cid: string
+      /** Number of entries */
+      entries: number
+      /** The tasks that did not complete */
+      failed: components['schemas']['FailedTask'][]
+      /** Number of tasks */
+      tasks: number
+    }
+    /** How far the current stage is. */
+    JobProgress: {
+      /** Those that have ended. */
+      ended: number
+      /** CID of its input; after the first stage, the results of the one before. */
+      over: string
+      /** Estimated seconds until its end; `None` before a task has ended. */
+      seconds_left: number | null
+      /** Its number, from 1. */
+      stage: number
+      /** Its tasks. */
+      tasks: number
+      /** Why one of its tasks waits, if none has ended for some seconds. */
+      waiting: string | null
+    }
+    KeyRenameReply: {
+      Id: string
+      Now: string
+      Overwrite: boolean
+      Was: string
+    }
+    KeyReply: {
+      Id: string
+      Name: string
+    }
+    KeySignReply: {
+      Key: components['schemas']['KeyReply']
+      Signature: string
+    }
+    KeyVerifyReply: {
+      Key: components['schemas']['KeyReply']
+      SignatureValid: boolean
+    }
+    KeysReply: {
+      Keys: components['schemas']['KeyReply'][]
+    }
+    /** A list of CIDs. */
+    KeysReply2: {
+      /** The CIDs. */
+      Keys: components['schemas']['Link'][]
+    }
+    KuboCommand: {
+      Name: string
+      Options: components['schemas']['KuboOption'][]
+      Subcommands: components['schemas']['KuboCommand'][]
+    }
+    KuboOption: {
+      Names: string[]
+    }
+    /** The leader after a transfer. */
+    LeaderReply: {
+      /** Peer ID of the new leader */
+      leader: string
+    }
+    /** The cluster that the node has left. */
+    LeaveReply: {
+      /** ID of the cluster that the node was in */
+      cluster: string
+      /**
+       * Set when pins are below their target of copies without this member
+       * @default null
+       */
+      warning: string | null
+    }
+    /** The reply of `bitswap/ledger`. */
+    LedgerReply: {
+      /** Messages with blocks. */
+      Exchanged: number
+      /** The peer's ID. */
+      Peer: string
+      /** Bytes received. */
+      Recv: number
+      /** Bytes sent. */
+      Sent: number
+      /** Bytes sent for each byte received. */
+      Value: number
+    }
+    /** A CID as a link. */
+    Link: {
+      /** The CID. */
+      '/': string
+    }
+    /** A join token without its secret. */
+    ListedToken: {
+      /** When it was made, in milliseconds since 1970 */
+      created_ms: number
+      /** When it expires, in milliseconds since 1970 */
+      expires_ms: number
+      /** Its ID, for `cluster token revoke` */
+      id: string
+      /** Node ID of the master that made it */
+      node: string
+      /** Whether it was revoked and admits no more */
+      revoked: boolean
+      /** Role that it admits to: `master`, `worker` or `leecher` */
+      role: string
+    }
+    /** A pin of this node. */
+    LocalPin: {
+      /** Its root */
+      cid: string
+      /** Its name, if it has one */
+      name: string | null
+      /** Whether it also covers the blocks below its root */
+      recursive: boolean
+    }
+    /** A page of this node's pins. */
+    LocalPins: {
+      /** `after` for the next page; null on the last */
+      next: string | null
+      /** The pins, ordered by the bytes of their CIDs */
+      pins: components['schemas']['LocalPin'][]
+    }
+    /** An entry of the log. */
+    LogEntry: {
+      /** `error`, `warn`, `info`, `debug` or `trace` */
+      level: string
+      /** Its subsystem, or the module of a library */
+      logger: string
+      /** The message, and its values as NAME=VALUE */
+      msg: string
+      /** When it was logged, as in RFC 3339 */
+      ts: string
+    }
+    /** The levels that were asked for, or what was changed. */
+    LogLevelReply: {
+      /** Levels by subsystem */
+      Levels?: {
+        [key: string]: string
+      }
+      /** The change, in words */
+      Message?: string
+    }
+    /** One entry of `files/ls`. */
+    LsEntry: {
+      /** Its CID; empty without `long`. */
+      Hash: string
+      /** Its name. */
+      Name: string
+      /** Bytes of a file; 0 without `long`. */
+      Size: number
+      /** 0 = file, 1 = directory; 0 without the option `long`. */
+      Type: number
+    }
+    /** One entry of a folder. */
+    LsLink: {
+      /** Its CID. */
+      Hash: string
+      /**
+       * Time of modification (RFC 3339); the year 1 when it was not recorded.
+       * @default
+       */
+      ModTime: string
+      /**
+       * Permissions with Go's bits for the kind; 0 when they were not recorded.
+       * @default 0
+       */
+      Mode: number
+      /** Its name; empty for a part of a file. */
+      Name: string
+      /** Bytes of a file. */
+      Size: number
+      /**
+       * Target of a symlink.
+       * @default
+       */
+      Target: string
+      /** 1 = folder, 2 = file, 4 = symlink, 0 = unknown. */
+      Type: number
+    }
+    /** One path of `ls`. */
+    LsObject: {
+      /** The path as it was given. */
+      Hash: string
+      /** Its entries. */
+      Links: components['schemas']['LsLink'][]
+    }
+    /** `ls`: one reply with all entries, or one for each entry when streamed. */
+    LsReply: {
+      /** One for each requested path. */
+      Objects: components['schemas']['LsObject'][]
+    }
+    /** `files/ls`. */
+    LsReply2: {
+      /** The entries; null for an empty directory. */
+      Entries: components['schemas']['LsEntry'][] | null
+    }
+    /** The node that was asked for the cluster's status. */
+    MeReply: {
+      /** Its node ID in the cluster, such as `1.7`; null for a leecher */
+      node: string | null
+      /** Peer ID of the node that was asked */
+      peer: string
+      /** `master`, `worker` or `leecher` */
+      role: string
+    }
+    /** The speed of one operation. */
+    Measurement: {
+      /** `hash`, `add` (durable and pinned), `fetch` (by Bitswap over loopback) or `cat` */
+      operation: string
+      /** How often it ran */
+      operations: number
+      /** Its rate */
+      operations_per_second: number
+      /** Median milliseconds of one */
+      p50_ms: number
+      /** Their 99th percentile */
+      p99_ms: number
+      /** For how long */
+      seconds: number
+    }
+    /** A member of the cluster. */
+    MemberReply: {
+      /** Multiaddresses on which it listens, as far as known */
+      addresses: string[]
+      /** Its node ID in the cluster */
+      node: string
+      /** Peer ID of a master or worker, lost ones too */
+      peer: string
+      /** `master` or `worker` */
+      role: string
+      /** `alive`, `suspect`, `lost` or `draining` */
+      state: string
+      /** Whether it votes in Raft */
+      voter: boolean
+    }
+    /** The free resources of a member's machine. */
+    MemberResourcesReply: {
+      /** Number of processors */
+      cores: number
+      /** Free bytes of the disk with the repo, within storage.max */
+      disk_free: number
+      /** All bytes of that disk, or storage.max if that is less */
+      disk_total: number
+      /** By how many bytes an hour the free disk space changes; null during the first ten minutes */
+      disk_trend: number | null
+      /** Load average over one minute */
+      load: number
+      /** Bytes of memory that programs can still have */
+      memory_free: number
+      /** All bytes of memory */
+      memory_total: number
+      /** Peer ID of the member */
+      peer: string
+      /** `master` or `worker` */
+      role: string
+      /** Tasks that run there */
+      tasks: number
+    }
+    /** The result of a query. */
+    MetaFound: {
+      /** How many records were compared with the query */
+      compared: number
+      /**
+       * If no record matches: what may be wrong with the query
+       * @default []
+       */
+      hints: string[]
+      /** The index scan that found the candidates */
+      index: string
+      /** The records that match */
+      records: components['schemas']['MetaRecord'][]
+    }
+    /** The result of an import. */
+    MetaImported: {
+      /** How many records were taken over */
+      imported: number
+    }
+    /** A node with a copy. */
+    MetaLocation: {
+      /** Its peer ID, or the address that a record names */
+      peer: string
+      /** `here` for this node, `cluster` for a member that pins it, `provider` for a node that says in the DHT that it has it, `record` if only a record names it */
+      source: string
+    }
+    /** Where copies of a CID are. */
+    MetaLocations: {
+      /** CID that was asked for */
+      cid: string
+      /** Nodes that have copies, as far as known */
+      locations: components['schemas']['MetaLocation'][]
+    }
+    /** A page of all records. */
+    MetaPage: {
+      /** For the next page; none at the end. */
+      next: string | null
+      /** The records. */
+      records: components['schemas']['MetaRecord'][]
+    }
+    /** A record about a CID. */
+    MetaRecord: {
+      /**
+       * Peer ID of its author; ignored in a request
+       * @default null
+       */
+      author: string | null
+      /**
+       * CID that it is about
+       * @default
+       */
+      cid: string
+      /**
+       * Person, organisation or program that made the content
+       * @default null
+       */
+      creator: string | null
+      /**
+       * CIDs that it was made from
+       * @default []
+       */
+      derived_from: string[]
+      /**
+       * Description
+       * @default null
+       */
+      description: string | null
+      /**
+       * Where copies were when it was written: peer IDs or URLs
+       * @default []
+       */
+      locations: string[]
+      /**
+       * Name of the file or folder
+       * @default null
+       */
+      name: string | null
+      /**
+       * Other properties by name: texts, whole numbers, true and false
+       * @default {}
+       */
+      properties: unknown
+      /**
+       * Size in bytes
+       * @default null
+       */
+      size: number | null
+      /**
+       * Tags
+       * @default []
+       */
+      tags: string[]
+      /**
+       * When it was written, as `2026-12-31T10:00:00Z`; ignored in a request
+       * @default null
+       */
+      time: string | null
+      /**
+       * Title
+       * @default null
+       */
+      title: string | null
+      /**
+       * Media type, such as `application/pdf`; `inode/directory` for a folder
+       * @default null
+       */
+      type: string | null
+    }
+    /** Records about CIDs. */
+    MetaRecords: {
+      /** The records */
+      records: components['schemas']['MetaRecord'][]
+    }
+    /** The request body of `POST /api/v1/meta/rm`. */
+    MetaRemoval: {
+      /** The CIDs whose records are to be removed. */
+      cids: string[]
+    }
+    /** How many records a node has. */
+    MetaStats: {
+      /** Equal on nodes with the same records */
+      digest: string
+      /** Records, of all authors */
+      records: number
+      /** Records that their authors removed */
+      removed: number
+    }
+    /** The result of a comparison with other members. */
+    MetaSynced: {
+      /** Number of members that were reached */
+      members: number
+      /** Number of records that were new here */
+      new: number
+    }
+    /** A new token. */
+    NewApiToken: {
+      /** When it was created, in milliseconds since 1970 */
+      created_ms: number
+      /** Whether it has expired */
+      expired: boolean
+      /** When it expires, in milliseconds since 1970; null for never */
+      expires_ms: number | null
+      /** Its name */
+      name: string
+      /** Most requests a second; null for the setting `api.rate_limit` */
+      rate_limit: number | null
+      /** `read`, `write`, `tasks` or `admin` */
+      scopes: string[]
+      /** The secret, which is shown only once */
+      token: string
+    }
+    /** One block, by `/api/v1/stat`. */
+    NodeStatReply: {
+      /** Bytes of the block */
+      block_size: number
+      /** CID of the block */
+      cid: string
+      /** Name of its codec in the multicodec table */
+      codec: string
+      /**
+       * Bytes of the whole DAG, repeated blocks counted each time, as the DAG itself says (`dag stat` reads and counts
+       *     them); null when its codec does not say
+       */
+      cumulative_size: number | null
+      /** Number of links in the block */
+      links: number
+      /** Bytes of a file's content; null for other types */
+      size: number | null
+      /** `file`, `directory` or `symlink`; `unknown` when it is not UnixFS */
+      type: string
+    }
+    /** A part of what the last attempt at a task has printed. */
+    OutputReply: {
+      /** The attempt's fencing token; none before the first attempt. */
+      attempt: string | null
+      /** The offset of what follows. */
+      next: number
+      /**
+       * The offset of the text: greater than the requested one when the bytes between are no longer kept.
+       * @default 0
+       */
+      offset: number
+      /** How many bytes the attempt has printed by now. */
+      printed: number
+      /** Whether the task has not ended, so that more may follow. */
+      running: boolean
+      /** The text; bytes that are no UTF-8 are replaced. */
+      text: string
+      /** Peer id of the worker that runs or ran it. */
+      worker: string | null
+    }
+    /** `resolve`. */
+    PathReply: {
+      /** `/ipfs/CID`, and the rest of the path within that block. */
+      Path: string
+    }
+    /** A peer's information from the identify protocol. */
+    PeerIdentify: {
+      /**
+       * Its agent version.
+       * @default
+       */
+      AgentVersion: string
+      /**
+       * Its id.
+       * @default
+       */
+      ID: string
+      /**
+       * The protocols that it supports.
+       * @default []
+       */
+      Protocols: string[]
+    }
+    /** The reputation of a peer. */
+    PeerScore: {
+      /** Its ID. */
+      id: string
+      /** Its reasons, in words. */
+      reasons: string[]
+      /** The score in [0, 1]; 0.5 for an unknown peer, 0 while banned. */
+      score: number
+    }
+    /** A line of `swarm/peering/add` and `swarm/peering/rm`. */
+    PeeringLine: {
+      /** The peer's ID. */
+      ID: string
+      /** `success`. */
+      Status: string
+    }
+    /** The reply of `swarm/peering/ls`. */
+    PeeringReply: {
+      /** The peers and their addresses. */
+      Peers: components['schemas']['RoutingPeer'][]
+    }
+    /** The daemon's load. */
+    Performance: {
+      /** Processor time since then */
+      cpu_seconds: number
+      /** Resident memory; null where the system does not tell */
+      memory_bytes: number | null
+      /** The limits of the diagnostic routes */
+      pools: {
+        [key: string]: components['schemas']['PoolStatus']
+      }
+      requests: components['schemas']['RequestStatistics']
+      /** Seconds since the daemon's start */
+      uptime: number
+      workers: components['schemas']['Concurrency']
+    }
+    /** A line of `pin/add`: the pins, or progress. */
+    PinEvent: {
+      /** Their bytes. */
+      Bytes?: number
+      /** The CIDs of the pins; absent in a line of progress. */
+      Pins?: string[]
+      /** Number of blocks that are in the repo so far. */
+      Progress?: number
+    }
+    /** One line of `pin/ls` with streaming. */
+    PinLine: {
+      /** The CID. */
+      Cid: string
+      /** Its name, when names were asked for and it has one. */
+      Name?: string
+      /** As in [`PinType`]. */
+      Type: string
+    }
+    /** `pin/ls` without streaming. */
+    PinList: {
+      /** Type and name by CID; absent when there is none. */
+      Keys?: {
+        [key: string]: components['schemas']['PinType']
+      }
+    }
+    /** Where the copies of pins are. */
+    PinStatusPage: {
+      /** For the next page; null at the end */
+      next: string | null
+      pins: components['schemas']['ReplicasReply'][]
+    }
+    /** One pin of `pin/ls` as a map's value. */
+    PinType: {
+      /**
+       * Its name, when names were asked for.
+       * @default
+       */
+      Name: string
+      /** `recursive`, `direct`, `indirect` or `indirect through CID`. */
+      Type: string
+    }
+    /** One line of `pin/verify`. */
+    PinVerifyLine: {
+      /** The missing and damaged blocks. */
+      BadNodes?: components['schemas']['BadNode'][]
+      /** The pin's root. */
+      Cid?: string
+      /** Whether its DAG is complete and undamaged; absent when it is not. */
+      Ok?: boolean
+    }
+    /** A line of `ping`: a round trip, a failed one, or a remark. */
+    PingLine: {
+      /** Whether the peer answered; true for a remark. */
+      Success: boolean
+      /** A remark or an error. */
+      Text: string
+      /** The round trip in nanoseconds. */
+      Time: number
+    }
+    /** `pin/rm` and `pin/update`. */
+    PinsReply: {
+      /** The CIDs of the pins. */
+      Pins: string[]
+    }
+    /** The concurrent calls of a costly route. */
+    PoolStatus: {
+      active: number
+      max_workers: number
+    }
+    /** The process that has answered. */
+    Process: {
+      /** Whether there are several; all run in this process */
+      multiprocess_mode: boolean
+      /** Its process ID */
+      pid: number
+      /** Number of the worker that has accepted this connection */
+      worker_id: number
+      /** How many workers accept connections */
+      workers: number
+    }
+    /** The node's identity and process. */
+    ProcessHealth: {
+      /** The agent version. */
+      agent_version: string
+      /** The peer id. */
+      id: string
+      process: components['schemas']['Process']
+      /** The repo's folder, without symlinks. */
+      repo: string
+      /** `ok`. */
+      status: string
+    }
+    /** A value that masters vote on. */
+    ProposalReply: {
+      /** Node IDs of the masters that agree */
+      agree: string[]
+      /** Node IDs of the masters that do not */
+      disagree: string[]
+      /** Name of the setting */
+      key: string
+      /** Its number, for `cluster config vote` */
+      proposal: number
+      /** `open`, `accepted` or `rejected` */
+      state: string
+      /** Proposed value; null for the default */
+      value: number | null
+    }
+    /** Kubo has the first two fields only. */
+    PublishReply: {
+      /**
+       * The number of DHT servers and routers that have taken the record.
+       * @default 0
+       */
+      Copies: number
+      /** The URL of the name at the node's gateway. */
+      Link: string | null
+      Name: string
+      /** @default 0 */
+      Sequence: number
+      Value: string
+    }
+    /** A line of `pubsub/sub`. */
+    PubsubMessage: {
+      /** The payload, in multibase */
+      data: string
+      /** Peer ID of its author */
+      from: string
+      /** The author's sequence number: eight bytes, big-endian, in multibase */
+      seqno: string
+      /** Its topic, in multibase */
+      topicIDs: string[]
+    }
+    RecordFields: {
+      Sequence: number
+      TTL: number
+      Validity: string
+      ValidityType: number
+      Value: string
+    }
+    /** A line of `refs` and `refs/local`. */
+    RefLine: {
+      /**
+       * Why the references of a root are not complete.
+       * @default
+       */
+      Err: string
+      /**
+       * The reference, formatted.
+       * @default
+       */
+      Ref: string
+    }
+    /** A line of `block/rm`. */
+    Removed: {
+      /** Why it was not removed; empty when it was. */
+      Error?: string
+      /** The CID. */
+      Hash?: string
+    }
+    /** Where the copies of a pin are. */
+    ReplicasReply: {
+      /** CID that is pinned */
+      cid: string
+      /** How many copies are complete, on members that can be reached */
+      complete: number
+      /** The members that hold it or are to hold it */
+      copies: components['schemas']['CopyReply'][]
+      /** Its minimum of copies */
+      min: number
+      /** Whether at least the minimum of copies is complete */
+      replicated: boolean
+      /** The number of copies that the cluster keeps of it */
+      target: number
+    }
+    /** `repo/stat` and `stats/repo`. */
+    RepoStat: {
+      /**
+       * Number of blocks; 0 with the option `size-only`.
+       * @default 0
+       */
+      NumObjects: number
+      /**
+       * The repo's folder; empty with `size-only`.
+       * @default
+       */
+      RepoPath: string
+      /**
+       * Bytes of all files of the repo.
+       * @default 0
+       */
+      RepoSize: number
+      /**
+       * Most bytes that blocks may take on the disk; `u64::MAX` when there is no limit.
+       * @default 0
+       */
+      StorageMax: number
+      /**
+       * Version of its layout, such as `fs-repo@2`; empty with `size-only`.
+       * @default
+       */
+      Version: string
+    }
+    /** `repo/version`. */
+    RepoVersion: {
+      /** Version of the layout. */
+      Version: string
+    }
+    /** The API's requests since the daemon's start. */
+    RequestStatistics: {
+      /** Mean seconds until the response began */
+      avg_response_time: number
+      /** The others */
+      failed_requests: number
+      /** Their median */
+      p50_response_time: number
+      /** Their 99th percentile */
+      p99_response_time: number
+      /** Mean over the last minute */
+      requests_per_second: number
+      /** The successful ones in percent */
+      success_rate: number
+      /** Those with a status below 400 */
+      successful_requests: number
+      /** Requests that were answered */
+      total_requests: number
+    }
+    /** `dag/resolve`. */
+    ResolveReply: {
+      /** CID of the last block on the path. */
+      Cid: components['schemas']['CidLink']
+      /** Rest of the path within that block, with a leading slash; may be empty. */
+      RemPath: string
+    }
+    /** A limited resource. */
+    ResourceReply: {
+      /** The most that there may be; null when only each connection has a limit */
+      limit: number | null
+      /** `connections`, `inbound-streams`, `outbound-streams` or `known-peers` */
+      name: string
+      /** How many there are */
+      used: number
+    }
+    /** The swarm's resource usage and limits. */
+    ResourcesReply: {
+      /** Connections, streams and known peers */
+      resources: components['schemas']['ResourceReply'][]
+    }
+    /** A backend that was restarted. */
+    RestartReply: {
+      /** What was done */
+      done: string
+      /** Name of the backend */
+      name: string
+    }
+    /** The settings of the cluster after a rollback. */
+    RollbackReply: {
+      /** The new revision, which has the values of the old one */
+      revision: number
+      /** All settings of the cluster */
+      settings: components['schemas']['SettingReply'][]
+    }
+    /** All observed sources, and what Bitswap has received since the daemon's start. */
+    RouteStats: {
+      /** Wanted blocks that were received since the daemon's start */
+      blocks_received: number
+      /** Their bytes */
+      bytes_received: number
+      /** Known DHT servers */
+      dht_servers: number
+      /** Blocks that were received again */
+      duplicate_blocks: number
+      /** Connected peers */
+      peers: number
+      /** The best first */
+      sources: components['schemas']['Source'][]
+    }
+    /** The sources of each CID. */
+    RoutesReply: {
+      routes: components['schemas']['ContentRoute'][]
+    }
+    /** One line of `routing/findprovs`. */
+    RoutingEvent: {
+      /** Empty. */
+      Extra: string
+      /** ID of the peer that returned the provider record. */
+      ID: string
+      /** The providers. */
+      Responses: components['schemas']['RoutingPeer'][]
+      /** 4 = provider. */
+      Type: number
+    }
+    /** A peer in a [`RoutingEvent`]. */
+    RoutingPeer: {
+      /** Its multiaddresses. */
+      Addrs: string[]
+      /** Its id. */
+      ID: string
+    }
+    /**
+     * A permission. `admin` includes the others, which are independent.
+     * @enum {string}
+     */
+    Scope: 'read' | 'write' | 'tasks' | 'admin'
+    /** The caller of a request. */
+    Session: {
+      /** When its token expires, in milliseconds since 1970; null for never */
+      expires_ms: number | null
+      /** URL of this node's gateway, as programs on its machine reach it; null without one */
+      gateway: string | null
+      /** This node's role: `master`, `worker` or `leecher`; null outside a cluster */
+      role: string | null
+      /** Its permissions, with those that `admin` includes */
+      scopes: components['schemas']['Scope'][]
+      /** Name of its token; null if it has sent none */
+      token: string | null
+    }
+    /** A setting of the cluster. */
+    SettingReply: {
+      /** Its description */
+      about: string
+      /** Whether a majority of the masters has to agree to a change */
+      guarded: boolean
+      /** Its name */
+      key: string
+      /** Revision that set it; null when it has its default */
+      revision: number | null
+      /** Its value; durations of members' settings in milliseconds */
+      value: number
+    }
+    /** The settings of the cluster. */
+    SettingsReply: {
+      /** Proposals that the masters vote on */
+      proposals: components['schemas']['ProposalReply'][]
+      /** Number of changes so far */
+      revision: number
+      /** All settings of the cluster */
+      settings: components['schemas']['SettingReply'][]
+    }
+    /** An item that was not imported. */
+    Skipped: {
+      /** Its CID or name. */
+      name: string
+      /** Why, and what to do. */
+      reason: string
+      /** `pin`, `files`, `key`, `block`, or `archive` for what has no CID. */
+      what: string
+    }
+    /** A peer or gateway that content comes from. */
+    Source: {
+      /** Its peer ID, or the URL of a gateway */
+      id: string
+      /** Why it has this rank */
+      reasons: string[]
+      /** Its reputation from 0 to 1; 0.5 when it is unknown */
+      score: number
+      /** Whether it is neither banned nor waiting after a failure */
+      usable: boolean
+    }
+    /** `files/stat`. */
+    StatReply: {
+      /**
+       * Number of links in its own block.
+       * @default 0
+       */
+      Blocks: number
+      /**
+       * Bytes of the whole DAG.
+       * @default 0
+       */
+      CumulativeSize: number
+      /**
+       * The CID.
+       * @default
+       */
+      Hash: string
+      /** Whether the whole DAG is in the repo. */
+      Local?: boolean
+      /** Go's file mode in octal digits: permissions, and bits for directories and links; empty when there is none. */
+      Mode?: string
+      /** Modification time in seconds since 1970; 0 when there is none. */
+      Mtime?: number
+      /** Its nanoseconds. */
+      MtimeNsecs?: number
+      /**
+       * Bytes of a file.
+       * @default 0
+       */
+      Size: number
+      /** Bytes of the DAG that are in the repo. */
+      SizeLocal?: number
+      /**
+       * `file` or `directory`.
+       * @default
+       */
+      Type: string
+      /** Whether `local` and `size_local` are known. */
+      WithLocality?: boolean
+    }
+    /** The reply of `bitswap/stat`. */
+    StatReply2: {
+      /** Wanted blocks received. */
+      BlocksReceived: number
+      /** Blocks sent. */
+      BlocksSent: number
+      /** Their bytes. */
+      DataReceived: number
+      /** Their bytes. */
+      DataSent: number
+      /** Blocks received that were stored already. */
+      DupBlksReceived: number
+      /** Their bytes. */
+      DupDataReceived: number
+      /** Messages received. */
+      MessagesReceived: number
+      /** The peers that have sent a wantlist. */
+      Peers: string[]
+      /** The blocks this node wants. */
+      Wantlist: components['schemas']['Link'][]
+    }
+    /** The reply of `provide/stat`. */
+    StatReply3: {
+      /** The figures that have a key in Kubo's reply. */
+      Sweep: unknown
+      /** Announcements that DHT servers have stored. */
+      announced: number
+      /** Announcements that none has stored. */
+      failed: number
+      /** When the last sweep has ended, in milliseconds since 1970. */
+      last_sweep_ms: number | null
+      /** CIDs that wait for their announcement, or for another try. */
+      queued: number
+      /** Whether all roots are being announced again. */
+      sweeping: boolean
+      /** Roots announced in the current or last sweep. */
+      swept: number
+    }
+    /** A line of `dag/stat`. Values of 0 are left out, as in Kubo. */
+    StatSummary: {
+      /** The size of each DAG. */
+      DagStats?: components['schemas']['DagStatReply'][]
+      /** Bytes of all DAGs divided by bytes of the different blocks; at the end only. */
+      Ratio?: number
+      /** Bytes saved by blocks that several DAGs share; at the end only. */
+      SharedSize?: number
+      /** Their bytes. */
+      TotalSize?: number
+      /** Different blocks of all DAGs; at the end only. */
+      UniqueBlocks?: number
+    }
+    /** The cluster's state, as one member sees it. */
+    StatusReply: {
+      /** Last log index that the answering master has applied */
+      applied: number
+      /** ID of the cluster */
+      cluster: string
+      /** Last committed Raft log index */
+      committed: number
+      /** Peer ID of the leader; null when none is known */
+      leader: string | null
+      /** The node that was asked. */
+      me: components['schemas']['MeReply']
+      /** The masters and workers, lost ones too. */
+      members: components['schemas']['MemberReply'][]
+      /** Raft term */
+      term: number
+    }
+    /** `swarm/connect` and other replies in plain text. */
+    Strings: {
+      /** The lines of text. */
+      Strings: string[]
+    }
+    /** One peer of `swarm/peers`. */
+    SwarmPeer: {
+      /** Its address, without `/p2p/…`. */
+      Addr: string
+      /**
+       * 1 = inbound, 2 = outbound.
+       * @default 0
+       */
+      Direction: number
+      /**
+       * Its identify information.
+       * @default {
+       *       "AgentVersion": "",
+       *       "ID": "",
+       *       "Protocols": []
+       *     }
+       */
+      Identify: components['schemas']['PeerIdentify']
+      /**
+       * The last ping's round trip as Go writes it; empty when unknown or not asked for.
+       * @default
+       */
+      Latency: string
+      /**
+       * Empty.
+       * @default
+       */
+      Muxer: string
+      /** Its id. */
+      Peer: string
+      /**
+       * Always null here.
+       * @default null
+       */
+      Streams: string[] | null
+    }
+    /** `swarm/peers`. */
+    SwarmPeers: {
+      /** The connected peers; null when there are none, as in Kubo. */
+      Peers: components['schemas']['SwarmPeer'][] | null
+    }
+    /** A task; fields that are not known yet are null. */
+    TaskReply: {
+      /**
+       * Peer ID of the master that signed the receipt of its acceptance
+       * @default null
+       */
+      accepted_by: string | null
+      /**
+       * Raft log index at which it was accepted
+       * @default null
+       */
+      accepted_index: number | null
+      /**
+       * How often it was assigned to a worker
+       * @default null
+       */
+      attempts: number | null
+      /**
+       * Why it failed
+       * @default null
+       */
+      error: string | null
+      /**
+       * Fencing token of the last attempt, `EPOCH.INDEX`; that of a later attempt is greater
+       * @default null
+       */
+      fence: string | null
+      /**
+       * Task ID
+       * @default
+       */
+      id: string
+      /**
+       * CID of the input
+       * @default null
+       */
+      input: string | null
+      /**
+       * Kind of task
+       * @default null
+       */
+      kind: string | null
+      /**
+       * Peer ID of the master that signed the receipt of its outcome
+       * @default null
+       */
+      outcome_by: string | null
+      /**
+       * Raft log index of its outcome
+       * @default null
+       */
+      outcome_index: number | null
+      /**
+       * CID of the result
+       * @default null
+       */
+      result: string | null
+      /**
+       * `pending`, `assigned`, `running`, `completed`, `failed`, `cancelled` or `timed_out`
+       * @default
+       */
+      state: string
+      /**
+       * Peer ID of the worker that runs it or ran it last
+       * @default null
+       */
+      worker: string | null
+    }
+    /** [`TaskReply`] with fields of later versions. */
+    TaskReport: {
+      /**
+       * Peer ID of the master that signed the receipt of its acceptance
+       * @default null
+       */
+      accepted_by: string | null
+      /**
+       * Raft log index at which it was accepted
+       * @default null
+       */
+      accepted_index: number | null
+      /**
+       * When it was accepted, in milliseconds since 1970
+       * @default null
+       */
+      accepted_ms: number | null
+      /**
+       * How often it was assigned to a worker
+       * @default null
+       */
+      attempts: number | null
+      /**
+       * Peer ID of the node that submitted it; null while only its receipt is known
+       * @default null
+       */
+      author: string | null
+      /**
+       * Raft log index of its last change; null while only its receipt is known
+       * @default null
+       */
+      changed_index: number | null
+      /**
+       * When it changed last, in milliseconds since 1970
+       * @default null
+       */
+      changed_ms: number | null
+      /**
+       * Why it failed
+       * @default null
+       */
+      error: string | null
+      /**
+       * When it ends as timed out unless it is done, in milliseconds since 1970
+       * @default null
+       */
+      expires_ms: number | null
+      /**
+       * Fencing token of the last attempt, `EPOCH.INDEX`; that of a later attempt is greater
+       * @default null
+       */
+      fence: string | null
+      /**
+       * Task ID
+       * @default
+       */
+      id: string
+      /**
+       * CID of the input
+       * @default null
+       */
+      input: string | null
+      /**
+       * Kind of task
+       * @default null
+       */
+      kind: string | null
+      /**
+       * Peer ID of the master that signed the receipt of its outcome
+       * @default null
+       */
+      outcome_by: string | null
+      /**
+       * Raft log index of its outcome
+       * @default null
+       */
+      outcome_index: number | null
+      /**
+       * CID of the result
+       * @default null
+       */
+      result: string | null
+      /**
+       * `pending`, `assigned`, `running`, `completed`, `failed`, `cancelled` or `timed_out`
+       * @default
+       */
+      state: string
+      /**
+       * Why the task is not done yet, and which command helps; only `task status` asks for it
+       * @default null
+       */
+      waiting: string | null
+      /**
+       * Peer ID of the worker that runs it or ran it last
+       * @default null
+       */
+      worker: string | null
+    }
+    /** A page of tasks. */
+    TasksReply: {
+      /** For the next page; none at the end. */
+      next: string | null
+      /** The tasks. */
+      tasks: components['schemas']['TaskReply'][]
+    }
+    /** A token for joining the cluster. */
+    TokenReply: {
+      /** ID of the cluster */
+      cluster: string
+      /** When it expires, in milliseconds since 1970 */
+      expires_ms: number
+      /** Role that it admits to: `master`, `worker` or `leecher` */
+      role: string
+      /** The token, for `daemon --token` */
+      token: string
+    }
+    /** The join tokens of the cluster. */
+    TokensReply: {
+      /** The tokens that have not expired, the oldest first */
+      tokens: components['schemas']['ListedToken'][]
+    }
+    Validation: {
+      Name: string
+      Reason: string
+      Valid: boolean
+    }
+    /** A line of `repo/verify`. */
+    VerifyLine: {
+      /** The damage; Kubo does not have this key. */
+      Fault?: components['schemas']['FaultReply'] | null
+      /**
+       * The damage or the final result; empty in a line of progress.
+       * @default
+       */
+      Msg: string
+      /**
+       * Number of blocks that were hashed so far.
+       * @default 0
+       */
+      Progress: number
+    }
+    /** `version`. */
+    VersionReply: {
+      /** Empty. */
+      Commit: string
+      /** Empty, as this program is not written in Go. */
+      Golang: string
+      /** Version of the repo's layout. */
+      Repo: string
+      /** CPU and operating system, such as `x86_64/linux`. */
+      System: string
+      /** Version of this program. */
+      Version: string
+    }
+    VfsEntry: {
+      cid: string
+      name: string
+      /** Bytes of a file */
+      size: number
+      type: string
+    }
+    /** A directory of the files tree. */
+    VfsListing: {
+      entries: components['schemas']['VfsEntry'][]
+      path: string
+    }
+    /** The blocks that one walk of a DAG waits for. */
+    WaitReply: {
+      /**
+       * Peers that got requests for blocks of the DAG.
+       * @default 0
+       */
+      asked: number
+      /**
+       * Number of blocks that it waits for.
+       * @default 0
+       */
+      blocks: number
+      /**
+       * The block with the longest wait.
+       * @default
+       */
+      cid: string
+      /**
+       * Bytes of that block that have arrived so far.
+       * @default 0
+       */
+      coming: number
+      /**
+       * Providers that were found.
+       * @default 0
+       */
+      providers: number
+      /**
+       * Peers of those that replied that they do not have a block.
+       * @default 0
+       */
+      refused: number
+      /**
+       * The root of the DAG.
+       * @default
+       */
+      root: string
+      /**
+       * Duration of that wait in milliseconds.
+       * @default 0
+       */
+      waited_ms: number
+    }
+    /** The blocks that a node waits for. */
+    WaitsReply: {
+      /**
+       * Number of connected peers.
+       * @default 0
+       */
+      peers: number
+      /**
+       * The waits, the longest first.
+       * @default []
+       */
+      waits: components['schemas']['WaitReply'][]
+    }
+    /** A worker of the API. */
+    WorkerStatus: {
+      /** Open connections that it has accepted since then */
+      active_connections: number
+      /** Requests on them whose response has not ended */
+      active_requests: number
+      /** Whether it accepts connections */
+      alive: boolean
+      /** Number of the worker, from 0 */
+      id: number
+      /** How often it was restarted */
+      restarts: number
+      /** Requests that it has answered */
+      total_requests: number
+    }
+    /** The workers of the API. */
+    Workers: {
+      process: components['schemas']['Process']
+      workers: components['schemas']['WorkerStatus'][]
+    }
+    Routes: {
+      /** Check all backends at once */
+      'GET /api/backends/health': {
+        request: unknown
+        json: components['schemas']['BackendsReply']
+      }
+      /** Restart a backend */
+      'POST /api/backends/restart': {
+        request: {
+          query: {
+            /** A name from the check, or a peer ID */
+            name: string
+          }
+        }
+        json: components['schemas']['RestartReply']
+      }
+      /** Measure this machine */
+      'POST /api/benchmark': {
+        request: {
+          query?: {
+            /** Replaces that of the body */
+            duration?: string
+            /** Replaces that of the body */
+            workers?: number
+          }
+          /** How long and how concurrently to measure. */
+          body: {
+            /**
+             * Seconds for all operations together, from 0.1 to 3,600
+             * @default 10
+             */
+            duration?: number
+            /**
+             * Concurrent operations, up to 256; 0 is one for each core
+             * @default 0
+             */
+            workers?: number
+          }
+        }
+        json: components['schemas']['Benchmark']
+      }
+      /** Rank the sources of CIDs */
+      'GET /api/routes/optimize': {
+        request: {
+          query: {
+            /** Up to 256, separated by commas */
+            cids: string
+            /** Time for the search, 10 s at most */
+            timeout?: string
+          }
+        }
+        json: components['schemas']['RoutesReply']
+      }
+      /** Show all observed sources */
+      'GET /api/routes/stats': {
+        request: unknown
+        json: components['schemas']['RouteStats']
+      }
+      /** The same as /performance */
+      'GET /api/stats': {
+        request: unknown
+        json: components['schemas']['Performance']
+      }
+      /** Add files and folders */
+      'POST /api/v0/add': {
+        request: {
+          query?: {
+            /** Pin the roots; true by default */
+            pin?: boolean
+            /** Name of the pins */
+            'pin-name'?: string
+            /** Also copy the roots to this path of the files tree */
+            'to-files'?: string
+            /** Wrap the roots in a directory */
+            'wrap-with-directory'?: boolean
+            /** Compute the CIDs and store nothing */
+            'only-hash'?: boolean
+            /** Send lines with the bytes read so far */
+            progress?: boolean
+            /** Send no lines for added content */
+            silent?: boolean
+            /** Send no lines for the entries of folders */
+            'roots-only'?: boolean
+            /** A named set of import parameters */
+            profile?: string
+            /** 0 or 1 */
+            'cid-version'?: number
+            /** Hash function */
+            hash?: string
+            /** Chunker, such as `size-262144` */
+            chunker?: string
+            /** Store leaves as raw blocks */
+            'raw-leaves'?: boolean
+            /** Use the trickle layout */
+            trickle?: boolean
+            /** Put small blocks into their CIDs */
+            inline?: boolean
+            /** Most bytes of such a block */
+            'inline-limit'?: number
+            /** Most links in a node of a file */
+            'max-file-links'?: number
+            /** Most entries of a directory before it is sharded */
+            'max-directory-links'?: number
+            /** Width of a sharded directory */
+            'max-hamt-fanout'?: number
+            /** Keep empty directories; true by default */
+            'empty-dirs'?: boolean
+            /** Store the permissions of the parts */
+            'preserve-mode'?: boolean
+            /** Store the modification times of the parts */
+            'preserve-mtime'?: boolean
+            /** Permissions to store */
+            mode?: string
+            /** Modification time to store, in seconds since 1970 */
+            mtime?: number
+            /** Its nanoseconds */
+            'mtime-nsecs'?: number
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['AddEvent']
+      }
+      /** Show the exchange with a peer */
+      'POST /api/v0/bitswap/ledger': {
+        request: {
+          query: {
+            /** The peer ID */
+            arg: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['LedgerReply']
+      }
+      /** The same as `routing/reprovide` */
+      'POST /api/v0/bitswap/reprovide': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
+      }
+      /** Count exchanged blocks */
+      'POST /api/v0/bitswap/stat': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['StatReply2']
+      }
+      /** List wanted blocks */
+      'POST /api/v0/bitswap/wantlist': {
+        request: {
+          query?: {
+            /** Those that this peer wants */
+            peer?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['KeysReply2']
+      }
+      /** Read a block */
+      'POST /api/v0/block/get': {
+        request: {
+          query: {
+            /** A CID or path */
+            arg: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+      }
+      /** Store blocks */
+      'POST /api/v0/block/put': {
+        request: {
+          query?: {
+            /** Codec; `raw` by default */
+            'cid-codec'?: string
+            /** Hash function; `sha2-256` by default */
+            mhtype?: string
+            /** Pin the blocks */
+            pin?: boolean
+            /** Accept blocks of up to 4 MiB */
+            'allow-big-block'?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['BlockReply']
+      }
+      /** Remove unpinned blocks */
+      'POST /api/v0/block/rm': {
+        request: {
+          query: {
+            /** The CIDs */
+            arg: string[]
+            /** Ignore missing blocks */
+            force?: boolean
+            /** List failures only */
+            quiet?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['Removed']
+      }
+      /** Show the size of a block */
+      'POST /api/v0/block/stat': {
+        request: {
+          query: {
+            /** A CID or path */
+            arg: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['BlockReply']
+      }
+      /** The same as `bootstrap/list` */
+      'POST /api/v0/bootstrap': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['BootstrapReply']
+      }
+      /** Add bootstrap peers */
+      'POST /api/v0/bootstrap/add': {
+        request: {
+          query: {
+            /** Multiaddresses with `/p2p/PEER` */
+            arg: string[]
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['BootstrapReply']
+      }
+      /** Add the public bootstrap peers */
+      'POST /api/v0/bootstrap/add/default': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['BootstrapReply']
+      }
+      /** List bootstrap peers */
+      'POST /api/v0/bootstrap/list': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['BootstrapReply']
+      }
+      /** Remove bootstrap peers */
+      'POST /api/v0/bootstrap/rm': {
+        request: {
+          query?: {
+            /** Multiaddresses or peer IDs */
+            arg?: string[]
+            /** Remove all */
+            all?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['BootstrapReply']
+      }
+      /** Remove all bootstrap peers */
+      'POST /api/v0/bootstrap/rm/all': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['BootstrapReply']
+      }
+      /** Read files */
+      'POST /api/v0/cat': {
+        request: {
+          query: {
+            /** CIDs or paths */
+            arg: string[]
+            /** First byte */
+            offset?: number
+            /** Most bytes */
+            length?: number
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+      }
+      /** Convert CIDs to version 1 in base32 */
+      'POST /api/v0/cid/base32': {
+        request: {
+          query: {
+            /** The CIDs */
+            arg: string[]
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['CidFormatted']
+      }
+      /** List multibases */
+      'POST /api/v0/cid/bases': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['CodeAndName'][]
+      }
+      /** List codecs */
+      'POST /api/v0/cid/codecs': {
+        request: {
+          query?: {
+            /** Only those that the node can decode */
+            supported?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['CodeAndName'][]
+      }
+      /** Convert and format CIDs */
+      'POST /api/v0/cid/format': {
+        request: {
+          query: {
+            /** The CIDs */
+            arg: string[]
+            /** Format string; `%s` by default */
+            f?: string
+            /** CID version */
+            v?: string
+            /** Codec */
+            mc?: string
+            /** Multibase */
+            b?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['CidFormatted']
+      }
+      /** List hash functions */
+      'POST /api/v0/cid/hashes': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['CodeAndName'][]
+      }
+      /** Show the parts of a CID */
+      'POST /api/v0/cid/inspect': {
+        request: {
+          query: {
+            /** The CID */
+            arg: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['CidInspected']
+      }
+      /** List masters and workers */
+      'POST /api/v0/cluster/peers': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['MemberReply'][]
+      }
+      /** Pin in the cluster */
+      'POST /api/v0/cluster/pin/add': {
+        request: {
+          query: {
+            /** CIDs or paths */
+            arg: string[]
+            /** Number of copies; by default that of the cluster's settings */
+            replication?: number
+            /** Their minimum */
+            'replication-min'?: number
+            /** Their maximum */
+            'replication-max'?: number
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['ClusterPinsReply']
+      }
+      /** Remove pins of the cluster */
+      'POST /api/v0/cluster/pin/rm': {
+        request: {
+          query: {
+            /** CIDs or paths */
+            arg: string[]
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['ClusterPinsReply']
+      }
+      /** List a page of the cluster's pins */
+      'POST /api/v0/cluster/pins': {
+        request: {
+          query?: {
+            /** `next` of the page before */
+            after?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['ClusterPinsReply']
+      }
+      /** Show where the copies of pins are */
+      'POST /api/v0/cluster/status': {
+        request: {
+          query?: {
+            /** CIDs or paths; without any, a page of all pins */
+            arg?: string[]
+            /** `next` of the page before */
+            after?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['PinStatusPage']
+      }
+      /** List the routes below `/api/v0`, with their options */
+      'POST /api/v0/commands': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['KuboCommand']
+      }
+      /** Read or change a setting by Kubo's key */
+      'POST /api/v0/config': {
+        request: {
+          query: {
+            /** The key, and its new value */
+            arg: string[]
+            /** The value is JSON */
+            json?: boolean
+            /** The value is true or false */
+            bool?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['ConfigField']
+      }
+      /** The settings that Kubo has keys for */
+      'POST /api/v0/config/show': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: unknown
+      }
+      /** Export a DAG as a CAR */
+      'POST /api/v0/dag/export': {
+        request: {
+          query: {
+            /** A CID or path */
+            arg: string
+            /** Leave out blocks that are not in the repo */
+            'local-only'?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+      }
+      /** Read an IPLD value */
+      'POST /api/v0/dag/get': {
+        request: {
+          query: {
+            /** A CID or path */
+            arg: string
+            /** Codec of the reply; `dag-json` by default */
+            'output-codec'?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+      }
+      /** Import CAR files */
+      'POST /api/v0/dag/import': {
+        request: {
+          query?: {
+            /** Pin the roots; true by default */
+            'pin-roots'?: boolean
+            /** Accept incomplete DAGs, without pinning them */
+            'local-only'?: boolean
+            /** End with the number of blocks and bytes */
+            stats?: boolean
+            /** Accept blocks of up to 4 MiB */
+            'allow-big-block'?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['ImportEvent2']
+      }
+      /** Store IPLD values */
+      'POST /api/v0/dag/put': {
+        request: {
+          query?: {
+            /** Codec of the blocks; `dag-cbor` by default */
+            'store-codec'?: string
+            /** Codec of the input; `dag-json` by default */
+            'input-codec'?: string
+            /** Hash function */
+            hash?: string
+            /** Pin the blocks */
+            pin?: boolean
+            /** Accept blocks of up to 4 MiB */
+            'allow-big-block'?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['CidReply']
+      }
+      /** Find the block that a path ends in */
+      'POST /api/v0/dag/resolve': {
+        request: {
+          query: {
+            /** The path */
+            arg: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['ResolveReply']
+      }
+      /** Count the blocks and bytes of DAGs */
+      'POST /api/v0/dag/stat': {
+        request: {
+          query: {
+            /** CIDs or paths */
+            arg: string[]
+            /** Send interim counts; true by default */
+            progress?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['StatSummary']
+      }
+      /** Change a directory's CID version or hash */
+      'POST /api/v0/files/chcid': {
+        request: {
+          query?: {
+            /** The path */
+            arg?: string
+            /** CID version of new nodes */
+            'cid-version'?: number
+            /** Hash function of new nodes */
+            hash?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
+      }
+      /** Set permissions */
+      'POST /api/v0/files/chmod': {
+        request: {
+          query: {
+            /** Octal mode and path */
+            arg: string[]
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
+      }
+      /** Replace the root of the tree */
+      'POST /api/v0/files/chroot': {
+        request: {
+          query: {
+            /** CID of the new root; an empty directory by default */
+            arg?: string
+            /** Must be true */
+            confirm: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['FlushReply']
+      }
+      /** Copy content into or within the tree */
+      'POST /api/v0/files/cp': {
+        request: {
+          query: {
+            /** Source and destination */
+            arg: string[]
+            /** Replace an existing file */
+            force?: boolean
+            /** Create missing parent directories */
+            parents?: boolean
+            /** Make the change durable; true by default */
+            flush?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
+      }
+      /** Make all changes durable */
+      'POST /api/v0/files/flush': {
+        request: {
+          query?: {
+            /** The path whose CID is returned */
+            arg?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['FlushReply']
+      }
+      /** List a directory */
+      'POST /api/v0/files/ls': {
+        request: {
+          query?: {
+            /** The path; `/` by default */
+            arg?: string
+            /** Include CIDs, types and sizes */
+            long?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['LsReply2']
+      }
+      /** Create a directory */
+      'POST /api/v0/files/mkdir': {
+        request: {
+          query: {
+            /** The path */
+            arg: string
+            /** Create missing parent directories */
+            parents?: boolean
+            /** CID version of new nodes */
+            'cid-version'?: number
+            /** Hash function of new nodes */
+            hash?: string
+            /** Make the change durable; true by default */
+            flush?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
+      }
+      /** Move a file or directory */
+      'POST /api/v0/files/mv': {
+        request: {
+          query: {
+            /** Source and destination */
+            arg: string[]
+            /** Create missing parent directories */
+            parents?: boolean
+            /** Make the change durable; true by default */
+            flush?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
+      }
+      /** Read a file */
+      'POST /api/v0/files/read': {
+        request: {
+          query: {
+            /** The path */
+            arg: string
+            /** First byte */
+            offset?: number
+            /** Most bytes */
+            count?: number
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+      }
+      /** Remove files or directories */
+      'POST /api/v0/files/rm': {
+        request: {
+          query: {
+            /** The paths */
+            arg: string[]
+            /** Remove directories too */
+            recursive?: boolean
+            /** Also ignore missing paths */
+            force?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
+      }
+      /** Show the CID, type and size of a path */
+      'POST /api/v0/files/stat': {
+        request: {
+          query: {
+            /** The path */
+            arg: string
+            /** Measure how much of it is in the repo */
+            'with-local'?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['StatReply']
+      }
+      /** Set the modification time */
+      'POST /api/v0/files/touch': {
+        request: {
+          query: {
+            /** The path */
+            arg: string
+            /** Modification time in seconds since 1970 */
+            mtime?: number
+            /** Its nanoseconds */
+            'mtime-nsecs'?: number
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
+      }
+      /** Write to a file */
+      'POST /api/v0/files/write': {
+        request: {
+          query: {
+            /** The path */
+            arg: string
+            /** First byte */
+            offset?: number
+            /** Most bytes */
+            count?: number
+            /** Create the file if it is missing */
+            create?: boolean
+            /** Empty the file first */
+            truncate?: boolean
+            /** Store leaves as raw blocks */
+            'raw-leaves'?: boolean
+            /** Create missing parent directories */
+            parents?: boolean
+            /** CID version of new nodes */
+            'cid-version'?: number
+            /** Hash function of new nodes */
+            hash?: string
+            /** Make the change durable; true by default */
+            flush?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
+      }
+      /** Download a file or folder as a tar archive */
+      'POST /api/v0/get': {
+        request: {
+          query: {
+            /** A CID or path */
+            arg: string
+            /** With `compress`, put a single file into an archive too */
+            archive?: boolean
+            /** Compress with gzip */
+            compress?: boolean
+            /** 1 to 9 */
+            'compression-level'?: number
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+      }
+      /** Show the identity of this node or a peer */
+      'POST /api/v0/id': {
+        request: {
+          query?: {
+            /** A peer ID */
+            arg?: string
+            /** Multibase of the peer ID */
+            'peerid-base'?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['IdReply']
+      }
+      /** Make a key */
+      'POST /api/v0/key/gen': {
+        request: {
+          query: {
+            /** Its name */
+            arg: string
+            /**
+             * Its algorithm
+             * @enum {string}
+             */
+            type?: 'ed25519' | 'secp256k1' | 'rsa'
+            /** Bits of an RSA key: 2048, 3072 or 4096 */
+            size?: number
+            /** Multibase of IDs, or b58mh; by default base36 */
+            'ipns-base'?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['KeyReply']
+      }
+      /** Store the key of a protobuf or PEM file */
+      'POST /api/v0/key/import': {
+        request: {
+          query: {
+            /** Its name */
+            arg: string
+            /** Multibase of IDs, or b58mh; by default base36 */
+            'ipns-base'?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['KeyReply']
+      }
+      /** List the keys */
+      'POST /api/v0/key/list': {
+        request: {
+          query?: {
+            /** Multibase of IDs, or b58mh; by default base36 */
+            'ipns-base'?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['KeysReply']
+      }
+      /** List the keys */
+      'POST /api/v0/key/ls': {
+        request: {
+          query?: {
+            /** Multibase of IDs, or b58mh; by default base36 */
+            'ipns-base'?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['KeysReply']
+      }
+      /** Rename a key */
+      'POST /api/v0/key/rename': {
+        request: {
+          query: {
+            /** The old name and the new one */
+            arg: string[]
+            /** Replace a key that has the new name */
+            force?: boolean
+            /** Multibase of IDs, or b58mh; by default base36 */
+            'ipns-base'?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['KeyRenameReply']
+      }
+      /** Remove keys */
+      'POST /api/v0/key/rm': {
+        request: {
+          query: {
+            /** Their names */
+            arg: string[]
+            /** Multibase of IDs, or b58mh; by default base36 */
+            'ipns-base'?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['KeysReply']
+      }
+      /** Sign a file */
+      'POST /api/v0/key/sign': {
+        request: {
+          query?: {
+            /** Name or ID of the key */
+            key?: string
+            /** Multibase of IDs, or b58mh; by default base36 */
+            'ipns-base'?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['KeySignReply']
+      }
+      /** Check the signature of a file */
+      'POST /api/v0/key/verify': {
+        request: {
+          query: {
+            /** Name or ID of the key */
+            key?: string
+            /** The signature in a multibase */
+            signature: string
+            /** Multibase of IDs, or b58mh; by default base36 */
+            'ipns-base'?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['KeyVerifyReply']
+      }
+      /** Show or change log levels */
+      'POST /api/v0/log/level': {
+        request: {
+          query?: {
+            /** A subsystem or `all`, then its new level or `default` */
+            arg?: string[]
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['LogLevelReply']
+      }
+      /** List the subsystems of the log */
+      'POST /api/v0/log/ls': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['Strings']
+      }
+      /** Follow the log */
+      'POST /api/v0/log/tail': {
+        request: {
+          query?: {
+            /** Leave out entries below this level */
+            'log-level'?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['LogEntry']
+      }
+      /** List the entries of folders */
+      'POST /api/v0/ls': {
+        request: {
+          query: {
+            /** CIDs or paths */
+            arg: string[]
+            /** Fetch entries for their types; true by default */
+            'resolve-type'?: boolean
+            /** Fetch entries for their sizes; true by default */
+            size?: boolean
+            /** Send a line for each entry, unsorted */
+            stream?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['LsReply']
+      }
+      /** Decode a file */
+      'POST /api/v0/multibase/decode': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+      }
+      /** Encode a file */
+      'POST /api/v0/multibase/encode': {
+        request: {
+          query?: {
+            /** The multibase; by default base64url */
+            b?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+      }
+      /** The same as `cid/bases` */
+      'POST /api/v0/multibase/list': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['CodeAndName'][]
+      }
+      /** Convert a file to another base */
+      'POST /api/v0/multibase/transcode': {
+        request: {
+          query?: {
+            /** The multibase; by default base64url */
+            b?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+      }
+      /** Get the signed record of a name */
+      'POST /api/v0/name/get': {
+        request: {
+          query: {
+            /** The name */
+            arg: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+      }
+      /** Show the fields of a record */
+      'POST /api/v0/name/inspect': {
+        request: {
+          query?: {
+            /** The name to verify it against */
+            verify?: string
+            /** Add a hex dump; by default true */
+            dump?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['Inspection']
+      }
+      /** Point the name of a key to a path */
+      'POST /api/v0/name/publish': {
+        request: {
+          query: {
+            /** The path */
+            arg: string
+            /** Name or ID of the key; by default self */
+            key?: string
+            /** Check first that the path exists; by default true */
+            resolve?: boolean
+            /** How long the record is valid; by default 48h */
+            lifetime?: string
+            /** How long readers cache it; by default 5m */
+            ttl?: string
+            /** Its sequence number, above the current one */
+            sequence?: number
+            /** Add the fields for old nodes; by default true */
+            v1compat?: boolean
+            /** Multibase of the name, or b58mh */
+            'ipns-base'?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['PublishReply']
+      }
+      /** Store a signed record, and republish it until it expires */
+      'POST /api/v0/name/put': {
+        request: {
+          query: {
+            /** Its name */
+            arg: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['PublishReply']
+      }
+      /** Resolve an IPNS name or a DNSLink */
+      'POST /api/v0/name/resolve': {
+        request: {
+          query?: {
+            /** The name; by default the node's own */
+            arg?: string
+            /** Follow names that point to names; by default true */
+            recursive?: boolean
+            /** Look it up anew */
+            nocache?: boolean
+            /** Time limit of the lookup */
+            'dht-timeout'?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['PathReply']
+      }
+      /** Fetch and pin DAGs */
+      'POST /api/v0/pin/add': {
+        request: {
+          query: {
+            /** CIDs or paths */
+            arg: string[]
+            /** Pin the whole DAG; true by default */
+            recursive?: boolean
+            /** Name of the pins */
+            name?: string
+            /** Send lines with the blocks fetched so far */
+            progress?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['PinEvent']
+      }
+      /** List pins */
+      'POST /api/v0/pin/ls': {
+        request: {
+          query?: {
+            /** Only these CIDs or paths */
+            arg?: string[]
+            /**
+             * Type of the pins
+             * @enum {string}
+             */
+            type?: 'all' | 'recursive' | 'direct' | 'indirect'
+            /** Include their names */
+            names?: boolean
+            /** Only pins whose names contain this */
+            name?: string
+            /** Send a line for each pin */
+            stream?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['PinList'] | components['schemas']['PinLine']
+        line: components['schemas']['PinList'] | components['schemas']['PinLine']
+      }
+      /** Remove pins */
+      'POST /api/v0/pin/rm': {
+        request: {
+          query: {
+            /** CIDs or paths */
+            arg: string[]
+            /** Remove recursive pins too; true by default */
+            recursive?: boolean
+            /** Name the CID that is not pinned, in place of Kubo's exact message */
+            explain?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['PinsReply']
+      }
+      /** Move a pin to another root */
+      'POST /api/v0/pin/update': {
+        request: {
+          query: {
+            /** The old and the new root */
+            arg: string[]
+            /** Remove the old pin; true by default */
+            unpin?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['PinsReply']
+      }
+      /** Check that pinned DAGs are complete */
+      'POST /api/v0/pin/verify': {
+        request: {
+          query?: {
+            /** Only these pins */
+            arg?: string[]
+            /** List complete pins too */
+            verbose?: boolean
+            /** Do not list the bad blocks */
+            quiet?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['PinVerifyLine']
+      }
+      /** Measure round trips to a peer */
+      'POST /api/v0/ping': {
+        request: {
+          query: {
+            /** A peer ID or multiaddress */
+            arg: string
+            /** Number of pings; 10 by default */
+            count?: number
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['PingLine']
+      }
+      /** Count announcements */
+      'POST /api/v0/provide/stat': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['StatReply3']
+      }
+      /** List the topics with subscribers on this node */
+      'POST /api/v0/pubsub/ls': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['Strings']
+      }
+      /** List the connected peers of a topic */
+      'POST /api/v0/pubsub/peers': {
+        request: {
+          query?: {
+            /** The topic: `u`, then its base64url without padding */
+            arg?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['Strings']
+      }
+      /** Publish a message on a topic */
+      'POST /api/v0/pubsub/pub': {
+        request: {
+          query: {
+            /** The topic: `u`, then its base64url without padding */
+            arg: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
+      }
+      /** Follow the messages of a topic */
+      'POST /api/v0/pubsub/sub': {
+        request: {
+          query: {
+            /** The topic: `u`, then its base64url without padding */
+            arg: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['PubsubMessage']
+      }
+      /** List the links of blocks */
+      'POST /api/v0/refs': {
+        request: {
+          query: {
+            /** CIDs or paths */
+            arg: string[]
+            /** Follow the links */
+            recursive?: boolean
+            /** List each block once */
+            unique?: boolean
+            /** Show the source of each link too */
+            edges?: boolean
+            /** Format with `<src>`, `<dst>` and `<linkname>` */
+            format?: string
+            /** Depth limit of `recursive`; -1 is none */
+            'max-depth'?: number
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['RefLine']
+      }
+      /** List the blocks in the repo */
+      'POST /api/v0/refs/local': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['RefLine']
+      }
+      /** Collect garbage */
+      'POST /api/v0/repo/gc': {
+        request: {
+          query?: {
+            /** Do not list the removed blocks */
+            silent?: boolean
+            /** Send errors as lines */
+            'stream-errors'?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['GcLine']
+      }
+      /** The same as `refs/local` */
+      'POST /api/v0/repo/ls': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['RefLine']
+      }
+      /** Show the size of the repo */
+      'POST /api/v0/repo/stat': {
+        request: {
+          query?: {
+            /** Only its size and limit */
+            'size-only'?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['RepoStat']
+      }
+      /** Check the repo for damage */
+      'POST /api/v0/repo/verify': {
+        request: {
+          query?: {
+            /** Remove damaged blocks */
+            drop?: boolean
+            /** Fetch damaged blocks again */
+            heal?: boolean
+            /** Time limit for each such block */
+            'heal-timeout'?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['VerifyLine']
+      }
+      /** Show the version of the repo's layout */
+      'POST /api/v0/repo/version': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['RepoVersion']
+      }
+      /** Resolve a path to a CID */
+      'POST /api/v0/resolve': {
+        request: {
+          query: {
+            /** The path */
+            arg: string
+            /** Follow names that point to names; true by default */
+            recursive?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['PathReply']
+      }
+      /** Find the addresses of a peer */
+      'POST /api/v0/routing/findpeer': {
+        request: {
+          query: {
+            /** The peer ID */
+            arg: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['RoutingEvent']
+      }
+      /** Find the providers of a CID */
+      'POST /api/v0/routing/findprovs': {
+        request: {
+          query: {
+            /** The CID */
+            arg: string
+            /** Most providers; 20 by default */
+            'num-providers'?: number
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['RoutingEvent']
+      }
+      /** Read a value from the DHT */
+      'POST /api/v0/routing/get': {
+        request: {
+          query: {
+            /** The key, such as `/ipns/NAME` */
+            arg: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['RoutingEvent']
+      }
+      /** Announce CIDs */
+      'POST /api/v0/routing/provide': {
+        request: {
+          query: {
+            /** The CIDs */
+            arg: string[]
+            /** Announce every block below them */
+            recursive?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['RoutingEvent']
+      }
+      /** Store a value in the DHT */
+      'POST /api/v0/routing/put': {
+        request: {
+          query: {
+            /** Keep an IPNS record as `name/put` does, also without peers */
+            'allow-offline'?: boolean
+            /** The key, such as `/ipns/NAME` */
+            arg: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['RoutingEvent']
+      }
+      /** Announce all roots again */
+      'POST /api/v0/routing/reprovide': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
+      }
+      /** Stop the daemon */
+      'POST /api/v0/shutdown': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
+      }
+      /** The same as `bitswap/stat` */
+      'POST /api/v0/stats/bitswap': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['StatReply2']
+      }
+      /** Bytes exchanged with peers, and their rates */
+      'POST /api/v0/stats/bw': {
+        request: {
+          query?: {
+            /** Only those of this peer */
+            peer?: string
+            /** Only those of this protocol */
+            proto?: string
+            /** Send a line at every interval, without end */
+            poll?: boolean
+            /** By default 1s; at least 200ms */
+            interval?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['BandwidthLine']
+      }
+      /** The routing tables of the DHTs */
+      'POST /api/v0/stats/dht': {
+        request: {
+          query?: {
+            /** wan or lan; by default all */
+            arg?: string[]
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['DhtLine']
+      }
+      /** The same as `provide/stat` */
+      'POST /api/v0/stats/provide': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['StatReply3']
+      }
+      /** The same as `repo/stat` */
+      'POST /api/v0/stats/repo': {
+        request: {
+          query?: {
+            /** Only its size and limit */
+            'size-only'?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['RepoStat']
+      }
+      /** The same as `provide/stat` */
+      'POST /api/v0/stats/reprovide': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['StatReply3']
+      }
+      /** List the known addresses of peers */
+      'POST /api/v0/swarm/addrs': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['AddrsReply']
+      }
+      /** Show which addresses are reachable */
+      'POST /api/v0/swarm/addrs/autonat': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['AutonatReply']
+      }
+      /** List the listen addresses */
+      'POST /api/v0/swarm/addrs/listen': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['Strings']
+      }
+      /** List the announced addresses */
+      'POST /api/v0/swarm/addrs/local': {
+        request: {
+          query?: {
+            /** Append the peer ID */
+            id?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['Strings']
+      }
+      /** Connect to peers */
+      'POST /api/v0/swarm/connect': {
+        request: {
+          query: {
+            /** Multiaddresses */
+            arg: string[]
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['Strings']
+      }
+      /** Disconnect from peers */
+      'POST /api/v0/swarm/disconnect': {
+        request: {
+          query: {
+            /** Multiaddresses or peer IDs */
+            arg: string[]
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['Strings']
+      }
+      /** List address filters */
+      'POST /api/v0/swarm/filters': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['Strings']
+      }
+      /** Add address filters */
+      'POST /api/v0/swarm/filters/add': {
+        request: {
+          query: {
+            /** Ranges such as `/ip4/10.0.0.0/ipcidr/8` */
+            arg: string[]
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['Strings']
+      }
+      /** Remove address filters */
+      'POST /api/v0/swarm/filters/rm': {
+        request: {
+          query: {
+            /** Ranges, or `all` */
+            arg: string[]
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['Strings']
+      }
+      /** Stay connected to peers */
+      'POST /api/v0/swarm/peering/add': {
+        request: {
+          query: {
+            /** Multiaddresses with `/p2p/PEER` */
+            arg: string[]
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['PeeringLine']
+      }
+      /** List the peers that stay connected */
+      'POST /api/v0/swarm/peering/ls': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['PeeringReply']
+      }
+      /** Stop reconnecting to peers */
+      'POST /api/v0/swarm/peering/rm': {
+        request: {
+          query: {
+            /** Peer IDs */
+            arg: string[]
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['PeeringLine']
+      }
+      /** List connected peers */
+      'POST /api/v0/swarm/peers': {
+        request: {
+          query?: {
+            /** Include round-trip times */
+            latency?: boolean
+            /** Include which side dialled */
+            direction?: boolean
+            /** Include agents and protocols */
+            identify?: boolean
+            /** Include all of these */
+            verbose?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['SwarmPeers']
+      }
+      /** Show connections, streams and their limits */
+      'POST /api/v0/swarm/resources': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: unknown
+      }
+      /** Show the version */
+      'POST /api/v0/version': {
+        request: {
+          query?: {
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['VersionReply']
+      }
+      /** List the API tokens */
+      'GET /api/v2/auth/tokens': {
+        request: unknown
+        json: components['schemas']['ApiTokens']
+      }
+      /** Create an API token */
+      'POST /api/v2/auth/tokens': {
+        request: {
+          /** A token to create. */
+          body: {
+            /** Its name, for lists and the audit log */
+            name: string
+            /** Most requests a second; by default the setting `api.rate_limit` */
+            rate_limit?: number | null
+            /** Its permissions */
+            scopes: ('read' | 'write' | 'tasks' | 'admin')[]
+            /** Its lifetime; unlimited by default */
+            ttl_seconds?: number | null
+          }
+        }
+        json: components['schemas']['NewApiToken']
+      }
+      /** Revoke an API token and end its requests */
+      'POST /api/v2/auth/tokens/revoke': {
+        request: {
+          /** A token to revoke. */
+          body: {
+            /** Its name, or its secret */
+            name: string
+          }
+        }
+        json: components['schemas']['ApiToken']
+      }
+      /** List open alerts */
+      'GET /api/v2/cluster/alerts': {
+        request: unknown
+        json: components['schemas']['AlertsReply']
+      }
+      /** Follow alerts */
+      'GET /api/v2/cluster/alerts/events': {
+        request: unknown
+        line: unknown
+      }
+      /** Download a backup, with the cluster's key */
+      'GET /api/v2/cluster/backup': {
+        request: unknown
+      }
+      /** Show the cluster's settings */
+      'GET /api/v2/cluster/config': {
+        request: unknown
+        json: components['schemas']['SettingsReply']
+      }
+      /** Change a setting */
+      'POST /api/v2/cluster/config': {
+        request: {
+          /** The request body of the routes that change a setting or propose it. */
+          body: {
+            /** The setting's name. */
+            key: string
+            /** Its new value. */
+            value: string
+          }
+        }
+        json: components['schemas']['SettingReply']
+      }
+      /** List the latest changes */
+      'GET /api/v2/cluster/config/history': {
+        request: unknown
+        json: components['schemas']['HistoryReply']
+      }
+      /** Propose a value */
+      'POST /api/v2/cluster/config/propose': {
+        request: {
+          /** The request body of the routes that change a setting or propose it. */
+          body: {
+            /** The setting's name. */
+            key: string
+            /** Its new value. */
+            value: string
+          }
+        }
+        json: components['schemas']['ProposalReply']
+      }
+      /** Restore a revision */
+      'POST /api/v2/cluster/config/rollback': {
+        request: {
+          /** The request body of `POST /api/v1/cluster/config/rollback`. */
+          body: {
+            /** The revision whose values are restored. */
+            revision: number
+          }
+        }
+        json: components['schemas']['RollbackReply']
+      }
+      /** Vote on a proposal */
+      'POST /api/v2/cluster/config/vote': {
+        request: {
+          /** The request body of `POST /api/v1/cluster/config/vote`. */
+          body: {
+            /** Whether this master agrees. */
+            agree: boolean
+            /** The proposal's number. */
+            proposal: number
+          }
+        }
+        json: components['schemas']['ProposalReply']
+      }
+      /** Drain a member */
+      'POST /api/v2/cluster/drain': {
+        request: {
+          /** The request body of the routes that name a member. */
+          body: {
+            /** Its peer id or node id. */
+            member: string
+          }
+        }
+        json: components['schemas']['ChangedMember']
+      }
+      /** Create a cluster with this node as its master */
+      'POST /api/v2/cluster/init': {
+        request: {
+          /** The request body of `POST /api/v1/cluster/init`. */
+          body: {
+            /**
+             * Raft's timers: `lan` or `wan`; by default `lan`.
+             * @default null
+             */
+            timing?: string | null
+          }
+        }
+        json: components['schemas']['StatusReply']
+      }
+      /** Leave the cluster */
+      'POST /api/v2/cluster/leave': {
+        request: {
+          /** The request body of `POST /api/v1/cluster/leave`. */
+          body: {
+            /**
+             * Whether it may be the only master, which ends the cluster, or have the only copy of a pin.
+             * @default false
+             */
+            force?: boolean
+          }
+        }
+        json: components['schemas']['LeaveReply']
+      }
+      /** List masters and workers */
+      'GET /api/v2/cluster/peers': {
+        request: unknown
+        json: components['schemas']['MemberReply'][]
+      }
+      /** List the cluster's pins */
+      'GET /api/v2/cluster/pins': {
+        request: {
+          query?: {
+            /** `next` of the previous page */
+            after?: string
+            /**
+             * Only the pins in this state; pages before the last may be empty
+             * @enum {string}
+             */
+            state?: 'pinned' | 'under-replicated' | 'unavailable' | 'queued' | 'copying' | 'failed'
+          }
+        }
+        json: components['schemas']['ClusterPinsReply']
+      }
+      /** Pin DAGs in the cluster */
+      'POST /api/v2/cluster/pins': {
+        request: {
+          /** The request body of the routes that change pins. */
+          body: {
+            /** The roots. */
+            cids: string[]
+            /** The number of copies of added pins; without it they follow the cluster's settings. */
+            copies?: number | null
+            /** Their maximum. */
+            max_copies?: number | null
+            /** Their minimum. */
+            min_copies?: number | null
+          }
+        }
+        json: components['schemas']['ClusterPinsReply']
+      }
+      /** Retry failed copies */
+      'POST /api/v2/cluster/pins/recover': {
+        request: unknown
+        json: components['schemas']['ClusterPinsReply']
+      }
+      /** Remove pins from the cluster */
+      'POST /api/v2/cluster/pins/rm': {
+        request: {
+          /** The request body of the routes that change pins. */
+          body: {
+            /** The roots. */
+            cids: string[]
+            /** The number of copies of added pins; without it they follow the cluster's settings. */
+            copies?: number | null
+            /** Their maximum. */
+            max_copies?: number | null
+            /** Their minimum. */
+            min_copies?: number | null
+          }
+        }
+        json: components['schemas']['ClusterPinsReply']
+      }
+      /** Show where the copies of a pin are */
+      'GET /api/v2/cluster/pins/status': {
+        request: {
+          query: {
+            /** The pin's root */
+            cid: string
+            /** How long to wait for its minimum of copies */
+            wait_ms?: number
+          }
+        }
+        json: components['schemas']['ReplicasReply']
+      }
+      /** Remove a member */
+      'POST /api/v2/cluster/remove': {
+        request: {
+          /** The request body of `POST /api/v1/cluster/remove`. */
+          body: {
+            /**
+             * Whether it may have the only copy of a pin.
+             * @default false
+             */
+            force?: boolean
+            /** The member's peer id or node id. */
+            member: string
+          }
+        }
+        json: components['schemas']['ChangedMember']
+      }
+      /** Show load, memory and disk space */
+      'GET /api/v2/cluster/resources': {
+        request: unknown
+        json: components['schemas']['ClusterResources']
+      }
+      /** Change a member's role */
+      'POST /api/v2/cluster/set-role': {
+        request: {
+          /** The request body of `POST /api/v1/cluster/set-role`. */
+          body: {
+            /** The member's peer id or node id. */
+            member: string
+            /** Its new role. */
+            role: 'master' | 'worker' | 'leecher'
+          }
+        }
+        json: components['schemas']['ChangedMember']
+      }
+      /** Show the cluster */
+      'GET /api/v2/cluster/status': {
+        request: unknown
+        json: components['schemas']['ClusterReply']
+      }
+      /** Create a join token */
+      'POST /api/v2/cluster/token': {
+        request: {
+          /** The request body of `POST /api/v1/cluster/token`. */
+          body: {
+            /** Role of the nodes that join with the token. */
+            role: 'master' | 'worker' | 'leecher'
+            /**
+             * Lifetime of the token in seconds; by default 24 hours.
+             * @default null
+             */
+            ttl_seconds?: number | null
+          }
+        }
+        json: components['schemas']['TokenReply']
+      }
+      /** Revoke a join token */
+      'POST /api/v2/cluster/token/revoke': {
+        request: {
+          /** The request body of `POST /api/v1/cluster/token/revoke`. */
+          body: {
+            /** The token, or its id. */
+            token: string
+          }
+        }
+        json: components['schemas']['ListedToken']
+      }
+      /** List the join tokens that have not expired */
+      'GET /api/v2/cluster/tokens': {
+        request: unknown
+        json: components['schemas']['TokensReply']
+      }
+      /** Transfer the leadership */
+      'POST /api/v2/cluster/transfer-leader': {
+        request: {
+          /** The request body of `POST /api/v1/cluster/transfer-leader`. */
+          body: {
+            /**
+             * The next leader's peer id or node id; by default the master that answers first.
+             * @default null
+             */
+            member?: string | null
+          }
+        }
+        json: components['schemas']['LeaderReply']
+      }
+      /** End the draining of a member */
+      'POST /api/v2/cluster/undrain': {
+        request: {
+          /** The request body of the routes that name a member. */
+          body: {
+            /** Its peer id or node id. */
+            member: string
+          }
+        }
+        json: components['schemas']['ChangedMember']
+      }
+      /** List the settings with which the daemon was started */
+      'GET /api/v2/config': {
+        request: unknown
+        json: components['schemas']['DaemonSettings']
+      }
+      /** Check how well the node is connected */
+      'GET /api/v2/doctor': {
+        request: unknown
+        json: components['schemas']['DoctorReply']
+      }
+      /** Follow the node's events */
+      'GET /api/v2/events': {
+        request: {
+          query?: {
+            /** Some of `peers,members,pins,tasks,alerts`; all by default */
+            topics?: string
+            /** Resume after the event with this id */
+            after?: number
+            /**
+             * Server-sent events (default), or one JSON value a line
+             * @enum {string}
+             */
+            format?: 'sse' | 'lines'
+          }
+        }
+        line: components['schemas']['Event']
+      }
+      /** Follow the node's events over a WebSocket */
+      'GET /api/v2/events/ws': {
+        request: {
+          query?: {
+            /** Some of `peers,members,pins,tasks,alerts`; all by default */
+            topics?: string
+            /** Resume after the event with this id */
+            after?: number
+          }
+        }
+      }
+      /** Run a job, which ends with the request */
+      'POST /api/v2/jobs': {
+        request: {
+          /** The description of a job. */
+          body: {
+            /**
+             * Entries for each task; by default as many as make 100 tasks, and fewer where they are large.
+             * @default null
+             */
+            chunk?: number | null
+            /**
+             * The kind of task.
+             * @default
+             */
+            kind?: string
+            /**
+             * CID of a folder or a list, or a path to one.
+             * @default
+             */
+            over?: string
+            /**
+             * Most tasks at a time; 0 runs them on this node alone. By default 256, and more while tasks are short.
+             * @default null
+             */
+            parallel?: number | null
+            /**
+             * Parameters of every task.
+             * @default {}
+             */
+            params?: {
+              [key: string]: string
+            }
+            /**
+             * Priority of every task.
+             * @default 0
+             */
+            priority?: number
+            /**
+             * The kinds of later stages, each of which runs over the results of the one before.
+             * @default []
+             */
+            then?: string[]
+            /**
+             * Further entries of every task's input: CIDs or paths by their names.
+             * @default {}
+             */
+            with?: {
+              [key: string]: string
+            }
+          }
+        }
+        line: components['schemas']['JobEvent']
+      }
+      /** Show the records of all nodes about a CID */
+      'GET /api/v2/meta': {
+        request: {
+          query: {
+            /** The CID */
+            arg: string
+          }
+        }
+        json: components['schemas']['MetaRecords']
+      }
+      /** Store records in place of this node's earlier ones */
+      'POST /api/v2/meta': {
+        request: {
+          /** Records about CIDs. */
+          body: {
+            /** The records */
+            records: {
+              /**
+               * Peer ID of its author; ignored in a request
+               * @default null
+               */
+              author?: string | null
+              /**
+               * CID that it is about
+               * @default
+               */
+              cid?: string
+              /**
+               * Person, organisation or program that made the content
+               * @default null
+               */
+              creator?: string | null
+              /**
+               * CIDs that it was made from
+               * @default []
+               */
+              derived_from?: string[]
+              /**
+               * Description
+               * @default null
+               */
+              description?: string | null
+              /**
+               * Where copies were when it was written: peer IDs or URLs
+               * @default []
+               */
+              locations?: string[]
+              /**
+               * Name of the file or folder
+               * @default null
+               */
+              name?: string | null
+              /**
+               * Other properties by name: texts, whole numbers, true and false
+               * @default {}
+               */
+              properties?: unknown
+              /**
+               * Size in bytes
+               * @default null
+               */
+              size?: number | null
+              /**
+               * Tags
+               * @default []
+               */
+              tags?: string[]
+              /**
+               * When it was written, as `2026-12-31T10:00:00Z`; ignored in a request
+               * @default null
+               */
+              time?: string | null
+              /**
+               * Title
+               * @default null
+               */
+              title?: string | null
+              /**
+               * Media type, such as `application/pdf`; `inode/directory` for a folder
+               * @default null
+               */
+              type?: string | null
+            }[]
+          }
+        }
+        json: components['schemas']['MetaRecords']
+      }
+      /** List all records in the order of storage */
+      'GET /api/v2/meta/all': {
+        request: {
+          query?: {
+            /** `next` of the previous page */
+            after?: string
+          }
+        }
+        json: components['schemas']['MetaPage']
+      }
+      /** Store records and reply with their number only */
+      'POST /api/v2/meta/import': {
+        request: {
+          /** Records about CIDs. */
+          body: {
+            /** The records */
+            records: {
+              /**
+               * Peer ID of its author; ignored in a request
+               * @default null
+               */
+              author?: string | null
+              /**
+               * CID that it is about
+               * @default
+               */
+              cid?: string
+              /**
+               * Person, organisation or program that made the content
+               * @default null
+               */
+              creator?: string | null
+              /**
+               * CIDs that it was made from
+               * @default []
+               */
+              derived_from?: string[]
+              /**
+               * Description
+               * @default null
+               */
+              description?: string | null
+              /**
+               * Where copies were when it was written: peer IDs or URLs
+               * @default []
+               */
+              locations?: string[]
+              /**
+               * Name of the file or folder
+               * @default null
+               */
+              name?: string | null
+              /**
+               * Other properties by name: texts, whole numbers, true and false
+               * @default {}
+               */
+              properties?: unknown
+              /**
+               * Size in bytes
+               * @default null
+               */
+              size?: number | null
+              /**
+               * Tags
+               * @default []
+               */
+              tags?: string[]
+              /**
+               * When it was written, as `2026-12-31T10:00:00Z`; ignored in a request
+               * @default null
+               */
+              time?: string | null
+              /**
+               * Title
+               * @default null
+               */
+              title?: string | null
+              /**
+               * Media type, such as `application/pdf`; `inode/directory` for a folder
+               * @default null
+               */
+              type?: string | null
+            }[]
+          }
+        }
+        json: components['schemas']['MetaImported']
+      }
+      /** Find the nodes that have copies */
+      'GET /api/v2/meta/locations': {
+        request: {
+          query: {
+            /** The CID */
+            arg: string
+            /** Time limit of the search; 5 s by default */
+            timeout?: string
+          }
+        }
+        json: components['schemas']['MetaLocations']
+      }
+      /** Search the records */
+      'GET /api/v2/meta/query': {
+        request: {
+          query?: {
+            /** Conditions, as those of `meta query` */
+            q?: string
+            /** Order of the records, as in `meta query` */
+            order?: string
+            /** Most records */
+            limit?: number
+          }
+        }
+        json: components['schemas']['MetaFound']
+      }
+      /** Remove this node's records about CIDs */
+      'POST /api/v2/meta/rm': {
+        request: {
+          /** The request body of `POST /api/v1/meta/rm`. */
+          body: {
+            /** The CIDs whose records are to be removed. */
+            cids: string[]
+          }
+        }
+        json: components['schemas']['MetaRemoval']
+      }
+      /** Count the records */
+      'GET /api/v2/meta/stats': {
+        request: unknown
+        json: components['schemas']['MetaStats']
+      }
+      /** Compare the records with other members now */
+      'POST /api/v2/meta/sync': {
+        request: unknown
+        json: components['schemas']['MetaSynced']
+      }
+      /** Ban a peer */
+      'POST /api/v2/peers/ban': {
+        request: {
+          /** A peer to ban, or not any more. */
+          body: {
+            /** Its ID. */
+            peer: string
+            /**
+             * How long; a day unless given.
+             * @default null
+             */
+            seconds?: number | null
+          }
+        }
+        json: components['schemas']['BanReply']
+      }
+      /** List all observed peers, the best first */
+      'GET /api/v2/peers/scores': {
+        request: unknown
+        json: components['schemas']['PeerScore'][]
+      }
+      /** End a ban */
+      'POST /api/v2/peers/unban': {
+        request: {
+          /** A peer to ban, or not any more. */
+          body: {
+            /** Its ID. */
+            peer: string
+            /**
+             * How long; a day unless given.
+             * @default null
+             */
+            seconds?: number | null
+          }
+        }
+        json: components['schemas']['BanReply']
+      }
+      /** List a page of this node's own pins */
+      'GET /api/v2/pins': {
+        request: {
+          query?: {
+            /** `next` of the previous page */
+            after?: string
+            /** Most pins, from 1 to 1,000; 100 by default */
+            limit?: number
+          }
+        }
+        json: components['schemas']['LocalPins']
+      }
+      /** Export the repo */
+      'POST /api/v2/repo/export': {
+        request: unknown
+      }
+      /** Import another repo */
+      'POST /api/v2/repo/import': {
+        request: {
+          /** The request body of `POST /api/v1/repo/import`. */
+          body: {
+            /** The new directory for the imported files tree; absent, it becomes the root. */
+            files_to?: string | null
+            /** The source. */
+            from:
+              | {
+                  export: string
+                }
+              | {
+                  kubo_folder: string
+                }
+              | {
+                  kubo_api: string
+                }
+            /**
+             * The caller imports the keys itself, so that they are not reported as skipped.
+             * @default false
+             */
+            keys_taken?: boolean
+            /**
+             * Leaves the files tree out.
+             * @default false
+             */
+            without_files?: boolean
+          }
+        }
+        line: components['schemas']['ImportEvent']
+      }
+      /** Show what the caller may do */
+      'GET /api/v2/session': {
+        request: unknown
+        json: components['schemas']['Session']
+      }
+      /** Show the type and size of a block */
+      'GET /api/v2/stat': {
+        request: {
+          query: {
+            /** A CID or path */
+            arg: string
+            /** Multibase of the CID in the reply */
+            'cid-base'?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Time limit for each missing block */
+            timeout?: string
+          }
+        }
+        json: components['schemas']['NodeStatReply']
+      }
+      /** Show connections, streams and their limits */
+      'GET /api/v2/swarm/resources': {
+        request: unknown
+        json: components['schemas']['ResourcesReply']
+      }
+      /** List tasks */
+      'GET /api/v2/tasks': {
+        request: {
+          query?: {
+            /** A state, or `all`; by default those that have not ended. `running` includes `assigned` */
+            state?: string
+            /** `next` of the previous page */
+            after?: string
+          }
+        }
+        json: components['schemas']['TasksReply']
+      }
+      /** Submit a task */
+      'POST /api/v2/tasks': {
+        request: {
+          /** The request body of `POST /api/v1/tasks` with everything that it may say; [`TaskRequest`] is a part of it. */
+          body: {
+            /**
+             * Sends the task to a master instead of publishing it.
+             * @default false
+             */
+            direct?: boolean
+            /**
+             * CID of the input.
+             * @default null
+             */
+            input?: string | null
+            /**
+             * The kind of task.
+             * @default
+             */
+            kind?: string
+            /**
+             * Parameters of the task.
+             * @default {}
+             */
+            params?: {
+              [key: string]: string
+            }
+            /** Each step brings the task ten turns forward in the queue. Older nodes know only 0, which is left out. */
+            priority?: number
+            /**
+             * Time limit for the receipt, in milliseconds.
+             * @default null
+             */
+            timeout_ms?: number | null
+            /** How long the reply waits for the task's end, in milliseconds, at most 20,000. Implies `direct`. */
+            wait_ms?: number | null
+          }
+        }
+        json: components['schemas']['TaskReply']
+      }
+      /** Cancel a task */
+      'POST /api/v2/tasks/cancel': {
+        request: {
+          /** The request body of the routes that name a task. */
+          body: {
+            /** The task's id. */
+            id: string
+          }
+        }
+        json: components['schemas']['TaskReport']
+      }
+      /** Explain why a task runs where it does */
+      'GET /api/v2/tasks/explain': {
+        request: {
+          query: {
+            /** The task's ID */
+            id: string
+          }
+        }
+        json: components['schemas']['ExplainReply']
+      }
+      /** Read what the last attempt has printed */
+      'GET /api/v2/tasks/output': {
+        request: {
+          query: {
+            /** The task's ID */
+            id: string
+            /** `next` of the previous reply */
+            offset?: number
+            /** `attempt` of the previous reply */
+            attempt?: string
+            /** How long to wait for more */
+            wait_ms?: number
+          }
+        }
+        json: components['schemas']['OutputReply']
+      }
+      /** Read an ended task's result, if a file */
+      'GET /api/v2/tasks/result': {
+        request: {
+          query: {
+            /** The task's ID */
+            id: string
+            /** Time limit; a minute by default */
+            timeout?: string
+          }
+        }
+      }
+      /** Submit the work of an ended task as a new task */
+      'POST /api/v2/tasks/retry': {
+        request: {
+          query?: {
+            /** A longer deadline than it had */
+            timeout?: string
+          }
+          /** The request body of the routes that name a task. */
+          body: {
+            /** The task's id. */
+            id: string
+          }
+        }
+        json: components['schemas']['TaskReport']
+      }
+      /** Run a task on this node, without a cluster */
+      'POST /api/v2/tasks/run': {
+        request: {
+          /** The request body of `POST /api/v1/tasks` with everything that it may say; [`TaskRequest`] is a part of it. */
+          body: {
+            /**
+             * Sends the task to a master instead of publishing it.
+             * @default false
+             */
+            direct?: boolean
+            /**
+             * CID of the input.
+             * @default null
+             */
+            input?: string | null
+            /**
+             * The kind of task.
+             * @default
+             */
+            kind?: string
+            /**
+             * Parameters of the task.
+             * @default {}
+             */
+            params?: {
+              [key: string]: string
+            }
+            /** Each step brings the task ten turns forward in the queue. Older nodes know only 0, which is left out. */
+            priority?: number
+            /**
+             * Time limit for the receipt, in milliseconds.
+             * @default null
+             */
+            timeout_ms?: number | null
+            /** How long the reply waits for the task's end, in milliseconds, at most 20,000. Implies `direct`. */
+            wait_ms?: number | null
+          }
+        }
+        json: components['schemas']['TaskReply']
+      }
+      /** Show a task as the masters have it */
+      'GET /api/v2/tasks/status': {
+        request: {
+          query: {
+            /** The task's ID */
+            id: string
+            /** A `changed_index` */
+            after?: number
+            /** How long to wait for a change since `after` */
+            wait_ms?: number
+          }
+        }
+        json: components['schemas']['TaskReport']
+      }
+      /** Wait for a task's end */
+      'GET /api/v2/tasks/wait': {
+        request: {
+          query: {
+            /** The task's ID */
+            id: string
+            /** Time limit; a minute by default */
+            timeout?: string
+          }
+        }
+        json: components['schemas']['TaskReply']
+      }
+      /** List the blocks that the node waits for */
+      'GET /api/v2/waits': {
+        request: {
+          query?: {
+            /** Only the waits of requests with this name */
+            'request-id'?: string
+          }
+        }
+        json: components['schemas']['WaitsReply']
+      }
+      /** List a directory of the files tree */
+      'GET /api/vfs/list': {
+        request: {
+          query?: {
+            /** `/` by default */
+            path?: string
+          }
+        }
+        json: components['schemas']['VfsListing']
+      }
+      /** Browse and try the routes */
+      'GET /docs': {
+        request: unknown
+      }
+      /** Check that the node serves */
+      'GET /health': {
+        request: unknown
+        json:
+          | components['schemas']['ProcessHealth']
+          | {
+              /** @constant */
+              status: 'ok'
+            }
+      }
+      /** Read the metrics, as OpenMetrics text */
+      'GET /metrics': {
+        request: unknown
+      }
+      /** Describe this API in OpenAPI 3.1 */
+      'GET /openapi.json': {
+        request: unknown
+        json: unknown
+      }
+      /** Show request statistics and load */
+      'GET /performance': {
+        request: unknown
+        json: components['schemas']['Performance']
+      }
+      /** Show the daemon at a glance */
+      'GET /status': {
+        request: unknown
+        json: components['schemas']['DaemonStatus']
+      }
+      /** List the workers of the API */
+      'GET /workers': {
+        request: unknown
+        json: components['schemas']['Workers']
+      }
+    }
+  }
+  responses: never
+  parameters: never
+  requestBodies: never
+  headers: never
+  pathItems: never
+}
+export type $defs = Record<string, never>
+export type operations = Record<string, never>

@@ -1,0 +1,115 @@
+/** Sends multipart forms without holding their files in memory. */
+import type { UploadOptions } from './api.js'
+import { IPFSError } from './errors.js'
+
+/** Text, bytes, a `File`, or a stream such as that of `fs.createReadStream`. */
+export type Content = string | Uint8Array | ArrayBuffer | Blob | AsyncIterable<Uint8Array | string>
+
+/** A file, or without `content` a folder. Parent folders need no entries. */
+export interface Entry {
+  path: string
+  content?: Content
+}
+
+const isStream = (content: Content): content is AsyncIterable<Uint8Array | string> =>
+  Symbol.asyncIterator in Object(content)
+
+function parts(entries: Entry[], boundary: string): Content[] {
+  // The node takes folders depth first.
+  const key = ({ path }: Entry) => path.replaceAll('/', '\0')
+  const sorted = [...entries].sort((a, b) => Number(key(a) > key(b)) - Number(key(a) < key(b)))
+  const all = sorted.flatMap(({ path, content }) => {
+    const data = content === undefined ? '' : content
+    if (!(
+      typeof data === 'string' ||
+      isStream(data) ||
+      [Uint8Array, ArrayBuffer, Blob].some((type) => data instanceof type)
+    )) {
+      throw new IPFSError(`${path} must be text, bytes, a Blob or a stream`, 'invalid')
+    }
+    const disposition = `form-data; name="file"; filename="${encodeURIComponent(path)}"`
+    const type = content === undefined ? 'x-directory' : 'octet-stream'
+    return [
+      `--${boundary}\r\nContent-Disposition: ${disposition}\r\nContent-Type: application/${type}\r\n\r\n`,
+      data,
+      '\r\n',
+    ]
+  })
+  return [...all, `--${boundary}--\r\n`]
+}
+
+async function* pieces(content: Content): AsyncGenerator<Uint8Array> {
+  if (typeof content === 'string') yield new TextEncoder().encode(content)
+  else if (content instanceof Blob) yield* content.stream() as unknown as AsyncIterable<Uint8Array>
+  else if (isStream(content)) for await (const piece of content) yield* pieces(piece)
+  else yield content instanceof Uint8Array ? content : new Uint8Array(content)
+}
+
+export async function sendForm(
+  url: URL,
+  headers: Record<string, string>,
+  entries: Entry[],
+  options: UploadOptions,
+): Promise<Response> {
+  const boundary = crypto.getRandomValues(new Uint32Array(4)).join('-')
+  const send = 'XMLHttpRequest' in globalThis ? fromBrowser : fromNode
+  return send(
+    url,
+    { ...headers, 'content-type': `multipart/form-data; boundary=${boundary}` },
+    parts(entries, boundary),
+    options,
+  )
+}
+
+async function fromNode(
+  url: URL,
+  headers: Record<string, string>,
+  form: Content[],
+  { signal, onProgress }: UploadOptions,
+) {
+  let unreadable: IPFSError | undefined
+  async function* body() {
+    let sent = 0
+    try {
+      for (const part of form) {
+        for await (const piece of pieces(part)) {
+          if (piece.length) yield piece
+          onProgress?.((sent += piece.length))
+        }
+      }
+    } catch (cause) {
+      throw (unreadable = new IPFSError(`cannot read the content: ${String(cause)}`, 'invalid', undefined, { cause }))
+    }
+  }
+  // Unless redirects are refused, `fetch` keeps a copy of the whole body.
+  const init = { method: 'POST', headers, body: body(), signal, duplex: 'half', redirect: 'error', window: null }
+  return fetch(url, init as unknown as RequestInit).catch((error: Error) => Promise.reject(unreadable ?? error))
+}
+
+/** A browser's `fetch` reports no progress and streams only over HTTP/2. A Blob refers to its files on disk. */
+async function fromBrowser(
+  url: URL,
+  headers: Record<string, string>,
+  form: Content[],
+  { signal, onProgress }: UploadOptions,
+) {
+  const blobs: Content[] = []
+  for (const part of form) {
+    if (isStream(part)) for await (const piece of part) blobs.push(piece)
+    else blobs.push(part)
+  }
+  signal?.throwIfAborted()
+  const request = new XMLHttpRequest()
+  const abort = () => request.abort()
+  signal?.addEventListener('abort', abort)
+  await new Promise((resolve) => {
+    request.onloadend = resolve
+    request.upload.onprogress = ({ loaded }) => onProgress?.(loaded)
+    request.open('POST', url)
+    for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value)
+    request.send(new Blob(blobs as BlobPart[]))
+  })
+  signal?.removeEventListener('abort', abort)
+  if (!request.status) throw new IPFSError('the upload broke off', 'connection')
+  return new Response(request.responseText, { status: request.status })
+}

@@ -1,0 +1,129 @@
+// Tests the installed package against daemons. check.sh runs it in an empty project.
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { createReadStream, mkdirSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { after, test } from 'node:test'
+import { inspect } from 'node:util'
+import { IPFSClient } from 'ipfs-kit-sdk'
+import { Daemon, killAll, scratch } from '../scripts/daemon.mjs'
+
+const daemon = await new Daemon('node').start()
+const client = new IPFSClient({ apiUrl: daemon.url })
+after(killAll)
+
+test('the example runs with require', () => {
+  const printed = execFileSync(process.execPath, [join(import.meta.dirname, 'example.cjs')], {
+    env: { API_URL: daemon.url },
+  })
+  assert.match(String(printed), /^Added content with CID: Qm\w{44}\nRetrieved content: Hello, IPFS!\n$/)
+})
+
+test('each form of content has the CID that the command line gives', async () => {
+  for (const text of ['', 'größe\r\n'.repeat(50_000)]) {
+    const file = join(scratch, 'file')
+    writeFileSync(file, text)
+    const cid = await daemon.run('add', '-q', '--only-hash', file)
+    const bytes = new TextEncoder().encode(text)
+    for (const content of [
+      text,
+      bytes,
+      bytes.buffer,
+      new Blob([text]),
+      new Blob([text]).stream(),
+      createReadStream(file),
+    ]) {
+      assert.equal((await client.add(content)).cid, cid)
+    }
+    assert.equal(String(await client.get(cid)), text)
+  }
+})
+
+test('a folder with unusual names in any order', async () => {
+  const files = ['a/1', 'a b+%41".txt', 'a.x', 'a/2/名'].map((name) => ({ path: `tree/${name}`, content: name }))
+  for (const { path, content } of files) {
+    mkdirSync(dirname(join(scratch, path)), { recursive: true })
+    writeFileSync(join(scratch, path), content)
+  }
+  mkdirSync(join(scratch, 'tree/empty'))
+  const [{ cid }] = await client.addAll([...files, { path: 'tree/empty' }])
+  assert.equal(cid, await daemon.run('add', '-rQ', '--only-hash', join(scratch, 'tree')))
+  const types = {}
+  for await (const { name, type } of client.ls(cid)) types[name] = type
+  assert.deepEqual(types, { a: 'directory', 'a b+%41".txt': 'file', 'a.x': 'file', empty: 'directory' })
+  assert.equal(String(await client.get(`${cid}/a b+%41".txt`, { offset: 2, length: 3 })), 'b+%')
+})
+
+test('a large file streams both ways', async () => {
+  const mebibytes = process.env.FULL ? 5120 : 384
+  async function* content() {
+    for (let piece = 0; piece < mebibytes * 16; piece++) yield new Uint8Array(1 << 16).fill(1)
+  }
+  let held = 0
+  const measure = () => (held = Math.max(held, process.memoryUsage().arrayBuffers))
+  let received = 0
+  for await (const piece of client.cat((await client.add(content(), { onProgress: measure })).cid)) {
+    received += piece.length
+    measure()
+  }
+  assert.equal(received, mebibytes * 2 ** 20)
+  assert.ok(held > 0 && held < 200 * 2 ** 20, `${held} bytes were held`)
+})
+
+test('pins, names and metadata', async () => {
+  const { cid } = await client.add('named', { pin: false })
+  assert.equal(await client.resolve(await client.publish(cid)), `/ipfs/${cid}`)
+  assert.equal(await client.pin(cid), cid)
+  await client.unpin(cid)
+  assert.ok(!(await daemon.run('pin', 'ls')).includes(cid))
+  await client.api.call('POST /api/v2/meta', { body: { records: [{ cid, tags: ['report'] }] } })
+  assert.equal((await client.search('tag=report'))[0].cid, cid)
+  assert.deepEqual(await client.peers(), [])
+})
+
+test('errors have kinds, and a part of a file is never taken for the whole', async () => {
+  await assert.rejects(client.get('no CID'), { name: 'IPFSError', kind: 'invalid' })
+  for (const wrong of [undefined, null, 5, {}]) await assert.rejects(client.add(wrong), { kind: 'invalid' })
+  const missing = createReadStream(join(scratch, 'missing'))
+  await assert.rejects(client.add(missing), { kind: 'invalid', message: /ENOENT/ })
+  const { cid } = await client.add('a'.repeat(1 << 20) + 'end', { pin: false })
+  await daemon.run('block', 'rm', (await daemon.run('refs', cid)).split('\n').at(-1))
+  await assert.rejects(client.get(cid, { offline: true }), { name: 'IPFSError' })
+  await assert.rejects(client.get(cid, { signal: AbortSignal.timeout(100) }), { name: 'TimeoutError' })
+})
+
+test('a token limits the client and is not printed', async () => {
+  const token = await daemon.run('auth', 'create', 'reader', '--scope', 'read')
+  const reader = new IPFSClient({ apiUrl: daemon.url, token: `${token}\r\n` })
+  await assert.rejects(reader.add('text'), { kind: 'denied', status: 403 })
+  assert.ok(!inspect(reader, { depth: null }).includes(token))
+})
+
+test('events continue after a restart of the node', async () => {
+  const events = client.events({ topics: ['pins'] })
+  const next = async (type) => {
+    for (;;) {
+      const { value } = await events.next()
+      if (value.type === type) return value
+    }
+  }
+  await next('heartbeat')
+  await daemon.kill()
+  await assert.rejects(client.peers(), { kind: 'connection' })
+  await Promise.all([next('missed'), daemon.start()])
+  const { cid } = await client.add('after the restart')
+  assert.equal((await next('pin.added')).data.cid, cid)
+  await events.return()
+})
+
+test('cluster pins and jobs', async () => {
+  await daemon.run('cluster', 'init')
+  assert.equal((await client.clusterStatus()).members.length, 1)
+  const [{ cid }] = await client.addAll([{ path: 'texts/a', content: 'one two three' }])
+  await client.clusterPin(cid, { name: 'texts' })
+  assert.ok((await daemon.run('cluster', 'pin', 'ls')).includes(cid))
+  await client.clusterUnpin(cid)
+  assert.ok(!(await daemon.run('cluster', 'pin', 'ls')).includes(cid))
+  const job = await client.waitJob((await client.submitJob({ kind: 'word-count', over: cid, chunk: 1 })).id)
+  assert.equal(JSON.parse(await client.get(`${job.cid}/a`)).words, 3)
+})
