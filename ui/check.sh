@@ -1,0 +1,22 @@
+#!/bin/bash
+# Checks the dashboard:  check.sh [source] [peer] [cluster]     all by default
+# `source` lints it and compares the embedded files with it; the others drive Chromium against daemons of IPFS_KIT_BIN.
+set -euo pipefail
+HERE=$(cd "$(dirname "$0")" && pwd)
+IPFS_KIT_BIN=$(realpath -m "${IPFS_KIT_BIN:-${CARGO_TARGET_DIR:-$HERE/../target}/debug/ipfs-kit}")
+export IPFS_KIT_BIN
+verdict=FAILED
+trap 'echo "dashboard: $verdict"' EXIT
+cd "$HERE"
+[ $# -gt 0 ] || set -- source peer cluster
+
+[ node_modules/.package-lock.json -nt package-lock.json ] || npm ci --no-audit --no-fund --loglevel=error
+for part in "$@"; do
+    if [ "$part" = source ]; then
+        npm run build -- --check
+        npm run lint
+    else
+        timeout 900 node --test-reporter spec "tests/$part.test.mjs"
+    fi
+done
+verdict=passed

@@ -1,0 +1,28 @@
+// Writes docs/dashboard.png: the overview of a real cluster that stores files and runs jobs over them.
+import { randomBytes } from 'node:crypto'
+import { join } from 'node:path'
+import { Daemon } from '../sdk/js/scripts/daemon.mjs'
+import { Dashboard, end, folder } from './tests/browser.mjs'
+
+const node = (name) => new Daemon(name, { TASKS_HANDLERS: 'render=/bin/sleep 1' })
+const master = await node('master-1').start()
+await master.run('cluster', 'init')
+for (const name of ['master-2', 'master-3', 'worker-1', 'worker-2', 'worker-3'])
+  await node(name).join(master, name.split('-')[0])
+const ui = await Dashboard.open(master)
+
+const began = performance.now()
+let job
+for (let batch = 1; performance.now() - began < 35_000; batch++) {
+  if (job) await master.run('job', 'wait', job.id)
+  const files = Object.fromEntries(Array.from({ length: 40 }, (_, index) => [index, randomBytes(150_000)]))
+  const cid = await master.run('add', '-rQ', folder('batch', files))
+  job = JSON.parse(
+    await master.run('job', 'run', 'render', '--over', cid, '--name', `batch ${batch}`, '--detach', '--format', 'json'),
+  )
+}
+await node('laptop').join(master, 'leecher')
+await ui.page.getByRole('link', { name: 'laptop' }).waitFor()
+await ui.see('The cluster is healthy')
+await ui.page.screenshot({ path: join(import.meta.dirname, '../docs/dashboard.png'), fullPage: true, caret: 'initial' })
+await end()

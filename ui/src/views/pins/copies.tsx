@@ -1,0 +1,98 @@
+/** One pin of the cluster: where each copy is, and why one is missing. */
+import { FolderOpen, PinOff, RotateCw } from 'lucide-preact'
+import { date, plural, sentence, short } from '../../format'
+import { Badge, Card, Heading, Id, Loaded, Notice } from '../../parts/basics'
+import { perform } from '../../parts/dialog'
+import { PagedTable } from '../../parts/table'
+import { useLive } from '../../state/live'
+import { useQuery } from '../../state/query'
+import { contentHref, href } from '../../state/route'
+import { api, useSession } from '../../state/session'
+import { removePin } from './actions'
+
+/** For copies about which the cluster says no more than their state. */
+const EXPLANATIONS: Record<string, string> = {
+  pinned: 'Has every block',
+  queued: 'Waits for the member’s earlier copies',
+  copying: 'Is fetching blocks',
+  away: 'The member does not answer',
+}
+
+export function Copies({ cid }: { cid: string }) {
+  const { canPinInCluster } = useSession()
+  const { nameOf, withNames } = useLive()
+  const query = useQuery((signal) => api.call('GET /api/v2/cluster/pins/status', { query: { cid }, signal }), [cid])
+  const name = query.data?.entries.find(({ name }) => name)?.name
+  return (
+    <>
+      <Heading
+        title={name || short(cid)}
+        about={
+          <>
+            <a href={href('pins')}>Pins</a> / <Id id={cid} />
+          </>
+        }
+      >
+        <a class="button" href={contentHref(cid, name)}>
+          <FolderOpen />
+          Browse
+        </a>
+        {canPinInCluster && query.data?.copies.some(({ state }) => state === 'failed') && (
+          <button onClick={() => perform(api.call('POST /api/v2/cluster/pins/recover'), 'The members try again')}>
+            <RotateCw />
+            Retry failed copies
+          </button>
+        )}
+        {canPinInCluster && query.data?.entries.some(({ owner }) => !owner) && (
+          <button onClick={() => removePin(true, { cid, name })}>
+            <PinOff />
+            Unpin
+          </button>
+        )}
+      </Heading>
+      <Loaded query={query}>
+        {({ copies, complete, target, min, entries }) => (
+          <>
+            {copies.length < target && (
+              <Notice tone="warn" title={`No member for ${plural(target - copies.length, 'copy', 'copies')}`}>
+                Each copy needs its own master or worker that is not draining or full.{' '}
+                <a href={href('members')}>Add a machine</a>, or pin with fewer copies.
+              </Notice>
+            )}
+            <Card
+              title="Copies"
+              aside={
+                <span class="muted">
+                  {complete} of {target} complete; the minimum is {min}
+                </span>
+              }
+            >
+              <PagedTable
+                rows={copies}
+                rowKey={({ peer }) => peer}
+                columns={{
+                  Member: ({ peer }) => <a href={href('members', { q: peer })}>{nameOf(peer)}</a>,
+                  Zone: copies.some(({ zone }) => zone) && (({ zone }) => zone),
+                  State: ({ state }) => <Badge state={state} />,
+                  Details: ({ state, reason }) => (reason ? sentence(withNames(reason)) : EXPLANATIONS[state]),
+                }}
+              />
+            </Card>
+            <Card title="Held by">
+              <PagedTable
+                rows={entries}
+                rowKey={({ owner }) => owner ?? ''}
+                columns={{
+                  Owner: ({ owner }) => owner || 'A user',
+                  Follows: entries.some(({ follows }) => follows) && (({ follows }) => follows),
+                  Since: ({ created_ms }) => !!created_ms && date(created_ms),
+                  Expires: ({ expires_ms }) => (expires_ms ? date(expires_ms) : 'never'),
+                }}
+              />
+            </Card>
+          </>
+        )}
+      </Loaded>
+    </>
+  )
+}

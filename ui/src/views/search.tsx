@@ -1,0 +1,97 @@
+/** Search: queries of the metadata records. A click on a tag or a type narrows the query. */
+import { SearchX } from 'lucide-preact'
+import { bytes, count, date, sentence, short } from '../format'
+import { Card, Choice, Empty, Heading, Loaded, SearchBox } from '../parts/basics'
+import { PAGE_ROWS, Pager, Table, usePages } from '../parts/table'
+import { useQuery } from '../state/query'
+import { type Params, contentHref, go, href } from '../state/route'
+import { api } from '../state/session'
+
+const ORDERS = { newest: 'Newest first', oldest: 'Oldest first', name: 'By name', largest: 'Largest first' }
+/** The API's limit. */
+const MAX_RECORDS = 10_000
+
+function narrowed(q: string, field: string, value: string): string {
+  // Conditions have no escapes: a wildcard stands for a quote that cannot be written.
+  const quoted = !value.includes('"') ? `"${value}"` : `'${value.replaceAll("'", '*')}'`
+  const condition = `${field}=${/^[\w/.+-]+$/.test(value) ? value : quoted}`
+  if (/\b(or|not)\b/i.test(q)) return `(${q}) ${condition}`
+  return ` ${q} `.includes(` ${condition} `) ? q : `${q} ${condition}`.trim()
+}
+
+export function Search({ params: { q = '', order } }: { params: Params }) {
+  const pages = usePages<number>(q, order)
+  const first = pages.after ?? 0
+  const end = first + PAGE_ROWS
+  const query = useQuery(
+    (signal) =>
+      api.call('GET /api/v2/meta/query', {
+        query: { q, order: order ?? 'newest', limit: Math.min(end + 1, MAX_RECORDS) },
+        signal,
+      }),
+    [q, order, end],
+  )
+  const chip = (field: string, value: string) => (
+    <a key={value} class="chip" href={href('search', { q: narrowed(q, field, value), order })}>
+      {value}
+    </a>
+  )
+  return (
+    <>
+      <Heading
+        title="Search"
+        about={
+          <>
+            By words, or by conditions such as <code>tag=report type=image/* size&gt;10MiB time&gt;7d</code>
+          </>
+        }
+      />
+      <Card
+        aside={
+          <>
+            <SearchBox label="Words and conditions" value={q} onSubmit={(q) => go('search', { q, order })} />
+            <Choice
+              label="Order"
+              value={order ?? 'newest'}
+              options={ORDERS}
+              onChange={(order) => go('search', { q, order })}
+            />
+          </>
+        }
+      >
+        <Loaded query={query}>
+          {({ records, hints }) => (
+            <Table
+              rows={records.slice(first, end)}
+              rowKey={({ cid, author }) => `${cid} ${author}`}
+              columns={{
+                Name: ({ cid, name, title, description }) => (
+                  <>
+                    <a href={contentHref(cid, name)}>{title || name || short(cid)}</a>
+                    <small>{description ?? (title && name)}</small>
+                  </>
+                ),
+                Tags: ({ tags }) => tags.map((tag) => chip('tag', tag)),
+                Type: ({ type }) => type && chip('type', type),
+                Size: ({ size }) => size !== null && bytes(size),
+                Written: ({ time }) => time && date(time),
+              }}
+            >
+              {q ? (
+                <Empty icon={SearchX} title="Nothing matches">
+                  {hints.map(sentence).join('. ') || 'Try fewer conditions.'}
+                </Empty>
+              ) : (
+                <Empty icon={SearchX} title="No metadata yet">
+                  Open something in <a href={href('files')}>Files</a> and tag it, or use <code>ipfs-kit meta put</code>.
+                </Empty>
+              )}
+            </Table>
+          )}
+        </Loaded>
+        {end >= MAX_RECORDS && <small>Only the first {count(MAX_RECORDS)} records are shown; add a condition.</small>}
+        <Pager pages={pages} next={query.data?.records[end] && end} />
+      </Card>
+    </>
+  )
+}
