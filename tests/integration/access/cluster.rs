@@ -16,7 +16,8 @@ fn await_status(daemon: &Daemon, token: &str, wanted: u16) {
 }
 
 pub(super) fn join(master: &Daemon, role: &str, env: &[(&str, &str)]) -> Daemon {
-    let token = master.json(&["cluster", "token", "create", "--role", role]);
+    let token = local(&master.repo, &format!("cluster token create --role {role} --format json")).unwrap();
+    let token: serde_json::Value = serde_json::from_str(&token).unwrap();
     let address = master.address();
     let join = Some((&*address, token["token"].as_str().unwrap(), role));
     Daemon::start(
@@ -37,7 +38,7 @@ fn every_member_accepts_a_token_of_the_cluster_until_it_is_revoked() {
     let master = start(folder.path(), &[REQUIRED]);
     let create = |on: &Daemon, name: &str| local(&on.repo, &format!("auth create {name} --scope read --cluster"));
     assert!(create(&master, "ci").unwrap_err().contains("cluster"));
-    master.ok(&["cluster", "init"]);
+    local(&master.repo, "cluster init").unwrap();
     let [worker, leecher] = ["worker", "leecher"].map(|role| join(&master, role, &[REQUIRED]));
     let kept = eventually("the cluster has tables", || create(&master, "kept").ok());
     assert_eq!(status(&worker, &kept), 200);
@@ -45,21 +46,21 @@ fn every_member_accepts_a_token_of_the_cluster_until_it_is_revoked() {
     let ci = create(&master, "ci").unwrap();
     for member in [&master, &worker, &leecher] {
         assert_eq!([status(member, &ci), call(member, &ci, "POST /api/v0/repo/gc", "").0], [200, 403]);
-        assert_eq!(member.json(&["auth", "list"])["tokens"][1]["cluster"], true);
+        assert_eq!(local(&member.repo, "auth list").unwrap().matches("for the whole cluster").count(), 2);
         assert!(local(&member.repo, "auth create ci --scope read").unwrap_err().contains("exists"));
     }
     assert!(create(&master, "ci").unwrap_err().contains("has a token named 'ci'"));
     assert!(create(&worker, "own").unwrap_err().contains("master"));
-    assert!(worker.fails(&["auth", "revoke", "ci"]).contains("master"));
+    assert!(local(&worker.repo, "auth revoke ci").unwrap_err().contains("master"));
 
     let mut stream = begin(&worker, "POST /api/v0/pubsub/sub?arg=udG9waWM", &format!("Authorization: Bearer {ci}"));
     expect(&mut stream, "200 OK");
-    master.ok(&["auth", "revoke", "ci"]);
+    local(&master.repo, "auth revoke ci").unwrap();
     assert_eq!(status(&master, &ci), 401);
     expect(&mut stream, "revoked");
     await_status(&leecher, &ci, 401);
 
-    leecher.ok(&["cluster", "leave"]);
+    local(&leecher.repo, "cluster leave").unwrap();
     await_status(&leecher, &kept, 401);
 
     master.kill();
@@ -72,7 +73,7 @@ fn the_first_token_spreads_and_stays_revoked_until_its_file_changes() {
     let file = folder.path().join("token");
     let (first, env) = (write_secret(&file), [REQUIRED, (FIRST_FILE, file.to_str().unwrap())]);
     let master = start(folder.path(), &env);
-    assert!(master.fails(&["auth", "revoke", "first"]).contains("api.first_token_file"));
+    assert!(local(&master.repo, "auth revoke first").unwrap_err().contains("api.first_token_file"));
     assert_eq!(call(&master, &first, "POST /api/v2/cluster/init", "{}").0, 200);
     assert_eq!(status(&master, &first), 200);
     await_status(&join(&master, "worker", &[REQUIRED]), &first, 200);

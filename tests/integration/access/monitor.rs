@@ -27,7 +27,7 @@ fn probe(daemon: &Daemon, request: &str) -> (u16, String) {
         let log = fs::read_to_string(daemon.repo.join("daemon.log")).ok()?;
         serde_json::from_str(log.lines().find(|line| line.contains("serving /health"))?).ok()
     });
-    let mut stream = TcpStream::connect(line["fields"]["address"].as_str().unwrap()).unwrap();
+    let mut stream = TcpStream::connect(line["address"].as_str().unwrap()).unwrap();
     write!(stream, "{request} HTTP/1.1\r\nHost: pod.example\r\nConnection: close\r\n\r\n").unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
@@ -47,8 +47,8 @@ fn the_monitor_serves_three_paths_without_a_token_and_counts_operations() {
 
     fs::write(&file, [7; 5_000]).unwrap();
     let cid = local(&daemon.repo, &format!("add -q {}", file.display())).unwrap();
-    daemon.ok(&["cat", &cid]);
-    daemon.fails(&["cat", &format!("{cid}/below")]);
+    local(&daemon.repo, &format!("cat {cid}")).unwrap();
+    local(&daemon.repo, &format!("cat {cid}/below")).unwrap_err();
     for (series, expected) in [
         (r#"ipfs_kit_operations_total{operation="/api/v0/add",status="200"}"#, 1.0),
         (r#"ipfs_kit_operations_total{operation="/api/v0/cat",status="500"}"#, 1.0),
@@ -65,12 +65,12 @@ fn the_monitor_serves_three_paths_without_a_token_and_counts_operations() {
 fn readiness_needs_a_leader_and_liveness_does_not() {
     let folder = tempfile::tempdir().unwrap();
     let master = start(folder.path(), &MONITORED);
-    master.ok(&["cluster", "init"]);
+    local(&master.repo, "cluster init").unwrap();
     let worker = join(&master, "worker", &MONITORED);
     let await_ready = |daemon, status| eventually("/ready", || (probe(daemon, "GET /ready").0 == status).then_some(()));
     await_ready(&master, 200);
     await_ready(&worker, 200);
-    worker.ok(&["task", "submit", "noop", "--direct"]);
+    local(&worker.repo, "task submit noop --direct").unwrap();
     for series in [
         "cluster_raft_is_leader",
         r#"cluster_members{role="worker",state="alive"}"#,
@@ -83,7 +83,7 @@ fn readiness_needs_a_leader_and_liveness_does_not() {
     await_ready(&worker, 503);
     assert_eq!(probe(&worker, "GET /health").0, 200);
     assert_eq!(metric(&worker, "ipfs_kit_ready"), Some(0.0));
-    assert!(worker.fails(&["status", "--ready"]).contains("no leader"));
+    assert!(local(&worker.repo, "status --ready").unwrap_err().contains("no leader"));
     master.signal(Signal::CONT);
     eventually("the worker is ready again", || local(&worker.repo, "status --ready").ok());
 }
