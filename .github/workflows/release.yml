@@ -1,0 +1,81 @@
+# A tag such as v0.2.0 drafts a release with the packages and the chart, and pushes the image to ghcr.io.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  build:
+    strategy:
+      matrix:
+        # The oldest runners: the packages need a glibc at least as new as theirs.
+        include:
+          - {arch: amd64, runner: ubuntu-22.04}
+          - {arch: arm64, runner: ubuntu-22.04-arm}
+    runs-on: ${{ matrix.runner }}
+    env:
+      ARCH: ${{ matrix.arch }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Compare the tag with the crate's version
+        run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: rustup toolchain install
+      - run: deploy/package.sh packages
+      - name: Install the .deb, and run the service and the demo
+        run: |
+          sudo apt-get install -y ./packages/*.deb
+          sudo systemctl start ipfs-kit
+          cd /
+          sudo -Hu ipfs-kit ipfs-kit status
+          sudo systemctl stop ipfs-kit
+          ipfs-kit demo --exit
+      - name: Build the image, and start a cluster of it
+        run: |
+          docker build -t ipfs-kit -t "ipfs-kit:$ARCH" packages/image
+          docker save -o "packages/$ARCH.image" "ipfs-kit:$ARCH"
+          deploy/secrets.sh deploy/compose/secrets
+          docker compose -f deploy/compose/compose.yaml up --wait
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.arch }}
+          path: packages/*.*
+
+  publish:
+    needs: build
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+      packages: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          path: packages
+          merge-multiple: true
+      - name: Push the image
+        run: |
+          image=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}
+          docker login ghcr.io -u "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          for arch in amd64 arm64; do
+            docker load -i "packages/$arch.image"
+            docker tag "ipfs-kit:$arch" "$image-$arch"
+            docker push "$image-$arch"
+          done
+          docker buildx imagetools create -t "$image" "$image-amd64" "$image-arm64"
+      - name: Draft the release
+        working-directory: packages
+        run: |
+          helm package ../deploy/helm/ipfs-kit --version "${GITHUB_REF_NAME#v}" --app-version "${GITHUB_REF_NAME#v}"
+          files=(*.tar.gz *.deb *.tgz)
+          sha256sum "${files[@]}" >SHA256SUMS
+          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file ../CHANGELOG.md "${files[@]}" SHA256SUMS
