@@ -175,9 +175,28 @@ fn open_cluster(release: &str) {
         let answer = daemons[PORTS.iter().position(|(name, _)| *name == words[0]).unwrap()].json(&words[1..]);
         assert!(says(&answer, expected), "{asked}: {answer} is not {expected}");
     }
+    for pin in answers["m1 cluster pin ls"]["pins"].as_array().into_iter().flatten() {
+        outlasts_an_owner(first, pin["cid"].as_str().unwrap());
+    }
     for daemon in daemons {
         daemon.stop();
     }
+}
+
+/// A pin from before there were owners has its copies, and is the same after an owner has come and gone.
+fn outlasts_an_owner(master: &Daemon, cid: &str) {
+    let pinned = || {
+        eventually("it has its copies", || {
+            master.json(&["cluster", "pin", "ls", "--state", "pinned"])["pins"].get(0).cloned()
+        })
+    };
+    let before = pinned();
+    assert!(says(&before, &json!({"cid": cid, "name": null, "expires_ms": null, "owner": null})), "{before}");
+    for command in ["add", "rm"] {
+        master.json(&["cluster", "pin", command, cid, "--owner", "job"]);
+    }
+    let after = pinned();
+    assert!(["cid", "created_ms", "target", "owner"].iter().all(|key| before[key] == after[key]), "{after}");
 }
 
 /// A cluster of both builds; `IPFS_KIT_RELEASED` names the old binary.

@@ -247,8 +247,8 @@ fn cid_base_changes_how_cluster_pins_are_printed_but_not_what_is_pinned() {
     let path = folder.path().to_str().unwrap();
     let printed = master.json(&["add", "-r", "--cluster", "--cid-base", "base32", path])["cid"].clone();
     let root = master.json(&["add", "-r", path])["cid"].as_str().unwrap().to_owned();
-    assert_eq!(master.json(&["cluster", "pin", "ls"])["pins"], json!([{"cid": root}]));
-    assert_eq!(master.json(&["cluster", "pin", "ls", "--cid-base", "base32"])["pins"], json!([{"cid": printed}]));
+    assert_eq!(roots(master, &[]), [json!({"cid": root})]);
+    assert_eq!(roots(master, &["--cid-base", "base32"]), [json!({"cid": printed})]);
     assert_ne!(printed, root);
     let printed = printed.as_str().unwrap();
     master.json(&["cluster", "pin", "status", printed]);
@@ -271,7 +271,13 @@ fn stored(at: &Daemon, bytes: impl AsRef<[u8]>) -> String {
 }
 
 fn pins_in(at: &Daemon, state: &str) -> Vec<Value> {
-    at.json(&["cluster", "pin", "ls", "--state", state])["pins"].as_array().unwrap().clone()
+    roots(at, &["--state", state])
+}
+
+/// The listed pins without their details.
+fn roots(at: &Daemon, options: &[&str]) -> Vec<Value> {
+    let list = at.json(&[&["cluster", "pin", "ls"], options].concat());
+    list["pins"].as_array().unwrap().iter().map(|pin| json!({"cid": pin["cid"]})).collect()
 }
 
 #[test]
