@@ -85,12 +85,12 @@ fn lists_filter_count_and_page_as_specified() {
     let folder = tempfile::tempdir().unwrap();
     let node = lone(folder.path(), &[]);
     let ann = Tenant(&node, token(&node, "ann"));
-    std::thread::scope(|scope| {
-        for n in 0..12 {
-            let (ann, meta) = (&ann, json!({"rest": format!("is {}", n % 2)}));
-            scope.spawn(move || ann.post("", json!({"cid": inline(n % 3), "name": format!("Pin{n}"), "meta": meta})));
-        }
-    });
+    for n in 0..12 {
+        ann.post(
+            "",
+            json!({"cid": inline(n % 3), "name": format!("Pin{n}"), "meta": {"rest": format!("is {}", n % 2)}}),
+        );
+    }
     ann.post("", json!({"cid": ABSENT}));
     until("all are pinned", || ann.get("")["count"] == 12);
     let times = column(&ann.get("")["results"], "created");

@@ -8,7 +8,7 @@ use super::{TestMachine, cid};
 use crate::base::Cid;
 use crate::cluster::state::{
     Command, KvTables, PinChange, Reply, StateRead,
-    catalog::{Change, Entry, EntryId, Filter, Progress, USER},
+    catalog::{Change, Entry, EntryId, Filter, PinRequest, Progress, RequestQuery, RequestState, USER},
     group::Pool,
     records::META,
 };
@@ -78,6 +78,19 @@ fn pages_of_any_size_have_each_match_once() {
         }
         assert_eq!(found, [3, 21, 24, 27, 30, 33, 36, 39].map(cid));
     }
+}
+
+#[test]
+fn requests_of_one_millisecond_get_different_times() {
+    let (mut machine, state) = (TestMachine::with_catalog(), RequestState::Pinning);
+    for n in [0, 1, 1, 2] {
+        let request = Some(PinRequest { state, origins: Vec::new(), bytes: 0, max_bytes: None, reason: None });
+        let entry = Box::new(Entry { created_ms: 7, request, ..Entry::new("token", cid(n)) });
+        assert!(machine.change(Change::Request { entry, replaces: None, max_pins: 3 }));
+    }
+    let query = RequestQuery { owner: "token".into(), states: vec![state], limit: 9, ..RequestQuery::default() };
+    let entries = machine.state.catalog().requests(&query).unwrap().entries;
+    assert_eq!(Vec::from_iter(entries.iter().map(|entry| entry.created_ms)), [9, 8, 7]);
 }
 
 proptest! {
