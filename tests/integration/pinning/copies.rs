@@ -20,12 +20,12 @@ fn complete(daemon: &Daemon, cid: &str, key: &str) -> Vec<String> {
 fn losing_a_whole_zone_loses_no_pin() {
     let (folder, zone) = (tempfile::tempdir().unwrap(), |name| [("IPFS_KIT_NODE_ZONE", name)]);
     let leader = founder(&folder.path().join("master-a"), &zone("a"));
+    run(&leader, "cluster config set pins.repair_delay 1");
     let masters = ["b", "c"].map(|name| member(&leader, name, "master", &zone(name)));
     // Without zones, half of the pins would have both copies on these.
     let doomed = ["a1", "a2", "a3"].map(|name| member(&leader, name, "worker", &zone("a")));
     let _survivor = member(&leader, "b1", "worker", &zone("b"));
     leader.status_when("all masters vote", |status| with_role(status, "master").iter().all(|m| m["voter"] == true));
-    run(&leader, "cluster config set pins.repair_delay 1");
     let cids = Vec::from_iter((0..20).map(|n| add(&doomed[0], format!("file {n}"))));
     run(&doomed[0], &format!("cluster pin add {} --name kept", cids.join(" ")));
     cids.iter().for_each(|cid| until("both zones have it", || complete(&leader, cid, "zone") == ["a", "b"]));
