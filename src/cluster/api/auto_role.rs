@@ -110,12 +110,12 @@ impl Cluster {
         if link.role == role {
             return undrain(link).await;
         }
-        let next = credential.admit(link, role).await?;
         if let Some(node) = link.node {
             let marker = link.repo.dir().join(DRAIN_MARKER);
             let has_copies = !self.data().kept(CLUSTER_COPIES.into()).await.is_empty();
             let draining = MemberState::Draining.to_string();
             if !self.status().await?.members.iter().any(|member| member.node == node && member.state == draining) {
+                credential.admit(link, role).await?;
                 member_file::write(&marker, b"")?;
                 let drained =
                     link.call_leader(RpcRequest::Members(MembersRequest::Drain { has_copies }), REQUEST_TIMEOUT).await;
@@ -129,6 +129,7 @@ impl Cluster {
             }
             manage::check_copies_elsewhere(link, node).await?;
         }
+        let next = credential.admit(link, role).await?;
         tracing::info!(%role, "this node switches its role by its resources");
         link.switch_role(next).await
     }

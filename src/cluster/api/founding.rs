@@ -6,13 +6,10 @@ use std::{
 };
 
 use crate::base::{HasKind, Kind, Role, random, time};
-use crate::cluster::founding::{
-    Founding, FoundingOptions, Stage,
-    ballot::Decision,
-    survey::{Dialled, address_of},
-};
+use crate::cluster::founding::{Founding, FoundingOptions, Stage, ballot::Decision};
 use crate::cluster::link::REQUEST_TIMEOUT;
 use crate::cluster::local::member_file;
+use crate::cluster::membership::meeting::{Dialled, address_of};
 use crate::cluster::model::refused;
 use crate::cluster::state::{FEATURE_LEVEL, facts::MemberFacts};
 use crate::cluster::{BoxFuture, Cluster, ClusterError, Token};
@@ -85,7 +82,7 @@ impl Enrolment {
         let next = member_file::load(cluster.inner.parts.repo.dir())?.and_then(|file| file.next);
         // A restart has interrupted a switch of roles.
         let role = next.map_or_else(|| founding.options.role(), |next| Ok(next.role))?;
-        let survey = founding.survey(role, Vec::new(), dialled).await?;
+        let survey = founding.survey(role, dialled).await?;
         if let Some((master, token)) = &survey.master {
             founding.save(Stage::Founded)?;
             return cluster.join(vec![address_of(*master)], token, role).await;
@@ -113,7 +110,11 @@ impl Enrolment {
         tracing::info!("this master founds the cluster");
         // Another round could withdraw the ballot of a cluster that is on disk already.
         let fatal = |error| refused(Kind::Conflict, format!("the founding continues at the next start: {error}"));
-        self.cluster.init_with(self.founding.options.timing).await.map_err(fatal)?;
+        if let (Err(error), None) =
+            (self.cluster.init_with(self.founding.options.timing).await, self.cluster.membership())
+        {
+            return Err(fatal(error));
+        }
         // Alone it takes a few syncs; each admission would interrupt it.
         if let Some(raft) = self.cluster.raft() {
             let mut status = raft.watch();
@@ -142,8 +143,7 @@ impl Enrolment {
 
     /// A join token for `role`, if the secret admits that and a master answers.
     pub(super) async fn token(&self, role: Role) -> Option<Token> {
-        self.founding.options.secrets().ok()?.iter().find(|secret| secret.role <= role)?;
         let masters = self.cluster.link().ok()?.candidates(None);
-        Some(self.founding.survey(role, masters, &mut Dialled::new()).await.ok()?.master?.1)
+        self.founding.token(role, masters).await
     }
 }

@@ -79,7 +79,7 @@ impl Cluster {
             return;
         }
         // Soon after a start: all masters may have new addresses.
-        let mut pause = RETRY_INTERVAL / 8;
+        let (mut pause, mut dialled) = (RETRY_INTERVAL / 8, meeting::Dialled::new());
         loop {
             tokio::time::sleep(pause).await;
             pause = RETRY_INTERVAL.min(2 * pause);
@@ -88,7 +88,7 @@ impl Cluster {
                 continue;
             }
             tokio::select! {
-                () = look_for_leader(&link, &addrs) => {}
+                () = look_for_leader(&link, &addrs, &mut dialled) => {}
                 () = link.tasks.stopped() => {}
             }
         }

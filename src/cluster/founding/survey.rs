@@ -1,12 +1,11 @@
 //! One round of questions to every address of the join list, whose names are resolved anew.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
-use libp2p::multiaddr::Protocol;
 
 use super::{
     Founding,
@@ -15,14 +14,12 @@ use super::{
 };
 use crate::base::{Multiaddr, PeerId, Role};
 use crate::cluster::local::lock;
+use crate::cluster::membership::meeting::{Dialled, address_of};
 use crate::cluster::model::{ClusterError, Token, secret::Secret};
 use crate::net::{NetError, resolve_host};
 
 /// Time limit for dialling an address and for its answer.
 const ASK_LIMIT: Duration = Duration::from_secs(4);
-
-/// The peers at addresses: a dial without a peer ID would open a connection each time.
-pub type Dialled = HashMap<Multiaddr, PeerId>;
 
 /// The result of a round.
 #[derive(Default)]
@@ -38,15 +35,25 @@ pub struct Survey {
     silent: usize,
 }
 
-/// The address of a connected peer.
-pub fn address_of(peer: PeerId) -> Multiaddr {
-    Protocol::P2p(peer).into()
-}
-
 impl Founding {
-    /// Asks the join list, the masters that have called, and `also`.
-    pub async fn survey(&self, role: Role, also: Vec<PeerId>, dialled: &mut Dialled) -> Result<Survey, ClusterError> {
-        let secrets: Vec<_> = self.options.secrets()?.iter().filter_map(|secret| secret.derive(role)).collect();
+    /// A join token for `role` from the first of these masters that gives one.
+    pub async fn token(&self, role: Role, masters: Vec<PeerId>) -> Option<Token> {
+        let secrets = self.secrets_of(role).ok().filter(|secrets| !secrets.is_empty())?;
+        for master in masters {
+            if let (.., Ok(Answer::Master(token))) = self.ask_at(None, address_of(master), role, &secrets).await {
+                return Some(token);
+            }
+        }
+        None
+    }
+
+    fn secrets_of(&self, role: Role) -> Result<Vec<Secret>, ClusterError> {
+        Ok(self.options.secrets()?.iter().filter_map(|secret| secret.derive(role)).collect())
+    }
+
+    /// Asks the join list, and the masters that have called.
+    pub async fn survey(&self, role: Role, dialled: &mut Dialled) -> Result<Survey, ClusterError> {
+        let secrets = self.secrets_of(role)?;
         let (mut survey, mut listed) = (Survey::default(), BTreeSet::<Multiaddr>::new());
         for resolved in join_all(self.options.join.iter().map(resolve_host)).await {
             match resolved {
@@ -60,11 +67,10 @@ impl Founding {
         dialled.retain(|addr, peer| listed.contains(addr) && self.net.peers().is_connected(peer));
         lock(&self.callers).retain(|peer| self.net.peers().is_connected(peer));
         let mut unlisted = lock(&self.callers).clone();
-        unlisted.extend(also);
         unlisted.retain(|peer| !dialled.values().any(|known| known == peer));
         let mut asking = FuturesUnordered::new();
         for addr in listed.iter().cloned().chain(unlisted.into_iter().map(address_of)) {
-            asking.push(self.ask_at(dialled.remove(&addr), addr, role, &secrets));
+            asking.push(self.ask_at(dialled.get(&addr).copied(), addr, role, &secrets));
         }
         while let Some((addr, peer, answer)) = asking.next().await {
             let listed = listed.contains(&addr);
@@ -108,11 +114,9 @@ impl Founding {
             let reached = self.net.peers().connect(peer.map_or_else(|| addr.clone(), address_of)).await?;
             self.ask(*peer.insert(reached), role, secrets).await
         };
-        match tokio::time::timeout(ASK_LIMIT, Box::pin(asking)).await {
-            Ok(answer) => (addr, peer, answer),
-            // The connection may be dead, and another peer at the address.
-            Err(_) => (addr, None, Err(ClusterError::Timeout { what: "an answer".into(), limit: ASK_LIMIT })),
-        }
+        let late = ClusterError::Timeout { what: "an answer".into(), limit: ASK_LIMIT };
+        let answer = tokio::time::timeout(ASK_LIMIT, Box::pin(asking)).await.unwrap_or(Err(late));
+        (addr, peer, answer)
     }
 
     /// What this candidate decides on.

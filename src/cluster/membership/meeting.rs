@@ -1,7 +1,7 @@
 //! Finds the masters through addresses that the operator or the DHT has named. Any peer may listen there, so it is believed
 //! only after it has shown a master's certificate.
 
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 
@@ -26,15 +26,26 @@ struct Found {
     masters: Vec<MasterInfo>,
 }
 
-pub(crate) async fn look_for_leader(link: &Link, addrs: &[Multiaddr]) {
+/// The peers at addresses: a dial without a peer ID would open another connection each time.
+pub(crate) type Dialled = HashMap<Multiaddr, PeerId>;
+
+/// The address of a connected peer.
+pub(crate) fn address_of(peer: PeerId) -> Multiaddr {
+    libp2p::multiaddr::Protocol::P2p(peer).into()
+}
+
+pub(crate) async fn look_for_leader(link: &Link, addrs: &[Multiaddr], dialled: &mut Dialled) {
     // One name may stand for all masters.
-    let addrs: Vec<_> = join_all(addrs.iter().map(resolve_host)).await.into_iter().flatten().flatten().collect();
+    let mut addrs: Vec<_> = join_all(addrs.iter().map(resolve_host)).await.into_iter().flatten().flatten().collect();
+    dialled.retain(|addr, peer| addrs.contains(addr) && link.net.peers().is_connected(peer));
+    addrs.retain(|addr| !dialled.contains_key(addr));
+    let peers = join_all(addrs.iter().map(|addr| dial(link, addr.clone()))).await;
+    dialled.extend(addrs.into_iter().zip(peers).filter_map(|(addr, peer)| Some((addr, peer.ok()?))));
     if link.master.is_some() {
         // The log names the other masters; a connection is all that one at a new address needs.
-        join_all(addrs.iter().map(|addr| dial(link, addr.clone()))).await;
         return;
     }
-    let answers = join_all(addrs.iter().map(|addr| ask_at(link, addr.clone()))).await;
+    let answers = join_all(dialled.values().map(|peer| ask_at(link, address_of(*peer)))).await;
     // A lost master that has returned alone must not replace those of a later epoch.
     let led = answers.into_iter().flatten().filter(|found| found.leader.is_some());
     if let Some(found) = led.max_by_key(|found| found.epoch) {

@@ -117,6 +117,7 @@ pub async fn run(command: ControlCommand, client: &Client, context: &Context) ->
             let query = [("id", id.as_str())];
             let asking = client.get_json::<ExplainReply>("/api/v1/tasks/explain", &query);
             let reply = with_waiting_line(context, answer, asking).await?;
+            let names = crate::cli::cluster::names::Names::read(client).await;
             context.show(&reply, || {
                 let members = reply.members.iter().map(|fit| format!("\n{} {} {}", fit.role, fit.peer, fit.note));
                 let failures = reply.failures.iter().map(|failure| {
@@ -127,7 +128,12 @@ pub async fn run(command: ControlCommand, client: &Client, context: &Context) ->
                         failure.error
                     )
                 });
-                format!("{}: {}{}", reply.state, reply.reason, failures.chain(members).collect::<String>())
+                names.annotate(&format!(
+                    "{}: {}{}",
+                    reply.state,
+                    reply.reason,
+                    failures.chain(members).collect::<String>()
+                ))
             })
         }
         ControlCommand::Cancel { id } => {

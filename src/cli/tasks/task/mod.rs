@@ -177,7 +177,8 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
             let mut report = with_waiting_line(context, "a master's answer", client.task_report(&id)).await?;
             report.task = with_cid_base(report.task, context)?;
             let author = report.author.as_ref().map(|author| format!("\nauthor     {author}")).unwrap_or_default();
-            context.show(&report, || text(&report.task) + &author)?;
+            let names = crate::cli::cluster::names::Names::read(client).await;
+            context.show(&report, || names.annotate(&(text(&report.task) + &author)))?;
             if let (Some(why), Format::Text) = (&report.waiting, context.common.format) {
                 context.note(&format!("the task waits: {why}"));
             }
