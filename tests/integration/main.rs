@@ -17,6 +17,7 @@ mod examples;
 mod files;
 mod flood;
 mod formats;
+mod founding;
 mod gateway;
 mod handlers;
 mod help;

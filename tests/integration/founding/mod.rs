@@ -1,0 +1,163 @@
+//! Daemons that found and join a cluster by their settings alone. Partitions and DNS are in `tests/rigs/founding.sh`.
+
+mod faults;
+mod members;
+mod secrets;
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    path::PathBuf,
+    process::{Child, Command, Output},
+};
+
+use serde_json::Value;
+
+use crate::common::{Random, binary, eventually};
+
+/// The machines of one test. They must know each other's addresses before they start, so each has its own of loopback.
+struct Site {
+    folder: tempfile::TempDir,
+    network: String,
+    masters: usize,
+}
+
+/// A daemon, ready or not; killed when dropped.
+struct Process {
+    child: Child,
+    repo: PathBuf,
+}
+
+fn stdout(out: Output) -> String {
+    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    String::from_utf8(out.stdout).unwrap()
+}
+
+fn stderr(out: Output) -> String {
+    assert_eq!(out.status.code(), Some(1), "{}", String::from_utf8_lossy(&out.stdout));
+    String::from_utf8(out.stderr).unwrap()
+}
+
+impl Site {
+    /// With so many masters in the join list, and a file for the secret of each role.
+    fn new(masters: usize) -> Site {
+        let mut random = Random::new();
+        let network = format!("127.{}.{}", 1 + random.below(250), random.below(250));
+        let site = Site { folder: tempfile::tempdir().unwrap(), network, masters };
+        site.secret("master", &[]);
+        for role in ["worker", "leecher"] {
+            site.secret(role, &["--role", role, "--from", "master"]);
+        }
+        site
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn secret(&self, file: &str, args: &[&str]) -> String {
+        let secret =
+            stdout(binary().current_dir(&self.folder).args(["cluster", "secret"]).args(args).output().unwrap());
+        fs::write(self.path(file), &secret).unwrap();
+        secret
+    }
+
+    fn address(&self, n: usize) -> String {
+        format!("{}.{}:14001", self.network, n + 1)
+    }
+
+    /// Machine `n`, called `node-N`, with the secret in the file `secret`.
+    fn command(&self, n: usize, secret: &str, args: &[&str]) -> Command {
+        let mut command = binary();
+        command.args(args).args(["--api", "127.0.0.1:0", "--swarm", &self.address(n)]);
+        command.env("IPFS_KIT_PATH", self.path(&n.to_string())).env("IPFS_KIT_CLUSTER_SECRET_FILE", self.path(secret));
+        command.env("IPFS_KIT_CLUSTER_JOIN", (0..self.masters).map(|n| self.address(n)).collect::<Vec<_>>().join(","));
+        command.env("IPFS_KIT_CLUSTER_EXPECT", self.masters.min(3).to_string());
+        command.env("IPFS_KIT_NODE_NAME", format!("node-{n}")).env("IPFS_KIT_GATEWAY_ADDRESS", "off");
+        command
+    }
+
+    fn start(&self, n: usize, role: &str) -> Process {
+        Process::spawn(&mut self.command(n, role, &[role]))
+    }
+
+    fn start_masters(&self) -> Vec<Process> {
+        (0..self.masters).map(|n| self.start(n, "master")).collect()
+    }
+}
+
+impl Process {
+    fn spawn(command: &mut Command) -> Process {
+        let repo = PathBuf::from(command.get_envs().find(|(name, _)| *name == "IPFS_KIT_PATH").unwrap().1.unwrap());
+        let log = File::create(repo.with_extension("log")).unwrap();
+        Process { child: command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap(), repo }
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.repo.with_extension("log")).unwrap_or_default()
+    }
+
+    fn logs(&self, text: &str) -> &Self {
+        eventually(text, || self.log().contains(text).then_some(()));
+        self
+    }
+
+    fn ready(&self) -> &Self {
+        self.logs("Daemon is ready")
+    }
+
+    fn run(&self, args: &[&str]) -> Output {
+        binary().arg("--repo").arg(&self.repo).args(args).output().unwrap()
+    }
+
+    /// Polls a command until `wanted` accepts its JSON.
+    fn until(&self, args: &[&str], wanted: impl Fn(&Value) -> bool) -> Value {
+        let args = [args, &["--format", "json"]].concat();
+        eventually(&args.join(" "), || serde_json::from_slice(&self.run(&args).stdout).ok().filter(&wanted))
+    }
+
+    fn status(&self, wanted: impl Fn(&Value) -> bool) -> Value {
+        self.ready().until(&["cluster", "status"], wanted)
+    }
+
+    /// Waits until it names this obstacle to its membership.
+    fn waits(&self, why: &str) {
+        eventually(why, || stderr(self.run(&["cluster", "status"])).contains(why).then_some(()));
+    }
+
+    fn kill(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+
+    fn wipe(&mut self) {
+        self.kill();
+        fs::remove_dir_all(&self.repo).unwrap();
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+        if std::thread::panicking() {
+            eprintln!("--- {}\n{}", self.repo.display(), self.log());
+        }
+    }
+}
+
+fn members(status: &Value) -> &[Value] {
+    status["members"].as_array().unwrap()
+}
+
+/// Waits until exactly these are the members of one healthy cluster, with names, and all masters vote. Returns its ID.
+fn one_cluster(all: &[Process]) -> String {
+    let statuses: Vec<_> = all.iter().map(|one| one.status(|_| true)).collect();
+    assert!(statuses.iter().all(|status| status["cluster"] == statuses[0]["cluster"]), "{statuses:#?}");
+    let peers: BTreeSet<_> = statuses.iter().map(|status| status["me"]["peer"].as_str()).collect();
+    all[0].status(|status| {
+        let is_settled = |member: &Value| member["name"].is_string() && member["voter"] == (member["role"] == "master");
+        let listed: BTreeSet<_> = members(status).iter().map(|member| member["peer"].as_str()).collect();
+        status["healthy"] == true && listed == peers && members(status).iter().all(is_settled)
+    });
+    statuses[0]["cluster"].as_str().unwrap().to_owned()
+}

@@ -1,0 +1,68 @@
+//! What secrets admit, and their rotation.
+
+use super::*;
+
+#[test]
+fn a_master_with_a_wrong_secret_does_not_count_until_its_file_is_right() {
+    let site = Site::new(3);
+    let wrong = site.secret("other", &[]);
+    let all =
+        [site.start(0, "master"), site.start(1, "master"), Process::spawn(&mut site.command(2, "other", &["master"]))];
+    all.iter().for_each(|one| one.waits("it has another secret"));
+    all[0].waits("2 of 3 masters");
+    let right = site.secret("next", &["--role", "master", "--from", "master"]);
+    fs::rename(site.path("next"), site.path("other")).unwrap();
+    one_cluster(&all);
+    assert!(all.iter().all(|one| !one.log().contains(wrong.trim()) && !one.log().contains(right.trim())));
+}
+
+#[test]
+fn bad_settings_and_lesser_secrets_end_the_daemon() {
+    let site = Site::new(3);
+    fs::write(site.path("typed"), "hunter2\n").unwrap();
+    for (secret, role, unset, why) in [
+        ("worker", "master", "", "admits no master"),
+        ("leecher", "worker", "", "admits no worker"),
+        ("typed", "worker", "", "line 1 is no cluster secret"),
+        ("master", "master", "CLUSTER_JOIN", "needs cluster.join"),
+        ("master", "master", "CLUSTER_SECRET_FILE", "needs cluster.secret_file"),
+    ] {
+        let said = stderr(site.command(0, secret, &[role]).env_remove(format!("IPFS_KIT_{unset}")).output().unwrap());
+        assert!(said.contains(why) && !said.contains("hunter2"), "{said}");
+    }
+    let raised = binary().args(["cluster", "secret", "--role", "master", "--from"]).arg(site.path("worker")).output();
+    assert!(stderr(raised.unwrap()).contains("cannot be derived"));
+    let mut alone = site.command(1, "worker", &["worker", "--master", &site.address(0), "--timeout", "200ms"]);
+    assert!(stderr(alone.output().unwrap()).contains("gave up"));
+}
+
+#[test]
+fn secrets_are_rotated_without_a_restart_and_members_stay() {
+    let site = Site::new(1);
+    let mut all = vec![Process::spawn(
+        site.command(0, "master", &["master"])
+            .env_remove("IPFS_KIT_CLUSTER_JOIN")
+            .env_remove("IPFS_KIT_CLUSTER_EXPECT"),
+    )];
+    all[0].ready();
+    // Its file is written after its start.
+    all.push(Process::spawn(&mut site.command(1, "new-worker", &["daemon"])));
+    all[1].waits("cluster.secret_file");
+    let (old, new) = (fs::read_to_string(site.path("master")).unwrap(), site.secret("new", &[]));
+    site.secret("new-worker", &["--role", "worker", "--from", "new"]);
+    fs::write(site.path("master"), format!("{new}{old}")).unwrap();
+    all.push(site.start(2, "worker"));
+    one_cluster(&all);
+
+    fs::write(site.path("master"), new).unwrap();
+    site.start(3, "worker").waits("it has another secret");
+    all[2].kill();
+    all[2] = site.start(2, "worker");
+    one_cluster(&all);
+
+    // One that was removed while it was off joins again.
+    all[1].kill();
+    stdout(all[0].run(&["cluster", "remove", "node-1", "--force"]));
+    all[1] = Process::spawn(&mut site.command(1, "new-worker", &["daemon"]));
+    one_cluster(&all);
+}
