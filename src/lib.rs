@@ -19,6 +19,7 @@ mod events;
 pub mod exchange;
 mod gateway;
 pub mod http;
+mod jobs;
 #[cfg(not(fuzzing))]
 mod mcp;
 pub mod metadata;

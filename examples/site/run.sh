@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Renders a site of 1,000 pages in two jobs: the first finds titles, topics and links, the second makes HTML with all of them.
+# Renders a site of 1,000 pages by job.yaml: its first stage finds titles, topics and links, the second makes HTML with all of them.
 # It runs on a cluster of one node with a temporary repo, and writes the site into the folder that is its argument.
-# Needs ipfs-kit (or IPFS_KIT_BIN), python3 and jq.
+# Needs ipfs-kit (or IPFS_KIT_BIN) and python3.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 site=${1:?name a new folder for the site}
@@ -19,7 +19,4 @@ ipfs-kit cluster init >/dev/null
 
 mkdir "$scratch/pages"
 python3 "$here/make.py" "$scratch/pages" 1000
-pages=$(ipfs-kit add -r --quieter "$scratch/pages")
-index=$(ipfs-kit job run site-index --over "$pages" --format json | jq -r .cid)
-result=$(ipfs-kit job run site-render --over "$pages" --with "index=$index" --format json | jq -r .cid)
-ipfs-kit get "$result" -o "$site"
+ipfs-kit job run --file "$here/job.yaml" --over "$scratch/pages" -o "$site"

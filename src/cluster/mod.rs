@@ -12,6 +12,7 @@ mod founding;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
 mod health;
+mod jobs;
 mod link;
 mod local;
 mod membership;
@@ -52,11 +53,11 @@ use model::SignedSpec;
 use service::Services;
 
 pub(crate) use api::catalog;
-pub(crate) use api::changes;
 pub(crate) use api::{
     auto_role::{AutoRole, Credential},
     founding::Enrolment,
 };
+pub(crate) use api::{changes, job_leader};
 pub use compat::{plan, replication, rpc, session};
 pub use error::ClusterError;
 pub(crate) use founding::{FoundingOptions, read_secrets};

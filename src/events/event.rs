@@ -15,11 +15,12 @@ pub enum Topic {
     Pins,
     Tasks,
     Alerts,
+    Jobs,
 }
 
 impl Topic {
-    pub const ALL: [Topic; 5] = [Topic::Peers, Topic::Members, Topic::Pins, Topic::Tasks, Topic::Alerts];
-    pub const NAMES: [&str; 5] = ["peers", "members", "pins", "tasks", "alerts"];
+    pub const ALL: [Topic; 6] = [Topic::Peers, Topic::Members, Topic::Pins, Topic::Tasks, Topic::Alerts, Topic::Jobs];
+    pub const NAMES: [&str; 6] = ["peers", "members", "pins", "tasks", "alerts", "jobs"];
 
     pub fn name(self) -> &'static str {
         Topic::NAMES[self as usize]
@@ -64,12 +65,15 @@ pub struct Details {
     /// The member's state
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
-    /// The root of a pin, or the result of a task
+    /// The root of a pin, or the result of a task or a job
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cid: Option<String>,
     /// The name of a pin or an alert
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    /// The job's id
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<String>,
     /// The task's id
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
@@ -102,7 +106,17 @@ pub struct Notice {
 impl Notice {
     /// A notice whose message lists its facts.
     pub fn new(topic: Topic, kind: &str, data: Details) -> Self {
-        let facts = [&data.task, &data.kind, &data.peer, &data.role, &data.state, &data.cid, &data.name, &data.error];
+        let facts = [
+            &data.job,
+            &data.task,
+            &data.kind,
+            &data.peer,
+            &data.role,
+            &data.state,
+            &data.cid,
+            &data.name,
+            &data.error,
+        ];
         let message = facts.into_iter().flatten().map(String::as_str).collect::<Vec<_>>().join(" ");
         Notice { topic, kind: kind.into(), message, data }
     }

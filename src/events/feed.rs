@@ -37,13 +37,20 @@ const HEARTBEAT: Duration = Duration::from_secs(2);
 const LIMIT: Duration = Duration::from_secs(10);
 
 pub fn missed(why: &str) -> Vec<Notice> {
-    [Topic::Tasks, Topic::Pins].map(|topic| Notice::missed(topic, None, why)).into()
+    [Topic::Tasks, Topic::Pins, Topic::Jobs].map(|topic| Notice::missed(topic, None, why)).into()
 }
 
 pub fn notices(change: Change) -> Vec<Notice> {
     match change {
         Change::Members => Vec::new(),
         Change::Missed => missed("the cluster's log has moved on too fast"),
+        Change::Job { id, state, cid } => {
+            vec![Notice::new(
+                Topic::Jobs,
+                &format!("job.{state}"),
+                Details { job: Some(id), cid, ..Details::default() },
+            )]
+        }
         Change::Pin { cid, pinned } => {
             let kind = if pinned { "cluster_pin.added" } else { "cluster_pin.removed" };
             vec![Notice::new(Topic::Pins, kind, Details { cid: Some(cid.to_string()), ..Details::default() })]

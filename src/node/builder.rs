@@ -228,6 +228,10 @@ impl NodeBuilder {
         let pinning = online.as_ref().map(|Online { net, cluster, .. }| {
             Pinning::start(content.clone(), names.clone(), net.clone(), cluster.clone(), self.pins, &tasks)
         });
+        let jobs = online.as_ref().zip(runner).map(|(online, runner)| {
+            let (net, cluster, import) = (online.net.clone(), online.cluster.clone(), config.import.clone());
+            crate::jobs::Jobs::start(net, content.clone(), names.clone(), cluster, runner, import, &tasks)
+        });
         let inner = Inner {
             tiering: super::tiering::Tiering::new(tiers, &content),
             subscriptions: online.as_ref().map(|online| Subscriptions::start(online, &repo, &tasks)),
@@ -245,9 +249,8 @@ impl NodeBuilder {
             extensions: Default::default(),
             deny,
             bootstrap_turn: Default::default(),
-            jobs: Default::default(),
+            jobs,
             storage,
-            runner,
         };
         let node = Node { inner: Arc::new(inner) };
         node.tiering().start(node.inner.storage.subscribe(), node.events().ok().cloned(), node.tasks());

@@ -43,7 +43,6 @@ use crate::{
     pinning::Pinning,
     routing::Routing,
     store::Repo,
-    work::TaskRunner,
 };
 
 /// How long a node may take to stop.
@@ -77,9 +76,8 @@ struct Inner {
     deny: DenyList,
     /// Held while the file of bootstrap peers changes.
     bootstrap_turn: std::sync::Mutex<()>,
-    jobs: job::RunningJobs,
+    jobs: Option<crate::jobs::Jobs>,
     storage: watch::Sender<Storage>,
-    runner: Option<TaskRunner>,
 }
 
 /// The services of a node with a network.
@@ -107,7 +105,7 @@ impl Node {
 
     /// What an operator should know about the handlers of the settings.
     pub(crate) async fn handler_notes(&self) -> Vec<crate::work::HandlerNote> {
-        let Some(runner) = &self.inner.runner else { return Vec::new() };
+        let Some(crate::jobs::Jobs { runner, .. }) = &self.inner.jobs else { return Vec::new() };
         runner.handler_notes().await
     }
 
@@ -213,8 +211,8 @@ impl Node {
     /// keeps the repo locked until it is done; [`NodeBuilder::start`] waits up to four seconds for that.
     pub async fn stop(&self) -> bool {
         let began = time::now();
-        if let Some(online) = &self.inner.online {
-            self.inner.jobs.stop().await;
+        if let (Some(online), Some(jobs)) = (&self.inner.online, &self.inner.jobs) {
+            jobs.stop().await;
             online.cluster.hand_over().await;
         }
         let ended = self.inner.tasks.shutdown(STOP_LIMIT).await;

@@ -1,18 +1,12 @@
 //! Runs tasks on this node alone, without a cluster.
 
-use std::{collections::BTreeMap, time::Duration};
-
-use tokio::sync::oneshot;
+use std::collections::BTreeMap;
 
 use super::Node;
 use crate::{
-    base::{Cid, random},
-    cluster::TaskId,
+    base::Cid,
     work::{TaskResult, WorkError},
 };
-
-/// How long the result of such a task is kept from garbage collection.
-const KEPT: Duration = Duration::from_secs(600);
 
 impl Node {
     /// Runs a task of this kind here; tasks beyond the setting `tasks.parallel` wait. Its result is kept for ten minutes.
@@ -25,29 +19,14 @@ impl Node {
         input: Option<Cid>,
         params: BTreeMap<String, String>,
     ) -> Result<TaskResult, WorkError> {
-        let (runner, task) = (self.inner.runner.clone().ok_or(WorkError::Stopped)?, TaskId(random::bytes()));
-        // A task that fails or is dropped may have stored an output too.
-        let ((keep, kept), holder) = (oneshot::channel(), runner.clone());
-        self.inner.tasks.spawn("result of a task", async move {
-            if kept.await.is_ok() {
-                tokio::time::sleep(KEPT).await;
-            }
-            holder.release_here(&task).await;
-        });
-        let done = tokio::select! {
-            biased;
-            () = self.inner.tasks.stopped() => return Err(WorkError::Stopped),
-            done = runner.run_here(task, kind, input, params) => done?,
-        };
-        if done.cid.is_some() {
-            let _ = keep.send(());
-        }
-        Ok(done)
+        self.jobs().map_err(|_| WorkError::Stopped)?.run_task(kind, input, params).await
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures::future::BoxFuture;
     use tokio::sync::mpsc;
     use tokio_util::sync::CancellationToken;

@@ -14,7 +14,7 @@ use regex::{Captures, Regex};
 /// Run by other tests: the demo starts six daemons, and the examples here share a cluster that must stay as it is.
 const ELSEWHERE: &[&str] = &[
     "demo",
-    "job run",
+    "job ",
     "task cancel",
     "swarm disconnect",
     "log tail",

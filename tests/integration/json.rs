@@ -445,6 +445,12 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     assert!(job["failed"][0]["entries"][0] == "one" && job["failed"][0]["id"].is_string(), "{job}");
     let failed = printed.run(&["--api-url", &lonely.api], "task explain", &[&text(&job["failed"][0], "id")]);
     assert!(text(&failed["failures"][0], "error").contains("exit status 1"), "{failed}");
+    let mut job = |command: &str, args: &[&str]| printed.run(&["--api-url", &lonely.api], command, args);
+    let id = text(&job("job run", &["fail", "--over", &over, "--detach"]), "id");
+    assert_eq!(job("job wait", &[&id]), job("job status", &[&id]));
+    assert_eq!(job("job list", &[])["jobs"][0]["id"], job("job retry", &[&id])["id"]);
+    let id = text(&job("job run", &["noop", "--over", &over, "--needs", "gpu", "--detach"]), "id");
+    assert_eq!(job("job cancel", &[&id])["state"], "cancelled");
     // It waits for the first worker that runs it.
     let waiting = text(&lonely.json(&["task", "submit", "render"]), "id");
     let explained = printed.run(&["--api-url", &lonely.api], "task explain", &[&waiting]);

@@ -150,7 +150,8 @@ fn a_program_turns_files_into_files_within_its_limits() {
     for (line, text) in [("x", "line x \n"), ("z", "line z \n")] {
         assert_eq!(String::from_utf8(daemon.ok(&["cat", &format!("{cid}/{line}.txt")])).unwrap(), text);
     }
-    let error = daemon.fails(&["job", "run", "lines", "--over", &list, "--then", "wordss", "--timeout", "60s"]);
+    let error =
+        daemon.fails(&["job", "run", "lines", "--over", &list, "--then", "words", "--with", &format!("y.txt={list}")]);
     let before = error.split_once("'--over ").and_then(|(_, rest)| rest.split('\'').next()).expect(&error);
     daemon.ok(&["repo", "gc"]);
     daemon.ok(&["pin", "ls", before]);

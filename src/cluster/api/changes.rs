@@ -4,9 +4,10 @@ use futures::{Stream, StreamExt, future};
 use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError::Lagged};
 
 use crate::base::{Cid, NodeId, PeerId};
+use crate::cluster::jobs::{JobRow, JobRows};
 use crate::cluster::membership::admission;
 use crate::cluster::raft::State;
-use crate::cluster::state::{Event, PinId, group::Group};
+use crate::cluster::state::{Event, PinId, group::Group, rows::Table};
 use crate::cluster::{Certificate, Cluster, ClusterError, TaskId, TaskRecord, TaskState};
 
 /// A change of the replicated state.
@@ -17,6 +18,8 @@ pub(crate) enum Change {
     Task { id: TaskId, state: TaskState, worker: Option<PeerId>, record: Option<Box<TaskRecord>> },
     /// A pin has changed; `pinned` is the state when the change is read.
     Pin { cid: Cid, pinned: bool },
+    /// A detached job is in `state`, with the result `cid`.
+    Job { id: String, state: String, cid: Option<String> },
     /// Changes were skipped, by a slow reader or a snapshot.
     Missed,
 }
@@ -33,9 +36,18 @@ fn change(applied: &State, event: Event) -> Option<Change> {
         Event::TaskRequeued { id, node, .. } => task(id, TaskState::Pending, Some(node)),
         Event::TaskEnded { id, state, attempt } => task(id, state, attempt.map(|(node, _)| node)),
         Event::PinChanged { id, cid } => pin(applied, id, cid),
+        Event::SettingChanged { key, revision } if key == JobRows::NAME => job(applied, revision),
         Event::SettingChanged { .. } => None,
         Event::Reloaded => Some(Change::Missed),
     }
+}
+
+/// The job that a log entry has changed, unless a later one has too.
+fn job(applied: &State, revision: u64) -> Option<Change> {
+    let mut rows = applied.rows(&JobRows::path(""), "", usize::MAX).ok()?;
+    rows.retain(|row| row.revision == Some(revision));
+    let (id, JobRow { state, cid, .. }) = JobRows::decode(&rows).ok()?.pop_first()?;
+    Some(Change::Job { id, state, cid })
 }
 
 /// Neither the result of a task nor the end of a move between pools is a change to users.

@@ -7,6 +7,7 @@ pub mod changes;
 mod facts;
 pub mod founding;
 mod health;
+pub mod job_leader;
 mod members;
 mod pins;
 mod probes;

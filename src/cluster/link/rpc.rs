@@ -171,6 +171,13 @@ pub enum RpcRequest {
     },
     /// Cancels a task, for its author or a master.
     Cancel(TaskId),
+    /// To the leader: about detached jobs, or the cache of results.
+    Jobs {
+        /// The request in JSON.
+        request: String,
+        /// How long its answer may wait, in milliseconds.
+        wait_ms: u32,
+    },
     /// To the leader: why a task runs where it does, or why nowhere.
     Explain(TaskId),
     /// A task's record, as soon as it has changed.
@@ -242,6 +249,7 @@ impl RpcRequest {
             RpcRequest::Join(_) | RpcRequest::Hello { .. } => &[PROTOCOL_1_1, PROTOCOL],
             RpcRequest::Members(_) => &[PROTOCOL_1_3],
             RpcRequest::Worker(_) => &[PROTOCOL_1_3],
+            RpcRequest::Jobs { .. } => &[PROTOCOL_1_3],
             RpcRequest::Submit(_) | RpcRequest::Task(_) | RpcRequest::Outcome { .. } => &[PROTOCOL],
             RpcRequest::Propose(_) | RpcRequest::Status => &[PROTOCOL],
             RpcRequest::Catalog(_) => &[PROTOCOL_1_3],
@@ -279,6 +287,7 @@ impl RpcRequest {
             RpcRequest::Resources => "resources",
             RpcRequest::Tasks { .. } => "tasks",
             RpcRequest::Cancel(_) => "cancel",
+            RpcRequest::Jobs { .. } => "jobs",
             RpcRequest::Explain(_) => "explain",
             RpcRequest::Worker(_) => "worker",
             RpcRequest::TaskChange { .. } => "task_change",
@@ -326,6 +335,7 @@ impl RpcRequest {
         match self {
             RpcRequest::Outcome { wait_ms, .. }
             | RpcRequest::Replicas { wait_ms, .. }
+            | RpcRequest::Jobs { wait_ms, .. }
             | RpcRequest::MemberValues { wait_ms, .. }
             | RpcRequest::TaskChange { wait_ms, .. }
             | RpcRequest::Run { wait_ms, .. }
@@ -401,6 +411,8 @@ pub enum RpcResponse {
     },
     /// The caller has joined.
     Admitted(Box<Admission>),
+    /// Answers [`RpcRequest::Jobs`], in JSON.
+    Jobs(String),
     /// Redirects to the masters, to the leader first if one is known.
     Elsewhere {
         /// The leader.

@@ -169,6 +169,7 @@ impl Services {
             RpcRequest::Settings => Ok(RpcResponse::Settings(raft.state().strings().map_err(storage)?)),
             RpcRequest::Rows { prefix, from } => tables::answer(raft.state(), &prefix, &from).map_err(storage),
             RpcRequest::CopiesElsewhere(node) => pins::server::check_copies_elsewhere(pins, node),
+            RpcRequest::Jobs { request, .. } => self.jobs.answer(from, request).await.map(RpcResponse::Jobs),
             RpcRequest::Copies(CopiesRequest::List { state, leaving, after }) => {
                 pins::census::list(pins, state, leaving, after).await.map(RpcResponse::Copies)
             }

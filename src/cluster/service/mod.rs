@@ -46,6 +46,7 @@ pub struct Services {
     replicator: Arc<Replicator>,
     pub submitter: Arc<Submitter>,
     pub worker: Arc<Worker>,
+    pub jobs: super::jobs::JobInbox,
     /// On masters: the monitor, with the features that it reads.
     pub master: Option<Arc<Monitor>>,
     /// Set while this node leaves the cluster by its operator's command.
@@ -83,6 +84,7 @@ impl Services {
             worker: Arc::new(Worker { link: link(), data: data(), server, stopping, tasks_returned }),
             master,
             leaving: AtomicBool::new(false),
+            jobs: Default::default(),
             meetings: PeerLimits::new(MAX_MET.0, MAX_MET.1),
         });
         own.handler.get_or_init(|| Arc::<Services>::downgrade(&services));

@@ -8,6 +8,8 @@ mod dag;
 mod error;
 mod files;
 mod form;
+#[cfg(not(fuzzing))]
+mod jobs;
 mod kubo;
 mod list;
 mod pins;

@@ -1,9 +1,9 @@
-//! `/api/v1/jobs`: runs a job and reports its progress.
+//! `/api/v1/jobs`: runs a job in the foreground, and submits, follows and controls detached ones.
 
 use std::time::Duration;
 
 use axum::{body::Body, extract::State, response::Response};
-use futures::{FutureExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
@@ -11,7 +11,13 @@ use tokio::sync::{oneshot, watch};
 use super::Json;
 use crate::{
     base::Kind,
-    http::{HttpError, params::Params, reply},
+    http::{
+        HttpError, Route,
+        Scope::{Read, Tasks},
+        params::Params,
+        reply,
+    },
+    jobs::{JobList, JobLog, JobState, JobStatus, JobTasks, Request},
     node::{Job, JobOutput, JobProgress, Node},
 };
 
@@ -52,4 +58,82 @@ pub async fn run(State(node): State<Node>, params: Params, Json(job): Json<Job>)
         Some((last, None))
     });
     reply::lines(params.trailers, events).await
+}
+
+/// The rows of the route table for detached jobs.
+pub(super) fn rows() -> Vec<Route> {
+    let of_job = |route: Route| route.text("id", "The job's ID").required();
+    vec![
+        Route::post("/api/v1/jobs/submit", Tasks, "Submit a job that outlives the request", submit)
+            .text("key", "Any text; a later request with the same key on this node names the same job")
+            .note("Replies when members have copied the input, or have failed to."),
+        Route::get("/api/v1/jobs", Read, "List the detached jobs, the newest first", list)
+            .or(Tasks)
+            .choice("state", JobState::OF_JOBS, "Only those in this state")
+            .text("after", "`next` of the previous page")
+            .number("limit", "Jobs of a page, 100 at most"),
+        of_job(Route::get("/api/v1/jobs/status", Read, "Show a job and its stages", status).or(Tasks))
+            .number("wait_ms", "How long to wait for its end, 20,000 at most"),
+        of_job(Route::get("/api/v1/jobs/tasks", Read, "List a job's tasks with workers and times", tasks).or(Tasks))
+            .choice("state", JobState::NAMES, "Only those in this state")
+            .number("after", "`next` of the previous page")
+            .number("limit", "Tasks of a page, 1,000 at most"),
+        of_job(Route::get("/api/v1/jobs/logs", Read, "Read what a job's tasks have printed", logs).or(Tasks))
+            .flag("follow", "Continue until the job ends")
+            .flag("failed", "Only failed tasks")
+            .lines::<JobLog>(),
+        of_job(Route::post("/api/v1/jobs/cancel", Tasks, "Cancel a job and its tasks", cancel)),
+        of_job(Route::post("/api/v1/jobs/retry", Tasks, "Run what is missing of a failed or cancelled job", retry)),
+    ]
+}
+
+type Reply<T> = Result<axum::Json<T>, HttpError>;
+
+fn text(params: &Params, name: &str) -> Option<String> {
+    params.text(name).filter(|text| !text.is_empty()).map(str::to_owned)
+}
+
+fn id(params: &Params) -> Result<String, HttpError> {
+    text(params, "id").ok_or_else(|| HttpError::invalid("name the job in the parameter 'id'"))
+}
+
+fn state(params: &Params) -> Result<Option<JobState>, HttpError> {
+    serde_json::from_value(text(params, "state").into()).map_err(|error| HttpError::invalid(format!("state: {error}")))
+}
+
+async fn call<T: serde::de::DeserializeOwned>(node: &Node, request: Request) -> Reply<T> {
+    Ok(axum::Json(node.jobs()?.call(request).await?))
+}
+
+async fn submit(State(node): State<Node>, params: Params, Json(job): Json<Job>) -> Reply<JobStatus> {
+    Ok(axum::Json(node.jobs()?.submit(job, text(&params, "key")).boxed().await?))
+}
+
+async fn list(State(node): State<Node>, params: Params) -> Reply<JobList> {
+    call(&node, Request::List { state: state(&params)?, after: text(&params, "after"), limit: params.number("limit")? })
+        .await
+}
+
+async fn status(State(node): State<Node>, params: Params) -> Reply<JobStatus> {
+    call(&node, Request::Status { id: id(&params)?, wait_ms: params.number("wait_ms")? }).await
+}
+
+async fn tasks(State(node): State<Node>, params: Params) -> Reply<JobTasks> {
+    let (after, limit) = (params.number("after")?, params.number("limit")?);
+    call(&node, Request::Tasks { id: id(&params)?, state: state(&params)?, after, limit }).await
+}
+
+async fn cancel(State(node): State<Node>, params: Params) -> Reply<JobStatus> {
+    call(&node, Request::Cancel { id: id(&params)? }).await
+}
+
+async fn retry(State(node): State<Node>, params: Params) -> Reply<JobStatus> {
+    call(&node, Request::Retry { id: id(&params)? }).await
+}
+
+async fn logs(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
+    let state = params.flag("failed")?.unwrap_or(false).then_some(JobState::Failed);
+    let logs = node.jobs()?.logs(id(&params)?, state, params.flag("follow")?.unwrap_or(false));
+    let lines = reply::json_lines(logs.map_err(HttpError::from)).boxed();
+    reply::stream(reply::StreamType::Lines, params.trailers, reply::with_keep_alive(lines).boxed()).await
 }

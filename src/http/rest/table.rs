@@ -24,6 +24,7 @@ pub(in crate::http) const GROUPS: &[Group] = &[
     ("Pinning Service API", crate::http::pinning::rows),
     ("Cluster settings", cluster_settings),
     ("Tasks", tasks),
+    ("Detached jobs", jobs::rows),
     ("Metadata", super::metadata::rows),
     ("Datasets and models", super::registry::rows),
     ("Datasets and models", super::samples::rows),

@@ -1,60 +1,20 @@
-//! Jobs: runs a kind of task over the entries of a folder or the lines of a list, and merges the results.
-//!
-//! The cluster knows only the tasks; the job lives in the node that runs it. [`chunks`] divides the input, [`stage`] runs
-//! the tasks of one kind, [`results`] merges their outputs. Start with [`Node::run_job`].
+//! The public API of [`crate::jobs`]: runs a job in the foreground. Start with [`Node::run_job`].
 
-mod chunks;
-mod results;
-mod stage;
 #[cfg(test)]
 mod tests;
-
-use std::{collections::BTreeMap, num::NonZeroUsize, time::Duration};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{Node, NodeError};
+pub use crate::jobs::{FailedTask, Job, JobOutput};
 use crate::{
-    base::{Cid, HasKind, Kind},
+    base::{Cid, HasKind, Kind, alongside},
     cluster::ClusterError,
-    content::{ContentError, EntryKind},
-    dag::{DagPath, read::DirEntry},
-    names::ContentPath,
-    store::PinKind,
+    content::ContentError,
+    jobs::{Error, JobStage, JobState, Jobs},
 };
-
-/// The description of a job.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
-pub struct Job {
-    /// The kind of task.
-    pub kind: String,
-    /// CID of a folder or a list, or a path to one.
-    pub over: String,
-    /// Further entries of every task's input: CIDs or paths by their names.
-    pub with: BTreeMap<String, String>,
-    /// Entries for each task; by default as many as make 100 tasks, and fewer where they are large.
-    pub chunk: Option<NonZeroUsize>,
-    /// Most tasks at a time; 0 runs them on this node alone. By default 256, and more while tasks are short.
-    pub parallel: Option<usize>,
-    /// The kinds of later stages, each of which runs over the results of the one before.
-    pub then: Vec<String>,
-    /// Parameters of every task.
-    pub params: BTreeMap<String, String>,
-    /// Priority of every task.
-    pub priority: u8,
-}
-
-impl Job {
-    /// A job of one stage.
-    pub fn new(kind: impl Into<String>, over: impl ToString) -> Self {
-        Job { kind: kind.into(), over: over.to_string(), ..Job::default() }
-    }
-}
 
 /// How far the current stage is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -74,30 +34,14 @@ pub struct JobProgress {
     pub waiting: Option<String>,
 }
 
-/// The outcome of a job.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct JobOutput {
-    /// CID of the folder with the results
-    pub cid: String,
-    /// Number of entries
-    pub entries: usize,
-    /// Number of tasks
-    pub tasks: usize,
-    /// The tasks that did not complete
-    pub failed: Vec<FailedTask>,
-}
-
-/// A task of a job that did not complete.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct FailedTask {
-    /// Task ID; null if it was not accepted
-    pub id: Option<String>,
-    /// Why it failed
-    pub error: String,
-    /// Names of its entries
-    pub entries: Vec<String>,
+impl JobProgress {
+    /// That of the first stage that runs.
+    pub(crate) fn of(stages: &[JobStage]) -> Option<Self> {
+        let number = stages.iter().position(|stage| stage.state == JobState::Running);
+        let number = number.or_else(|| stages.iter().rposition(|stage| stage.state.has_ended()))?;
+        let JobStage { over, tasks, ended, seconds_left, waiting, .. } = stages[number].clone();
+        Some(JobProgress { stage: number + 1, over: over?, tasks, ended, seconds_left, waiting })
+    }
 }
 
 /// Why a job as a whole failed.
@@ -140,25 +84,12 @@ impl HasKind for JobError {
     }
 }
 
-/// The jobs of a node.
-#[derive(Default)]
-pub(super) struct RunningJobs {
-    stopping: CancellationToken,
-    /// Counts the stages that have tasks to cancel.
-    stages: TaskTracker,
-}
-
-impl RunningJobs {
-    /// Time limit for cancelling the tasks.
-    const STOP_LIMIT: Duration = Duration::from_secs(2);
-
-    /// Cancels the jobs' tasks while the cluster can still be reached: only this node would fetch their results.
-    pub async fn stop(&self) {
-        self.stopping.cancel();
-        self.stages.close();
-        if tokio::time::timeout(Self::STOP_LIMIT, self.stages.wait()).await.is_err() {
-            tracing::warn!("some tasks of this node's jobs may continue; 'ipfs-kit task list' shows them");
-        }
+fn public(error: Error) -> JobError {
+    match error {
+        Error::Invalid(why) => JobError::Invalid(why),
+        Error::Content(error) => error.into(),
+        Error::Cluster(error) => (*error).into(),
+        Error::Stage { before, error } => JobError::Stage { before, error: Box::new(public(*error)) },
     }
 }
 
@@ -169,70 +100,20 @@ impl Node {
     /// # Errors
     /// See [`JobError`].
     pub async fn run_job(&self, job: &Job, progress: &watch::Sender<JobProgress>) -> Result<JobOutput, JobError> {
-        let ended = self.inner.jobs.stopping.run_until_cancelled(self.run_stages(job, progress)).await;
-        ended.unwrap_or(Err(ClusterError::Stopped.into()))
-    }
-
-    async fn run_stages(&self, job: &Job, progress: &watch::Sender<JobProgress>) -> Result<JobOutput, JobError> {
-        let cluster = &self.online()?.cluster;
-        if job.parallel != Some(0) {
-            cluster.check_member()?;
-        }
-        if let (Some(0), Some(runner)) = (job.parallel, &self.inner.runner) {
-            let unknown = std::iter::once(&job.kind).chain(&job.then).find_map(|kind| runner.check_kind(kind).err());
-            if let Some(error) = unknown {
-                return Err(JobError::Invalid(error.to_string()));
-            }
-        }
-        // Keeps the inputs of tasks and their results from garbage collection.
-        let _adding = self.repo().blocks().adding();
-        let mut over = self.resolve_text(&job.over).await?;
-        let mut shared = Vec::new();
-        for (name, path) in &job.with {
-            shared.push(self.link(name, self.resolve_text(path).await?).await?.0);
-        }
-        let mut roots = Vec::new();
-        for cid in shared.iter().map(|entry| entry.cid).chain([over]).collect::<Vec<_>>() {
-            roots.push(self.repo().pins().under_way(&cid));
-            self.content().protect(cid).await?;
-        }
-        let mut output = JobOutput::default();
-        for (number, kind) in std::iter::once(&job.kind).chain(&job.then).enumerate() {
-            let stage = async {
-                let chunks = chunks::divide(self, over, job).await?;
-                output.entries += chunks.iter().map(chunks::Chunk::len).sum::<usize>();
-                output.tasks += chunks.len();
-                progress.send_replace(JobProgress { stage: number + 1, over: over.to_string(), ..Default::default() });
-                stage::Stage::new(self, job, kind, &shared).run(&chunks, progress).await
-            };
-            (over, output.failed) = match stage.await {
-                // The stage before may have taken hours.
-                Err(error) if number > 0 => {
-                    self.content().pin(&over, PinKind::Recursive, None).await?;
-                    return Err(JobError::Stage { before: Box::new(over), error: Box::new(error) });
+        let (stages, mut changes) = watch::channel(Vec::new());
+        let reporting = async {
+            while changes.changed().await.is_ok() {
+                if let Some(now) = JobProgress::of(&changes.borrow()) {
+                    progress.send_replace(now);
                 }
-                ended => ended?,
-            };
-            if !output.failed.is_empty() {
-                break;
             }
-        }
-        self.content().pin(&over, PinKind::Recursive, None).await?;
-        Ok(JobOutput { cid: over.to_string(), ..output })
-    }
-
-    async fn resolve_text(&self, path: &str) -> Result<Cid, JobError> {
-        let path = match ContentPath::is_named(path) {
-            true => self.names().resolve_path(path).await.map_err(|error| JobError::Invalid(error.to_string()))?,
-            false => DagPath::parse(path).map_err(ContentError::from)?,
         };
-        Ok(self.content().resolve(&path).await?)
+        let ended = alongside(self.jobs()?.run(job.clone(), &stages), Some(reporting)).await;
+        progress.send_replace(JobProgress::of(&stages.borrow()).unwrap_or_default());
+        ended.map_err(public)
     }
 
-    /// A directory's entry for `cid`, and whether that is a directory itself.
-    async fn link(&self, name: &str, cid: Cid) -> Result<(DirEntry, bool), ContentError> {
-        let stat = self.content().node_stat(&cid.into()).await?;
-        let tsize = stat.cumulative_size.unwrap_or(stat.block_size);
-        Ok((DirEntry { name: name.into(), cid, tsize }, stat.kind == EntryKind::Directory))
+    pub(crate) fn jobs(&self) -> Result<&Jobs, NodeError> {
+        self.inner.jobs.as_ref().ok_or_else(|| NodeError::Offline { repo: self.config().repo.clone() })
     }
 }

@@ -1,6 +1,6 @@
 //! Jobs on a cluster of one node, whose clock jumps or which stops.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -10,6 +10,7 @@ use crate::{
     cluster::{BoxFuture, TaskId, TaskState, Via, state::PRUNE_ABOVE, tests::poll},
     config::Config,
     content::AddOptions,
+    dag::read::DirEntry,
     work::{TaskContext, TaskHandler, TaskResult, WorkError},
 };
 
@@ -114,7 +115,7 @@ async fn the_result_of_one_entry_has_its_name() {
     // As the results of a stage before.
     for name in ["a", "b", "result-0"] {
         let file = node.content().add_bytes(name, AddOptions::default()).await.unwrap().cid;
-        entries.push(node.link(name, file).await.unwrap().0);
+        entries.push(node.jobs().unwrap().link(name, file).await.unwrap().0);
     }
     let (over, _) = node.content().put_directory(&entries, &node.config().import).await.unwrap();
     let mut job = Job::new("word-count", over);
@@ -236,7 +237,7 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
     let (holder, mut entries) = (builder("holder").start().await.unwrap(), Vec::new());
     for name in (0..40).map(|number| number.to_string()) {
         let file = holder.content().add_bytes(name.clone(), AddOptions::default()).await.unwrap().cid;
-        entries.push(holder.link(&name, file).await.unwrap().0);
+        entries.push(holder.jobs().unwrap().link(&name, file).await.unwrap().0);
     }
     let (over, _) = holder.content().put_directory(&entries, &holder.config().import).await.unwrap();
     let address = holder.online().unwrap().net.peers().listen_addrs()[0].clone().with_p2p(holder.peer_id()).unwrap();
@@ -245,7 +246,10 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
         let node = builder(name).task_handler("stalling", stalling).start().await.unwrap();
         node.online().unwrap().cluster.init().await.unwrap();
         node.online().unwrap().net.peers().connect(address.clone()).await.unwrap();
-        let (job, progress) = (Job { parallel, ..Job::new("stalling", over) }, watch::Sender::default());
+        let (job, progress) = (
+            Job { parallel, chunk: std::num::NonZeroUsize::new(1), ..Job::new("stalling", over) },
+            watch::Sender::default(),
+        );
         let fetched = async {
             let mut pause = tokio::time::interval(Duration::from_millis(1));
             for entry in entries.iter().cycle() {
@@ -300,7 +304,7 @@ async fn results_are_merged_whole_and_in_order_also_after_a_retry() {
         let mut entries = Vec::new();
         for name in ["once-log", "plain", "second-log"] {
             let file = node.content().add_bytes(name, AddOptions::default()).await.unwrap().cid;
-            entries.push(node.link(name, file).await.unwrap().0);
+            entries.push(node.jobs().unwrap().link(name, file).await.unwrap().0);
         }
         let (over, _) = node.content().put_directory(&entries, &node.config().import).await.unwrap();
         let output = node.run_job(&Job { parallel, ..Job::new("by-name", over) }, &Default::default()).await.unwrap();
@@ -326,7 +330,7 @@ async fn tasks_that_fail_everywhere_do_not_suspend_their_kind() {
     node.online().unwrap().cluster.init().await.unwrap();
     let list = node.content().add_bytes("one line\n", AddOptions::default()).await.unwrap().cid;
     assert_eq!(node.run_job(&Job::new("crashes", list), &Default::default()).await.unwrap().failed.len(), 1);
-    let kinds = crate::cluster::DataPlane::kinds(node.inner.runner.as_ref().unwrap());
+    let kinds = crate::cluster::DataPlane::kinds(&node.jobs().unwrap().runner);
     assert!(kinds.contains(&"crashes".to_owned()), "{kinds:?}");
     node.stop().await;
 }

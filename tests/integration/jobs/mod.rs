@@ -1,5 +1,12 @@
 //! Jobs on a cluster of processes: tasks run next to their entries, and outlive the leader and workers.
 
+mod chunks;
+mod detached;
+mod files;
+mod pubsub;
+mod reuse;
+mod world;
+
 use std::{
     fs,
     io::{BufRead, BufReader},

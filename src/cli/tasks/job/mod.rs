@@ -1,0 +1,34 @@
+//! `job`: runs programs over the entries of a folder, and follows detached jobs.
+
+mod control;
+mod files;
+mod report;
+mod run;
+
+use clap::{Args, Subcommand};
+
+use crate::cli::{Context, Failure};
+
+/// Runs a kind of task over many inputs
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  ipfs-kit job run word-count --over CID")]
+pub struct JobArgs {
+    #[command(subcommand)]
+    command: JobCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum JobCommand {
+    /// Run a kind of task over the entries of a folder, and put the results into one folder
+    Run(Box<run::RunArgs>),
+    #[command(flatten)]
+    Control(control::ControlCommand),
+}
+
+pub async fn run(args: JobArgs, context: &Context) -> Result<(), Failure> {
+    match args.command {
+        JobCommand::Run(args) => Box::pin(run::run(*args, context)).await,
+        JobCommand::Control(command) => Box::pin(control::run(command, context)).await,
+    }
+}

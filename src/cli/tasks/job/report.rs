@@ -1,0 +1,91 @@
+//! The text forms of a job's progress, outcome and status.
+
+use std::fmt::Write;
+
+use crate::{
+    base::time,
+    cli::{Context, output::printable::printable, tasks::task::Line},
+    jobs::{FailedTask, JobOutput, JobStage, JobStatus},
+    node::JobProgress,
+};
+
+/// The most failed tasks in a text.
+const MAX_FAILED: usize = 20;
+
+/// Shows progress, with a remark for each new stage and each new reason to wait.
+#[derive(Default)]
+pub struct Reporter {
+    stage: usize,
+    waiting: Option<String>,
+}
+
+impl Reporter {
+    pub(super) fn show(&mut self, context: &Context, line: &Line, progress: JobProgress) {
+        let JobProgress { stage, over, tasks, ended, seconds_left, waiting } = progress;
+        if stage > self.stage.max(1) {
+            line.note(context, &format!("stage {stage} runs over {over}"));
+            self.stage = stage;
+        }
+        if let Some(why) = waiting.filter(|why| self.waiting.as_ref() != Some(why)) {
+            line.note(context, &format!("a task of the job waits: {}", printable(&why)));
+            self.waiting = Some(why);
+        }
+        line.set(format!("{ended} of {tasks} tasks have ended{}", left(seconds_left)));
+    }
+}
+
+fn left(seconds: Option<u64>) -> String {
+    seconds.map(|seconds| format!(", about {seconds} s left")).unwrap_or_default()
+}
+
+fn counted(count: usize, what: &str) -> String {
+    if count == 0 { String::new() } else { format!(", {count} {what}") }
+}
+
+fn first_entry(task: &FailedTask) -> String {
+    printable(task.entries.first().map_or("", String::as_str))
+}
+
+pub fn outcome(output: &JobOutput) -> String {
+    let (JobOutput { cid, entries, tasks, failed, reused, .. }, mut text) = (output, String::new());
+    for task in failed.iter().take(MAX_FAILED) {
+        let (id, count, first) = (task.id.as_deref().unwrap_or("no task"), task.entries.len(), first_entry(task));
+        let _ = writeln!(text, "failed: {id}, with {count} entries from '{first}' on: {}", printable(&task.error));
+    }
+    if failed.len() > MAX_FAILED {
+        let _ = writeln!(text, "and {} more, which --format json lists", failed.len() - MAX_FAILED);
+    }
+    let (done, reused) = (tasks - failed.len(), counted(*reused, "of them reused"));
+    format!("{text}{done} of {tasks} tasks completed, over {entries} entries{reused}\n{cid}")
+}
+
+fn stage(stage: &JobStage) -> String {
+    let JobStage { name, state, entries, tasks, ended, failed, reused, .. } = stage;
+    if *tasks == 0 {
+        return format!("{name}: {}", state.name());
+    }
+    let (failed, reused, left) =
+        (counted(*failed, "failed"), counted(*reused, "of them reused"), left(stage.seconds_left));
+    format!("{name}: {}, {ended} of {tasks} tasks ended{failed}, over {entries} entries{reused}{left}", state.name())
+}
+
+pub fn status(job: &JobStatus) -> String {
+    let mut lines = vec![
+        ("job", job.id.clone()),
+        ("name", job.name.clone()),
+        ("state", job.state.name().into()),
+        ("submitted", format!("{} by {}", time::utc(job.created_ms), job.author)),
+        ("input", job.over.clone()),
+    ];
+    lines.extend(job.stages.iter().map(|each| ("stage", stage(each))));
+    lines.extend(job.failed.iter().map(|task| ("failed", format!("{}: {}", first_entry(task), task.error))));
+    lines.extend(job.notes.iter().map(|note| ("note", note.clone())));
+    let optional = [("waiting", &job.waiting), ("error", &job.error), ("result", &job.cid)];
+    lines.extend(optional.into_iter().filter_map(|(name, text)| Some((name, text.clone()?))));
+    lines.iter().map(|(name, text)| format!("{name:<10} {}", printable(text))).collect::<Vec<_>>().join("\n")
+}
+
+pub fn row(job: &JobStatus) -> String {
+    let (state, tasks) = (job.state.name(), format!("{}/{}", job.ended, job.tasks));
+    format!("{} {state:<9} {} {tasks:>11} {}", job.id, time::utc(job.created_ms), printable(&job.name))
+}

@@ -1,0 +1,195 @@
+//! What `crate::jobs` needs of the cluster: calls to the leader, and on the leader the log.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::sync::mpsc;
+
+use crate::base::{HasKind, Kind, PeerId, Role};
+pub(crate) use crate::cluster::jobs::{JobCall, JobRow, JobRows};
+use crate::cluster::link::{REQUEST_TIMEOUT, RpcRequest, RpcResponse, unexpected};
+use crate::cluster::model::{refused, spec::IN_JOB, storage};
+use crate::cluster::service::Services;
+use crate::cluster::state::{
+    Command, ROWS_LEVEL, Reply, Request,
+    rows::{Table, Write},
+};
+use crate::cluster::tasks::TaskServer;
+use crate::cluster::{Certificate, Cluster, ClusterError, ClusterId, TaskId, TaskRecord, TaskSpec, TaskState};
+
+const RETRY: Duration = Duration::from_millis(100);
+/// How often the term is compared, in case the leadership was lost and won again unseen.
+const CHECK_TERM: Duration = Duration::from_secs(1);
+/// How long a new cluster may take to reach its feature level.
+const LEVEL_LIMIT: Duration = Duration::from_secs(8);
+/// Records that are read at once.
+const PAGE: usize = 1_000;
+
+/// The log during one term of this node as the leader. The term is the fence: later, nothing is written.
+pub(crate) struct JobLeader {
+    services: Arc<Services>,
+    tasks: Arc<TaskServer>,
+    term: u64,
+}
+
+impl Cluster {
+    /// Calls the jobs on the leader, whose answer may take `wait_ms`.
+    pub(crate) async fn call_jobs(&self, request: String, wait_ms: u32) -> Result<String, ClusterError> {
+        let (link, limit) = (self.link()?, REQUEST_TIMEOUT + Duration::from_millis(wait_ms.into()));
+        match link.wait_for_leader(RpcRequest::Jobs { request, wait_ms }, limit).await? {
+            RpcResponse::Jobs(response) => Ok(response),
+            _ => Err(unexpected(link.peer)),
+        }
+    }
+
+    /// On the leader: answers a verified member's call that has come another way.
+    pub(crate) async fn answer_jobs(&self, from: &Certificate, request: String) -> Result<String, ClusterError> {
+        let services = self.services()?;
+        services
+            .link
+            .master("answer calls about jobs")?
+            .raft
+            .read_barrier()
+            .await
+            .map_err(|e| refused(e.kind(), e.to_string()))?;
+        services.jobs.answer(from, request).await
+    }
+
+    /// `Some` while this node leads.
+    pub(crate) fn job_leader(&self) -> Option<JobLeader> {
+        let services = self.services().ok()?;
+        let tasks = services.master.as_ref()?.tasks.clone();
+        let status = tasks.raft.status();
+        status.is_leader.then_some(JobLeader { services, tasks, term: status.term })
+    }
+
+    /// Waits until this node leads and has applied all earlier entries.
+    pub(crate) async fn lead_jobs(&self) -> Option<JobLeader> {
+        let mut roles = self.watch_role();
+        loop {
+            roles.wait_for(|role| *role == Some(Role::Master)).await.ok()?;
+            let leads = self.raft().map(|raft| raft.watch_leads());
+            if let Some(mut leads) = leads {
+                tokio::select! {
+                    _ = leads.wait_for(|leads| *leads) => {}
+                    _ = roles.changed() => continue,
+                }
+            }
+            if let Some(leader) = self.job_leader()
+                && leader.tasks.raft.read_barrier().await.is_ok()
+            {
+                return Some(leader);
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+}
+
+impl JobLeader {
+    fn leads(&self) -> bool {
+        let status = self.tasks.raft.watch();
+        let status = status.borrow();
+        status.is_leader && status.term == self.term && !self.tasks.link.tasks.is_stopped()
+    }
+
+    /// Returns at the end of the leadership.
+    pub async fn ended(&self) {
+        let mut leads = self.tasks.raft.watch_leads();
+        while self.leads() && !matches!(tokio::time::timeout(CHECK_TERM, leads.changed()).await, Ok(Err(_))) {}
+    }
+
+    /// The calls of members from now on.
+    pub fn accept(&self) -> mpsc::Receiver<JobCall> {
+        self.services.jobs.open()
+    }
+
+    pub fn cluster(&self) -> ClusterId {
+        self.tasks.link.cluster
+    }
+
+    pub fn now_ms(&self) -> u64 {
+        self.tasks.raft.now_ms()
+    }
+
+    pub fn is_leecher(&self, member: &PeerId) -> bool {
+        !self.tasks.link.is_member(member)
+    }
+
+    pub fn row<T: Table>(&self, key: &str) -> Result<Option<T::Row>, ClusterError> {
+        self.tasks.raft.state().row::<T>(key).map_err(storage)
+    }
+
+    pub fn rows<T: Table>(&self) -> Result<BTreeMap<String, T::Row>, ClusterError> {
+        self.tasks.raft.state().rows(&T::path(""), "", usize::MAX).and_then(|rows| T::decode(&rows)).map_err(storage)
+    }
+
+    /// Fails while the cluster has no tables.
+    pub async fn check_level(&self) -> Result<(), ClusterError> {
+        let (raft, began) = (&self.tasks.raft, crate::base::time::now());
+        while raft.state().level().map_err(storage)? < ROWS_LEVEL {
+            if began.elapsed() > LEVEL_LIMIT {
+                return Err(refused(Kind::Conflict, "the cluster can keep jobs once all its masters are upgraded"));
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+        Ok(())
+    }
+
+    pub async fn write(&self, writes: Vec<Write>) -> Result<(), ClusterError> {
+        self.check_level().await?;
+        self.propose(Command::Write { writes, now_ms: self.tasks.link.clock.now_ms() }).await
+    }
+
+    /// Submits a task in the name of its author, whose quota and rights apply.
+    pub async fn submit(&self, spec: &TaskSpec) -> Result<(), ClusterError> {
+        spec.check_shape()?;
+        self.propose(Command::Submit { task: spec.id(), spec: spec.clone() }).await
+    }
+
+    async fn propose(&self, command: Command) -> Result<(), ClusterError> {
+        if !self.leads() {
+            return Err(ClusterError::NoLeader { reason: "the leader has changed".into() });
+        }
+        let replies = Box::pin(self.tasks.propose(vec![Request::once(command)])).await;
+        match replies.map_err(|error| refused(error.kind(), error.to_string()))?.pop() {
+            Some(Reply::Refused { kind, message }) => Err(refused(kind, message)),
+            _ => Ok(()),
+        }
+    }
+
+    pub fn task(&self, task: &TaskId) -> Result<TaskRecord, ClusterError> {
+        self.tasks.raft.state().task(task).map_err(storage)?.ok_or(ClusterError::NoTask { task: *task })
+    }
+
+    /// A task's record, as soon as it has changed after this log index.
+    pub async fn task_change(&self, task: TaskId, after: u64) -> Result<TaskRecord, ClusterError> {
+        let mut changes = self.tasks.task_changes.subscribe(task);
+        loop {
+            match self.task(&task)? {
+                record if record.changed_index > after => return Ok(record),
+                _ => changes.woken().await,
+            }
+        }
+    }
+
+    /// The tasks of a detached job that have not ended, those of earlier leaders too.
+    pub async fn unfinished_tasks(&self, job: &str) -> Result<Vec<TaskId>, ClusterError> {
+        // Submissions that were given up may still be on their way into the log; this entry follows them.
+        self.write(Vec::new()).await?;
+        let mut found = Vec::new();
+        for state in [TaskState::Pending, TaskState::Assigned] {
+            let mut after = None;
+            loop {
+                let page = self.tasks.raft.state().tasks_in(state, after, PAGE).map_err(storage)?;
+                let Some(last) = page.last() else { break };
+                after = Some((last.accepted_index, last.id));
+                found.extend(
+                    page.iter()
+                        .filter(|task| task.spec.params.get(IN_JOB).is_some_and(|id| id == job))
+                        .map(|task| task.id),
+                );
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(found)
+    }
+}

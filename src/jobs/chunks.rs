@@ -1,0 +1,98 @@
+//! Sans-IO: divides a stage's entries into chunks, each of which is the input of one task.
+
+use std::{num::NonZeroUsize, ops::Range};
+
+use super::digest;
+
+/// How many tasks a stage has by default, if it has as many entries.
+const TASKS: usize = 100;
+/// By default a task gets at most this many times its share of the bytes, or one entry.
+const MOST_SHARES: u64 = 2;
+/// The most entries and bytes of a small chunk: what one changed entry causes to be processed again.
+pub const SMALL: (usize, u64) = (16, 4 << 20);
+
+/// The most bytes of a chunk of the default size.
+pub fn most_bytes(sizes: impl Iterator<Item = u64>) -> u64 {
+    sizes.fold(0, u64::saturating_add).div_ceil(TASKS as u64) * MOST_SHARES
+}
+
+/// Chunks of `count` entries, which have these sizes. By default, large entries make smaller chunks.
+pub fn even(sizes: &[u64], count: Option<NonZeroUsize>) -> Vec<Range<usize>> {
+    let (count, bytes) = match count {
+        Some(count) => (count.get(), u64::MAX),
+        None => (sizes.len().div_ceil(TASKS), most_bytes(sizes.iter().copied())),
+    };
+    let (mut chunks, mut filled) = (Vec::<Range<usize>>::new(), 0u64);
+    for (at, size) in sizes.iter().enumerate() {
+        filled = filled.saturating_add(*size);
+        match chunks.last_mut() {
+            Some(chunk) if chunk.len() < count && filled <= bytes => chunk.end += 1,
+            _ => {
+                filled = *size;
+                chunks.push(at..at + 1);
+            }
+        }
+    }
+    chunks
+}
+
+/// The hash of an entry's name.
+pub fn rank(name: &[u8]) -> u64 {
+    let hash = digest(&serde_bytes::Bytes::new(name));
+    u64::from_be_bytes(std::array::from_fn(|at| hash[at]))
+}
+
+/// Chunks of at most `count` entries that stay the same when entries elsewhere come and go: a range that is too large is
+/// cut before its entry of the highest [`rank`].
+pub fn stable(ranks: &[u64], sizes: &[u64], count: Option<NonZeroUsize>) -> Vec<Range<usize>> {
+    let fits = |range: &Range<usize>| match count {
+        Some(count) => range.len() <= count.get(),
+        None => {
+            // Each range rounds at another total, so that no single entry changes the limit of all.
+            let most = (ranks.len() + (ranks[range.start] % TASKS as u64) as usize) / TASKS;
+            range.len() <= most.min(SMALL.0)
+                && sizes[range.clone()].iter().copied().fold(0, u64::saturating_add) <= SMALL.1
+        }
+    };
+    let (mut chunks, mut open) = (Vec::new(), Vec::from_iter((!ranks.is_empty()).then_some(0..ranks.len())));
+    while let Some(range) = open.pop() {
+        // Among equal lines of a list the middle one wins, which keeps the time from being quadratic.
+        let order = |at: &usize| (ranks[*at], std::cmp::Reverse(at.abs_diff(range.start.midpoint(range.end))));
+        match (range.start + 1..range.end).max_by_key(order).filter(|_| !fits(&range)) {
+            Some(cut) => open.extend([cut..range.end, range.start..cut]),
+            None => chunks.push(range),
+        }
+    }
+    chunks
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn large_entries_make_small_chunks() {
+        let sizes = [&[1, 1, 1, 1, 500, 9, 9, 4][..], &[0; 292]].concat();
+        assert_eq!(even(&sizes, None)[..5], [0..3, 3..4, 4..5, 5..6, 6..7]);
+        assert_eq!(stable(&[7; 300], &[SMALL.1; 300], None).len(), 300);
+    }
+
+    #[test]
+    fn one_more_entry_changes_few_stable_chunks_at_any_total() {
+        let chunks = |ranks: &[u64]| {
+            let ranges = stable(ranks, &vec![1; ranks.len()], None);
+            assert!(ranges.iter().cloned().flatten().eq(0..ranks.len()));
+            assert!(ranges.iter().all(|range| range.len() <= SMALL.0));
+            ranges.into_iter().map(|range| ranks[range].to_vec()).collect::<HashSet<_>>()
+        };
+        for total in [1, 99, 100, 199, 200, 399, 400, 999, 1_599, 1_600, 10_000] {
+            let mut ranks: Vec<_> = (0..total).map(|number: usize| rank(&number.to_be_bytes()[..])).collect();
+            let before = chunks(&ranks);
+            ranks.insert(total / 3, rank(format!("new {total}").as_bytes()));
+            let again: usize = chunks(&ranks).difference(&before).map(Vec::len).sum();
+            assert!(again <= (total / 20 + 1).min(3 * SMALL.0), "{again} of {total}");
+        }
+    }
+}

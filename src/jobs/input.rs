@@ -1,0 +1,190 @@
+//! Reads the entries of a stage's folder or list, and stores the inputs of its tasks.
+
+use std::{ffi::OsStr, ops::Range, os::unix::ffi::OsStrExt};
+
+use futures::{StreamExt, stream};
+
+use super::{Error, Jobs, chunks, results::MAX_DEPTH, spec::Plan};
+use crate::{
+    base::{Cid, Codec},
+    content::ContentError,
+    dag::read::DirEntry,
+};
+
+/// The name of a list's part in the input of a task.
+const LIST: &str = "list";
+const MAX_LIST_BYTES: u64 = 64 * 1024 * 1024;
+/// The most lines of a list, or entries of a folder and of the subfolders that are opened.
+const MAX_ENTRIES: usize = 1_000_000;
+/// The most bytes of their paths.
+const MAX_PATH_BYTES: usize = 256 * 1024 * 1024;
+/// Entries whose type is read at once.
+const READS: usize = 64;
+
+/// What a stage runs over.
+pub enum Input {
+    /// The names of these are paths.
+    Entries(Vec<DirEntry>),
+    Lines(Vec<String>),
+}
+
+impl Input {
+    /// Reads the folder or list `over`; with `is_reused`, down to its files, which change one by one.
+    pub async fn read(jobs: &Jobs, over: Cid, plan: &Plan, is_reused: bool) -> Result<Input, Error> {
+        let invalid = |problem: &str| Error::Invalid(format!("{over} {problem}"));
+        let needs_files = plan.each || plan.glob.is_some();
+        let input = if jobs.link("", over).await?.1 {
+            let top = jobs.content.directory_links(over).await?;
+            Input::Entries(if needs_files {
+                let mut files = open(jobs, top, 0, false).await?;
+                files.retain(|file| plan.glob.iter().all(|glob| glob.is_match(OsStr::from_bytes(&file.name))));
+                files
+            } else if plan.chunk.is_some() || plan.reduce {
+                top
+            } else if is_reused {
+                open(jobs, top, 0, true).await?
+            } else {
+                open_large(jobs, top).await?
+            })
+        } else if needs_files {
+            return Err(invalid("is no folder, which --each and --glob need"));
+        } else {
+            Input::Lines(lines(&jobs.content.cat_all(over, MAX_LIST_BYTES).await?).map_err(|why| invalid(&why))?)
+        };
+        if input.len() == 0 {
+            return Err(invalid(match plan.glob {
+                Some(_) => "has no file that matches --glob",
+                None => "is empty; --over needs a folder with entries or a list with lines",
+            }));
+        }
+        let is_taken = |name: &&String| match &input {
+            Input::Entries(entries) => entries.iter().any(|entry| top_name(entry) == name.as_bytes()),
+            Input::Lines(_) => *name == LIST,
+        };
+        match plan.with.keys().find(is_taken) {
+            Some(name) => Err(invalid(&format!("has an entry '{name}' too; choose another name in --with"))),
+            None => Ok(input),
+        }
+    }
+
+    pub fn len(&self) -> usize {
+        match self {
+            Input::Entries(entries) => entries.len(),
+            Input::Lines(lines) => lines.len(),
+        }
+    }
+
+    /// The path of an entry, or a line.
+    pub fn name(&self, at: usize) -> &[u8] {
+        match self {
+            Input::Entries(entries) => &entries[at].name,
+            Input::Lines(lines) => lines[at].as_bytes(),
+        }
+    }
+
+    /// The entries of a folder; a list has none.
+    pub fn entries(&self) -> &[DirEntry] {
+        match self {
+            Input::Entries(entries) => entries,
+            Input::Lines(_) => &[],
+        }
+    }
+
+    pub fn chunks(&self, plan: &Plan, is_reused: bool) -> Vec<Range<usize>> {
+        let all = 0..self.len();
+        let sizes: Vec<_> = all.clone().map(|at| self.entries().get(at).map_or(0, |entry| entry.tsize)).collect();
+        if plan.reduce {
+            vec![all]
+        } else if is_reused {
+            chunks::stable(&Vec::from_iter(all.map(|at| chunks::rank(self.name(at)))), &sizes, plan.chunk)
+        } else {
+            chunks::even(&sizes, plan.chunk)
+        }
+    }
+
+    /// A chunk's entries in the folder of its task; lines are stored as a file.
+    pub async fn part(&self, jobs: &Jobs, chunk: Range<usize>) -> Result<Vec<DirEntry>, ContentError> {
+        match self {
+            Input::Entries(entries) => Ok(entries[chunk].to_vec()),
+            Input::Lines(lines) => Ok(vec![jobs.put_file(LIST, lines[chunk].join("\n") + "\n").await?]),
+        }
+    }
+}
+
+pub fn top_name(entry: &DirEntry) -> &[u8] {
+    entry.name.split(|byte| *byte == b'/').next().unwrap_or_default()
+}
+
+fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
+    // A byte order mark may announce UTF-16, which PowerShell and Excel write.
+    let (text, _, malformed) = encoding_rs::UTF_8.decode(bytes);
+    if malformed || text.contains('\0') {
+        return Err("is neither a folder nor a text in UTF-8".into());
+    }
+    let lines = text.split(['\r', '\n']).filter(|line| !line.trim().is_empty());
+    let lines: Vec<String> = lines.take(MAX_ENTRIES + 1).map(str::to_owned).collect();
+    if lines.len() > MAX_ENTRIES {
+        return Err(format!("has more than {MAX_ENTRIES} lines; split the list"));
+    }
+    Ok(lines)
+}
+
+/// Opens the subfolders that are too large for one task. Only the first blocks of large entries are fetched.
+async fn open_large(jobs: &Jobs, top: Vec<DirEntry>) -> Result<Vec<DirEntry>, Error> {
+    let large = chunks::most_bytes(top.iter().map(|entry| entry.tsize)) + 1;
+    let opened = match open(jobs, top.clone(), large, true).await {
+        // Then only the tasks fail whose entries cannot be read.
+        Err(Error::Content(_)) => return Ok(top),
+        opened => opened?,
+    };
+    let mut entries = Vec::new();
+    for parts in opened.chunk_by(|a, b| top_name(a) == top_name(b)) {
+        let whole = top.binary_search_by(|entry| entry.name[..].cmp(top_name(&parts[0]))).map(|at| &top[at]);
+        match whole {
+            Ok(whole) if parts.len() <= chunks::SMALL.0 && whole.tsize <= chunks::SMALL.1 => {
+                entries.push(whole.clone())
+            }
+            _ => entries.extend_from_slice(parts),
+        }
+    }
+    Ok(entries)
+}
+
+/// Replaces folders of at least `bytes` by their entries, at any depth.
+async fn open(jobs: &Jobs, mut level: Vec<DirEntry>, bytes: u64, keeps_empty: bool) -> Result<Vec<DirEntry>, Error> {
+    let (mut found, mut count, mut path_bytes) = (Vec::new(), level.len(), 0);
+    let too_large = || {
+        let limits = format!("{MAX_ENTRIES} entries, {MAX_DEPTH} levels or {} MiB of paths", MAX_PATH_BYTES >> 20);
+        Error::Invalid(format!("the input has more than {limits}; split the job"))
+    };
+    for _ in 0..MAX_DEPTH {
+        let list = |entry: DirEntry| async move {
+            let may_open = entry.tsize >= bytes && Codec::from(entry.cid.codec()) == Codec::DagPb;
+            let inner = match may_open && jobs.link("", entry.cid).await?.1 {
+                true => Some(Box::pin(jobs.content.directory_links(entry.cid)).await?),
+                false => None,
+            };
+            Ok::<_, ContentError>((entry, inner))
+        };
+        let mut listed = stream::iter(std::mem::take(&mut level)).map(list).buffer_unordered(READS);
+        while let Some((entry, inner)) = listed.next().await.transpose()? {
+            let Some(inner) = inner.filter(|inner| !(inner.is_empty() && keeps_empty)) else {
+                found.push(entry);
+                continue;
+            };
+            for below in inner {
+                let name = [&entry.name[..], b"/", &below.name].concat();
+                (count, path_bytes) = (count + 1, path_bytes + name.len());
+                if count > MAX_ENTRIES || path_bytes > MAX_PATH_BYTES {
+                    return Err(too_large());
+                }
+                level.push(DirEntry { name, ..below });
+            }
+        }
+        if level.is_empty() {
+            found.sort_by(|a, b| a.name.cmp(&b.name));
+            return Ok(found);
+        }
+    }
+    Err(too_large())
+}

@@ -1,0 +1,174 @@
+//! Jobs: runs kinds of tasks over the entries of a folder or the lines of a list, in stages, and merges the results.
+//!
+//! A foreground job lives in the node that runs it; a detached one in the cluster's log, and the `leader` runs it. Both
+//! use `run`, in which `input` and `chunks` divide a stage's input, `stage` runs its tasks or takes their results from
+//! `reuse`, and `results` merges them. Invariant: the result does not depend on where or in which order tasks run. Start
+//! with [`Jobs::run`] and [`Jobs::submit`].
+
+mod calls;
+mod chunks;
+mod error;
+mod executor;
+mod input;
+mod journal;
+mod leader;
+mod logs;
+mod results;
+mod reuse;
+mod run;
+mod spec;
+mod stage;
+mod status;
+mod topics;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::sync::oneshot;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+pub(crate) use self::{
+    calls::Request,
+    error::Error,
+    logs::JobLog,
+    status::{JobList, JobStage, JobState, JobStatus, JobTasks},
+};
+pub use self::{
+    spec::Job,
+    status::{FailedTask, JobOutput},
+};
+use crate::{
+    base::{Cid, Tasks, random},
+    cluster::{Cluster, TaskId},
+    content::{AddOptions, Content, ContentError, EntryKind},
+    dag::{DagPath, ImportParams, read::DirEntry},
+    names::{ContentPath, Names},
+    net::Net,
+    work::{TaskResult, TaskRunner, WorkError},
+};
+
+/// Time limit for cancelling the tasks of foreground jobs when the node stops.
+const STOP_LIMIT: Duration = Duration::from_secs(2);
+/// How long the result of a task that ran without a cluster is kept from garbage collection.
+const KEPT: Duration = Duration::from_secs(600);
+
+/// The jobs of a node. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Jobs {
+    content: Content,
+    names: Names,
+    cluster: Cluster,
+    pub runner: TaskRunner,
+    import: ImportParams,
+    tasks: Tasks,
+    stopping: CancellationToken,
+    /// Counts the stages that have tasks to cancel or results to remember.
+    stages: TaskTracker,
+}
+
+impl Jobs {
+    /// Runs the cluster's detached jobs whenever this node leads, until `tasks` are stopped.
+    pub fn start(
+        net: Net,
+        content: Content,
+        names: Names,
+        cluster: Cluster,
+        runner: TaskRunner,
+        import: ImportParams,
+        tasks: &Tasks,
+    ) -> Self {
+        let (stopping, stages) = Default::default();
+        let jobs = Jobs { content, names, cluster, runner, import, tasks: tasks.clone(), stopping, stages };
+        tasks.spawn("detached jobs", Box::pin(leader::serve(jobs.clone())));
+        tasks.spawn("jobs over pubsub", Box::pin(topics::serve(jobs.cluster.clone(), net)));
+        jobs
+    }
+
+    /// Cancels the tasks of foreground jobs while the cluster can still be reached: only this node would fetch their results.
+    pub async fn stop(&self) {
+        self.stopping.cancel();
+        self.stages.close();
+        if tokio::time::timeout(STOP_LIMIT, self.stages.wait()).await.is_err() {
+            tracing::warn!("some tasks of this node's jobs may continue; 'ipfs-kit task list' shows them");
+        }
+    }
+
+    /// Runs a task on this node alone.
+    pub async fn run_task(
+        &self,
+        kind: String,
+        input: Option<Cid>,
+        params: BTreeMap<String, String>,
+    ) -> Result<TaskResult, WorkError> {
+        // A task that fails or is dropped may have stored an output too.
+        let ((keep, kept), holder, task) = (oneshot::channel(), self.runner.clone(), TaskId(random::bytes()));
+        self.tasks.spawn("result of a task", async move {
+            if kept.await.is_ok() {
+                tokio::time::sleep(KEPT).await;
+            }
+            holder.release_here(&task).await;
+        });
+        let done = tokio::select! {
+            biased;
+            () = self.tasks.stopped() => return Err(WorkError::Stopped),
+            done = self.runner.run_here(task, kind, input, params) => done?,
+        };
+        if done.cid.is_some() {
+            let _ = keep.send(());
+        }
+        Ok(done)
+    }
+
+    async fn resolve(&self, path: &str) -> Result<Cid, Error> {
+        let path = match ContentPath::is_named(path) {
+            true => Box::pin(self.names.resolve_path(path)).await.map_err(|error| Error::Invalid(error.to_string()))?,
+            false => DagPath::parse(path).map_err(ContentError::from)?,
+        };
+        Ok(Box::pin(self.content.resolve(&path)).await?)
+    }
+
+    /// Replaces the job's paths and names by CIDs, so that it always reads the same; returns those.
+    async fn resolve_inputs(&self, job: &mut Job) -> Result<Vec<Cid>, Error> {
+        let mut cids = Vec::new();
+        for input in job.inputs() {
+            let cid = self.resolve(input).await?;
+            *input = cid.to_string();
+            cids.push(cid);
+        }
+        Ok(cids)
+    }
+
+    /// A directory's entry for `cid`, and whether that is a directory itself.
+    pub async fn link(&self, name: &str, cid: Cid) -> Result<(DirEntry, bool), ContentError> {
+        let stat = Box::pin(self.content.node_stat(&cid.into())).await?;
+        let tsize = stat.cumulative_size.unwrap_or(stat.block_size);
+        Ok((DirEntry { name: name.into(), cid, tsize }, stat.kind == EntryKind::Directory))
+    }
+
+    /// Stores a file without a pin; returns its entry.
+    async fn put_file(&self, name: &str, text: String) -> Result<DirEntry, ContentError> {
+        let options = AddOptions { pin: false, params: self.import.clone(), ..AddOptions::default() };
+        let file = Box::pin(self.content.offline().without_syncs().add_bytes(text, options)).await?;
+        Ok(self.link(name, file.cid).await?.0)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn to_json(value: &impl serde::Serialize) -> String {
+    serde_json::to_string(value).expect("plain data becomes JSON")
+}
+
+fn from_json<T: serde::de::DeserializeOwned>(json: impl AsRef<[u8]>) -> Result<T, Error> {
+    serde_json::from_slice(json.as_ref()).map_err(|error| Error::Invalid(format!("unexpected JSON: {error}")))
+}
+
+/// The SHA2-256 of a value in CBOR.
+fn digest(value: &impl serde::Serialize) -> [u8; 32] {
+    <sha2::Sha256 as sha2::Digest>::digest(crate::base::cbor::to_vec(value)).into()
+}

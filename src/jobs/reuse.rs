@@ -1,0 +1,235 @@
+//! The cache of results, by a hash of kind, parameters and input; the parameters name the handler's version.
+//!
+//! The cluster's cache is a table, which the leader fills from the records of completed tasks. Jobs without a cluster have one
+//! in the repo. Both name results and pin none: one that cannot be fetched is a miss.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::{
+        Mutex,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use futures::FutureExt;
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::{Semaphore, mpsc},
+    task::JoinHandle,
+};
+
+use super::{Error, Jobs, Request, digest, executor::FETCHES, lock};
+use crate::{
+    base::{Cid, PeerId, cbor, spawn_blocking},
+    cluster::{
+        TaskId, TaskSpec, TaskState,
+        job_leader::JobLeader,
+        model::{
+            handlers::BYTES,
+            spec::{BULK, IN_JOB, NEAR},
+        },
+        state::rows::Table,
+    },
+    store::kv::{Batch, Durability, Kv},
+};
+
+/// A cache has so many buckets, each with its latest [`WAYS`] results.
+const BUCKETS: u16 = 1 << 14;
+const WAYS: usize = 16;
+/// The most keys of one lookup, and the most results of one write, whose buckets fit into a log entry.
+pub const MAX_KEYS: usize = 1_000;
+pub const MAX_WRITES: usize = 32;
+/// Results that wait to be written, and how long a few wait for more.
+const QUEUE: usize = 4_096;
+const LINGER: Duration = Duration::from_millis(50);
+/// Time limit for a block of a cached result.
+const BLOCK_LIMIT: Duration = Duration::from_secs(3);
+/// After so many results in a row that no member has sent, only this node's are reused.
+const MAX_MISSES: usize = 2 * FETCHES;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Key(#[serde(with = "serde_bytes")] [u8; 32]);
+
+impl Key {
+    fn of(kind: &str, params: &BTreeMap<String, String>, input: &Cid) -> Self {
+        let seen = params.iter().filter(|(name, _)| ![IN_JOB, NEAR, BULK, BYTES].contains(&name.as_str()));
+        Key(digest(&(kind, Vec::from_iter(seen), input)))
+    }
+
+    fn bucket(&self) -> String {
+        format!("{:04x}", u16::from_be_bytes([self.0[0], self.0[1]]) % BUCKETS)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Cached {
+    key: Key,
+    pub result: Option<Cid>,
+    /// The members that have had the result.
+    holders: Vec<PeerId>,
+}
+
+struct Buckets;
+
+impl Table for Buckets {
+    const NAME: &str = "job-results";
+    type Row = Vec<Cached>;
+}
+
+/// Reads a bucket; one that cannot be read is empty.
+type Read<'a> = &'a dyn Fn(&str) -> Option<Vec<Cached>>;
+
+fn find(keys: &[Key], read: Read<'_>) -> Vec<Cached> {
+    keys.iter().filter_map(|key| read(&key.bucket())?.into_iter().find(|cached| cached.key == *key)).collect()
+}
+
+/// The buckets that `new` results change.
+fn insert(new: Vec<Cached>, read: Read<'_>) -> BTreeMap<String, Vec<Cached>> {
+    let mut changed = BTreeMap::<String, Vec<Cached>>::new();
+    for cached in new {
+        let bucket = changed.entry(cached.key.bucket()).or_insert_with_key(|name| read(name).unwrap_or_default());
+        bucket.retain(|other| other.key != cached.key);
+        bucket.insert(0, cached);
+        bucket.truncate(WAYS);
+    }
+    changed
+}
+
+fn read_local(kv: &dyn Kv, bucket: &str) -> Option<Vec<Cached>> {
+    let bytes = kv.get(Buckets::NAME, bucket.as_bytes()).ok()??;
+    cbor::from_slice(&bytes, bytes.len()).ok()
+}
+
+/// Answers [`Request::LookUp`].
+pub fn look_up(leader: &JobLeader, keys: &[Key]) -> Vec<Cached> {
+    find(&keys[..keys.len().min(MAX_KEYS)], &|bucket| leader.row::<Buckets>(bucket).ok()?)
+}
+
+/// Answers [`Request::Remember`]. The caller names tasks only, so that it cannot forge a result.
+pub async fn remember(leader: &JobLeader, from: PeerId, tasks: &[TaskId]) -> Result<(), Error> {
+    let cached = |id: &TaskId| {
+        let record = leader.task(id).ok().filter(|record| record.state == TaskState::Completed)?;
+        let (TaskSpec { kind, params, input, .. }, holders) = (&record.spec, vec![from, record.worker?]);
+        Some(Cached { key: Key::of(kind, params, input.as_ref()?), result: record.result, holders })
+    };
+    let new = tasks.iter().take(MAX_WRITES).filter_map(cached).collect();
+    let changed = insert(new, &|bucket| leader.row::<Buckets>(bucket).ok()?);
+    let writes = changed.iter().map(|(name, bucket)| Buckets::write(name, Some(bucket))).collect();
+    Ok(leader.write(writes).await?)
+}
+
+/// The cache as one stage uses it. Its errors are misses.
+pub struct Reuse {
+    jobs: Jobs,
+    is_local: bool,
+    kind: String,
+    params: BTreeMap<String, String>,
+    found: Mutex<HashMap<Key, Cached>>,
+    fetches: Semaphore,
+    misses: AtomicUsize,
+    new: mpsc::Sender<(Option<TaskId>, Cached)>,
+    /// Outlives an interrupted job until its results are written.
+    writer: JoinHandle<()>,
+}
+
+impl Reuse {
+    pub fn start(jobs: &Jobs, is_local: bool, kind: &str, params: &BTreeMap<String, String>) -> Self {
+        let (new, queue) = mpsc::channel(QUEUE);
+        let writer = jobs.tasks.spawn("results of a job", write(jobs.clone(), is_local, queue).boxed());
+        let (kind, params, fetches) = (kind.into(), params.clone(), Semaphore::new(FETCHES));
+        let (found, misses) = Default::default();
+        Reuse { jobs: jobs.clone(), is_local, kind, params, found, fetches, misses, new, writer }
+    }
+
+    fn key(&self, input: &Cid) -> Key {
+        Key::of(&self.kind, &self.params, input)
+    }
+
+    /// Reads what the cache has for these inputs.
+    pub async fn look_up(&self, inputs: &[Cid]) {
+        for part in inputs.chunks(MAX_KEYS) {
+            let (keys, kv) =
+                (Vec::from_iter(part.iter().map(|input| self.key(input))), self.jobs.content.repo().soft().clone());
+            let found = match self.is_local {
+                true => spawn_blocking(move || find(&keys, &|bucket| read_local(&*kv, bucket))).await.ok(),
+                false => self.jobs.call(Request::LookUp(keys)).await.ok(),
+            };
+            let Some(found) = found else { return };
+            lock(&self.found).extend(found.into_iter().map(|cached| (cached.key, cached)));
+        }
+    }
+
+    /// The result for an input that was looked up, once this node stores all of it.
+    pub async fn fetch(&self, input: &Cid) -> Option<Cached> {
+        let cached = lock(&self.found).get(&self.key(input))?.clone();
+        let Some(result) = cached.result else { return Some(cached) };
+        let (_slot, content) = (self.fetches.acquire().await, self.jobs.content.without_syncs());
+        if content.offline().fetch(&result).await.is_ok() {
+            return Some(cached);
+        }
+        let own = content.repo().keypair().public().to_peer_id();
+        if cached.holders.iter().all(|peer| *peer == own) || self.misses.load(Ordering::Relaxed) >= MAX_MISSES {
+            return None;
+        }
+        cached.holders.iter().filter(|peer| **peer != own).for_each(|peer| content.hint(&result, *peer));
+        if content.with_timeout(BLOCK_LIMIT).fetch(&result).await.is_err() {
+            self.misses.fetch_add(1, Ordering::Relaxed);
+            return None;
+        }
+        self.misses.store(0, Ordering::Relaxed);
+        Some(cached)
+    }
+
+    pub async fn remember(&self, task: Option<TaskId>, input: &Cid, result: Option<Cid>) {
+        let _ = self.new.send((task, Cached { key: self.key(input), result, holders: Vec::new() })).await;
+    }
+
+    /// Waits until the next job finds all results.
+    pub async fn finish(self) {
+        drop(self.new);
+        let _ = self.writer.await;
+    }
+}
+
+async fn write(jobs: Jobs, is_local: bool, mut queue: mpsc::Receiver<(Option<TaskId>, Cached)>) {
+    let mut batch = Vec::new();
+    while queue.recv_many(&mut batch, MAX_WRITES).await > 0 {
+        let (tasks, new): (Vec<_>, Vec<_>) = batch.drain(..).unzip();
+        let (_running, kv) = (jobs.stages.token(), jobs.content.repo().soft().clone());
+        let store = move || {
+            let mut changes = Batch::new();
+            for (name, bucket) in insert(new, &|bucket| read_local(&*kv, bucket)) {
+                changes.put(Buckets::NAME, name, cbor::to_vec(&bucket));
+            }
+            kv.commit(changes, Durability::Lazy).err().map(|error| error.to_string())
+        };
+        let request = Request::Remember(tasks.into_iter().flatten().collect());
+        let error = match is_local {
+            true => spawn_blocking(store).await.ok().flatten(),
+            false => jobs.call::<()>(request).await.err().map(|error| error.to_string()),
+        };
+        if let Some(error) = error {
+            tracing::warn!(error, "some results of a job cannot be reused");
+            // Each further write could take as long.
+            while queue.try_recv().is_ok() {}
+        }
+        if queue.len() < MAX_WRITES && !queue.is_closed() {
+            tokio::time::sleep(LINGER).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_bucket_drops_its_oldest_result() {
+        let key = |number: u8| Key(std::array::from_fn(|at| if at == 31 { number } else { 0 }));
+        let new = (0..=WAYS as u8).map(|number| Cached { key: key(number), result: None, holders: Vec::new() });
+        let cache = insert(new.collect(), &|_| None);
+        let found = find(&[key(0), key(1)], &|bucket| cache.get(bucket).cloned());
+        assert_eq!(Vec::from_iter(found.iter().map(|cached| cached.key)), [key(1)]);
+    }
+}

@@ -1,0 +1,183 @@
+//! Runs the stages of a job, each as soon as those that it depends on have completed.
+
+use std::sync::Mutex;
+
+use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use tokio::sync::watch;
+
+use super::{
+    Error, Job, JobOutput, JobStage, JobState, Jobs,
+    journal::{Journal, stage_key},
+    lock,
+    spec::{Plan, Source},
+    stage::{self, Outcome},
+};
+use crate::{
+    base::{Cid, HasKind, Kind, PeerId},
+    cluster::{ClusterError, job_leader::JobLeader, model::handlers::HandlerInfo},
+    store::PinKind,
+};
+
+/// A job that runs.
+pub struct Run<'a> {
+    pub jobs: &'a Jobs,
+    pub job: &'a Job,
+    pub plans: &'a [Plan],
+    pub author: PeerId,
+    pub progress: &'a watch::Sender<Vec<JobStage>>,
+    pub detached: Option<Detached<'a>>,
+}
+
+/// What only a detached job has.
+pub struct Detached<'a> {
+    pub id: &'a str,
+    /// When it was submitted or last retried, by the log's clock.
+    pub round_ms: u64,
+    pub leader: &'a JobLeader,
+    pub journal: &'a Mutex<Journal>,
+}
+
+impl Jobs {
+    /// Runs a job in the foreground and pins its results on this node. Dropping the future cancels its tasks.
+    pub async fn run(&self, mut job: Job, progress: &watch::Sender<Vec<JobStage>>) -> Result<JobOutput, Error> {
+        let running = async {
+            job.check()?;
+            if job.parallel != Some(0) {
+                self.cluster.check_member()?;
+            }
+            // Keeps the inputs of tasks and their results from garbage collection.
+            let (repo, mut roots) = (self.content.repo(), Vec::new());
+            let _adding = repo.blocks().adding();
+            for cid in self.resolve_inputs(&mut job).await? {
+                roots.push(repo.pins().under_way(&cid));
+                self.content.protect(cid).await?;
+            }
+            let author = repo.keypair().public().to_peer_id();
+            let plans = self.plan(&job, author).await?;
+            let run = Run { jobs: self, job: &job, plans: &plans, author, progress, detached: None };
+            let ended = run.stages().boxed().await;
+            let Some(last) = run.last_result() else { return ended };
+            // Also after an error: the stages before may have taken hours.
+            self.content.pin(&last, PinKind::Recursive, None).boxed().await?;
+            ended.map_err(|error| Error::Stage { before: Box::new(last), error: Box::new(error) })
+        };
+        self.stopping.run_until_cancelled(running.boxed()).await.unwrap_or(Err(ClusterError::Stopped.into()))
+    }
+
+    /// The job's plan, with `reuse` decided. Fails if no handler can run one of its stages.
+    pub(super) async fn plan(&self, job: &Job, author: PeerId) -> Result<Vec<Plan>, Error> {
+        let mut plans = job.plan()?;
+        for plan in &mut plans {
+            let handlers = self.handlers(job, &plan.kind, author).await?.unwrap_or_default();
+            if plan.each && !handlers.is_empty() && !handlers.iter().any(|handler| handler.each) {
+                return Err(Error::Invalid(format!("--each needs a program, and the kind '{}' is none", plan.kind)));
+            }
+            plan.reuse.get_or_insert(!handlers.is_empty() && handlers.iter().all(|handler| handler.deterministic));
+        }
+        Ok(plans)
+    }
+
+    /// The handlers of a kind that answer now; `None` if the leader is of a release that cannot tell.
+    pub(super) async fn handlers(
+        &self,
+        job: &Job,
+        kind: &str,
+        author: PeerId,
+    ) -> Result<Option<Vec<HandlerInfo>>, Error> {
+        if job.parallel == Some(0) {
+            let handler = self.runner.describe(kind).await.map_err(|error| Error::Invalid(error.to_string()))?;
+            return Ok(Some(vec![handler]));
+        }
+        match self.cluster.handlers(kind, author).boxed().await {
+            Err(ClusterError::Outdated { .. }) => Ok(None),
+            // A job waits for its masters.
+            Err(error) if is_passing(&error) => Ok(Some(Vec::new())),
+            handlers => Ok(Some(handlers?)),
+        }
+    }
+}
+
+/// Whether the same call may succeed later.
+pub fn is_passing(error: &impl HasKind) -> bool {
+    matches!(error.kind(), Kind::Offline | Kind::Timeout | Kind::Busy)
+}
+
+impl Run<'_> {
+    /// Runs the stages. After a failed task, those that depend on its stage are left out.
+    pub async fn stages(&self) -> Result<JobOutput, Error> {
+        self.progress.send_replace(self.plans.iter().map(JobStage::pending).collect());
+        let (mut output, mut running) = (JobOutput::default(), FuturesUnordered::new());
+        loop {
+            self.progress.send_modify(|stages| {
+                for (number, plan) in self.plans.iter().enumerate() {
+                    let is_ready = plan.after.iter().all(|before| stages[*before].state == JobState::Completed);
+                    if is_ready && stages[number].state == JobState::Pending {
+                        stages[number].state = JobState::Running;
+                        running.push(self.stage(number).boxed());
+                    }
+                }
+            });
+            let Some(Outcome { failed, notes, .. }) = running.next().await.transpose()? else { break };
+            output.failed.extend(failed);
+            output.notes.extend(notes);
+        }
+        output.stages = self.progress.borrow().clone();
+        for stage in &output.stages {
+            output.entries += stage.entries;
+            output.tasks += stage.tasks;
+            output.reused += stage.reused;
+        }
+        output.cid = self.last_result().map(|cid| cid.to_string()).unwrap_or_default();
+        Ok(output)
+    }
+
+    fn last_result(&self) -> Option<Cid> {
+        self.progress.borrow().iter().rev().find_map(|stage| stage.cid.as_ref()?.parse().ok())
+    }
+
+    async fn stage(&self, number: usize) -> Result<Outcome, Error> {
+        let completed = self.journal(|journal| {
+            journal.completed.get(&number).cloned().zip(journal.results.get(&stage_key(number)).copied())
+        });
+        if let Some(((before, notes), (cid, _))) = completed.flatten() {
+            self.update(number, |stage| *stage = before);
+            return Ok(Outcome { cid, failed: Vec::new(), notes });
+        }
+        let outcome = stage::run(self, number).await?;
+        let size = self.jobs.link("", outcome.cid).await?.0.tsize;
+        self.update(number, |stage| {
+            stage.state = if outcome.failed.is_empty() { JobState::Completed } else { JobState::Failed };
+            (stage.cid, stage.seconds_left, stage.waiting) = (Some(outcome.cid.to_string()), None, None);
+        });
+        let stage = self.progress.borrow()[number].clone();
+        self.journal(|journal| {
+            journal.results.insert(stage_key(number), (outcome.cid, size));
+            if stage.state == JobState::Completed {
+                journal.complete(number, stage, outcome.notes.clone());
+            }
+        });
+        Ok(outcome)
+    }
+
+    pub async fn resolve(&self, source: &Source) -> Result<Cid, Error> {
+        let path = match source {
+            Source::Content(path) => path.clone(),
+            Source::Stage(number, below) => self.progress.borrow()[*number].cid.clone().unwrap_or_default() + below,
+        };
+        self.jobs.resolve(&path).await
+    }
+
+    /// Changes what users see of a stage.
+    pub fn update(&self, number: usize, change: impl FnOnce(&mut JobStage)) {
+        self.progress.send_modify(|stages| change(&mut stages[number]));
+    }
+
+    /// Uses the journal, if the job is detached.
+    pub fn journal<T>(&self, access: impl FnOnce(&mut Journal) -> T) -> Option<T> {
+        self.detached.as_ref().map(|detached| access(&mut lock(detached.journal)))
+    }
+
+    pub fn is_local(&self) -> bool {
+        self.job.parallel == Some(0)
+    }
+}

@@ -1,0 +1,372 @@
+//! One stage of a job: gets a result for each chunk, a limited number at a time, splits failed chunks, and merges the results.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    ops::Range,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use futures::{
+    FutureExt, StreamExt, TryStreamExt,
+    stream::{self, FuturesUnordered},
+};
+
+use super::{
+    Error, FailedTask, JobState, chunks,
+    executor::{Ended, Executor, MAX_AT_ONCE, Task},
+    input::{Input, top_name},
+    journal::chunk_key,
+    results::{Results, store_paths},
+    reuse::Reuse,
+    run::Run,
+    spec::Plan,
+};
+use crate::{
+    base::{Cid, alongside, time},
+    cluster::{TaskId, model::handlers},
+    dag::read::DirEntry,
+};
+
+/// Tasks at a time by default, besides as many as end in [`AHEAD`].
+const AT_ONCE: usize = 256;
+const AHEAD: Duration = Duration::from_secs(4);
+/// Inputs that are stored at once.
+const WRITES: usize = 64;
+/// After so many failures without one success the handler is at fault and not an entry, so nothing more is split.
+const HOPELESS: usize = 32;
+/// How often a stage asks for its handler's version while no worker answers.
+const ASK_VERSION: Duration = Duration::from_millis(500);
+
+/// How a stage has ended.
+pub struct Outcome {
+    pub cid: Cid,
+    pub failed: Vec<FailedTask>,
+    pub notes: Vec<String>,
+}
+
+/// A chunk, or a part of one that has failed.
+struct Part {
+    /// The chunk's number.
+    chunk: usize,
+    range: Range<usize>,
+    /// Its input, if that is stored and was looked up for reuse.
+    input: Option<Cid>,
+}
+
+enum Step {
+    /// The entries that it adds to the results.
+    Done {
+        entries: Vec<DirEntry>,
+        is_reused: bool,
+    },
+    Failed(String),
+    Split,
+}
+
+/// The parts that have ended, by their first entries. They are merged in this order, so that the same task fails in every
+/// run when two results clash.
+type Ends = BTreeMap<usize, (Range<usize>, Option<TaskId>, Result<Vec<DirEntry>, String>)>;
+
+struct Stage<'a> {
+    run: &'a Run<'a>,
+    number: usize,
+    plan: &'a Plan,
+    input: &'a Input,
+    chunks: Vec<Range<usize>>,
+    /// Entries of every task's input.
+    shared: Vec<DirEntry>,
+    /// The names of entries that the name of a result could equal, as in a second stage.
+    taken: HashSet<&'a [u8]>,
+    executor: Executor<'a>,
+    reuse: Option<Reuse>,
+    is_hopeless: AtomicBool,
+}
+
+pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
+    let (jobs, plan, mut shared, mut notes) = (run.jobs, &run.plans[number], Vec::new(), Vec::new());
+    let (over, is_reused) = (run.resolve(&plan.over).await?, plan.reuse == Some(true));
+    for (name, source) in &plan.with {
+        shared.push(jobs.link(name, run.resolve(source).await?).await?.0);
+    }
+    let input = Input::read(jobs, over, plan, is_reused).boxed().await?;
+    let chunks = input.chunks(plan, is_reused);
+    run.update(number, |now| (now.over, now.entries, now.tasks) = (Some(over.to_string()), input.len(), chunks.len()));
+
+    let mut params = plan.params.clone();
+    if plan.each {
+        handlers::run_for_each_file(&mut params, &Vec::from_iter(plan.with.keys().map(String::as_str)));
+    }
+    if let Some(program) = &plan.program {
+        handlers::send_program(&mut params, jobs.resolve(program).await?, run.author);
+    }
+    let version = if is_reused { version(run, number, &mut notes).await? } else { None };
+    let reuse = version.map(|version| {
+        handlers::require_version(&mut params, &version);
+        Reuse::start(jobs, run.is_local(), &plan.kind, &params)
+    });
+    let taken = input.entries().iter().map(top_name).filter(|name| name.starts_with(b"result-")).collect();
+    let (executor, is_hopeless) = (Executor::new(run, number, params), AtomicBool::new(false));
+    let stage = Stage { run, number, plan, input: &input, chunks, shared, taken, executor, reuse, is_hopeless };
+    let mut results = Results::default();
+    let ends = stage.run_parts(&mut results).boxed().await?;
+    let failed = stage.merge(ends, &mut results).boxed().await;
+    notes.extend(stage.notes());
+    if let Some(reuse) = stage.reuse {
+        reuse.finish().await;
+    }
+    let notes = notes.iter().map(|note| format!("{}: {note}", plan.name)).collect();
+    Ok(Outcome { cid: results.store(jobs).await?, failed, notes })
+}
+
+/// The version of the stage's handler whose results are reused; waits for a worker that has one.
+async fn version(run: &Run<'_>, number: usize, notes: &mut Vec<String>) -> Result<Option<String>, Error> {
+    let kind = &run.plans[number].kind;
+    let handlers = loop {
+        match run.jobs.handlers(run.job, kind, run.author).await? {
+            Some(none) if none.is_empty() => tokio::time::sleep(ASK_VERSION).await,
+            handlers => break handlers.unwrap_or_default(),
+        }
+        run.update(number, |now| now.waiting = Some(format!("no member that runs tasks of kind '{kind}' answers")));
+    };
+    let version = handlers.iter().find_map(|handler| handler.version.clone());
+    if version.is_none() {
+        notes.push("nothing is reused: its handler has no version, or members run an earlier release".into());
+    } else if handlers.len() > 1 {
+        notes.push("the workers have different versions of its handler; only the one with most slots was used".into());
+    }
+    Ok(version)
+}
+
+impl Stage<'_> {
+    async fn run_parts(&self, results: &mut Results) -> Result<Ends, Error> {
+        // A stack, so that the parts of a failed chunk run next.
+        let (mut open, mut running, mut ends) = (self.parts().await?, FuturesUnordered::new(), Ends::new());
+        open.reverse();
+        let (began, mut ran, mut failed) = (time::now(), 0u32, 0);
+        loop {
+            let (per_second, left) =
+                (f64::from(ran) / began.elapsed().as_secs_f64().max(0.001), open.len() + running.len());
+            self.run.update(self.number, |now| {
+                (now.tasks, now.ended, now.failed) = (ends.len() + left, ends.len(), failed);
+                (now.seconds_left, now.waiting) = ((ran > 0).then(|| (left as f64 / per_second) as u64), None);
+            });
+            let default = AT_ONCE + (per_second * AHEAD.as_secs_f64()) as usize;
+            let at_once = self.run.job.parallel.filter(|most| *most > 0).unwrap_or(default).min(MAX_AT_ONCE);
+            while running.len() < at_once
+                && let Some(part) = open.pop()
+            {
+                running.push(async move { (self.step(&part).await, part) });
+            }
+            let next = alongside(running.next(), Some(self.executor.report_waiting())).await;
+            let Some((step, Part { chunk, range, .. })) = next else { return Ok(ends) };
+            let (id, step) = step?;
+            ran += u32::from(!matches!(step, Step::Done { is_reused: true, .. }));
+            let entries = match step {
+                Step::Split => {
+                    let middle = range.start.midpoint(range.end);
+                    open.extend([middle..range.end, range.start..middle].map(|range| Part {
+                        chunk,
+                        range,
+                        input: None,
+                    }));
+                    continue;
+                }
+                Step::Done { entries, is_reused } => {
+                    self.run.update(self.number, |now| {
+                        now.reused += if is_reused { range.len() } else { 0 };
+                        now.empty += usize::from(entries.is_empty());
+                    });
+                    results.reserve(entries).map_err(|error| error.to_string())
+                }
+                Step::Failed(error) => Err(error),
+            };
+            failed += usize::from(entries.is_err());
+            ends.insert(range.start, (range, id, entries));
+            self.is_hopeless.store(failed >= HOPELESS && failed == ends.len(), Ordering::Relaxed);
+        }
+    }
+
+    /// The chunks. For reuse they are all looked up now, which takes few calls.
+    async fn parts(&self) -> Result<Vec<Part>, Error> {
+        let mut inputs = Vec::new();
+        if let Some(reuse) = &self.reuse {
+            let stored = stream::iter(self.chunks.clone()).map(|range| self.store_input(range));
+            inputs = stored.buffered(WRITES).map_ok(|task| task.input).try_collect().await?;
+            reuse.look_up(&inputs).await;
+        }
+        let part = |(chunk, range): (usize, _)| Part { chunk, range, input: inputs.get(chunk).copied() };
+        Ok(self.chunks.iter().cloned().enumerate().map(part).collect())
+    }
+
+    async fn store_input(&self, range: Range<usize>) -> Result<Task, Error> {
+        let mut entries = self.input.part(self.run.jobs, range.clone()).await?;
+        // No worker stores the new folder, but one may store its entries. Shared ones are fetched once at most.
+        let near = entries.iter().max_by_key(|entry| entry.tsize).map(|entry| entry.cid);
+        let bytes = entries.iter().map(|entry| entry.tsize).fold(0, u64::saturating_add);
+        entries.extend_from_slice(&self.shared);
+        let (input, first) = (store_paths(self.run.jobs, entries).await?, self.name(range.start));
+        Ok(Task { input, near, bytes, range, first, retry: 0 })
+    }
+
+    fn name(&self, at: usize) -> String {
+        String::from_utf8_lossy(self.input.name(at)).into_owned()
+    }
+
+    /// Finds or computes a part's result. Errors that every task would have end the job.
+    async fn step(&self, part: &Part) -> Result<(Option<TaskId>, Step), Error> {
+        let (input, task) = match part.input {
+            Some(input) => (input, None),
+            None => self.store_input(part.range.clone()).boxed().await.map(|task| (task.input, Some(task)))?,
+        };
+        let key = chunk_key(self.number, &input);
+        match self.run.journal(|journal| (journal.results.get(&key).copied(), journal.split.contains(&key))) {
+            Some((Some((result, _)), _)) => return Ok((None, self.done(part, key, Some(result), true).boxed().await)),
+            Some((_, true)) => return Ok((None, Step::Split)),
+            _ => {}
+        }
+        if let Some(reuse) = &self.reuse {
+            if part.input.is_none() {
+                reuse.look_up(&[input]).boxed().await;
+            }
+            if let Some(found) = reuse.fetch(&input).boxed().await {
+                return Ok((None, self.done(part, key, found.result, true).boxed().await));
+            }
+        }
+        let mut task = match task {
+            Some(task) => task,
+            None => self.store_input(part.range.clone()).boxed().await?,
+        };
+        let is_divisible = part.range.len() > 1 && self.plan.chunk.is_none() && !self.plan.reduce;
+        loop {
+            let (id, ended) = self.executor.run(&task).await?;
+            let step = match ended {
+                Ended::Completed { result, .. } => {
+                    if let Some(reuse) = &self.reuse {
+                        reuse.remember(id, &input, result).await;
+                    }
+                    self.done(part, key, result, false).boxed().await
+                }
+                Ended::Failed(error) if error.contains(handlers::OTHER_VERSION) => {
+                    return Err(Error::Invalid(format!("the handler was changed while the job ran: {error}")));
+                }
+                Ended::Failed(_) if is_divisible && !self.is_hopeless.load(Ordering::Relaxed) => {
+                    self.run.journal(|journal| journal.split.insert(key));
+                    self.mark(id, JobState::Split);
+                    Step::Split
+                }
+                Ended::Failed(_) if task.retry < self.plan.retries => {
+                    task.retry += 1;
+                    self.mark(id, JobState::Retried);
+                    tokio::time::sleep(self.plan.retry_delay).await;
+                    continue;
+                }
+                Ended::Failed(error) | Ended::Stopped(error) => Step::Failed(error),
+            };
+            return Ok((id, step));
+        }
+    }
+
+    fn mark(&self, task: Option<TaskId>, state: JobState) {
+        if let Some(id) = task {
+            self.run.journal(|journal| journal.task(&id.to_string()).state = state);
+        }
+    }
+
+    /// Reads the entries of a result, which this node stores; a file is one entry.
+    async fn done(&self, part: &Part, key: String, result: Option<Cid>, is_reused: bool) -> Step {
+        let jobs = self.run.jobs;
+        let reading = async {
+            let result = match result {
+                Some(result) => result,
+                None if self.run.detached.is_some() => store_paths(jobs, Vec::new()).await?,
+                None => return Ok(Vec::new()),
+            };
+            let (link, is_folder) = jobs.link("", result).await?;
+            self.run.journal(|journal| journal.results.insert(key, (result, link.tsize)));
+            if is_folder {
+                return jobs.content.directory_links(result).await;
+            }
+            let file = vec![DirEntry { name: self.result_name(part), ..link }];
+            match file[0].name.contains(&b'/') {
+                true => jobs.content.directory_links(store_paths(jobs, file).await?).await,
+                false => Ok(file),
+            }
+        };
+        match reading.await {
+            Ok(entries) => Step::Done { entries, is_reused },
+            Err(error) => Step::Failed(error.to_string()),
+        }
+    }
+
+    /// The name of a result that is a file.
+    fn result_name(&self, Part { chunk, range, .. }: &Part) -> Vec<u8> {
+        let mut name = match self.input.entries().get(range.clone()) {
+            _ if self.plan.reduce => return b"result".into(),
+            Some([only]) => return only.name.clone(),
+            // Numbers would shift with a new chunk, and so change every input of the next stage.
+            Some([first, ..]) if self.plan.reuse == Some(true) => format!("result-{:016x}", chunks::rank(&first.name)),
+            _ if *range == self.chunks[*chunk] => format!("result-{chunk}"),
+            _ => format!("result-{chunk}.{}", range.start - self.chunks[*chunk].start),
+        };
+        while self.taken.contains(name.as_bytes()) {
+            name.push('_');
+        }
+        name.into()
+    }
+
+    async fn merge(&self, ends: Ends, results: &mut Results) -> Vec<FailedTask> {
+        let mut failed = Vec::new();
+        for (range, id, entries) in ends.into_values() {
+            let error = match entries {
+                Ok(entries) => match results.add(self.run.jobs, entries).await {
+                    Ok(()) => continue,
+                    Err(error) => self.reject(range.clone(), id, error.to_string()).await,
+                },
+                Err(error) => error,
+            };
+            let entries = range.map(|at| self.name(at)).collect();
+            failed.push(FailedTask { id: id.map(|id| id.to_string()), error, entries });
+        }
+        self.run.update(self.number, |now| (now.failed, now.merged) = (failed.len(), results.merged()));
+        failed
+    }
+
+    /// Takes a result that cannot be merged out of the journal, so that a retry computes it again; returns the error.
+    async fn reject(&self, range: Range<usize>, id: Option<TaskId>, error: String) -> String {
+        if let Ok(task) = self.store_input(range).boxed().await {
+            self.run.journal(|journal| {
+                journal.results.remove(&chunk_key(self.number, &task.input));
+                if let Some(task) = id.map(|id| journal.task(&id.to_string())) {
+                    (task.state, task.error) = (JobState::Failed, Some(error.clone()));
+                }
+            });
+        }
+        error
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let (stage, mut notes) = (self.run.progress.borrow()[self.number].clone(), Vec::new());
+        if stage.merged > 0 {
+            notes.push(format!(
+                "{} outputs were merged with an equal one of the same name; each of the {} tasks saw a part of the input, \
+                 and with --reduce one sees all",
+                stage.merged, stage.tasks
+            ));
+        }
+        if stage.empty == stage.tasks {
+            notes.push(
+                "no task left any output; a program writes into output/, or with --each to standard output".into(),
+            );
+        }
+        if self.is_hopeless.load(Ordering::Relaxed) {
+            notes.push("every task has failed, which points to the handler and not to single entries".into());
+        }
+        let is_divided = !self.plan.each && self.plan.glob.is_none();
+        if stage.merged + stage.failed > 0 && is_divided && self.input.entries().iter().any(|e| e.name.contains(&b'/'))
+        {
+            notes.push("subfolders were divided among tasks; --chunk keeps each in one".into());
+        }
+        notes
+    }
+}

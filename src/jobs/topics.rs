@@ -1,0 +1,95 @@
+//! Calls about jobs over pubsub, for programs without a daemon; `proto/job.cddl` has the messages.
+//!
+//! Gossipsub's signature names a message's author, and the certificate in it says that this is a member. Masters pass
+//! calls on to each other; the leader answers on the author's own topic.
+
+use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use serde::{Deserialize, Serialize};
+
+use super::{Error, calls::Response, to_json};
+use crate::{
+    base::{Kind, PeerId, Role, cbor, random, time},
+    cluster::{Certificate, Cluster},
+    net::{Incoming, Net},
+};
+
+const MAX_MESSAGE_BYTES: usize = 60 * 1024;
+/// Calls that wait or are answered at a time, and those of one author; further ones are dropped.
+const MAX_CALLS: usize = 256;
+const MAX_CALLS_OF_AUTHOR: usize = 16;
+/// How far a call's time may be from this node's. Later, another peer cannot replay it.
+const MAX_AGE_MS: u64 = 60_000;
+
+#[derive(Deserialize)]
+struct Call {
+    certificate: Certificate,
+    id: u64,
+    time_ms: u64,
+    request: String,
+}
+
+#[derive(Serialize)]
+struct Reply {
+    certificate: Certificate,
+    id: u64,
+    salt: u64,
+    response: String,
+}
+
+/// Serves calls whenever this node is a master.
+pub async fn serve(cluster: Cluster, net: Net) {
+    let mut roles = cluster.watch_role();
+    while roles.wait_for(|role| *role == Some(Role::Master)).await.is_ok() {
+        crate::base::alongside(roles.changed().map(drop), Some(accept(&cluster, &net).map(drop))).await;
+    }
+}
+
+async fn accept(cluster: &Cluster, net: &Net) -> Option<()> {
+    let topic = &format!("ipfs-kit/{}/jobs", cluster.membership()?.cluster);
+    let subscribed = net.gossip().subscribe(topic, MAX_CALLS).await;
+    let mut incoming =
+        subscribed.inspect_err(|error| tracing::warn!(topic, %error, "cannot subscribe to the topic")).ok()?;
+    let (mut calls, mut authors) = (FuturesUnordered::new(), Vec::<PeerId>::new());
+    loop {
+        tokio::select! {
+            message = incoming.recv(), if calls.len() < MAX_CALLS => {
+                let message = message?;
+                let author = message.author;
+                if authors.iter().filter(|other| **other == author).count() < MAX_CALLS_OF_AUTHOR {
+                    authors.push(author);
+                    calls.push(answer(cluster, net, topic, message).map(move |_| author));
+                } else {
+                    message.ignore();
+                }
+            }
+            Some(author) = calls.next() => {
+                authors.swap_remove(authors.iter().position(|other| *other == author)?);
+            }
+        }
+    }
+}
+
+async fn answer(cluster: &Cluster, net: &Net, topic: &str, message: Incoming) -> Option<()> {
+    let (author, call) = (message.author, cbor::from_slice::<Call>(&message.data, MAX_MESSAGE_BYTES));
+    let call = match call {
+        Ok(call) if cluster.verify_member(author, &call.certificate).await.is_ok() => call,
+        _ => {
+            tracing::debug!(%author, "a call about jobs is malformed, or not from a member");
+            message.reject();
+            return None;
+        }
+    };
+    message.accept();
+    cluster.job_leader()?;
+    let refusal = |why: &str| to_json(&Response::from(Error::refused(Kind::Invalid, why)));
+    let mut response = match call.time_ms.abs_diff(time::unix_ms()) > MAX_AGE_MS {
+        true => refusal("the call's time_ms is over a minute from the leader's clock"),
+        // Without an answer the author calls again.
+        false => cluster.answer_jobs(&call.certificate, call.request).await.ok()?,
+    };
+    if response.len() > MAX_MESSAGE_BYTES {
+        response = refusal("the answer is too large for a message; use a smaller limit");
+    }
+    let reply = Reply { certificate: cluster.membership()?.certificate, id: call.id, salt: random::u64(), response };
+    net.gossip().publish(&format!("{topic}/{author}"), cbor::to_vec(&reply)).await.ok()
+}

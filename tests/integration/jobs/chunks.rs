@@ -1,0 +1,71 @@
+//! How a job divides its input, and what it says about failed tasks and merged results.
+
+use super::world::{World, failed, failed_entries, text};
+
+#[test]
+fn only_the_bad_entries_of_a_chunk_fail() {
+    let (world, bad) = (World::new(), ["007", "008", "250", "499"]);
+    world.files("in", 500);
+    bad.iter().for_each(|name| world.write(&format!("in/{name}"), "bad file\n"));
+    let master = world.master();
+    let run = ["job", "run", "copy", "--over", &world.add(&master)];
+    let job = failed(&master, &run);
+    assert_eq!(failed_entries(&job), bad);
+    // A size that the user has chosen may matter to the program.
+    assert_eq!(failed_entries(&failed(&master, &[&run[..], &["--chunk", "100"]].concat())).len(), 300);
+    bad.iter().for_each(|name| std::fs::remove_file(world.path(&format!("in/{name}"))).unwrap());
+    assert_eq!(job["cid"], world.add(&master));
+}
+
+#[test]
+fn a_job_whose_inputs_all_crash_names_the_signal_and_stops_splitting() {
+    let world = World::new();
+    world.write("list", "crash now\n".repeat(3_000));
+    let master = world.master();
+    let list = text(&master.json(&["add", &world.path("list")]), "cid");
+    let job = failed(&master, &["job", "run", "copy", "--over", &list, "--parallel", "0"]);
+    assert!(text(&job["failed"][0], "error").contains("SIGSEGV"), "{}", job["failed"][0]);
+    assert!(job["tasks"].as_u64() < Some(300) && failed_entries(&job).len() == 3_000, "{}", job["tasks"]);
+}
+
+#[test]
+fn merged_and_missing_outputs_are_named_and_reduce_sees_all() {
+    let world = World::new();
+    world.files("in", 6);
+    let master = world.master();
+    let run = ["job", "run", "copy", "--over", &world.add(&master)];
+    for (then, note) in [("total", "total: 5 outputs were merged"), ("noop", "noop: no task left any output")] {
+        let said = String::from_utf8(master.run(&[&run[..], &["--then", then]].concat()).stderr).unwrap();
+        assert!(said.contains(note), "{said}");
+    }
+    let job = master.json(&[&run[..], &["--reduce", "total", "-o", &world.path("out")]].concat());
+    assert!(job["tasks"] == 7 && job["notes"][0].is_null(), "{job}");
+    assert_eq!(world.read("out/total"), "6\n");
+}
+
+#[test]
+fn large_subfolders_are_divided_and_keep_their_paths() {
+    let world = World::new();
+    world.files("in/year=2026", 40);
+    world.files("in/small", 3);
+    let master = world.master();
+    let over = world.add(&master);
+    let job = master.json(&["job", "run", "copy", "--over", &over]);
+    assert!(job["tasks"] == 41 && job["cid"] == over, "{job}");
+    assert_eq!(master.json(&["job", "run", "copy", "--over", &over, "--chunk", "1"])["tasks"], 2);
+    master.ok(&["job", "run", "hash", "--over", &over, "--glob", "year*/007", "-o", &world.path("out")]);
+    assert!(world.read("out/year=2026/007").ends_with("  year=2026/007\n"));
+}
+
+#[test]
+fn a_mistyped_later_kind_is_refused_before_the_first_task() {
+    let world = World::new();
+    world.files("in", 2);
+    let master = world.master();
+    master.ok(&["task", "submit", "noop", "--wait"]);
+    let run = ["job", "run", "copy", "--over", &world.add(&master)];
+    for more in [&["--then", "totl"][..], &["--reduce", "totl", "--detach"]] {
+        let said = master.fails(&[&run[..], more].concat());
+        assert!(said.contains("did you mean 'total'") && world.processed().is_empty(), "{said}");
+    }
+}
