@@ -37,6 +37,8 @@ if [ -n "$full" ]; then
         cp requirements-frameworks.txt "$FRAMEWORKS/"
     fi
     "$FRAMEWORKS/bin/pip" install --quiet --no-index --no-deps --force-reinstall "$SCRATCH"/*.whl
+    # TensorFlow would load the system's C++ library, which is too old for the packages of conda-forge.
+    export LD_LIBRARY_PATH=$FRAMEWORKS/lib
     # A process each: PyTorch forks its workers, which TensorFlow's threads do not survive.
     for file in tests/frameworks/test_*.py; do
         timeout 600 "$FRAMEWORKS/bin/pytest" -q --tb=short -p no:cacheprovider --basetemp "$SCRATCH/t" "$file"

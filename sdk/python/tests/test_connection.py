@@ -136,4 +136,4 @@ def test_a_node_that_is_only_slow_is_waited_for(master, dead, monkeypatch):
             event = thread.submit(next, events)
             assert not client.exists(master.cli("add", "-Q", "--only-hash", input="nowhere"), timeout=1)
             client.add(b"after a silence")
-            event.result()
+            assert event.result()["type"] != "heartbeat", "the stream was not opened again"

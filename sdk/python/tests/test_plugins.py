@@ -47,7 +47,7 @@ def test_a_class_becomes_a_plugin(tmp_path):
         api.disable_plugin("Absent")
         with pytest.raises(errors.OfflineError, match="exit status: 3"):
             api("Notes.crash")
-        eventually(lambda: api.list_plugins()[0]["state"] == "running")
+        eventually(lambda: api.list_plugins()[0].items() >= {("state", "running"), ("failures", 1)})
     eventually((tmp_path / "stopped").exists)
 
 

@@ -47,7 +47,10 @@ class IPFSDataLoader:
         self._move(0, 0)
 
     def __getstate__(self) -> Json:
-        return vars(self) | {"_iterations": WeakSet()}
+        return vars(self) | {"_iterations": None}
+
+    def __setstate__(self, state: Json) -> None:
+        vars(self).update(state, _iterations=WeakSet())
 
     def __enter__(self) -> Self:
         return self
