@@ -1,0 +1,175 @@
+"""A Garage S3 server and ipfs-kit nodes on loopback, for tests/rigs/tier.py and benches/tier.py.
+
+GARAGE_BIN names the server; by default micromamba installs it.
+"""
+
+import hashlib
+import hmac
+import json
+import os
+import re
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from http.client import HTTPConnection, HTTPResponse
+from pathlib import Path
+from typing import Any
+
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", Path(__file__).resolve().parents[2] / "target")).resolve()
+KIT = os.path.abspath(os.environ.get("IPFS_KIT_BIN", TARGET / "release/ipfs-kit"))
+VERSION, MIB = "2.2.0", 1 << 20
+KEY_ID, SECRET = "GK" + os.urandom(12).hex(), os.urandom(32).hex()
+KEY = {"AWS_ACCESS_KEY_ID": KEY_ID, "AWS_SECRET_ACCESS_KEY": SECRET}
+SCOPES: list[ExitStack] = []
+
+
+@contextmanager
+def scope() -> Iterator[None]:
+    """Works in a scratch folder, and ends the processes that are started meanwhile."""
+    with tempfile.TemporaryDirectory(prefix="ipfs-kit-tier.") as folder, ExitStack() as stack:
+        stack.callback(os.chdir, os.getcwd())
+        os.chdir(folder)
+        SCOPES.append(stack)
+        stack.callback(SCOPES.pop)
+        yield
+
+
+def spawn(command: list[str], **options: Any) -> subprocess.Popen[bytes]:
+    process = SCOPES[-1].enter_context(subprocess.Popen(command, **options))
+    SCOPES[-1].callback(process.kill)
+    return process
+
+
+def eventually(what: str, ask: Callable[[], Any]) -> Any:
+    deadline = time.monotonic() + 90
+    while not (found := ask()):
+        assert time.monotonic() < deadline, f"it never happened: {what}"
+        time.sleep(0.1)
+    return found
+
+
+def request(address: str, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> HTTPResponse:
+    connection = HTTPConnection(address, timeout=120, blocksize=MIB)
+    connection.request(method, path, body, (headers or {}) | {"Connection": "close"})
+    return connection.getresponse()
+
+
+def random_file(name: str, size: int) -> str:
+    """Returns its SHA-256."""
+    digest, piece = hashlib.sha256(), bytearray(os.urandom(MIB))
+    with open(name, "wb") as file:
+        for at in range(0, size, MIB):
+            piece[::4096] = os.urandom(MIB // 4096)
+            file.write(piece[: size - at])
+            digest.update(piece[: size - at])
+    return digest.hexdigest()
+
+
+class Garage:
+    """One node with the bucket `bucket`."""
+
+    def __init__(self) -> None:
+        tools = TARGET / f"ci-tools/garage-{VERSION}"
+        program = os.environ.get("GARAGE_BIN", str(tools / "bin/garage"))
+        if not os.path.exists(program):
+            subprocess.run(["micromamba", "create", "-yq", "-p", tools, "-c", "conda-forge", f"garage={VERSION}"], check=True, stdout=2)
+        with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as two:
+            self.address, rpc = (f"127.0.0.1:{free.getsockname()[1]}" for free in (one, two))
+        Path("garage.toml").write_text(f"""
+            metadata_dir = "{Path.cwd()}/garage/meta"
+            data_dir = "{Path.cwd()}/garage/data"
+            replication_factor = 1
+            compression_level = "none"
+            rpc_bind_addr = "{rpc}"
+            rpc_public_addr = "{rpc}"
+            rpc_secret = "{os.urandom(32).hex()}"
+            s3_api = {{ s3_region = "garage", api_bind_addr = "{self.address}" }}
+        """)
+        garage = [program, "-c", "garage.toml"]
+        spawn([*garage, "server"], env={"RUST_LOG": "error"})
+        eventually("Garage starts", lambda: subprocess.run([*garage, "status"], capture_output=True).returncode == 0)
+        node = subprocess.check_output([*garage, "node", "id", "-q"], text=True)[:16]
+        for line in [
+            f"layout assign -z one -c 100G {node}",
+            "layout apply --version 1",
+            "bucket create bucket",
+            f"key import --yes {KEY_ID} {SECRET}",
+            f"bucket allow --read --write bucket --key {KEY_ID}",
+        ]:
+            subprocess.run(garage + line.split(), check=True, capture_output=True)
+
+    def call(self, method: str, key: str, body: bytes | None = None, query: str = "") -> HTTPResponse:
+        """A request with Signature Version 4."""
+        now, path = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), f"/bucket/{key}"
+        headers = {"host": self.address, "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now}
+        names, area = ";".join(headers), f"{now[:8]}/garage/s3/aws4_request"
+        canonical = "\n".join([method, path, query, *map(":".join, headers.items()), "", names, "UNSIGNED-PAYLOAD"])
+        signature = f"AWS4{SECRET}".encode()
+        for part in [*area.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{area}\n{hashlib.sha256(canonical.encode()).hexdigest()}"]:
+            signature = hmac.digest(signature, part.encode(), "sha256")
+        headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={KEY_ID}/{area},SignedHeaders={names},Signature={signature.hex()}"
+        response = request(self.address, method, f"{path}?{query}", body, headers)
+        assert response.status < 300, response.read()
+        return response
+
+    def objects(self, folder: str, ending: str = ".car") -> dict[str, int]:
+        """Their sizes by key."""
+        listed = self.call("GET", "", query=f"list-type=2&prefix={folder.replace('/', '%2F')}").read().decode()
+        return {key: int(size) for key, size in re.findall(r"<Key>(.*?)</Key>.*?<Size>(\d+)", listed) if key.endswith(ending)}
+
+
+class Node:
+    """A repo, with a daemon after `start`. `storage_max=…` sets IPFS_KIT_STORAGE_MAX."""
+
+    def __init__(self, name: str, **settings: object) -> None:
+        self.name, self.prefix = name, Path.cwd().name
+        settings = {"path": Path(name).absolute(), "config": "/dev/null", "retrieval_routers": "none"} | settings
+        self.env = {"PATH": os.environ["PATH"]} | KEY | {f"IPFS_KIT_{key.upper()}": str(value) for key, value in settings.items()}
+        self.ok("init")
+
+    def start(self, *flags: str) -> "Node":
+        listeners = ["--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0", "--gateway", "127.0.0.1:0"]
+        with open(f"{self.name}.log", "a") as log:
+            self.process = spawn([KIT, "daemon", *listeners, *flags], env=self.env, stdout=subprocess.PIPE, stderr=log)
+        said = ""
+        while "Daemon is ready" not in said:
+            assert self.process.stdout and (line := self.process.stdout.readline()), self.log()
+            said += line.decode()
+        self.api, self.swarm = ("127.0.0.1:" + re.findall(rf"{what} listening on .*/tcp/(\d+)", said)[0] for what in ("API server", "Swarm"))
+        self.gateway = Path(self.name, "gateway").read_text().strip().removeprefix("http://")
+        return self
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def log(self) -> str:
+        return Path(f"{self.name}.log").read_text()
+
+    def run(self, line: str) -> subprocess.CompletedProcess[bytes]:
+        done = subprocess.run([KIT, *line.split()], env=self.env, capture_output=True, timeout=300)
+        assert not any(secret.encode() in done.stdout + done.stderr for secret in KEY.values()), f"{line} prints the key"
+        return done
+
+    def ok(self, line: str) -> str:
+        done = self.run(line)
+        assert done.returncode == 0, f"{line}: {done.stdout[-500:]!r} {done.stderr.decode()}"
+        return done.stdout.decode().strip()
+
+    def fails(self, line: str, words: str) -> None:
+        done = self.run(line)
+        assert done.returncode != 0 and words.encode() in done.stdout + done.stderr, f"{line}: {done.returncode} {done.stderr.decode()}"
+
+    def json(self, line: str) -> Any:
+        return json.loads(self.ok(f"{line} --format json"))
+
+    def hits(self, tier: str) -> int:
+        return next(row["hits"] for row in self.json("cache stats")["tiers"] if row["tier"] == tier)
+
+    def add_tier(self, address: str, flags: str = "") -> "Node":
+        added = self.json(f"tier add cold s3://bucket/{self.prefix} --endpoint http://{address} --region garage {flags}")
+        self.folder = f"{self.prefix}/{added['folder']}"
+        return self
