@@ -22,7 +22,7 @@ use crate::{
 
 const TABLE: &str = "pin_requests";
 /// The start of the owners of the holds; the CID follows.
-const HOLDS: &str = "pinning:";
+const HOLDS: &str = crate::store::pins::SERVICE_PINS;
 /// How often a fetch checks that its request still exists and is within its quota.
 const CHECK: Duration = Duration::from_millis(250);
 /// The wait for one block, after which other requests get their turn.

@@ -230,8 +230,8 @@ impl Archive for Tiers {
         Box::pin(self.reclaim_packs(None))
     }
 
-    fn problems(&self) -> Vec<(String, String)> {
-        self.alerts().into_iter().map(|alert| (alert.name, alert.message)).collect()
+    fn problem(&self) -> Option<String> {
+        self.alerts().pop().map(|alert| alert.message)
     }
 }
 

@@ -227,6 +227,10 @@ impl TaskRunner {
             let repo = self.content.repo();
             // `TaskContext::output` may have done this.
             if !repo.pins().is_held(owner, cid).map_err(ContentError::from)? {
+                if repo.blocks().disk_cache().is_some() {
+                    // The result may link to blocks that the handler has only read.
+                    Box::pin(self.content.fetch(cid)).await?;
+                }
                 repo.blocks().sync().await.map_err(ContentError::from)?;
                 repo.pins().hold(owner, cid).await.map_err(ContentError::from)?;
             }

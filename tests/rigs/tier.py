@@ -115,13 +115,13 @@ def a_node_pins_and_serves_eight_times_its_limit() -> None:
 
 
 def the_policy_spares_hot_content_and_garbage() -> None:
-    node = Node("node", storage_max="8MiB").add_tier(S3.address)
+    node = Node("node", storage_max="16MiB").add_tier(S3.address)
     hot, garbage, cold = add(node, MIB), add(node, MIB, "--no-pin"), add(node, MIB)
     reads(node.start(), hot)
-    add(node, 12 * MIB)
+    add(node, 16 * MIB)
     assert [node.json(f"tier status {cid}")["archived_blocks"] for cid in (hot, garbage, cold)] == [0, 0, 5]
     node.kill()
-    reads(node, add(node, 12 * MIB))
+    reads(node, add(node, 16 * MIB))
 
 
 def only_reads_of_archived_data_cost_requests() -> None:
@@ -178,7 +178,7 @@ def each_fault_gives_an_error_and_an_alert() -> None:
     front, key = Front(), Path("key")
     right = "".join(f"export {name}='{value}'\r\n" for name, value in KEY.items())
     key.write_text(right, "utf-16")
-    node = Node("node", storage_max="4MiB", cache_memory_size=0, logging_level="debug").start()
+    node = Node("node", storage_max="8MiB", cache_memory_size=0, logging_level="debug").start()
     node.add_tier(front.address, "--credentials-file key")
     node.fails(f"tier add other s3://absent --endpoint http://{S3.address} --region garage", "has no bucket")
     events = request(node.api, "GET", "/api/v1/events?topics=alerts")
@@ -203,7 +203,7 @@ def each_fault_gives_an_error_and_an_alert() -> None:
     eventually("the alerts close by themselves", lambda: not alerts(node))
     front.shutdown()
     front.server_close()
-    random_file("file", 8 * MIB)
+    random_file("file", 9 * MIB)
     node.fails("add file", "unreachable")
     reads(node.add_tier(S3.address), archived, local)
     assert "tier-denied" in node.log() and not any(secret in node.log() for secret in KEY.values())
@@ -237,11 +237,11 @@ def a_member_archives_its_copies_and_runs_tasks_on_them() -> None:
     front, master = Front(), Node("master").start()
     master.ok("cluster init")
     token = master.json("cluster token create --role worker")["token"]
-    worker = Node("worker", storage_max="4MiB", cache_memory_size=0).add_tier(front.address).start("--join", master.swarm, "--token", token)
+    worker = Node("worker", storage_max="8MiB", cache_memory_size=0).add_tier(front.address).start("--join", master.swarm, "--token", token)
     Path("text").write_text("three short words")
     large, text = add(master, 12 * MIB), worker.ok("add -Q text")
     master.ok(f"cluster pin add {large}")
-    eventually("two copies", lambda: master.ok(f"cluster pin status {large} --format json").count('"pinned"') >= 3)
+    eventually("the worker has its copy", lambda: b"copy of a cluster pin" in worker.run(f"pin rm {large}").stderr)
     worker.ok("tier archive --all")
     worker.ok("repo gc")
     before = worker.hits("s3")
@@ -249,7 +249,7 @@ def a_member_archives_its_copies_and_runs_tasks_on_them() -> None:
     assert worker.hits("s3") > before
     front.answer = lambda _: (403, {}, b"")
     worker.fails(f"cat {large}", "refuses access")
-    eventually("the leader has the alert", lambda: alerts(master, "cluster alerts") == ["tier-denied"])
+    eventually("the leader has the alert", lambda: alerts(master, "cluster alerts") == ["tier-failing"])
     front.heal()
     master.kill()
     reads(worker, large)

@@ -32,6 +32,7 @@ impl Monitor {
             match self.problems(&mut unreached, boot_ms()) {
                 Ok(mut problems) => {
                     problems.extend(of_tasks);
+                    problems.extend(self.tiers.alerts());
                     let (opened, closed) = alerts.update(problems, self.link.clock.now_ms());
                     opened.iter().for_each(|Alert { name, message, .. }| tracing::warn!(alert = name, "{message}"));
                     closed

@@ -6,6 +6,7 @@ mod eviction;
 pub mod eviction_plan;
 mod metrics;
 pub mod status;
+pub mod tiers;
 
 use std::sync::Arc;
 
@@ -20,6 +21,7 @@ pub struct Monitor {
     pub members: Arc<Members>,
     pub pins: Arc<PinTracker>,
     pub tasks: Arc<TaskServer>,
+    pub tiers: tiers::TierProblems,
     /// The open alerts, known on the leader from its first check on.
     pub alerts: watch::Sender<Option<Vec<Alert>>>,
 }

@@ -196,6 +196,8 @@ pub enum CopiesRequest {
     Stored(Vec<Cid>),
     /// To a holder: the states of its copies, each with the version of the group that it must have read.
     States(Vec<(PinId, u64)>),
+    /// To the leader, which answers `Done`: the caller's S3 tier fails.
+    TierProblem(String),
     /// To the leader: a page of the pins in a state; with `leaving`, as they would be without that member.
     List { state: PinState, leaving: Option<NodeId>, after: Option<PinId> },
 }

@@ -26,7 +26,7 @@ pub struct Alert {
 /// The names of the first twelve alerts; [`OF_THE_LEADER`] has the later ones too.
 pub const NAMES: [&str; 12] = *ALL.first_chunk().expect("none is removed");
 /// The names of all alerts.
-pub(in crate::cluster) const ALL: [&str; 14] = [
+pub(in crate::cluster) const ALL: [&str; 15] = [
     "no-leader",
     "member-lost",
     "member-silent",
@@ -41,6 +41,7 @@ pub(in crate::cluster) const ALL: [&str; 14] = [
     "tasks-full",
     "pins-under-replicated",
     "kind-suspended",
+    "tier-failing",
 ];
 /// Those that [`problems`] does not find.
 pub const OF_THE_LEADER: &[&str] = ALL.split_at(4).1;

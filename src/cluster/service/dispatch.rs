@@ -152,6 +152,7 @@ impl Services {
             )),
             RpcRequest::Explain(task) => tasks::explain(tasks, task).await,
             RpcRequest::Stopping => tasks::stopping(tasks, from).await,
+            RpcRequest::Copies(CopiesRequest::TierProblem(problem)) => Ok(master.tiers.record(from, &problem)),
             RpcRequest::Replicas { report, .. } => pins::server::replicas(pins, from, *report, wait_ms).await,
             RpcRequest::RetryPins => {
                 pins.progress.retry();

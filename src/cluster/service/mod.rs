@@ -66,6 +66,7 @@ impl Services {
             let tasks =
                 TaskServer { link: link(), raft: raft(), data: data(), members, leader_task, task_changes, task_ends };
             Arc::new(Monitor {
+                tiers: Default::default(),
                 link: link(),
                 raft: raft(),
                 members: pins.members.clone(),
@@ -162,6 +163,7 @@ pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
     if link.role != Role::Leecher {
         tasks.spawn("worker session", session::client::run(worker.clone()));
         tasks.spawn("copies of pins", pins::replicator::run(replicator.clone()));
+        tasks.spawn("problems of tiers", super::health::tiers::report(link.clone()));
     }
     tracing::info!(cluster = %link.cluster, role = %link.role, "member of the cluster");
     Ok(services)

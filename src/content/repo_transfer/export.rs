@@ -19,7 +19,10 @@ use crate::{
         cid_set::CidSet,
     },
     dag::car,
-    store::{Cursor, Pin, PinKind, StoreError, pins::CLUSTER_COPIES},
+    store::{
+        Cursor, Pin, PinKind, StoreError,
+        pins::{CLUSTER_COPIES, SERVICE_PINS},
+    },
 };
 
 /// Approximate size of the pieces of the archive.
@@ -270,19 +273,31 @@ impl Exporter {
 /// Pages of the copies that the node holds for its cluster, as pins, and then of its pins. An import has no other way to
 /// keep the copies from garbage collection. They come first, since they become pins when the membership ends.
 fn copies_and_pins(content: &Content) -> BoxStream<'static, Result<Vec<Pin>, ContentError>> {
+    held(content, CLUSTER_COPIES, "cluster")
+        .chain(held(content, SERVICE_PINS, "pinning"))
+        .chain(content.pin_pages())
+        .boxed()
+}
+
+/// Pages of the holds whose owners start with `prefix`, as pins with this name.
+fn held(
+    content: &Content,
+    prefix: &'static str,
+    name: &'static str,
+) -> BoxStream<'static, Result<Vec<Pin>, ContentError>> {
     let pins = content.repo().pins().clone();
     let copies = stream::try_unfold(None, move |after| {
         let pins = pins.clone();
         let reading = spawn_blocking(move || {
-            let (mut holds, mut page) = (pins.holds_after(CLUSTER_COPIES, after.as_ref(), PINS)?, Vec::new());
+            let (mut holds, mut page) = (pins.holds_after(prefix, after.as_ref(), PINS)?, Vec::new());
             for (_, cid) in &holds {
                 if pins.get(cid)?.is_none_or(|own| own.kind != PinKind::Recursive) {
-                    page.push(Pin { cid: *cid, kind: PinKind::Recursive, name: Some("cluster".into()) });
+                    page.push(Pin { cid: *cid, kind: PinKind::Recursive, name: Some(name.into()) });
                 }
             }
             Ok(holds.pop().map(|last| (page, Some(last))))
         });
         async move { reading.await.map_err(ContentError::joined)? }
     });
-    copies.chain(content.pin_pages()).boxed()
+    copies.boxed()
 }

@@ -140,7 +140,7 @@ pub struct MetaLocations {
 pub struct MetaLocation {
     /// Its peer ID, the name of a service, or the address that a record names
     pub peer: String,
-    /// `here` for this node, `cluster` for a member that pins it, `remote` for a pinning service, `provider` for a node that says in the DHT that it has it, `record` if only a record names it
+    /// `here` for this node, `s3` for its tier, `cluster` for a member that pins it, `remote` for a pinning service, `provider` for a node that says in the DHT that it has it, `record` if only a record names it
     pub source: String,
 }
 

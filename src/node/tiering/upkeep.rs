@@ -10,6 +10,8 @@ use crate::{base::time, events::Events, tier::TierAlert};
 const ALERT_INTERVAL: Duration = Duration::from_millis(500);
 /// The least pause between two lists of pins, and between two probes of a failing tier.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+/// The list is compared this often without an event, which holds of the Pinning Service API do not have.
+const MAX_SAVE_INTERVAL: Duration = Duration::from_secs(300);
 /// The pause is so many times as long as saving the list took.
 const SAVE_PACE: u32 = 20;
 
@@ -50,18 +52,16 @@ impl Tiering {
 
     async fn keep_pins_saved(&self) {
         let repo = self.content.repo();
-        let (mut changes, mut saved) = (repo.pins().subscribe(), None);
+        let (mut changes, mut saved, mut due) = (repo.pins().subscribe(), None, time::now());
         loop {
             let used =
                 Vec::from_iter(self.tiers.list().into_iter().filter(|tier| tier.packs > 0).map(|tier| tier.folder));
             let (began, is_used) = (time::now(), !used.is_empty());
             let (state, mut pause) = (Some((used, repo.files_root().ok())), SAVE_INTERVAL);
-            if is_used && (saved != state || !changes.is_empty()) {
-                changes = changes.resubscribe();
+            if is_used && (saved != state || !changes.is_empty() || began >= due) {
+                (changes, due) = (changes.resubscribe(), began + MAX_SAVE_INTERVAL);
                 match self.save_pins().await {
-                    Ok(()) => {
-                        (saved, pause) = (state, pause.max(began.elapsed() * SAVE_PACE).min(Duration::from_secs(600)))
-                    }
+                    Ok(()) => (saved, pause) = (state, pause.max(began.elapsed() * SAVE_PACE).min(MAX_SAVE_INTERVAL)),
                     Err(error) => {
                         tracing::warn!(%error, "the list of pins could not be saved in a tier");
                         saved = None;

@@ -65,8 +65,8 @@ pub(crate) trait Archive: Send + Sync {
     fn read(&self, cid: Cid, at: PackOffset, size: u32) -> BoxFuture<'_, Result<Block, StoreError>>;
     /// Frees the space of blocks that have no stub any more.
     fn reclaim(&self) -> BoxFuture<'_, Result<(), StoreError>>;
-    /// The names and messages of its open alerts.
-    fn problems(&self) -> Vec<(String, String)>;
+    /// The message of an open alert.
+    fn problem(&self) -> Option<String>;
 }
 
 impl Blocks {

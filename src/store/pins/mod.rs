@@ -48,6 +48,8 @@ pub const MAX_OWNER_BYTES: usize = 255;
 
 /// The prefix of the owners that hold a member's copies of the cluster's pins.
 pub(crate) const CLUSTER_COPIES: &str = "pin:";
+/// The same for the content of the Pinning Service API on a lone node.
+pub(crate) const SERVICE_PINS: &str = "pinning:";
 
 const PINS: &str = "pins";
 const HOLDS: &str = "holds";
