@@ -322,7 +322,13 @@ async fn a_new_leader_accepts_the_specs_that_it_has_received_as_a_follower() {
     let signed = Box::new(tasks::submit::sign(&link, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap());
     let (side, task) = (link.master.as_ref().unwrap(), signed.spec.id());
     // The spec is not published again.
-    second.services().tasks.leader_task.send(tasks::leader::LeaderMsg::Spec { task, signed }).await.unwrap();
+    second
+        .services()
+        .tasks
+        .leader_task
+        .send(tasks::leader::LeaderMsg::Spec { task, signed, masters_only: false })
+        .await
+        .unwrap();
     hand_over(first, second).await;
     poll("the task is accepted", async || side.raft.state().task(&task).unwrap()).await;
     drop(link);

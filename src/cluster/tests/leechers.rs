@@ -89,7 +89,11 @@ async fn the_published_tasks_of_a_removed_leecher_are_dropped() {
     for signed in specs {
         assert!(
             leader
-                .send(tasks::leader::LeaderMsg::Spec { task: signed.spec.id(), signed: Box::new(signed) })
+                .send(tasks::leader::LeaderMsg::Spec {
+                    task: signed.spec.id(),
+                    signed: Box::new(signed),
+                    masters_only: false
+                })
                 .await
                 .is_ok()
         );

@@ -27,7 +27,7 @@ use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
 pub(crate) use credentials::redact;
 pub(crate) use scope::Scope;
 pub(crate) use token_file::read_token;
-pub(crate) use tokens::{Grant, TemporaryToken, TokenError, Tokens, new_secret};
+pub(crate) use tokens::{Grant, TokenError, Tokens, new_secret};
 
 use super::{
     guard::{self, Trust},
