@@ -76,3 +76,24 @@ fn a_program_runs_once_for_each_file() {
     assert_fails(&run("script", ""), "on shared ended with exit status 3");
     assert_fails(&run("hash", ""), "is no program");
 }
+
+#[test]
+fn an_edit_of_any_part_of_a_workers_program_is_a_new_version_at_once() {
+    let master = Site::master(&json!({"parallel": 1}), "");
+    let table = json!({"command": ["sh", "DIR/script"], "files": ["DIR/lib"], "sandbox": false, "deterministic": true});
+    let worker = master.admit("worker", &json!({"handlers": {"a": table}}), "cat DIR/lib/word");
+    master.write("data/file", "");
+    let over = master.add("data");
+    let run = |expected: &str, reused: u64| {
+        let job = master.daemon.json(&["job", "run", "a", "--each", "--over", &over]);
+        assert_eq!(master.daemon.ok(&["cat", &format!("{}/file", text(&job["cid"]))]), expected.as_bytes());
+        assert_eq!(job["reused"], reused, "{job}");
+    };
+    worker.write("lib/word", "one");
+    run("one", 0);
+    run("one", 1);
+    worker.write("lib/word", "two");
+    run("two", 0);
+    worker.write("script", "printf three");
+    run("three", 0);
+}

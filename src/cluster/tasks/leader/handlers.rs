@@ -4,7 +4,7 @@ use super::{
     candidates::{AbsentWorkers, Candidates},
     leader_core::{Leader, MemberSession},
 };
-use crate::base::{Kind, PeerId};
+use crate::base::{Kind, PeerId, Role};
 use crate::cluster::local::{boot_ms, options::SUSPENDED};
 use crate::cluster::model::{
     ClusterError, TaskRecord,
@@ -42,8 +42,12 @@ impl Leader {
     /// The error of a task that would wait in vain for a version of its handler.
     pub(super) fn version_gone(&self, record: &TaskRecord) -> Option<String> {
         let feature = handlers::version_feature(handlers::required_version(&record.spec.params)?);
+// Masters run tasks only while no worker can.
+let takes_it = |(node, session): (_, &MemberSession)| session.role == Role::Worker && session.runs(&record.spec.kind) && !self.draining.contains(node);
+let on_workers = self.sessions.iter().any(takes_it);
+let mut members = self.sessions.values().filter(|session| !on_workers || session.role == Role::Worker);
         let is_gone = self.raft.now_ms().saturating_sub(record.accepted_ms) >= ANNOUNCE_MS
-            && !self.sessions.values().any(|session| handlers::has(&session.kinds, &feature))
+            && !members.any(|session| handlers::has(&session.kinds, &feature))
             && self.runs(&record.spec.kind)
             && self.absent_workers(boot_ms()) != AbsentWorkers::Returning;
         is_gone.then(|| format!("{OTHER_VERSION}: no connected member has that version of '{}'", record.spec.kind))
