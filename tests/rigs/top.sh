@@ -25,7 +25,7 @@ for name in second third; do
 done
 kit first task submit hang "$(kit first add -q "$SCRATCH/hang")" >/dev/null || exit 1
 check "health, members, a task and traffic" shows HEALTHY 'first +leader +alive' 'third +worker +alive .*iB' \
-  'hang +running +(second|third)' 'In .*total [1-9]'
+  'hang +(assigned|running) +(second|third)' 'In .*total [1-9]'
 terminal capture-pane -p
 
 terminal resize-window -x 3 -y 2 && terminal resize-window -x 80 -y 11

@@ -23,6 +23,8 @@ use crate::{
 const HISTORY: usize = 300;
 /// The lines of a table that are border or heading.
 const TABLE_FRAME: u16 = 3;
+/// The width that a task needs beside its ID.
+const TASK_COLUMNS: u16 = 40;
 
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Pane {
@@ -152,7 +154,9 @@ impl Screen {
     }
 
     fn tasks(&mut self, area: Rect) -> Table<'static> {
-        let id_width = self.cluster.tasks.first().map_or(2, |task| task.id.len() as u16).min(area.width / 2);
+        let id_width = self.cluster.tasks.first().map_or(2, |task| task.id.len() as u16);
+        // A part of an ID is of no use to other commands.
+        let id_width = if id_width + TASK_COLUMNS <= area.width { id_width } else { 0 };
         let columns = [
             ("KIND", Fill(1)),
             ("STATE", Length(8)),
