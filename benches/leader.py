@@ -69,6 +69,8 @@ class Cluster:
         """The columns from the CPU to the messages."""
         leader = self.leader
         until(lambda: total(leader, 'cluster_members{role="worker",state="alive"}') == count)
+        # Groups of pins move to the new workers.
+        time.sleep(WINDOW / 2)
         traffic, sent = total(leader, r"ipfs_kit_network_\w+"), messages()
         before = cpu_seconds(leader)
         time.sleep(WINDOW)

@@ -30,13 +30,13 @@ def shell(script: str) -> None:
 
 def until(what: str, holds: Callable[[], object]) -> None:
     end, last = time.monotonic() + WAIT_SECONDS, ""
-    while time.monotonic() < end:
+    while (began := time.monotonic()) < end:
         try:
             if holds():
                 return
         except FAILURES as error:
             last = str(error)
-        time.sleep(0.2)
+        time.sleep(min(0.2 + time.monotonic() - began, 2))
     raise AssertionError(f"never happened: {what} {last}")
 
 

@@ -50,8 +50,10 @@ class Load:
             client.start()
 
     def run(self, member: Container) -> None:
-        numbers = itertools.count()
-        while not self.ended.wait(0.5):
+        numbers, began = itertools.count(), time.monotonic()
+        # A slow machine gets less load, or it would never catch up.
+        while not self.ended.wait(min(0.3 + 5 * (time.monotonic() - began), 10)):
+            began = time.monotonic()
             content = f"{member.name} {next(numbers)}\n".encode() * 500
             form = b"--x\r\nContent-Disposition: form-data; name=file; filename=file\r\n\r\n" + content + b"\r\n--x--\r\n"
             with contextlib.suppress(*FAILURES, json.JSONDecodeError):
