@@ -7,8 +7,7 @@
 PINS=${1:-1000000} FEW=${2:-2000}
 have_kubo || { echo "set IPFS_BIN"; exit 1; }
 start_daemon m1 && kit m1 cluster init >/dev/null && kit m1 cluster drain "${PEER_OF[m1]}" >/dev/null || exit 1
-start kubo kubo
-API_OF[kubo]=$(cat "$IPFS_PATH/api")
+kubo_start kubo || exit 1
 
 # import FROM TO: pins in sets of 100, whose CIDs contain their content.
 import() {
@@ -30,7 +29,7 @@ ours() { measure "$1" GET "$(http_of m1)/api/v2/cluster/pins?limit=100&name=SET*
 for ((set = 0; set < FEW / 100; set++)); do
   seq $((set * 100)) $((set * 100 + 99)) | xargs printf 'f01550004%08x\n' | "$IPFS_BIN" pin add --name "set-$set/" >/dev/null || exit 1
 done
-theirs=$(measure "$FEW" POST "$(http_of kubo)/api/v0/pin/ls?type=recursive&name=SET" '.Keys | length') || exit 1
+theirs=$(measure "$FEW" POST "http://$KUBO_API/api/v0/pin/ls?type=recursive&name=SET" '.Keys | length') || exit 1
 import 0 "$FEW"
 few=$(ours "$FEW") || exit 1
 began=$(now_ns)

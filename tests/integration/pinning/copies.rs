@@ -27,7 +27,10 @@ fn losing_a_whole_zone_loses_no_pin() {
     let _survivor = member(&leader, "b1", "worker", &zone("b"));
     leader.status_when("all masters vote", |status| with_role(status, "master").iter().all(|m| m["voter"] == true));
     let cids = Vec::from_iter((0..20).map(|n| add(&doomed[0], format!("file {n}"))));
-    run(&doomed[0], &format!("cluster pin add {} --name kept", cids.join(" ")));
+    let pin =
+        Vec::from_iter(["cluster", "pin", "add", "--name", "kept"].into_iter().chain(cids.iter().map(String::as_str)));
+    // On a loaded machine the masters may be between two leaders.
+    until("they are pinned", || doomed[0].run(&pin).status.success());
     cids.iter().for_each(|cid| until("both zones have it", || complete(&leader, cid, "zone") == ["a", "b"]));
 
     drop((leader, doomed));
