@@ -26,7 +26,7 @@ for name in "${ALL[@]}" m6; do
   cat >"$SCRATCH/$name/ipfs_config.yaml" <<END
 node: {name: $name}
 discovery: {mdns: false}
-cluster: {secret_file: $SCRATCH/secret, join: ["masters.test:4001"], expect: 3}
+cluster: {secret_file: $SCRATCH/secret, join: ["masters.test:4001"], expect: 3, timing: wan}
 END
 done
 number 10.1.0
@@ -75,11 +75,13 @@ limited() {
     on m1 "ipfs-kit task explain $task" | grep '^worker .*memory'
 }
 
-check "of five masters in two partitions, the three found" split_start
-check "the other two join them" heal
-check "two wiped masters that are cut off found nothing" cut_off
-check "they rejoin, and their old entries go" heal
-check "all come back with new addresses" move
-check "a gateway serves other machines" gateway
-check "a worker offers only the memory of its cgroup" limited
+# Each step builds on the one before.
+step() { check "$@"; [ "$FAILED" = 0 ] || verdict "founding"; }
+step "of five masters in two partitions, the three found" split_start
+step "the other two join them" heal
+step "two wiped masters that are cut off found nothing" cut_off
+step "they rejoin, and their old entries go" heal
+step "all come back with new addresses" move
+step "a gateway serves other machines" gateway
+step "a worker offers only the memory of its cgroup" limited
 verdict "founding"

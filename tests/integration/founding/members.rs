@@ -24,8 +24,10 @@ fn names_are_shown_and_accepted_and_the_status_fits_in_100_columns() {
     one_cluster(&all);
     let (master, peer) = (&all[0], all[1].status(|_| true)["me"]["peer"].as_str().unwrap().to_owned());
     eventually("the check passes", || master.run(&["cluster", "status", "--check"]).status.success().then_some(()));
-    for command in ["cluster drain", "cluster undrain", "id", "ping -n 1", "bitswap ledger", "swarm unban"] {
-        let args: Vec<_> = command.split(' ').chain([long.as_str(), "--format=json"]).collect();
+    for command in
+        ["cluster drain", "cluster undrain", "id", "ping -n 1", "bitswap ledger --format=json", "swarm unban"]
+    {
+        let args: Vec<_> = command.split(' ').chain([long.as_str()]).collect();
         assert!(stdout(master.run(&args)).contains(&peer), "{command}");
     }
     assert!(stderr(master.run(&["cluster", "drain", "twin"])).contains("2 members are called twin"));

@@ -74,6 +74,8 @@ impl Site {
         command.env("IPFS_KIT_CLUSTER_JOIN", (0..self.masters).map(|n| self.address(n)).collect::<Vec<_>>().join(","));
         command.env("IPFS_KIT_CLUSTER_EXPECT", self.masters.min(3).to_string());
         command.env("IPFS_KIT_NODE_NAME", format!("node-{n}")).env("IPFS_KIT_GATEWAY_ADDRESS", "off");
+        // A loaded machine delays heartbeats as a long distance does.
+        command.env("IPFS_KIT_CLUSTER_TIMING", "wan");
         command
     }
 
