@@ -209,6 +209,7 @@ fn wrong_input_is_refused_with_its_remedy() {
     add_tier(&daemon, &server);
     daemon.ok(&["tier", "archive", &add(&daemon, b"text", &[])]);
     refuses("tier archive --all --tier warm", "no tier \"warm\"");
+    refuses(&format!("tier archive {}", add(&daemon, b"absent", &["--only-hash"])), "this node lacks");
     refuses("tier rm cold", "restore or unpin");
     refuses(&format!("tier add cold s3://bucket/moved {access}"), "its packs are not in");
     refuses("tier recover cold", "--from");

@@ -6,12 +6,12 @@ use tokio::{runtime::Handle, sync::oneshot};
 
 use super::MarkWalk;
 use crate::{
-    base::{Cid, spawn_blocking},
+    base::{Cid, Kind, spawn_blocking},
     content::{
         CidSet, Content, ContentError,
         block_source::{BlockSource, check_pending_links, stream_closed},
     },
-    store::{Pin, PinKind},
+    store::{Pin, PinKind, StoreError},
 };
 
 /// The most blocks that are listed at a time.
@@ -62,7 +62,15 @@ impl PinnedBlocks {
                     // The object may be back; if not, the error names it.
                     self.source.get_uncached(&cid).await?;
                 }
-                self.open.extend(self.source.links(&cid).await?.into_iter().rev().map(|link| (link, kind)));
+                let links = self.source.links(&cid).await.map_err(|error| match error {
+                    ContentError::NotFoundOffline { cid } => StoreError::tier(
+                        Kind::NotFound,
+                        format!("this node lacks {cid}; 'ipfs-kit pin add' fetches it"),
+                    )
+                    .into(),
+                    error => error,
+                })?;
+                self.open.extend(links.into_iter().rev().map(|link| (link, kind)));
                 check_pending_links(self.open.len().saturating_sub(before))?;
             }
             page.push(cid);
