@@ -8,7 +8,7 @@ use super::{
     Submitter,
     topics::{MAX_ITEMS, Payload, submissions_topic, tasks_topic},
 };
-use crate::base::random;
+use crate::base::{PeerId, random};
 use crate::cluster::link::Link;
 use crate::cluster::model::{ClusterError, SignedSpec};
 use crate::net::NetError;
@@ -69,11 +69,14 @@ pub async fn linger(count: usize, most: usize) {
 
 /// The masters' topic needs a connection to the leader, since no member forwards its answers.
 async fn topic(link: &Link) -> String {
-    let submissions = submissions_topic(&link.cluster);
-    let subscribers = link.net.gossip().subscribers(&submissions).await;
+    if reaches(link, link.leader()).await { submissions_topic(&link.cluster) } else { tasks_topic(&link.cluster) }
+}
+
+/// Whether the masters' topic reaches this master directly, or without one all of them.
+pub async fn reaches(link: &Link, master: Option<PeerId>) -> bool {
+    let subscribers = link.net.gossip().subscribers(&submissions_topic(&link.cluster)).await;
     let hears = |master| master == link.peer || subscribers.contains(&master);
-    let is_heard = link.leader().map_or_else(|| link.masters().iter().all(|master| hears(master.peer)), hears);
-    if is_heard { submissions } else { tasks_topic(&link.cluster) }
+    master.map_or_else(|| link.masters().iter().all(|master| hears(master.peer)), hears)
 }
 
 /// Publishes messages; false if no peer received any.

@@ -20,7 +20,7 @@ use crate::cluster::model::{
 
 /// The backoff between publications of the same spec.
 const REPEAT: Backoff = Backoff { base: Duration::from_secs(1), max: Duration::from_secs(15) };
-/// After so many publications without a receipt, all members forward the spec: the leader may be out of reach.
+/// After so many publications without a receipt, all members forward the spec if the leader may be out of reach.
 const DIRECT_PUBLICATIONS: u32 = 3;
 /// The retry interval while no peer subscribes to the topic or no leader is known.
 const RETRY: Duration = Duration::from_millis(100);
@@ -111,7 +111,9 @@ pub async fn by_gossip(
     let repeating = async {
         let mut sent = 0;
         loop {
-            let is_heard = sent < DIRECT_PUBLICATIONS || author.receipts.refusal(&id).is_some();
+            let is_heard = sent < DIRECT_PUBLICATIONS
+                || author.receipts.refusal(&id).is_some()
+                || publisher::reaches(&author.link, None).await;
             let wait = if publish_to(author, signed, is_heard).await? {
                 sent += 1;
                 REPEAT.wait(sent, random::fraction() / 4.0)
