@@ -7,6 +7,8 @@ IPFS_KIT_BIN=$(realpath -m "${IPFS_KIT_BIN:-${CARGO_TARGET_DIR:-$HERE/../target}
 export IPFS_KIT_BIN
 verdict=FAILED
 trap 'echo "dashboard: $verdict"' EXIT
+# Syncs on a busy disk can stall a leader for seconds.
+if [ "$(df --output=avail /dev/shm | tail -n 1)" -gt 2000000 ]; then export TMPDIR=/dev/shm; fi
 cd "$HERE"
 [ $# -gt 0 ] || set -- source peer cluster
 

@@ -6,7 +6,7 @@ import { Dashboard, end, folder } from './tests/browser.mjs'
 
 const node = (name) => new Daemon(name, { TASKS_HANDLERS: 'render=/bin/sleep 1' })
 const master = await node('master-1').start()
-await master.run('cluster', 'init')
+await master.run('cluster', 'init', '--timing', 'wan')
 for (const name of ['master-2', 'master-3', 'worker-1', 'worker-2', 'worker-3'])
   await node(name).join(master, name.split('-')[0])
 const ui = await Dashboard.open(master)

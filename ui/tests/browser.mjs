@@ -41,7 +41,7 @@ export class Dashboard {
   static async open(daemon, view = '') {
     const ui = new Dashboard()
     const page = (ui.page = await browser.newPage({ viewport: SIZES.wide, reducedMotion: 'reduce' }))
-    page.setDefaultTimeout(UNEMBEDDED ? 15_000 : 45_000)
+    page.setDefaultTimeout(40_000)
     page.on('console', (line) => line.type() === 'error' && ui.errors.push(`${line.text()} ${line.location().url}`))
     page.on('pageerror', (error) => ui.errors.push(error.stack))
     page.on('request', (request) => request.url().startsWith('http://127.0.0.1:') || ui.errors.push(request.url()))

@@ -18,7 +18,8 @@ const control = folder('control', {
 })
 const node = (name) => new Daemon(name, { TASKS_HANDLERS: `shout=/bin/sh ${control}/shout ${control}` })
 const masters = [await node('master-1').start()]
-await masters[0].run('cluster', 'init')
+// With slow timers a busy machine causes no elections.
+await masters[0].run('cluster', 'init', '--timing', 'wan')
 for (const name of ['master-2', 'master-3']) masters.push(await node(name).join(masters[0], 'master'))
 await node('worker-1').join(masters[0], 'worker')
 const [first, own, third] = masters
@@ -181,6 +182,7 @@ step('the leader is killed, and the page shows the new one', async () => {
   await ui.figure('Leader', first.name)
   await first.kill()
   await ui.figure('Leader', /master-[23]/)
+  await ui.see(/master-[23] is the new leader/)
   await ui.see('The cluster needs attention')
   await ui.figure('Leader', await leader())
   await ui.inspect('overview')

@@ -1,10 +1,10 @@
 // The dashboard of a lone peer that requires tokens. The tests build on each other.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { chmodSync, readFileSync, readdirSync } from 'node:fs'
+import { readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
-import { Daemon, binary } from '../../sdk/js/scripts/daemon.mjs'
+import { Daemon, binary, scratch } from '../../sdk/js/scripts/daemon.mjs'
 import { ASSETS, Dashboard, end, folder } from './browser.mjs'
 
 const MARKUP = `<img src=x onerror=alert(1)> & "100%" #1?.txt`
@@ -29,9 +29,8 @@ test('the binary embeds the built files', { skip: !!process.env.UNEMBEDDED }, as
 })
 
 test('`ui` starts the browser from a terminal', () => {
-  const cwd = folder('bin', { browser: '#!/bin/sh\necho "$1" >opened' })
-  chmodSync(join(cwd, 'browser'), 0o755)
-  const env = { ...daemon.env, BROWSER: './browser', KIT: binary }
+  const cwd = scratch
+  const env = { ...daemon.env, BROWSER: join(import.meta.dirname, 'open.sh'), KIT: binary }
   const printed = execFileSync('script', ['-qec', 'mkfifo opened && "$KIT" ui && cat opened', '/dev/null'], {
     cwd,
     env,

@@ -34,7 +34,7 @@ export interface components {
     AlertReply: {
       /** The problem and its remedy */
       message: string
-      /** The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full` or `no-leader` */
+      /** The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing` or `no-leader` */
       name: string
       /** Peer ID of the member that has it; null when it is the cluster's */
       peer: string | null
@@ -48,17 +48,26 @@ export interface components {
     }
     /** A token without its secret. */
     ApiToken: {
+      /**
+       * Whether every member of the cluster accepts it
+       * @default false
+       */
+      cluster: boolean
       /** When it was created, in milliseconds since 1970 */
       created_ms: number
       /** Whether it has expired */
       expired: boolean
       /** When it expires, in milliseconds since 1970; null for never */
       expires_ms: number | null
+      /** Most bytes of those pins; null for no limit */
+      max_bytes: number | null
+      /** Most pins by the Pinning Service API; null for no limit */
+      max_pins: number | null
       /** Its name */
       name: string
       /** Most requests a second; null for the setting `api.rate_limit` */
       rate_limit: number | null
-      /** `read`, `write`, `tasks` or `admin` */
+      /** `read`, `write`, `tasks`, `pinning` or `admin` */
       scopes: string[]
     }
     /** The tokens of a node. */
@@ -128,10 +137,37 @@ export interface components {
       /** Its size in bytes. */
       Size: number
     }
+    /** The blocks that were moved or removed. */
+    BlockTotal: {
+      /** Their number */
+      blocks: number
+      /** Their bytes */
+      bytes: number
+    }
     /** Addresses of bootstrap peers. */
     BootstrapReply: {
       /** The addresses, sorted. */
       Peers: string[]
+    }
+    /** Where reads have found their blocks since the node's start. */
+    CacheStats: {
+      /** Blocks that the disk cache has evicted */
+      evictions: number
+      /** The sources, in the order in which they are tried */
+      tiers: components['schemas']['CacheTier'][]
+    }
+    /** A source of blocks. */
+    CacheTier: {
+      /** Blocks in it */
+      blocks: number
+      /** Their bytes */
+      bytes: number
+      /** Its limit in bytes; null for none */
+      capacity: number | null
+      /** Blocks read from it */
+      hits: number
+      /** `memory`, `disk` (the repo), `cache` (the disk cache), `s3` or `network` */
+      tier: string
     }
     /** A change of the cluster's settings. */
     ChangeReply: {
@@ -245,44 +281,65 @@ export interface components {
       /** The CID. */
       Cid: components['schemas']['CidLink']
     }
+    /** A pin in a list. */
+    ClusterPin: {
+      /** CID that is pinned */
+      cid: string
+      /** Its complete copies */
+      complete: number | null
+      /** When it was made, in milliseconds since 1970 */
+      created_ms: number | null
+      /** When it expires */
+      expires_ms: number | null
+      /** The `/ipns/` path that it follows */
+      follows: string | null
+      /** Its labels */
+      labels: {
+        [key: string]: string
+      }
+      /** Its name */
+      name: string | null
+      /** The job, token or other owner that has it, if no user does */
+      owner: string | null
+      /** `pinned`, `under-replicated` or `unavailable` */
+      state: string | null
+      /** The number of copies that the cluster keeps of it */
+      target: number | null
+    }
+    /** The pin of a user or of an owner. */
+    ClusterPinEntry: {
+      /** CID that is pinned */
+      cid: string
+      /** When it was made, in milliseconds since 1970 */
+      created_ms: number | null
+      /** When it expires */
+      expires_ms: number | null
+      /** The `/ipns/` path that it follows */
+      follows: string | null
+      /** Its labels */
+      labels: {
+        [key: string]: string
+      }
+      /** Its name */
+      name: string | null
+      /** The job, token or other owner that has it, if no user does */
+      owner: string | null
+    }
+    /** Pins of the cluster. */
+    ClusterPinPage: {
+      /** The roots. */
+      cids: string[]
+      /** For the next page; none at the end. */
+      next: string | null
+      /** The details, if asked for and unless the leader runs an earlier release. */
+      pins?: components['schemas']['ClusterPin'][] | null
+    }
     /** Pins of the cluster. */
     ClusterPinsReply: {
       /** The roots. */
       cids: string[]
       /** For the next page; none at the end. */
       next: string | null
-    }
-    /** [`StatusReply`] with fields of later versions. */
-    ClusterReply: {
-      /** Last log index that the answering master has applied */
-      applied: number
-      /** ID of the cluster */
-      cluster: string
-      /** Last committed Raft log index */
-      committed: number
-      /**
-       * Version of the formats that the masters use; it rises by itself when all of them are upgraded
-       * @default 0
-       */
-      feature_level: number
-      /**
-       * Whether there are no such problems
-       * @default false
-       */
-      healthy: boolean
-      /** Peer ID of the leader; null when none is known */
-      leader: string | null
-      /** The node that was asked. */
-      me: components['schemas']['MeReply']
-      /** The masters and workers, lost ones too. */
-      members: components['schemas']['MemberReply'][]
-      /** Raft term */
-      term: number
-      /**
-       * Problems for the operator to look at, such as a lost member or a wrong clock, each with its remedy
-       * @default []
-       */
-      warnings: string[]
     }
     /** The free resources of the members' machines. */
     ClusterResources: {
@@ -332,6 +389,8 @@ export interface components {
       reason: string | null
       /** `pinned`, `queued`, `copying`, `failed` or `away` */
       state: string
+      /** The member's zone */
+      zone: string | null
     }
     /** A setting of a daemon. */
     DaemonSetting: {
@@ -435,7 +494,7 @@ export interface components {
     }
     /** The facts of an event; those that its type does not have are left out. */
     EventData: {
-      /** The root of a pin, or the result of a task */
+      /** The root of a pin, or the result of a task or a job */
       cid?: string | null
       /** How many were missed, if that is known */
       count?: number | null
@@ -443,6 +502,8 @@ export interface components {
       error?: string | null
       /** The longest time from a heartbeat to the next event, in milliseconds */
       interval_ms?: number | null
+      /** The job's id */
+      job?: string | null
       /** The task's kind */
       kind?: string | null
       /** The name of a pin or an alert */
@@ -462,7 +523,7 @@ export interface components {
      * What a reader can choose.
      * @enum {string}
      */
-    EventTopic: 'peers' | 'members' | 'pins' | 'tasks' | 'alerts'
+    EventTopic: 'peers' | 'members' | 'pins' | 'tasks' | 'alerts' | 'jobs'
     /** Why a task runs where it does, or why nowhere. */
     ExplainReply: {
       /**
@@ -487,6 +548,12 @@ export interface components {
       error: string
       /** Task ID; null if it was not accepted */
       id: string | null
+    }
+    FailureReason: {
+      /** @default  */
+      details: string
+      /** A code such as `NOT_FOUND`. */
+      reason: string
     }
     /** An attempt that failed. */
     FailureReply: {
@@ -529,7 +596,7 @@ export interface components {
     }
     /** One finding. */
     Finding: {
-      /** `peers`, `dht`, `reachability`, `peering`, `router`, `gateway` or `denylist` */
+      /** `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier` or `handler` */
       about: string
       /** The remedy; null when none is needed */
       advice: string | null
@@ -697,6 +764,26 @@ export interface components {
       | {
           done: components['schemas']['JobOutput']
         }
+    /** A page of the detached jobs. */
+    JobList: {
+      /** The jobs, the newest first */
+      jobs: components['schemas']['JobStatus'][]
+      /** `after` for the next page; null on the last */
+      next: string | null
+    }
+    /** Lines that a task of a job has printed. */
+    JobLog: {
+      /** Name of its first entry */
+      first: string
+      /** Name of its stage */
+      stage: string
+      /** Task ID */
+      task: string
+      /** The lines; remarks of the node, such as the task's error, are in square brackets */
+      text: string
+      /** Peer ID of the member that runs or ran it */
+      worker: string | null
+    }
     /** The outcome of a job. */
     JobOutput: {
       /** CID of the folder with the results */
@@ -705,6 +792,21 @@ export interface components {
       entries: number
       /** The tasks that did not complete */
       failed: components['schemas']['FailedTask'][]
+      /**
+       * What may be unexpected about the results
+       * @default []
+       */
+      notes: string[]
+      /**
+       * Number of entries whose results were reused
+       * @default 0
+       */
+      reused: number
+      /**
+       * Its stages
+       * @default []
+       */
+      stages: components['schemas']['JobStage'][]
       /** Number of tasks */
       tasks: number
     }
@@ -722,6 +824,109 @@ export interface components {
       tasks: number
       /** Why one of its tasks waits, if none has ended for some seconds. */
       waiting: string | null
+    }
+    /** How far a stage of a job is. */
+    JobStage: {
+      /** CID of its results, once it has ended */
+      cid: string | null
+      /** Tasks that completed without an output */
+      empty: number
+      /** Tasks that have ended */
+      ended: number
+      /** Number of entries */
+      entries: number
+      /** Tasks that have failed */
+      failed: number
+      /** Its kind of task */
+      kind: string
+      /** Outputs that were merged with an equal one of the same name */
+      merged: number
+      /** Name of the stage */
+      name: string
+      /** CID of its input, once it runs */
+      over: string | null
+      /** Entries whose results were reused */
+      reused: number
+      /** Estimated seconds until its end */
+      seconds_left: number | null
+      /** `pending`, `running`, `completed`, `failed` or `cancelled` */
+      state: components['schemas']['JobState']
+      /** Number of tasks, reused ones included */
+      tasks: number
+      /** Why one of its tasks waits, if none has ended for some seconds */
+      waiting: string | null
+    }
+    /**
+     * The state of a job, a stage or a task. A failed task is `split` when two smaller ones replace it, `retried` when one does.
+     * @enum {string}
+     */
+    JobState: 'pending' | 'running' | 'completed' | 'failed' | 'cancelled' | 'split' | 'retried'
+    /** A detached job. */
+    JobStatus: {
+      /** Peer ID of the node that submitted it */
+      author: string
+      /** CID of the folder with the results; of a failed job, those so far */
+      cid: string | null
+      /** When it was submitted, in milliseconds since 1970 */
+      created_ms: number
+      /** Tasks that have ended */
+      ended: number
+      /** When it ended, in milliseconds since 1970 */
+      ended_ms: number | null
+      /** Number of entries of the stages that have begun */
+      entries: number
+      /** Why it failed */
+      error: string | null
+      /** The first of the tasks that did not complete */
+      failed: components['schemas']['FailedTask'][]
+      /** Job ID */
+      id: string
+      /** Its name */
+      name: string
+      /** What may be unexpected about the results */
+      notes: string[]
+      /** CID of its input */
+      over: string
+      /** Entries whose results were reused */
+      reused: number
+      /** Estimated seconds until the running stages end */
+      seconds_left: number | null
+      /** Its stages */
+      stages: components['schemas']['JobStage'][]
+      /** `pending` while its input is copied, `running`, `completed`, `failed` or `cancelled` */
+      state: components['schemas']['JobState']
+      /** Number of their tasks */
+      tasks: number
+      /** What it waits for, if that takes long */
+      waiting: string | null
+    }
+    /** A task of a detached job. */
+    JobTask: {
+      /** When it ended, in milliseconds since 1970 */
+      ended_ms: number | null
+      /** Number of its entries */
+      entries: number
+      /** Why it failed */
+      error: string | null
+      /** Name of the first */
+      first: string
+      /** Task ID */
+      id: string
+      /** Name of its stage */
+      stage: string
+      /** When that member got it, in milliseconds since 1970; null if the leader has not seen that */
+      started_ms: number | null
+      /** Its state */
+      state: components['schemas']['JobState']
+      /** Peer ID of the member that runs or ran it */
+      worker: string | null
+    }
+    /** A page of a job's tasks. */
+    JobTasks: {
+      /** `after` for the next page; null on the last */
+      next: number | null
+      /** The tasks, in the order of their submission */
+      tasks: components['schemas']['JobTask'][]
     }
     KeyRenameReply: {
       Id: string
@@ -919,6 +1124,19 @@ export interface components {
       /** For how long */
       seconds: number
     }
+    /** What a member says about itself. */
+    MemberName: {
+      /** Its setting `tasks.labels` */
+      labels: string[]
+      /** Its setting `node.name` */
+      name: string
+      /** Its peer ID */
+      peer: string
+      /** `gateway`, `observer` or `auto`, if that is its setting `role` */
+      preset: string | null
+      /** `master`, `worker` or `leecher` */
+      role: components['schemas']['Role']
+    }
     /** A member of the cluster. */
     MemberReply: {
       /** Multiaddresses on which it listens, as far as known */
@@ -944,12 +1162,19 @@ export interface components {
       disk_total: number
       /** By how many bytes an hour the free disk space changes; null during the first ten minutes */
       disk_trend: number | null
+      /**
+       * Its setting `tasks.labels`, such as `gpu` or `gpus=2`
+       * @default []
+       */
+      labels: string[]
       /** Load average over one minute */
       load: number
       /** Bytes of memory that programs can still have */
       memory_free: number
-      /** All bytes of memory */
+      /** All bytes of memory, or the limit of its cgroup */
       memory_total: number
+      /** Its setting `node.name`; null until it has told the cluster */
+      name: string | null
       /** Peer ID of the member */
       peer: string
       /** `master` or `worker` */
@@ -978,9 +1203,9 @@ export interface components {
     }
     /** A node with a copy. */
     MetaLocation: {
-      /** Its peer ID, or the address that a record names */
+      /** Its peer ID, the name of a service, or the address that a record names */
       peer: string
-      /** `here` for this node, `cluster` for a member that pins it, `provider` for a node that says in the DHT that it has it, `record` if only a record names it */
+      /** `here` for this node, `s3` for its tier, `cluster` for a member that pins it, `remote` for a pinning service, `provider` for a node that says in the DHT that it has it, `record` if only a record names it */
       source: string
     }
     /** Where copies of a CID are. */
@@ -1091,19 +1316,93 @@ export interface components {
       /** Number of records that were new here */
       new: number
     }
+    /** A member with its name. */
+    NamedMeReply: {
+      /** Its setting `node.name`; null until it has told the cluster */
+      name: string | null
+      /** Its node ID in the cluster, such as `1.7`; null for a leecher */
+      node: string | null
+      /** Peer ID of the node that was asked */
+      peer: string
+      /** `master`, `worker` or `leecher` */
+      role: string
+    }
+    /** A member with its name. */
+    NamedMemberReply: {
+      /** Multiaddresses on which it listens, as far as known */
+      addresses: string[]
+      /** Its setting `node.name`; null until it has told the cluster */
+      name: string | null
+      /** Its node ID in the cluster */
+      node: string
+      /** Peer ID of a master or worker, lost ones too */
+      peer: string
+      /** `master` or `worker` */
+      role: string
+      /** `alive`, `suspect`, `lost` or `draining` */
+      state: string
+      /** Whether it votes in Raft */
+      voter: boolean
+    }
+    /** The cluster's state, as one member sees it. */
+    NamedStatus: {
+      /** Last log index that the answering master has applied */
+      applied: number
+      /** ID of the cluster */
+      cluster: string
+      /** Last committed Raft log index */
+      committed: number
+      /**
+       * Version of the formats that the masters use; it rises by itself when all of them are upgraded
+       * @default 0
+       */
+      feature_level: number
+      /**
+       * Whether there are no such problems
+       * @default false
+       */
+      healthy: boolean
+      /** Peer ID of the leader; null when none is known */
+      leader: string | null
+      /** The node that was asked. */
+      me: components['schemas']['NamedMeReply']
+      /** The masters and workers, lost ones too. */
+      members: components['schemas']['NamedMemberReply'][]
+      /** Raft term */
+      term: number
+      /**
+       * Problems for the operator to look at, such as a lost member or a wrong clock, each with its remedy
+       * @default []
+       */
+      warnings: string[]
+    }
+    /** The members that have told their names. */
+    NamesReply: {
+      /** Masters, workers, and the leechers of the last two days */
+      members: components['schemas']['MemberName'][]
+    }
     /** A new token. */
     NewApiToken: {
+      /**
+       * Whether every member of the cluster accepts it
+       * @default false
+       */
+      cluster: boolean
       /** When it was created, in milliseconds since 1970 */
       created_ms: number
       /** Whether it has expired */
       expired: boolean
       /** When it expires, in milliseconds since 1970; null for never */
       expires_ms: number | null
+      /** Most bytes of those pins; null for no limit */
+      max_bytes: number | null
+      /** Most pins by the Pinning Service API; null for no limit */
+      max_pins: number | null
       /** Its name */
       name: string
       /** Most requests a second; null for the setting `api.rate_limit` */
       rate_limit: number | null
-      /** `read`, `write`, `tasks` or `admin` */
+      /** `read`, `write`, `tasks`, `pinning` or `admin` */
       scopes: string[]
       /** The secret, which is shown only once */
       token: string
@@ -1207,6 +1506,12 @@ export interface components {
       uptime: number
       workers: components['schemas']['Concurrency']
     }
+    PinCount: {
+      Failed: number
+      Pinned: number
+      Pinning: number
+      Queued: number
+    }
     /** A line of `pin/add`: the pins, or progress. */
     PinEvent: {
       /** Their bytes. */
@@ -1266,10 +1571,87 @@ export interface components {
       /** The round trip in nanoseconds. */
       Time: number
     }
+    /** The body of an error response. */
+    PinningFailure: {
+      error: components['schemas']['FailureReason']
+    }
+    /** What a client asks to be pinned. */
+    PinningPin: {
+      /** The root of the DAG. */
+      cid: string
+      /**
+       * Labels.
+       * @default {}
+       */
+      meta: {
+        [key: string]: string
+      }
+      /** A name of up to 255 characters. */
+      name?: string | null
+      /**
+       * Up to 20 addresses of peers that have the content.
+       * @default []
+       */
+      origins: string[]
+    }
+    /** A page of requests, the newest first. */
+    PinningResults: {
+      /** The number of all matches. */
+      count: number
+      results: components['schemas']['PinningStatus'][]
+    }
+    /** A request and its state. */
+    PinningStatus: {
+      /** When it was made, by RFC 3339; no two requests of a token have the same time. */
+      created: string
+      /**
+       * Addresses of the peers that fetch the content.
+       * @default []
+       */
+      delegates: string[]
+      /**
+       * `dag_size` once it is pinned; `status_details` if it has failed.
+       * @default {}
+       */
+      info: {
+        [key: string]: unknown
+      }
+      pin: components['schemas']['PinningPin']
+      requestid: string
+      /** `queued`, `pinning`, `pinned` or `failed`. */
+      status: string
+    }
     /** `pin/rm` and `pin/update`. */
     PinsReply: {
       /** The CIDs of the pins. */
       Pins: string[]
+    }
+    PluginList: {
+      /** The plugins, in the order of the settings */
+      plugins: components['schemas']['PluginStatus'][]
+    }
+    PluginResult: {
+      /** What the method returned */
+      result: unknown
+    }
+    /** @enum {string} */
+    PluginState: 'disabled' | 'starting' | 'running' | 'failed'
+    /** A plugin of the daemon. */
+    PluginStatus: {
+      /** Whether it is meant to run */
+      enabled: boolean
+      /** The reason of the last failure */
+      error: string | null
+      /** How often it has crashed, hung or failed to start */
+      failures: number
+      /** The methods that it offered at its last start */
+      methods: string[]
+      /** Its name */
+      name: string
+      /** The scopes of its token */
+      scopes: string[]
+      /** `disabled`, `starting`, `running`, or `failed` until its next start */
+      state: components['schemas']['PluginState']
     }
     /** The concurrent calls of a costly route. */
     PoolStatus: {
@@ -1339,6 +1721,11 @@ export interface components {
       /** Its topic, in multibase */
       topicIDs: string[]
     }
+    /** The reply of a node that is ready. */
+    Ready: {
+      /** true: a node that is not ready answers with an error */
+      ready: boolean
+    }
     RecordFields: {
       Sequence: number
       TTL: number
@@ -1359,6 +1746,78 @@ export interface components {
        */
       Ref: string
     }
+    RegistryList: {
+      /** The latest version of each name */
+      versions: components['schemas']['RegistryVersion'][]
+    }
+    RegistryLog: {
+      /** The changes of aliases, the newest first */
+      moves: components['schemas']['RegistryMove'][]
+      /** The versions, the newest first */
+      versions: components['schemas']['RegistryVersion'][]
+    }
+    /** A change of an alias. */
+    RegistryMove: {
+      /** The alias that was moved */
+      alias: string
+      /** Peer ID of the node that moved it */
+      author: string
+      /** When, in milliseconds since 1970 */
+      created_ms: number
+      /** The id of its new version; null if it was removed */
+      id: string | null
+      /** One more than that of the previous move; the highest counts */
+      sequence: number
+    }
+    RegistrySource: {
+      /** The id of a version that it was made from, or another CID */
+      cid: string
+      /** That version, as `dataset:NAME@3` */
+      reference: string | null
+    }
+    /** A version of a dataset or a model. */
+    RegistryVersion: {
+      /** The aliases that point to it */
+      aliases: string[]
+      /** Peer ID of the node that pushed it */
+      author: string
+      /** CID of its files */
+      cid: string
+      /** When, in milliseconds since 1970 */
+      created_ms: number
+      /** CID of its manifest, which is pinned; `NAME@ID` always means this version */
+      id: string
+      /** What has changed */
+      message: string | null
+      /** Measured numbers by name */
+      metrics: unknown
+      /** Name of the dataset or model */
+      name: string
+      /** Settings that it was made with, as texts by name */
+      params: unknown
+      /** Kind, name and number, as `model:NAME@3` */
+      reference: string
+      /** Bytes of its blocks */
+      size: number | null
+      /** What it was made from */
+      sources: components['schemas']['RegistrySource'][]
+      /** Its number, from 1 */
+      version: number
+    }
+    /** A pin at a service. */
+    RemotePin: {
+      Cid: string
+      Name: string
+      Status: string
+    }
+    RemoteService: {
+      ApiEndpoint: string
+      Service: string
+      Stat?: components['schemas']['ServiceStat'] | null
+    }
+    RemoteServices: {
+      RemoteServices: components['schemas']['RemoteService'][]
+    }
     /** A line of `block/rm`. */
     Removed: {
       /** Why it was not removed; empty when it was. */
@@ -1374,6 +1833,11 @@ export interface components {
       complete: number
       /** The members that hold it or are to hold it */
       copies: components['schemas']['CopyReply'][]
+      /**
+       * The pins that keep it, up to 100; one with another CID was updated, and keeps it until that is copied
+       * @default []
+       */
+      entries: components['schemas']['ClusterPinEntry'][]
       /** Its minimum of copies */
       min: number
       /** Whether at least the minimum of copies is complete */
@@ -1461,6 +1925,8 @@ export interface components {
       /** Name of the backend */
       name: string
     }
+    /** The role of a cluster member. A node without a cluster is a plain peer and has none. */
+    Role: 'master' | 'worker' | 'leecher'
     /** The settings of the cluster after a rollback. */
     RollbackReply: {
       /** The new revision, which has the values of the old one */
@@ -1505,11 +1971,27 @@ export interface components {
       /** Its id. */
       ID: string
     }
+    /** Some files, as columns of equal length. */
+    SamplePage: {
+      /** Their CIDs */
+      cids: string[]
+      /** Their paths below the folder */
+      paths: string[]
+      /** Their bytes */
+      sizes: number[]
+    }
     /**
      * A permission. `admin` includes the others, which are independent.
      * @enum {string}
      */
-    Scope: 'read' | 'write' | 'tasks' | 'admin'
+    Scope: 'read' | 'write' | 'tasks' | 'pinning' | 'admin'
+    ServiceStat: {
+      /** Why it is invalid; not in Kubo. */
+      Error?: string | null
+      PinCount?: components['schemas']['PinCount'] | null
+      /** `valid` or `invalid`. */
+      Status: string
+    }
     /** The caller of a request. */
     Session: {
       /** When its token expires, in milliseconds since 1970; null for never */
@@ -1719,6 +2201,13 @@ export interface components {
       /** The connected peers; null when there are none, as in Kubo. */
       Peers: components['schemas']['SwarmPeer'][] | null
     }
+    /** A page of tasks, with their times and needs. */
+    TaskPage: {
+      /** For the next page; none at the end. */
+      next: string | null
+      /** The tasks. */
+      tasks: components['schemas']['TaskReport'][]
+    }
     /** A task; fields that are not known yet are null. */
     TaskReply: {
       /**
@@ -1855,6 +2344,11 @@ export interface components {
        */
       kind: string | null
       /**
+       * What it needs of a worker, such as `gpu` or `cores=4`
+       * @default []
+       */
+      needs: string[]
+      /**
        * Peer ID of the master that signed the receipt of its outcome
        * @default null
        */
@@ -1885,12 +2379,68 @@ export interface components {
        */
       worker: string | null
     }
-    /** A page of tasks. */
-    TasksReply: {
-      /** For the next page; none at the end. */
-      next: string | null
-      /** The tasks. */
-      tasks: components['schemas']['TaskReply'][]
+    /** A tier, and what this node has in it. */
+    Tier: {
+      /** Their bytes */
+      bytes: number
+      /** A file on the node with the access key; null for the node's environment */
+      credentials_file: string | null
+      /** The server's URL; null for Amazon S3 */
+      endpoint: string | null
+      /** This node's folder below the URL */
+      folder: string
+      /** The tier's name */
+      name: string
+      /** Its CAR objects */
+      packs: number
+      /** The bucket's region; null for `us-east-1` */
+      region: string | null
+      /** `s3://BUCKET` or `s3://BUCKET/PREFIX` */
+      url: string
+    }
+    /** A problem of a tier. */
+    TierAlert: {
+      /** The problem and its remedy */
+      message: string
+      /** `tier-unreachable`, `tier-throttled`, `tier-denied` or `tier-damaged` */
+      name: string
+      /** The tier's name */
+      tier: string
+    }
+    /** The tiers of a node. */
+    TierList: {
+      /** The tiers; cold content goes to the last */
+      tiers: components['schemas']['Tier'][]
+    }
+    /** The result of a recovery. */
+    TierRecovery: {
+      /** Blocks that this node lacked */
+      blocks: number
+      /** Their bytes */
+      bytes: number
+      /** Why objects were skipped */
+      damaged: string[]
+      /** The folder that was read */
+      folder: string
+      /** CIDs of the other pins, of which the folder lacks blocks */
+      incomplete: string[]
+      /** Pins of the folder that this node has now */
+      pins: number
+    }
+    /** Where blocks are. */
+    TierStatus: {
+      /** The open alerts */
+      alerts: components['schemas']['TierAlert'][]
+      /** Blocks in tiers */
+      archived_blocks: number
+      /** Their bytes */
+      archived_bytes: number
+      /** Blocks on the disk */
+      local_blocks: number
+      /** Their bytes */
+      local_bytes: number
+      /** S3 requests since the node's start */
+      requests: number
     }
     /** A token for joining the cluster. */
     TokenReply: {
@@ -2148,6 +2698,8 @@ export interface components {
             'mtime-nsecs'?: number
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2164,6 +2716,8 @@ export interface components {
             arg: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2178,6 +2732,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2192,6 +2748,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2208,6 +2766,8 @@ export interface components {
             peer?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2224,6 +2784,8 @@ export interface components {
             arg: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2245,6 +2807,8 @@ export interface components {
             'allow-big-block'?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2265,6 +2829,8 @@ export interface components {
             quiet?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2281,6 +2847,8 @@ export interface components {
             arg: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2295,6 +2863,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2311,6 +2881,8 @@ export interface components {
             arg: string[]
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2325,6 +2897,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2339,6 +2913,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2357,6 +2933,8 @@ export interface components {
             all?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2371,6 +2949,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2391,6 +2971,8 @@ export interface components {
             length?: number
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2406,6 +2988,8 @@ export interface components {
             arg: string[]
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2420,6 +3004,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2436,6 +3022,8 @@ export interface components {
             supported?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2460,6 +3048,8 @@ export interface components {
             b?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2474,6 +3064,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2490,6 +3082,8 @@ export interface components {
             arg: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2504,13 +3098,15 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
             'cid-base'?: string
           }
         }
-        json: components['schemas']['MemberReply'][]
+        json: components['schemas']['NamedMemberReply'][]
       }
       /** Pin in the cluster */
       'POST /api/v0/cluster/pin/add': {
@@ -2526,6 +3122,8 @@ export interface components {
             'replication-max'?: number
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2542,6 +3140,8 @@ export interface components {
             arg: string[]
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2558,6 +3158,8 @@ export interface components {
             after?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2576,6 +3178,8 @@ export interface components {
             after?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2590,6 +3194,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2610,6 +3216,8 @@ export interface components {
             bool?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2624,6 +3232,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2642,6 +3252,8 @@ export interface components {
             'local-only'?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2659,6 +3271,8 @@ export interface components {
             'output-codec'?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2680,6 +3294,8 @@ export interface components {
             'allow-big-block'?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2704,6 +3320,8 @@ export interface components {
             'allow-big-block'?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2720,6 +3338,8 @@ export interface components {
             arg: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2738,6 +3358,8 @@ export interface components {
             progress?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2758,6 +3380,8 @@ export interface components {
             hash?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2774,6 +3398,8 @@ export interface components {
             arg: string[]
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2792,6 +3418,8 @@ export interface components {
             confirm: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2814,6 +3442,8 @@ export interface components {
             flush?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2830,6 +3460,8 @@ export interface components {
             arg?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2848,6 +3480,8 @@ export interface components {
             long?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2872,6 +3506,8 @@ export interface components {
             flush?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2892,6 +3528,8 @@ export interface components {
             flush?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2912,6 +3550,8 @@ export interface components {
             count?: number
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2931,6 +3571,8 @@ export interface components {
             force?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2949,6 +3591,8 @@ export interface components {
             'with-local'?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -2969,6 +3613,8 @@ export interface components {
             'mtime-nsecs'?: number
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3003,6 +3649,8 @@ export interface components {
             flush?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3025,6 +3673,8 @@ export interface components {
             'compression-level'?: number
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3042,6 +3692,8 @@ export interface components {
             'peerid-base'?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3067,6 +3719,8 @@ export interface components {
             'ipns-base'?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3085,6 +3739,8 @@ export interface components {
             'ipns-base'?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3101,6 +3757,8 @@ export interface components {
             'ipns-base'?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3117,6 +3775,8 @@ export interface components {
             'ipns-base'?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3137,6 +3797,8 @@ export interface components {
             'ipns-base'?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3155,6 +3817,8 @@ export interface components {
             'ipns-base'?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3173,6 +3837,8 @@ export interface components {
             'ipns-base'?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3193,6 +3859,8 @@ export interface components {
             'ipns-base'?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3209,6 +3877,8 @@ export interface components {
             arg?: string[]
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3223,6 +3893,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3239,6 +3911,8 @@ export interface components {
             'log-level'?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3261,6 +3935,8 @@ export interface components {
             stream?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3275,6 +3951,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3290,6 +3968,8 @@ export interface components {
             b?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3303,6 +3983,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3319,6 +4001,8 @@ export interface components {
             b?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3334,6 +4018,8 @@ export interface components {
             arg: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3351,6 +4037,8 @@ export interface components {
             dump?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3381,6 +4069,8 @@ export interface components {
             'ipns-base'?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3397,6 +4087,8 @@ export interface components {
             arg: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3419,6 +4111,8 @@ export interface components {
             'dht-timeout'?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3441,6 +4135,8 @@ export interface components {
             progress?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3468,6 +4164,8 @@ export interface components {
             stream?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3476,6 +4174,134 @@ export interface components {
         }
         json: components['schemas']['PinList'] | components['schemas']['PinLine']
         line: components['schemas']['PinList'] | components['schemas']['PinLine']
+      }
+      /** Pin at a remote service */
+      'POST /api/v0/pin/remote/add': {
+        request: {
+          query: {
+            /** The name of the service */
+            service: string
+            /** The pin's name */
+            name?: string
+            /** A CID or path */
+            arg: string
+            /** Reply without waiting until it is pinned */
+            background?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['RemotePin']
+      }
+      /** List the pins at a remote service */
+      'POST /api/v0/pin/remote/ls': {
+        request: {
+          query: {
+            /** The name of the service */
+            service: string
+            /** The pin's name */
+            name?: string
+            /** Up to 10 CIDs, separated by commas */
+            cid?: string
+            /** `queued`, `pinning`, `pinned` (the default) or `failed`, separated by commas */
+            status?: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        line: components['schemas']['RemotePin']
+      }
+      /** Remove pins at a remote service */
+      'POST /api/v0/pin/remote/rm': {
+        request: {
+          query: {
+            /** The name of the service */
+            service: string
+            /** The pin's name */
+            name?: string
+            /** Up to 10 CIDs, separated by commas */
+            cid?: string
+            /** `queued`, `pinning`, `pinned` (the default) or `failed`, separated by commas */
+            status?: string
+            /** Allow more than one */
+            force?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
+      }
+      /** Add a remote pinning service */
+      'POST /api/v0/pin/remote/service/add': {
+        request: {
+          query: {
+            /** Its name, endpoint and key */
+            arg: string[]
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
+      }
+      /** List the remote pinning services */
+      'POST /api/v0/pin/remote/service/ls': {
+        request: {
+          query?: {
+            /** Ask each for its numbers of pins */
+            stat?: boolean
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: components['schemas']['RemoteServices']
+      }
+      /** Forget a remote pinning service */
+      'POST /api/v0/pin/remote/service/rm': {
+        request: {
+          query: {
+            /** Its name */
+            arg: string
+            /** Time limit of the whole request */
+            timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
+            /** Use only blocks in the repo */
+            offline?: boolean
+            /** Multibase of the CIDs in the reply */
+            'cid-base'?: string
+          }
+        }
+        json: null
       }
       /** Remove pins */
       'POST /api/v0/pin/rm': {
@@ -3489,6 +4315,8 @@ export interface components {
             explain?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3507,6 +4335,8 @@ export interface components {
             unpin?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3527,6 +4357,8 @@ export interface components {
             quiet?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3545,6 +4377,8 @@ export interface components {
             count?: number
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3559,6 +4393,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3573,6 +4409,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3589,6 +4427,8 @@ export interface components {
             arg?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3605,6 +4445,8 @@ export interface components {
             arg: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3621,6 +4463,8 @@ export interface components {
             arg: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3647,6 +4491,8 @@ export interface components {
             'max-depth'?: number
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3661,6 +4507,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3679,6 +4527,8 @@ export interface components {
             'stream-errors'?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3693,6 +4543,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3709,6 +4561,8 @@ export interface components {
             'size-only'?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3729,6 +4583,8 @@ export interface components {
             'heal-timeout'?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3743,6 +4599,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3761,6 +4619,8 @@ export interface components {
             recursive?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3777,6 +4637,8 @@ export interface components {
             arg: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3795,6 +4657,8 @@ export interface components {
             'num-providers'?: number
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3811,6 +4675,8 @@ export interface components {
             arg: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3829,6 +4695,8 @@ export interface components {
             recursive?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3847,6 +4715,8 @@ export interface components {
             arg: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3861,6 +4731,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3875,6 +4747,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3889,6 +4763,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3911,6 +4787,8 @@ export interface components {
             interval?: string
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3927,6 +4805,8 @@ export interface components {
             arg?: string[]
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3941,6 +4821,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3957,6 +4839,8 @@ export interface components {
             'size-only'?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3971,6 +4855,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3985,6 +4871,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -3999,6 +4887,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -4013,6 +4903,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -4029,6 +4921,8 @@ export interface components {
             id?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -4045,6 +4939,8 @@ export interface components {
             arg: string[]
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -4061,6 +4957,8 @@ export interface components {
             arg: string[]
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -4075,6 +4973,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -4091,6 +4991,8 @@ export interface components {
             arg: string[]
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -4107,6 +5009,8 @@ export interface components {
             arg: string[]
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -4123,6 +5027,8 @@ export interface components {
             arg: string[]
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -4137,6 +5043,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -4153,6 +5061,8 @@ export interface components {
             arg: string[]
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -4175,6 +5085,8 @@ export interface components {
             verbose?: boolean
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -4189,6 +5101,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -4203,6 +5117,8 @@ export interface components {
           query?: {
             /** Time limit of the whole request */
             timeout?: string
+            /** Time limit for each missing block; not in Kubo */
+            'block-timeout'?: string
             /** Use only blocks in the repo */
             offline?: boolean
             /** Multibase of the CIDs in the reply */
@@ -4221,12 +5137,18 @@ export interface components {
         request: {
           /** A token to create. */
           body: {
+            /** Whether every member of the cluster accepts it; only masters create such tokens */
+            cluster?: boolean
+            /** Most bytes of those pins; unlimited by default */
+            max_bytes?: number | null
+            /** Most pins that it may hold by the Pinning Service API; unlimited by default */
+            max_pins?: number | null
             /** Its name, for lists and the audit log */
             name: string
             /** Most requests a second; by default the setting `api.rate_limit` */
             rate_limit?: number | null
             /** Its permissions */
-            scopes: ('read' | 'write' | 'tasks' | 'admin')[]
+            scopes: ('read' | 'write' | 'tasks' | 'pinning' | 'admin')[]
             /** Its lifetime; unlimited by default */
             ttl_seconds?: number | null
           }
@@ -4243,6 +5165,16 @@ export interface components {
           }
         }
         json: components['schemas']['ApiToken']
+      }
+      /** Empty the disk cache */
+      'POST /api/v2/cache/clear': {
+        request: unknown
+        json: components['schemas']['BlockTotal']
+      }
+      /** Show the hits of memory, disk, cache, S3 and network */
+      'GET /api/v2/cache/stats': {
+        request: unknown
+        json: components['schemas']['CacheStats']
       }
       /** List open alerts */
       'GET /api/v2/cluster/alerts': {
@@ -4323,7 +5255,7 @@ export interface components {
         request: {
           /** The request body of the routes that name a member. */
           body: {
-            /** Its peer id or node id. */
+            /** Its name, peer id or node id. */
             member: string
           }
         }
@@ -4357,15 +5289,32 @@ export interface components {
         }
         json: components['schemas']['LeaveReply']
       }
+      /** List the members' names and labels */
+      'GET /api/v2/cluster/names': {
+        request: unknown
+        json: components['schemas']['NamesReply']
+      }
       /** List masters and workers */
       'GET /api/v2/cluster/peers': {
         request: unknown
-        json: components['schemas']['MemberReply'][]
+        json: components['schemas']['NamedMemberReply'][]
       }
       /** List the cluster's pins */
       'GET /api/v2/cluster/pins': {
         request: {
           query?: {
+            /** Reply with `pins` too; the next five parameters imply it */
+            details?: boolean
+            /** Only pins with this name; `START*` for all that begin so, sorted by name */
+            name?: string
+            /** Only pins with this `KEY=VALUE`; the value may end with `*`; may be repeated */
+            label?: string
+            /** Only pins of this owner; it may end with `*` */
+            owner?: string
+            /** Only pins that expire within this time */
+            expires_within?: string
+            /** The most pins in the page, up to 2,000 */
+            limit?: number
             /** `next` of the previous page */
             after?: string
             /**
@@ -4375,7 +5324,7 @@ export interface components {
             state?: 'pinned' | 'under-replicated' | 'unavailable' | 'queued' | 'copying' | 'failed'
           }
         }
-        json: components['schemas']['ClusterPinsReply']
+        json: components['schemas']['ClusterPinPage']
       }
       /** Pin DAGs in the cluster */
       'POST /api/v2/cluster/pins': {
@@ -4386,10 +5335,42 @@ export interface components {
             cids: string[]
             /** The number of copies of added pins; without it they follow the cluster's settings. */
             copies?: number | null
+            /** Remove them after this time, such as `30d`; without it they stay. */
+            expire_in?: string | null
+            /** `cids` are `/ipns/` paths, and the pins move with their names. */
+            follow?: boolean | null
+            /** Labels to set; an empty value removes one. */
+            labels?: {
+              [key: string]: string
+            } | null
             /** Their maximum. */
             max_copies?: number | null
             /** Their minimum. */
             min_copies?: number | null
+            /** Their name. An existing pin keeps its own unless one is given; an empty one removes it. */
+            name?: string | null
+            /** Pin for this owner, apart from users and other owners. */
+            owner?: string | null
+          }
+        }
+        json: components['schemas']['ClusterPinsReply']
+      }
+      /** Add pins that each have their own details */
+      'POST /api/v2/cluster/pins/import': {
+        request: {
+          body: {
+            /** Each with `cid`, and optionally `name`, `labels`, `expires_ms`, `copies` and `min_copies`. */
+            pins: {
+              cid: string
+              copies?: number | null
+              expires_ms?: number | null
+              /** @default {} */
+              labels?: {
+                [key: string]: string
+              }
+              min_copies?: number | null
+              name?: string | null
+            }[]
           }
         }
         json: components['schemas']['ClusterPinsReply']
@@ -4404,6 +5385,8 @@ export interface components {
         request: {
           /** The request body of the routes that change pins. */
           body: {
+            /** Remove all pins of the owner. */
+            all?: boolean | null
             /** The roots. */
             cids: string[]
             /** The number of copies of added pins; without it they follow the cluster's settings. */
@@ -4412,6 +5395,8 @@ export interface components {
             max_copies?: number | null
             /** Their minimum. */
             min_copies?: number | null
+            /** Remove the pins of this owner instead of the user's. */
+            owner?: string | null
           }
         }
         json: components['schemas']['ClusterPinsReply']
@@ -4428,6 +5413,20 @@ export interface components {
         }
         json: components['schemas']['ReplicasReply']
       }
+      /** Move a pin to another CID */
+      'POST /api/v2/cluster/pins/update': {
+        request: {
+          body: {
+            /** The pinned root. */
+            from: string
+            /** The pin's owner, if it has one. */
+            owner?: string | null
+            /** The root that takes its place. */
+            to: string
+          }
+        }
+        json: components['schemas']['ClusterPinsReply']
+      }
       /** Remove a member */
       'POST /api/v2/cluster/remove': {
         request: {
@@ -4438,7 +5437,7 @@ export interface components {
              * @default false
              */
             force?: boolean
-            /** The member's peer id or node id. */
+            /** The member's name, peer id or node id. */
             member: string
           }
         }
@@ -4454,7 +5453,7 @@ export interface components {
         request: {
           /** The request body of `POST /api/v1/cluster/set-role`. */
           body: {
-            /** The member's peer id or node id. */
+            /** The member's name, peer id or node id. */
             member: string
             /** Its new role. */
             role: 'master' | 'worker' | 'leecher'
@@ -4465,7 +5464,7 @@ export interface components {
       /** Show the cluster */
       'GET /api/v2/cluster/status': {
         request: unknown
-        json: components['schemas']['ClusterReply']
+        json: components['schemas']['NamedStatus']
       }
       /** Create a join token */
       'POST /api/v2/cluster/token': {
@@ -4505,7 +5504,7 @@ export interface components {
           /** The request body of `POST /api/v1/cluster/transfer-leader`. */
           body: {
             /**
-             * The next leader's peer id or node id; by default the master that answers first.
+             * The next leader's name, peer id or node id; by default the master that answers first.
              * @default null
              */
             member?: string | null
@@ -4518,7 +5517,7 @@ export interface components {
         request: {
           /** The request body of the routes that name a member. */
           body: {
-            /** Its peer id or node id. */
+            /** Its name, peer id or node id. */
             member: string
           }
         }
@@ -4562,6 +5561,23 @@ export interface components {
           }
         }
       }
+      /** List the detached jobs, the newest first */
+      'GET /api/v2/jobs': {
+        request: {
+          query?: {
+            /**
+             * Only those in this state
+             * @enum {string}
+             */
+            state?: 'pending' | 'running' | 'completed' | 'failed' | 'cancelled'
+            /** `next` of the previous page */
+            after?: string
+            /** Jobs of a page, 100 at most */
+            limit?: number
+          }
+        }
+        json: components['schemas']['JobList']
+      }
       /** Run a job, which ends with the request */
       'POST /api/v2/jobs': {
         request: {
@@ -4572,11 +5588,17 @@ export interface components {
              * @default null
              */
             chunk?: number | null
+            /** The first stage's program runs once for each file, and its standard output is the result. */
+            each?: boolean
+            /** The first stage gets only the files, at any depth, that match one of these patterns. */
+            glob?: string[]
             /**
              * The kind of task.
              * @default
              */
             kind?: string
+            /** Its name in lists; by default that of its first stage. */
+            name?: string | null
             /**
              * CID of a folder or a list, or a path to one.
              * @default
@@ -4599,6 +5621,96 @@ export interface components {
              * @default 0
              */
             priority?: number
+            /** CID of a program to run, instead of `kind`. */
+            program?: string | null
+            /** The kind of a last stage, whose only task gets all results of the one before. */
+            reduce?: string | null
+            /** How often a failed task is repeated. */
+            retries?: number
+            /** Whether results of the same handler, parameters and input are reused; by default those of deterministic handlers. */
+            reuse?: boolean | null
+            /** Stages with settings of their own, instead of `kind`, `program`, `then` and `reduce`. The last has the job's result. */
+            stages?: {
+              /**
+               * Earlier stages that have to complete first, besides those that it reads.
+               * @default []
+               */
+              after?: string[]
+              /**
+               * Entries for each task.
+               * @default null
+               */
+              chunk?: number | null
+              /**
+               * The program runs once for each file, and its standard output is the result.
+               * @default false
+               */
+              each?: boolean
+              /**
+               * Only the files, at any depth, that match one of these patterns.
+               * @default []
+               */
+              glob?: string[]
+              /**
+               * The kind of task.
+               * @default
+               */
+              kind?: string
+              /**
+               * Its name, by which later stages use its results; by default its kind.
+               * @default null
+               */
+              name?: string | null
+              /**
+               * Requirements for the machines that run its tasks.
+               * @default []
+               */
+              needs?: string[]
+              /**
+               * `input`, an earlier stage or a CID, or a path below one; by default the stage before.
+               * @default null
+               */
+              over?: string | null
+              /**
+               * Parameters of its tasks, besides the job's.
+               * @default {}
+               */
+              params?: {
+                [key: string]: string
+              }
+              /**
+               * CID of a program to run, instead of `kind`.
+               * @default null
+               */
+              program?: string | null
+              /**
+               * One task gets the whole input.
+               * @default false
+               */
+              reduce?: boolean
+              /**
+               * How often a failed task is repeated.
+               * @default null
+               */
+              retries?: number | null
+              /**
+               * The pause before that, such as `30s`; a second by default.
+               * @default null
+               */
+              retry_delay?: string | null
+              /**
+               * Whether results are reused.
+               * @default null
+               */
+              reuse?: boolean | null
+              /**
+               * Further entries of every task's input by their names, each written as `over`.
+               * @default {}
+               */
+              with?: {
+                [key: string]: string
+              }
+            }[]
             /**
              * The kinds of later stages, each of which runs over the results of the one before.
              * @default []
@@ -4614,6 +5726,224 @@ export interface components {
           }
         }
         line: components['schemas']['JobEvent']
+      }
+      /** Cancel a job and its tasks */
+      'POST /api/v2/jobs/cancel': {
+        request: {
+          query: {
+            /** The job's ID */
+            id: string
+          }
+        }
+        json: components['schemas']['JobStatus']
+      }
+      /** Read what a job's tasks have printed */
+      'GET /api/v2/jobs/logs': {
+        request: {
+          query: {
+            /** The job's ID */
+            id: string
+            /** Continue until the job ends */
+            follow?: boolean
+            /** Only failed tasks */
+            failed?: boolean
+          }
+        }
+        line: components['schemas']['JobLog']
+      }
+      /** Run what is missing of a failed or cancelled job */
+      'POST /api/v2/jobs/retry': {
+        request: {
+          query: {
+            /** The job's ID */
+            id: string
+          }
+        }
+        json: components['schemas']['JobStatus']
+      }
+      /** Show a job and its stages */
+      'GET /api/v2/jobs/status': {
+        request: {
+          query: {
+            /** The job's ID */
+            id: string
+            /** How long to wait for its end, 20,000 at most */
+            wait_ms?: number
+          }
+        }
+        json: components['schemas']['JobStatus']
+      }
+      /** Submit a job that outlives the request */
+      'POST /api/v2/jobs/submit': {
+        request: {
+          query?: {
+            /** Any text; a later request with the same key on this node names the same job */
+            key?: string
+          }
+          /** The description of a job. */
+          body: {
+            /**
+             * Entries for each task; by default as many as make 100 tasks, and fewer where they are large.
+             * @default null
+             */
+            chunk?: number | null
+            /** The first stage's program runs once for each file, and its standard output is the result. */
+            each?: boolean
+            /** The first stage gets only the files, at any depth, that match one of these patterns. */
+            glob?: string[]
+            /**
+             * The kind of task.
+             * @default
+             */
+            kind?: string
+            /** Its name in lists; by default that of its first stage. */
+            name?: string | null
+            /**
+             * CID of a folder or a list, or a path to one.
+             * @default
+             */
+            over?: string
+            /**
+             * Most tasks at a time; 0 runs them on this node alone. By default 256, and more while tasks are short.
+             * @default null
+             */
+            parallel?: number | null
+            /**
+             * Parameters of every task.
+             * @default {}
+             */
+            params?: {
+              [key: string]: string
+            }
+            /**
+             * Priority of every task.
+             * @default 0
+             */
+            priority?: number
+            /** CID of a program to run, instead of `kind`. */
+            program?: string | null
+            /** The kind of a last stage, whose only task gets all results of the one before. */
+            reduce?: string | null
+            /** How often a failed task is repeated. */
+            retries?: number
+            /** Whether results of the same handler, parameters and input are reused; by default those of deterministic handlers. */
+            reuse?: boolean | null
+            /** Stages with settings of their own, instead of `kind`, `program`, `then` and `reduce`. The last has the job's result. */
+            stages?: {
+              /**
+               * Earlier stages that have to complete first, besides those that it reads.
+               * @default []
+               */
+              after?: string[]
+              /**
+               * Entries for each task.
+               * @default null
+               */
+              chunk?: number | null
+              /**
+               * The program runs once for each file, and its standard output is the result.
+               * @default false
+               */
+              each?: boolean
+              /**
+               * Only the files, at any depth, that match one of these patterns.
+               * @default []
+               */
+              glob?: string[]
+              /**
+               * The kind of task.
+               * @default
+               */
+              kind?: string
+              /**
+               * Its name, by which later stages use its results; by default its kind.
+               * @default null
+               */
+              name?: string | null
+              /**
+               * Requirements for the machines that run its tasks.
+               * @default []
+               */
+              needs?: string[]
+              /**
+               * `input`, an earlier stage or a CID, or a path below one; by default the stage before.
+               * @default null
+               */
+              over?: string | null
+              /**
+               * Parameters of its tasks, besides the job's.
+               * @default {}
+               */
+              params?: {
+                [key: string]: string
+              }
+              /**
+               * CID of a program to run, instead of `kind`.
+               * @default null
+               */
+              program?: string | null
+              /**
+               * One task gets the whole input.
+               * @default false
+               */
+              reduce?: boolean
+              /**
+               * How often a failed task is repeated.
+               * @default null
+               */
+              retries?: number | null
+              /**
+               * The pause before that, such as `30s`; a second by default.
+               * @default null
+               */
+              retry_delay?: string | null
+              /**
+               * Whether results are reused.
+               * @default null
+               */
+              reuse?: boolean | null
+              /**
+               * Further entries of every task's input by their names, each written as `over`.
+               * @default {}
+               */
+              with?: {
+                [key: string]: string
+              }
+            }[]
+            /**
+             * The kinds of later stages, each of which runs over the results of the one before.
+             * @default []
+             */
+            then?: string[]
+            /**
+             * Further entries of every task's input: CIDs or paths by their names.
+             * @default {}
+             */
+            with?: {
+              [key: string]: string
+            }
+          }
+        }
+        json: components['schemas']['JobStatus']
+      }
+      /** List a job's tasks with workers and times */
+      'GET /api/v2/jobs/tasks': {
+        request: {
+          query: {
+            /** The job's ID */
+            id: string
+            /**
+             * Only those in this state
+             * @enum {string}
+             */
+            state?: 'pending' | 'running' | 'completed' | 'failed' | 'cancelled' | 'split' | 'retried'
+            /** `next` of the previous page */
+            after?: number
+            /** Tasks of a page, 1,000 at most */
+            limit?: number
+          }
+        }
+        json: components['schemas']['JobTasks']
       }
       /** Show the records of all nodes about a CID */
       'GET /api/v2/meta': {
@@ -4885,6 +6215,165 @@ export interface components {
         }
         json: components['schemas']['LocalPins']
       }
+      /** List the plugins */
+      'GET /api/v2/plugins': {
+        request: unknown
+        json: components['schemas']['PluginList']
+      }
+      /** Call a method of a plugin */
+      'POST /api/v2/plugins/call': {
+        request: {
+          /** A call of a plugin's method. */
+          body: {
+            /**
+             * Arguments by position
+             * @default []
+             */
+            args?: unknown[]
+            /**
+             * Arguments by name
+             * @default {}
+             */
+            kwargs?: {
+              [key: string]: unknown
+            }
+            /** One of its methods */
+            method: string
+            /** The plugin's name */
+            name: string
+          }
+        }
+        json: components['schemas']['PluginResult']
+      }
+      /** Stop a plugin */
+      'POST /api/v2/plugins/disable': {
+        request: {
+          body: {
+            /** The plugin's name */
+            name: string
+          }
+        }
+        json: components['schemas']['PluginStatus']
+      }
+      /** Start a plugin */
+      'POST /api/v2/plugins/enable': {
+        request: {
+          body: {
+            /** The plugin's name */
+            name: string
+          }
+        }
+        json: components['schemas']['PluginStatus']
+      }
+      /** List the latest version of each name */
+      'GET /api/v2/registry': {
+        request: {
+          query: {
+            /**
+             * Datasets or models
+             * @enum {string}
+             */
+            kind: 'dataset' | 'model'
+          }
+        }
+        json: components['schemas']['RegistryList']
+      }
+      /** List the versions and aliases of a name */
+      'GET /api/v2/registry/log': {
+        request: {
+          query: {
+            /**
+             * Datasets or models
+             * @enum {string}
+             */
+            kind: 'dataset' | 'model'
+            /** The name */
+            arg: string
+          }
+        }
+        json: components['schemas']['RegistryLog']
+      }
+      /** Make content the next version of a name */
+      'POST /api/v2/registry/push': {
+        request: {
+          /** A new version. */
+          body: {
+            /** CID or path of its folder or file */
+            content: string
+            /**
+             * Datasets and models, which have separate names.
+             * @enum {string}
+             */
+            kind: 'dataset' | 'model'
+            /** The description of a new version. */
+            version: {
+              /**
+               * Aliases to move to it
+               * @default []
+               */
+              aliases?: string[]
+              /** What has changed */
+              message?: string | null
+              /**
+               * Measured numbers by name
+               * @default {}
+               */
+              metrics?: {
+                [key: string]: number
+              }
+              /** Name of the dataset or model */
+              name: string
+              /**
+               * Settings that it was made with, by name
+               * @default {}
+               */
+              params?: {
+                [key: string]: string
+              }
+              /**
+               * What it was made from: `dataset:NAME[@VERSION]`, `model:NAME[@VERSION]` or CIDs
+               * @default []
+               */
+              sources?: string[]
+            }
+          }
+        }
+        json: components['schemas']['RegistryVersion']
+      }
+      /** Move or remove an alias */
+      'POST /api/v2/registry/tag': {
+        request: {
+          /** A change of an alias. */
+          body: {
+            alias: string
+            /**
+             * Datasets and models, which have separate names.
+             * @enum {string}
+             */
+            kind: 'dataset' | 'model'
+            /** The version; with `remove` only its name counts */
+            reference: string
+            /** @default false */
+            remove?: boolean
+          }
+        }
+        json: components['schemas']['RegistryVersion']
+      }
+      /** Show one version */
+      'GET /api/v2/registry/version': {
+        request: {
+          query: {
+            /**
+             * Datasets or models
+             * @enum {string}
+             */
+            kind: 'dataset' | 'model'
+            /** `NAME`, `NAME@NUMBER`, `NAME@ALIAS` or `NAME@ID` */
+            arg: string
+          }
+        }
+        json: components['schemas']['RegistryVersion']
+      }
       /** Export the repo */
       'POST /api/v2/repo/export': {
         request: unknown
@@ -4920,6 +6409,34 @@ export interface components {
           }
         }
         line: components['schemas']['ImportEvent']
+      }
+      /** List all files below a folder */
+      'GET /api/v2/samples': {
+        request: {
+          query: {
+            /** A CID or path */
+            arg: string
+            /** Time limit for each missing block */
+            timeout?: string
+          }
+        }
+        line: components['schemas']['SamplePage']
+      }
+      /** Read many files */
+      'POST /api/v2/samples/read': {
+        request: {
+          query?: {
+            /** Time limit for each missing block */
+            timeout?: string
+          }
+          /** Files to read. */
+          body: {
+            /** Their CIDs */
+            cids: string[]
+            /** CID of their folder, whose providers are asked for missing blocks */
+            root: string
+          }
+        }
       }
       /** Show what the caller may do */
       'GET /api/v2/session': {
@@ -4957,7 +6474,7 @@ export interface components {
             after?: string
           }
         }
-        json: components['schemas']['TasksReply']
+        json: components['schemas']['TaskPage']
       }
       /** Submit a task */
       'POST /api/v2/tasks': {
@@ -5128,6 +6645,106 @@ export interface components {
         }
         json: components['schemas']['TaskReply']
       }
+      /** List the S3 tiers */
+      'GET /api/v2/tiers': {
+        request: unknown
+        json: components['schemas']['TierList']
+      }
+      /** Add an S3 tier, or change how it is reached */
+      'POST /api/v2/tiers': {
+        request: {
+          /** An S3 bucket. */
+          body: {
+            /** A file on the node with the access key; null for the node's environment */
+            credentials_file?: string | null
+            /** The server's URL; null for Amazon S3 */
+            endpoint?: string | null
+            /** The tier's name */
+            name: string
+            /** The bucket's region; null for `us-east-1` */
+            region?: string | null
+            /** `s3://BUCKET` or `s3://BUCKET/PREFIX` */
+            url: string
+          }
+        }
+        json: components['schemas']['Tier']
+      }
+      /** Move content to a tier */
+      'POST /api/v2/tiers/archive': {
+        request: {
+          /** Content to move. */
+          body: {
+            /**
+             * In place of `cids`: all pins, the copies of cluster pins, and the files tree
+             * @default false
+             */
+            all?: boolean
+            /**
+             * Its roots
+             * @default []
+             */
+            cids?: string[]
+            /** The tier to archive to; by default the last */
+            tier?: string | null
+          }
+        }
+        json: components['schemas']['BlockTotal']
+      }
+      /** Take over a node's content and pins from a tier */
+      'POST /api/v2/tiers/recover': {
+        request: {
+          /** A folder to recover from. */
+          body: {
+            /** The folder, or its node's peer ID; by default the only other one */
+            from?: string | null
+            /** The tier's name */
+            name: string
+          }
+        }
+        json: components['schemas']['TierRecovery']
+      }
+      /** Remove an empty tier */
+      'POST /api/v2/tiers/remove': {
+        request: {
+          /** A tier to remove. */
+          body: {
+            /** Its name */
+            name: string
+          }
+        }
+        json: components['schemas']['Tier']
+      }
+      /** Move archived content to the disk */
+      'POST /api/v2/tiers/restore': {
+        request: {
+          /** Content to move. */
+          body: {
+            /**
+             * In place of `cids`: all pins, the copies of cluster pins, and the files tree
+             * @default false
+             */
+            all?: boolean
+            /**
+             * Its roots
+             * @default []
+             */
+            cids?: string[]
+            /** The tier to archive to; by default the last */
+            tier?: string | null
+          }
+        }
+        json: components['schemas']['BlockTotal']
+      }
+      /** Show what is archived, and the tiers' alerts */
+      'GET /api/v2/tiers/status': {
+        request: {
+          query?: {
+            /** Count only the blocks of this CID */
+            arg?: string
+          }
+        }
+        json: components['schemas']['TierStatus']
+      }
       /** List the blocks that the node waits for */
       'GET /api/v2/waits': {
         request: {
@@ -5175,6 +6792,11 @@ export interface components {
       'GET /performance': {
         request: unknown
         json: components['schemas']['Performance']
+      }
+      /** Check that the node can take requests */
+      'GET /ready': {
+        request: unknown
+        json: components['schemas']['Ready']
       }
       /** Show the daemon at a glance */
       'GET /status': {

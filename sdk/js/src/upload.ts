@@ -27,6 +27,9 @@ function parts(entries: Entry[], boundary: string): Content[] {
     )) {
       throw new IPFSError(`${path} must be text, bytes, a Blob or a stream`, 'invalid')
     }
+    // A stream of Node that fails before its turn would end the process. Reading it reports the error.
+    const emitter = data as { on?: (event: string, listener: () => void) => void }
+    emitter.on?.('error', () => {})
     const disposition = `form-data; name="file"; filename="${encodeURIComponent(path)}"`
     const type = content === undefined ? 'x-directory' : 'octet-stream'
     return [

@@ -84,8 +84,8 @@ test('pins, names and metadata', async () => {
 test('errors have kinds, and a part of a file is never taken for the whole', async () => {
   await assert.rejects(client.get('no CID'), { name: 'IPFSError', kind: 'invalid' })
   for (const wrong of [undefined, null, 5, {}]) await assert.rejects(client.add(wrong), { kind: 'invalid' })
-  const missing = createReadStream(join(scratch, 'missing'))
-  await assert.rejects(client.add(missing), { kind: 'invalid', message: /ENOENT/ })
+  const missing = ['a', 'b'].map((path) => ({ path, content: createReadStream(join(scratch, 'missing')) }))
+  await assert.rejects(client.addAll(missing), { kind: 'invalid', message: /ENOENT/ })
   const { cid } = await client.add('a'.repeat(1 << 20) + 'end', { pin: false })
   await daemon.run('block', 'rm', (await daemon.run('refs', cid)).split('\n').at(-1))
   await assert.rejects(client.get(cid, { offline: true }), { name: 'IPFSError' })

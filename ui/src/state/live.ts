@@ -1,5 +1,5 @@
 /** What all views share: the event stream, the node and its cluster, and the history for the charts. */
-import type { Routes, Schemas } from 'ipfs-kit-sdk'
+import { IPFSError, type Routes, type Schemas } from 'ipfs-kit-sdk'
 import { createContext } from 'preact'
 import { useContext } from 'preact/hooks'
 import { short } from '../format'
@@ -7,7 +7,7 @@ import { refresh, sleep, useQuery, useWhileVisible } from './query'
 import { api, client, useSession } from './session'
 
 const MAX_SAMPLES = 600
-const MAX_ACTIVITY = 6
+const MAX_ACTIVITY = 8
 /** Events that are too frequent for the list of recent activity. */
 const ROUTINE = /^(task\.(submitted|assigned|completed)|job\.running|copy\.|peer\.)/
 
@@ -80,7 +80,8 @@ export function useLiveSource() {
     paused,
   })
   const cluster = status.data
-  const leader = status.error ? null : cluster?.leader
+  const reachesNoMaster = status.error instanceof IPFSError && ['offline', 'timeout'].includes(status.error.kind)
+  const leader = reachesNoMaster ? null : cluster?.leader
   const resources = useQuery(readResources, [paused], { everyMs: 1000, paused: !leader }).data
   const named =
     useQuery((signal) => api.call('GET /api/v2/cluster/names', { signal }), [paused], {
@@ -97,7 +98,9 @@ export function useLiveSource() {
       ...member,
       name: member.name ?? short(member.peer),
       isLeader: member.peer === leader,
-      resources: resources?.get(member.peer),
+      // Only a leader knows which members are alive.
+      ...(!leader && 'state' in member && { state: 'unknown' }),
+      resources: leader ? resources?.get(member.peer) : undefined,
     }))
     .sort((a, b) => rank(b) - rank(a) || a.name.localeCompare(b.name))
   const names = new Map(members.map(({ peer, name }) => [peer, name]))

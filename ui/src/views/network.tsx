@@ -9,6 +9,7 @@ import { useQuery } from '../state/query'
 import { api, client, useSession } from '../state/session'
 
 const NEUTRAL_SCORE = 0.5
+const OF_NETWORK = ['peers', 'dht', 'reachability', 'peering', 'router', 'gateway']
 
 /** The connected peers, then the others that have a reputation. */
 async function readPeers(signal: AbortSignal) {
@@ -91,15 +92,17 @@ export function Network() {
         <Card title="Reachability">
           <Loaded query={doctor}>
             {({ findings }) =>
-              findings.map(({ ok, found, advice }) => (
-                <div key={found} class="named">
-                  <Badge state={ok ? 'ok' : 'check'} />
-                  <div>
-                    {found}
-                    <small>{advice}</small>
+              findings
+                .filter(({ about }) => OF_NETWORK.includes(about))
+                .map(({ ok, found, advice }) => (
+                  <div key={found} class="named">
+                    <Badge state={ok ? 'ok' : 'check'} />
+                    <div>
+                      {found}
+                      <small>{advice}</small>
+                    </div>
                   </div>
-                </div>
-              ))
+                ))
             }
           </Loaded>
         </Card>

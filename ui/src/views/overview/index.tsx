@@ -1,13 +1,14 @@
 /** Overview: health, the members, charts and recent events. */
-import { Activity, CircleCheck } from 'lucide-preact'
+import { CircleCheck } from 'lucide-preact'
 import { bytes, clock, count, plural, sentence, span } from '../../format'
-import { Card, Empty, Figure, Heading, Id, Loaded, Notice } from '../../parts/basics'
+import { Card, Figure, Heading, Id, Loaded, Notice } from '../../parts/basics'
 import { COLORS, Chart } from '../../parts/chart'
 import { type Cluster, type Sample, useLive } from '../../state/live'
 import { useQuery } from '../../state/query'
 import { api, useSession } from '../../state/session'
 import { NoCluster } from '../members'
 import { useDoctor } from '../network'
+import { Activity } from './activity'
 import { Topology } from './topology'
 
 /** A longer time between two samples is a gap in the charts. */
@@ -15,7 +16,7 @@ const MAX_GAP_SECONDS = 15
 
 export function Overview() {
   const { role } = useSession()
-  const { status, cluster, members, activity, withNames, hasNoLeader, isDisconnected } = useLive()
+  const { status, cluster, members, hasNoLeader, isDisconnected } = useLive()
   const node = useQuery((signal) => api.call('GET /status', { signal })).data
   const total = (key: 'tasks' | 'cores') => members.reduce((sum, { resources }) => sum + (resources?.[key] ?? 0), 0)
   const withRole = (role: string) => plural(members.filter((member) => member.role === role).length, role)
@@ -85,20 +86,7 @@ export function Overview() {
           {role ? <Loaded query={status}>{() => <Topology members={members} />}</Loaded> : <NoCluster />}
         </Card>
         <Card title="Activity">
-          {activity.length ? (
-            <ol class="activity">
-              {activity.map(({ id, time, message }) => (
-                <li key={id}>
-                  <span>{sentence(withNames(message))}</span>
-                  <small>{clock(time)}</small>
-                </li>
-              ))}
-            </ol>
-          ) : (
-            <Empty icon={Activity} title="All quiet">
-              Changes of members, pins and jobs appear here as they happen.
-            </Empty>
-          )}
+          <Activity />
         </Card>
       </div>
       <Charts hasTasks={!!role} />

@@ -46,7 +46,7 @@ function ClusterPins({ params: { q, state } }: { params: Params }) {
   const { canPinInCluster } = useSession()
   const pages = usePages<string>(q, state)
   const read = async (signal: AbortSignal) => {
-    const filter = q?.includes('=') ? { label: [q] } : { name: q && `${q}*` }
+    const filter = q?.includes('=') ? { label: q } : { name: q && `${q}*` }
     const query = {
       ...filter,
       state: state as Exclude<keyof typeof STATES, ''> | undefined,
@@ -66,7 +66,7 @@ function ClusterPins({ params: { q, state } }: { params: Params }) {
     <Card
       aside={
         <>
-          <SearchBox label="Start of a name, label=value or CID" value={q} onSubmit={search} />
+          <SearchBox label="Name, label=value or CID" value={q} onSubmit={search} />
           <Choice label="State" value={state} options={STATES} onChange={(state) => go('pins', { q, state })} />
         </>
       }
@@ -84,7 +84,7 @@ function ClusterPins({ params: { q, state } }: { params: Params }) {
                 </>
               ),
               CID: ({ cid }) => <Id id={cid} />,
-              State: ({ state }) => <Badge state={state} />,
+              State: ({ state }) => state && <Badge state={state} />,
               Copies: ({ complete, target }) => `${complete} of ${target}`,
               Labels: ({ labels }) =>
                 Object.entries(labels)

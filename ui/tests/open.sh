@@ -1,0 +1,3 @@
+#!/bin/sh
+# Stands for a browser: reports the address that it was given.
+echo "$1" >opened
