@@ -35,6 +35,8 @@ const AHEAD: Duration = Duration::from_secs(4);
 const WRITES: usize = 64;
 /// After so many failures without one success the handler is at fault and not an entry, so nothing more is split.
 const HOPELESS: usize = 32;
+/// Tasks at a time until that is known, so that a few chunks are split down to their entries before all others.
+const PROBES: usize = 8;
 /// How often a stage asks for its handler's version while no worker answers.
 const ASK_VERSION: Duration = Duration::from_millis(500);
 
@@ -153,6 +155,8 @@ impl Stage<'_> {
             });
             let default = AT_ONCE + (per_second * AHEAD.as_secs_f64()) as usize;
             let at_once = self.run.job.parallel.filter(|most| *most > 0).unwrap_or(default).min(MAX_AT_ONCE);
+            let is_probing = ran as usize >= PROBES && failed == ends.len() && failed < HOPELESS;
+            let at_once = if is_probing { at_once.min(PROBES) } else { at_once };
             while running.len() < at_once
                 && let Some(part) = open.pop()
             {

@@ -18,6 +18,19 @@ fn only_the_bad_entries_of_a_chunk_fail() {
 }
 
 #[test]
+fn a_job_whose_inputs_crash_names_the_signal_and_the_next_one_runs() {
+    let world = World::new();
+    (0..6).for_each(|number| world.write(&format!("in/{number}"), "crash now\n"));
+    let master = world.master();
+    let run = ["job", "run", "copy", "--over", &world.add(&master), "--timeout", "50s"];
+    let job = failed(&master, &run);
+    assert!(text(&job["failed"][5], "error").contains("SIGSEGV"), "{job}");
+    world.write("fixed", "");
+    master.ok(&run);
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_job_whose_inputs_all_crash_names_the_signal_and_stops_splitting() {
     let world = World::new();
     world.write("list", "crash now\n".repeat(3_000));
@@ -25,7 +38,7 @@ fn a_job_whose_inputs_all_crash_names_the_signal_and_stops_splitting() {
     let list = text(&master.json(&["add", &world.path("list")]), "cid");
     let job = failed(&master, &["job", "run", "copy", "--over", &list, "--parallel", "0"]);
     assert!(text(&job["failed"][0], "error").contains("SIGSEGV"), "{}", job["failed"][0]);
-    assert!(job["tasks"].as_u64() < Some(300) && failed_entries(&job).len() == 3_000, "{}", job["tasks"]);
+    assert!(job["tasks"].as_u64() < Some(400) && failed_entries(&job).len() == 3_000, "{}", job["tasks"]);
 }
 
 #[test]

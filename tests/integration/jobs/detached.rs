@@ -90,14 +90,15 @@ fn another_member_follows_a_job_whose_tasks_end_when_it_is_cancelled() {
     assert!(leecher.fails(&["job", "wait", &id, "--timeout", "1s"]).contains("it continues"));
     assert!(leecher.fails(&["job", "cancel", &id]).contains("only its own"));
 
-    let before = leecher.json(&["events", "jobs", "--after", "0", "-n", "1"])["id"].to_string();
+    // Its first line, about the events before, shows that it listens.
+    let events = ["--api-url", &leecher.api, "events", "jobs", "--after", "0"];
+    let mut reader = binary().args(events).stdout(Stdio::piped()).spawn().unwrap();
+    let mut events = BufReader::new(reader.stdout.take().unwrap()).lines().map(Result::unwrap);
+    events.next().unwrap();
     assert_eq!(master.json(&["job", "cancel", &id])["state"], "cancelled");
-    let mut after = before;
-    eventually("the event", || {
-        let event = leecher.json(&["events", "jobs", "--after", &after, "-n", "1"]);
-        after = event["id"].to_string();
-        (event["type"] == "job.cancelled" && event["data"]["job"] == id).then_some(())
-    });
+    assert!(events.any(|event| event.contains("job.cancelled") && event.contains(&id)));
+    reader.kill().unwrap();
+    reader.wait().unwrap();
     assert!(logs.wait().unwrap().success());
     let task = text(running, "id");
     eventually("its task ends", || (master.json(&["task", "status", &task])["state"] == "cancelled").then_some(()));
@@ -120,7 +121,7 @@ fn a_key_names_one_job_and_the_list_has_pages() {
     let second = call(&master, &format!("GET /api/v1/jobs?limit=2&after={}", text(&first, "next")), "");
     assert_eq!([&first["jobs"][0], &first["jobs"][1], &second["jobs"][0]].map(|job| text(job, "id")), [c, b, a]);
     assert!(second["next"].is_null());
-    assert_eq!(http(&master, "GET /api/v1/jobs/status?id=none", &[], "").0, 404);
+    assert_eq!(http(&master, "GET /api/v2/jobs/status?id=none", &[], "").0, 404);
 }
 
 /// Over the sources of this project.

@@ -35,7 +35,7 @@ impl World {
         world.write("program.sh", PROGRAM);
         let handlers = ["copy", "again", "total", "params"]
             .map(|kind| format!("{kind}=/bin/sh {} {kind}", world.path("program.sh")));
-        world.write("settings.yaml", format!("tasks: {{parallel: 2, handlers: {handlers:?}}}"));
+        world.write("settings.yaml", format!("tasks: {{parallel: 4, handlers: {handlers:?}}}"));
         world
     }
 
