@@ -46,7 +46,7 @@ fn an_interrupted_job_keeps_its_completed_work() {
     let run = ["job", "run", "copy", "--over", &world.path("in"), "--reuse", "--parallel", "1"];
     let mut job = binary().args(["--api-url", &master.api]).args(run).spawn().unwrap();
     let count = |state| master.json(&["task", "list", "--state", state])["tasks"].as_array().unwrap().len();
-    eventually("the last task runs", || (count("completed") == 5 && count("running") == 1).then_some(()));
+    eventually("the last task runs", || (count("completed") == 5 && count("assigned") == 1).then_some(()));
     job.kill().unwrap();
     job.wait().unwrap();
     eventually("it is cancelled", || (count("cancelled") == 1).then_some(()));
