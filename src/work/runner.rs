@@ -107,11 +107,6 @@ impl TaskRunner {
         Self::new(content, Registry::builtin(), cores)
     }
 
-    /// Fails unless a handler of this kind is registered.
-    pub(crate) fn check_kind(&self, kind: &str) -> Result<(), WorkError> {
-        self.registry.get(kind).map(drop)
-    }
-
     /// Runs a task without a cluster; its result is held until [`TaskRunner::release_here`].
     pub(crate) async fn run_here(
         &self,
@@ -307,8 +302,11 @@ impl DataPlane for TaskRunner {
             kind.insert(0, SUSPENDED);
         }
         kinds.extend(self.labels.iter().map(|label| format!("{FEATURE}{label}")));
-        kinds.extend(self.handler_features());
         kinds
+    }
+
+    fn offers(&self) -> Vec<String> {
+        [self.kinds(), self.handler_features()].concat()
     }
 
     fn handler(&self, kind: String) -> BoxFuture<'static, Option<HandlerInfo>> {

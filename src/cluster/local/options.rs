@@ -91,6 +91,12 @@ pub trait DataPlane: Send + Sync + 'static {
         })
     }
 
+    /// What this node announces to the leader: its kinds, and the features that describe their handlers.
+    #[doc(hidden)]
+    fn offers(&self) -> Vec<String> {
+        self.kinds()
+    }
+
     /// This node's handler of a kind, as it is now.
     #[doc(hidden)]
     fn handler(&self, kind: String) -> BoxFuture<'static, Option<HandlerInfo>> {

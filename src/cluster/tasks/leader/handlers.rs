@@ -29,7 +29,7 @@ impl Leader {
         let is_allowed = |kinds: &[String]| !is_sent || handlers::allows(kinds, author);
         if self.ready
             && missing != AbsentWorkers::Returning
-            && !is_allowed(&self.data.kinds())
+            && !is_allowed(&self.data.offers())
             && !self.kinds.values().any(|kinds| is_allowed(kinds))
         {
             return Err(refused(Kind::Denied, handlers::not_allowed(author)));
@@ -42,10 +42,12 @@ impl Leader {
     /// The error of a task that would wait in vain for a version of its handler.
     pub(super) fn version_gone(&self, record: &TaskRecord) -> Option<String> {
         let feature = handlers::version_feature(handlers::required_version(&record.spec.params)?);
-// Masters run tasks only while no worker can.
-let takes_it = |(node, session): (_, &MemberSession)| session.role == Role::Worker && session.runs(&record.spec.kind) && !self.draining.contains(node);
-let on_workers = self.sessions.iter().any(takes_it);
-let mut members = self.sessions.values().filter(|session| !on_workers || session.role == Role::Worker);
+        // Masters run tasks only while no worker can.
+        let takes_it = |(node, session): (_, &MemberSession)| {
+            session.role == Role::Worker && session.runs(&record.spec.kind) && !self.draining.contains(node)
+        };
+        let on_workers = self.sessions.iter().any(takes_it);
+        let mut members = self.sessions.values().filter(|session| !on_workers || session.role == Role::Worker);
         let is_gone = self.raft.now_ms().saturating_sub(record.accepted_ms) >= ANNOUNCE_MS
             && !members.any(|session| handlers::has(&session.kinds, &feature))
             && self.runs(&record.spec.kind)

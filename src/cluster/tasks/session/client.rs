@@ -298,7 +298,7 @@ async fn attempt(
 ) -> Result<SessionEnd, ClusterError> {
     let (up, ups) = mpsc::channel(QUEUE);
     let (downs_in, downs) = mpsc::channel(QUEUE);
-    let (group, kinds) = (worker.link.tasks.child(), worker.data.kinds());
+    let (group, kinds) = (worker.link.tasks.child(), worker.data.offers());
     if let Some(side) = worker.server.as_ref().filter(|_| peer == worker.link.peer) {
         runner.guard().extend(lease::extension_ms(side.raft.timing().election_max_ms));
         // It ends when `up` is dropped.
@@ -386,7 +386,7 @@ async fn serve(
                 }
             }
             _ = beat.tick() => {
-                if worker.data.kinds() != kinds {
+                if worker.data.offers() != kinds {
                     break;
                 }
                 seq += 1;
