@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures the S3 tier beside plain requests to the same Garage, and the disk cache beside LRU on the same trace.
 
-    tier.py [FILES [MIB [READS]]]     default 100000 1024 6000; IPFS_KIT_BIN names the binary
+tier.py [FILES [MIB [READS]]]     default 100000 1024 6000; IPFS_KIT_BIN names the binary
 """
 
 import os
@@ -33,7 +33,9 @@ def archive(s3: Garage, files: int) -> None:
     root, before = add_files(node, files, 1024)[-1], node.json("tier status")["requests"]
     blocks = node.json(f"tier archive {root}")["blocks"]
     assert blocks > files
-    print(f"| archive {files:,} files, requests | {node.json('tier status')['requests'] - before} | {blocks} | an object a block (counted) |")
+    print(
+        f"| archive {files:,} files, requests | {node.json('tier status')['requests'] - before} | {blocks} | an object a block (counted) |"
+    )
 
 
 def rate(responses: Iterable[HTTPResponse], mib: int) -> float:

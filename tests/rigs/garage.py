@@ -138,7 +138,9 @@ class Node:
         while "Daemon is ready" not in said:
             assert self.process.stdout and (line := self.process.stdout.readline()), self.log()
             said += line.decode()
-        self.api, self.swarm = ("127.0.0.1:" + re.findall(rf"{what} listening on .*/tcp/(\d+)", said)[0] for what in ("API server", "Swarm"))
+        self.api, self.swarm = (
+            "127.0.0.1:" + re.findall(rf"{what} listening on .*/tcp/(\d+)", said)[0] for what in ("API server", "Swarm")
+        )
         self.gateway = Path(self.name, "gateway").read_text().strip().removeprefix("http://")
         return self
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """The S3 tier against Garage: content beyond the limit, kills, faults, recovery. Needs strace.
 
-    tier.py [CHECK…]     FULL=1: a node with 256 MiB pins and serves 2 GiB
+tier.py [CHECK…]     FULL=1: a node with 256 MiB pins and serves 2 GiB
 """
 
 import hashlib
