@@ -9,6 +9,7 @@ import pytest
 from rig import python
 
 from ipfs_kit_sdk import AsyncIPFSClient, IPFSClient, errors
+from ipfs_kit_sdk.compat import IPFSKit
 
 
 def test_both_clients_have_the_same_calls_and_the_reference_names_them():
@@ -47,6 +48,16 @@ def test_high_level_calls(master, worker, tmp_path, monkeypatch):
     assert list(api.cluster_pins(labels={"team": "b"})) == []
     assert api.cluster_status()["leader"] == master.id
     assert api.cluster_unpin(cid)["cids"] == [cid]
+
+
+def test_names_of_ipfs_kit_py(tmp_path):
+    kit, file = IPFSKit(), tmp_path / "example.txt"
+    file.write_text("example")
+    cid = kit.ipfs_add_file(file).get("Hash")
+    assert kit.ipfs_cat(cid) == b"example"
+    assert kit.ipfs_cat(kit.ipfs_add_string(str(file))["Hash"]) == bytes(file), "a text names no file"
+    kit.update_index(cid, {"title": "Kept"})
+    assert kit.get_metadata_index().query("title=Kept")["cid"].to_pylist() == [cid]
 
 
 def test_every_form_of_content(client):
