@@ -97,3 +97,5 @@ def test_lines_as_windows_saves_them(client, encoding):
     loader = client.get_data_loader(shuffle=False)
     loader.load_dataset(client.add('{"a": "ü\u2028"}\r\n\r\n{"a": 2}'.encode(encoding))["cid"])
     assert list(loader) == [[{"a": "ü\u2028"}, {"a": 2}]]
+    with pytest.raises(ValueError, match="no samples"):
+        loader.load_dataset(client.add("\r\n".encode(encoding))["cid"])

@@ -62,6 +62,8 @@ class Rows:
     def __init__(self, client: IPFSClient, root: str, files: list[File]) -> None:
         self._client, self.root = client, root
         self._shards = [shard for file in files for shard in self._measure(*file) if shard.rows]
+        if not self._shards:
+            raise ValueError(f"{root} has no samples: its files are empty")
         self._starts = [0, *accumulate(shard.rows for shard in self._shards)]
         self.count, self.size = self._starts[-1], sum(shard.size for shard in self._shards)
 
