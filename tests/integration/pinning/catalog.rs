@@ -35,7 +35,8 @@ fn pins_are_found_by_name_and_label_in_pages_after_a_crash() {
     run(&master, &format!("cluster pin add {} --copies 1", cids[1]));
     run(&master, &format!("cluster pin add {} --label x= --label z=\u{1b}[2J --wait", cids[1]));
     assert_eq!(listed(&master, "--name a* --state pinned"), cids[1..2]);
-    let line = String::from_utf8(master.ok(&["cluster", "pin", "ls", "--name", "a/b"])).unwrap();
+    assert_eq!(master.ok(&["cluster", "pin", "ls"]), format!("{}\n", listed(&master, "").join("\n")).as_bytes());
+    let line = String::from_utf8(master.ok(&["cluster", "pin", "ls", "--long", "--name", "a/b"])).unwrap();
     assert_eq!(line, format!("{}  a/b  k=12  z=\\u{{1b}}[2J\n", cids[1]));
     run(&master, &format!("cluster pin rm {}", cids[1]));
     assert_eq!((listed(&master, "--name *").len(), listed(&master, "").len()), (2, 3));

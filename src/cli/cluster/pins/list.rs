@@ -1,6 +1,6 @@
 //! `cluster pin ls`.
 
-use std::num::NonZeroUsize;
+use std::{io::IsTerminal, num::NonZeroUsize};
 
 use clap::{Args, builder::PossibleValuesParser};
 
@@ -37,6 +37,9 @@ pub struct ListArgs {
     /// Continue a list that --limit has stopped
     #[arg(long, value_name = "CURSOR")]
     after: Option<String>,
+    /// Print names and other details into a pipe or file too
+    #[arg(long)]
+    long: bool,
 }
 
 impl Item for ClusterPin {
@@ -58,6 +61,8 @@ pub async fn run(args: ListArgs, client: &Client, context: &Context) -> Result<(
     let mut filters = Vec::from_iter(filters.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))));
     filters.extend(args.label.iter().map(|label| ("label", label.as_str())));
     let (mut listing, mut after, mut left) = (Listing::new(context), args.after, args.limit.map(NonZeroUsize::get));
+    // Scripts read one CID a line.
+    let is_bare = context.common.quiet || !(args.long || std::io::stdout().is_terminal());
     while left != Some(0) {
         let (limit, mut query) = (left.map(|left| left.to_string()), [&filters[..], &[("details", "true")]].concat());
         let paging = [("after", &after), ("state", &args.state), ("limit", &limit)];
@@ -70,9 +75,12 @@ pub async fn run(args: ListArgs, client: &Client, context: &Context) -> Result<(
         for mut pin in pins.unwrap_or_else(|| roots.cids.into_iter().map(plain).collect()) {
             context.rebase(&mut pin.entry.cid)?;
             let entry = &pin.entry;
-            listing.item(&pin, || {
-                if context.common.quiet { entry.cid.clone() } else { format!("{}{}", entry.cid, details(entry)) }
-            })?;
+            listing.item(
+                &pin,
+                || {
+                    if is_bare { entry.cid.clone() } else { format!("{}{}", entry.cid, details(entry)) }
+                },
+            )?;
             left = left.map(|left| left.saturating_sub(1));
         }
         after = roots.next;

@@ -144,7 +144,7 @@ Examples:
     /// List what the cluster pins
     #[command(after_help = json_help::<Listing<ClusterPin>>("Examples:
   ipfs-kit cluster pin ls
-  ipfs-kit cluster pin ls --quiet      only the CIDs
+  ipfs-kit cluster pin ls --long | sort      without --long a pipe gets only the CIDs
   ipfs-kit cluster pin ls --name 'reports/*' --label team=sales --limit 50
   ipfs-kit cluster pin ls --state under-replicated"))]
     Ls(list::ListArgs),
