@@ -28,7 +28,7 @@ struct Account {
     /// Its tasks that name no cores. Each counts as one beside those that do.
     unsized_tasks: u64,
     /// What an earlier task of this round lacks here. Later ones must not take it as it becomes free.
-    awaited: Vec<String>,
+    earmarked: Vec<String>,
 }
 
 impl Account {
@@ -38,11 +38,11 @@ impl Account {
 
     /// The features of which too little is free for a task.
     fn lacking<'a>(&'a self, needs: &'a Needs) -> impl Iterator<Item = &'a str> {
-        let is_awaited = move |name: &str| self.awaited.iter().any(|awaited| awaited == name);
-        let takes_core = !names_cores(needs) && (amount(&self.reserved, CORES) > 0 || is_awaited(CORES));
+        let is_earmarked = move |name: &str| self.earmarked.iter().any(|earmarked| earmarked == name);
+        let takes_core = !names_cores(needs) && (amount(&self.reserved, CORES) > 0 || is_earmarked(CORES));
         needs.amounts().chain(takes_core.then_some((CORES, 1))).filter_map(move |(name, wanted)| {
             let used = amount(&self.reserved, name).saturating_add(if name == CORES { self.unsized_tasks } else { 0 });
-            (is_awaited(name) || used.saturating_add(wanted) > *self.features.get(name)?).then_some(name)
+            (is_earmarked(name) || used.saturating_add(wanted) > *self.features.get(name)?).then_some(name)
         })
     }
 
@@ -136,15 +136,15 @@ impl Reservations {
         }
         for worker in workers.iter().filter(|worker| worker.open) {
             let Some(account) = self.members.get_mut(&worker.node) else { continue };
-            if account.awaited.is_empty() && account.lacking(needs).next().is_some() {
-                account.awaited = account.lacking(needs).map(str::to_owned).collect();
+            if account.earmarked.is_empty() && account.lacking(needs).next().is_some() {
+                account.earmarked = account.lacking(needs).map(str::to_owned).collect();
                 return;
             }
         }
     }
 
     pub fn end_round(&mut self) {
-        self.members.values_mut().for_each(|account| account.awaited.clear());
+        self.members.values_mut().for_each(|account| account.earmarked.clear());
     }
 }
 
