@@ -11,6 +11,8 @@ for (const name of ['master-2', 'master-3', 'worker-1', 'worker-2', 'worker-3'])
   await node(name).join(master, name.split('-')[0])
 const ui = await Dashboard.open(master)
 
+await ui.page.setViewportSize({ width: 1400, height: 924 })
+
 const began = performance.now()
 let job
 for (let batch = 1; performance.now() - began < 35_000; batch++) {
@@ -24,5 +26,5 @@ for (let batch = 1; performance.now() - began < 35_000; batch++) {
 await node('laptop').join(master, 'leecher')
 await ui.page.getByRole('link', { name: 'laptop' }).waitFor()
 await ui.see('The cluster is healthy')
-await ui.page.screenshot({ path: join(import.meta.dirname, '../docs/dashboard.png'), fullPage: true, caret: 'initial' })
+await ui.page.screenshot({ path: join(import.meta.dirname, '../docs/dashboard.png'), caret: 'initial' })
 await end()

@@ -193,6 +193,10 @@ step(
   async () => {
     await third.kill()
     await ui.see('Start the missing masters')
+    await page
+      .getByRole('link', { name: /master-3.*suspect/ })
+      .first()
+      .waitFor()
     await ui.inspect('no-leader')
     await ui.follow('Files')
     await ui.row('reports').waitFor()

@@ -30,6 +30,8 @@ export type Sample = Record<'time' | 'received' | 'sent' | 'stored' | 'completed
 
 const ended = { completed: 0, failed: 0 }
 const loads = new Map<string, number[]>()
+/** Also of members that have left, which events and jobs still mention. */
+const names = new Map<string, string>()
 let samples: Sample[] = []
 let activity: Schemas['Event'][] = []
 
@@ -98,12 +100,11 @@ export function useLiveSource() {
       ...member,
       name: member.name ?? short(member.peer),
       isLeader: member.peer === leader,
-      // Only a leader knows which members are alive.
-      ...(!leader && 'state' in member && { state: 'unknown' }),
+      ...(reachesNoMaster && 'state' in member && { state: 'unknown' }),
       resources: leader ? resources?.get(member.peer) : undefined,
     }))
     .sort((a, b) => rank(b) - rank(a) || a.name.localeCompare(b.name))
-  const names = new Map(members.map(({ peer, name }) => [peer, name]))
+  for (const { peer, name } of members) names.set(peer, name)
   for (const { node, peer } of watched) names.set(node, names.get(peer) ?? node)
   /** The name of a member with this peer ID or node ID. */
   const nameOf = (id: string) => names.get(id) ?? short(id)

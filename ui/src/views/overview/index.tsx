@@ -58,7 +58,7 @@ export function Overview() {
               {withRole('master')}, {withRole('worker')}
             </Figure>
             <Figure title="Tasks running" value={hasNoLeader ? '–' : count(total('tasks'))}>
-              on {plural(total('cores'), 'core')}
+              {total('cores') > 0 && `on ${plural(total('cores'), 'core')}`}
             </Figure>
           </>
         )}
