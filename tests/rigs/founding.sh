@@ -1,6 +1,7 @@
 #!/bin/bash
 # Five masters behind one name found a cluster across partitions, lose disks and addresses, and never make a second
 # cluster. Then the roles that need a machine of their own. In network namespaces; run as root.
+# shellcheck disable=SC2317 # check calls the functions
 . "$(dirname "$0")/namespaces.sh"
 ALL=(m1 m2 m3 m4 m5)
 "$BIN" cluster secret >"$SCRATCH/secret" || exit 1
