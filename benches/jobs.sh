@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
 # Measures jobs on a cluster of one node beside `xargs -P`: a CPU-bound one, and reruns with --reuse. All read a local folder.
-# FILES (10000) are reused; BUSY (100) files take ROUNDS (4000000) steps of awk each. IPFS_KIT_BIN names the binary.
+# FILES (10000) are reused; BUSY (100) files take ROUNDS (3000000) steps of awk each. IPFS_KIT_BIN names the binary.
 # shellcheck source=tests/rigs/lib.sh
 . "$(dirname "${BASH_SOURCE[0]}")/../tests/rigs/lib.sh"
-FILES=${FILES:-10000} BUSY=${BUSY:-100} ROUNDS=${ROUNDS:-4000000} CORES=$(nproc)
+FILES=${FILES:-10000} BUSY=${BUSY:-100} ROUNDS=${ROUNDS:-3000000} CORES=$(nproc)
 BIN=$(realpath "$BIN")
 cd "$SCRATCH" || exit 1
 
 echo "{ for (i = 0; i < $ROUNDS; i++) sum += i % 7; print sum, \$0 }" >busy.awk
 cat >settings.yaml <<END
 tasks:
-  parallel: $CORES
+  parallel: $((2 * CORES)) # a master uses half
   handlers:
     busy: {command: [awk, -f, $SCRATCH/busy.awk]}
     upper: {command: [sed, 'y/abcdefghi/ABCDEFGHI/']}

@@ -136,10 +136,10 @@ impl Run<'_> {
     }
 
     async fn stage(&self, number: usize) -> Result<Outcome, Error> {
-        let completed = self.journal(|journal| {
-            journal.completed.get(&number).cloned().zip(journal.results.get(&stage_key(number)).copied())
-        });
-        if let Some(((before, notes), (cid, _))) = completed.flatten() {
+        let completed = self.journal(|journal| journal.completed.get(&number).cloned());
+        if let Some((before, notes)) = completed.flatten()
+            && let Some(Ok(cid)) = before.cid.as_deref().map(str::parse::<Cid>)
+        {
             self.update(number, |stage| *stage = before);
             return Ok(Outcome { cid, failed: Vec::new(), notes });
         }

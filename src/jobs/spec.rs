@@ -217,8 +217,9 @@ impl Job {
         let (stage, position) = (&stages[at], |name: &str| stages.iter().position(|stage| stage.name() == name));
         require(stage.kind.is_empty() == stage.program.is_some(), "name either a 'kind' or a 'program'")?;
         require(stage.kind != SENT_KIND, "name the program in 'program'")?;
-        let is_kind = stage.kind.len() <= MAX_KIND_BYTES && !stage.kind.contains(|c: char| !c.is_ascii_graphic());
-        require(is_kind, format!("a kind is a word of at most {MAX_KIND_BYTES} bytes"))?;
+        let is_kind = stage.kind.len() <= MAX_KIND_BYTES
+            && stage.kind.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'));
+        require(is_kind, format!("a kind is 1 to {MAX_KIND_BYTES} lower-case letters, digits, '-', '_' or '.'"))?;
         let is_name = |name: &String| {
             (1..=MAX_STAGE_NAME_BYTES).contains(&name.len())
                 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))

@@ -95,6 +95,8 @@ impl Coordinator<'_> {
                 *lock(&entry.waiting) = Some(error.to_string());
                 tokio::time::sleep(PAUSE).await;
             }
+            // The last checkpoint must not keep the results when users remove their pin.
+            lock(journal).results.clear();
         }
         Ok(output)
     }

@@ -66,6 +66,11 @@ fn a_retry_runs_only_what_failed_and_input_and_result_are_cluster_pins() {
     assert_eq!((world.processed(), world.read("out/total")), (vec!["050".into()], "102\n".into()));
     let pins = String::from_utf8(master.ok(&["cluster", "pin", "ls"])).unwrap();
     assert!(pins.contains(&text(&job, "over")) && pins.contains(&text(&job, "cid")), "{pins}");
+    let checkpoint = pins.lines().find(|line| line.contains("checkpoint")).unwrap().split(' ').next().unwrap();
+    assert_eq!(
+        master.ok(&["ls", checkpoint]).lines().filter(|line| line.as_ref().unwrap().contains("stage-")).count(),
+        0
+    );
     assert!(master.fails(&["job", "retry", &id]).contains("nothing is left"));
     assert!(master.ok(&["job", "logs", &id, "--failed"]).is_empty());
 }

@@ -71,6 +71,7 @@ fn mistakes_in_a_job_file_are_named_without_a_daemon() {
         ("kind: total", "chunk: 1", "either a 'kind' or a 'program'"),
         ("over: input", "glob: ['[']", "glob '"),
         ("over: in\n", "", "needs an input"),
+        ("kind: total", "kind: Total", "lower-case"),
         ("sum:", "a/b:", "'with'"),
     ] {
         world.write("job.yaml", JOB.replace(right, wrong));
