@@ -37,7 +37,11 @@ function repeat(times, clients, work) {
   return Promise.all(Array.from({ length: clients }, client))
 }
 
-const cids = (count) => randomBytes(32 * count).toString('hex').match(/.{64}/g).map((digest) => `f01551220${digest}`)
+const cids = (count) =>
+  randomBytes(32 * count)
+    .toString('hex')
+    .match(/.{64}/g)
+    .map((digest) => `f01551220${digest}`)
 
 await repeat(TASKS, 128, () => post('v2/tasks', { kind: 'noop', wait_ms: 20_000 }))
 // The holder of the copies is paused, because the content does not exist.
@@ -54,7 +58,12 @@ async function shown(page, selector, count = 1) {
 
 console.log(`| ${PINS} pins, ${TASKS} tasks | ipfs-kit |\n|---|---|`)
 const ui = await Dashboard.open(master, 'pins?q=new')
-const files = await ui.page.evaluate(() => performance.getEntries().filter(({ name }) => name.includes('/ui/')).map((file) => file.encodedBodySize))
+const files = await ui.page.evaluate(() =>
+  performance
+    .getEntries()
+    .filter(({ name }) => name.includes('/ui/'))
+    .map((file) => file.encodedBodySize),
+)
 console.log(`| size, KB compressed | ${(files.reduce((sum, bytes) => sum + bytes) / 1000).toFixed(0)} |`)
 await shown(ui.page, '.empty')
 const delays = []
@@ -68,7 +77,17 @@ console.log(`| a new pin appears, the slowest of ${delays.length}, ms | ${Math.m
 await ui.page.close()
 
 const times = []
-for (const view of ['overview', 'members', 'files', 'pins', 'jobs', 'jobs?tasks=completed', 'search', 'network', 'settings']) {
+for (const view of [
+  'overview',
+  'members',
+  'files',
+  'pins',
+  'jobs',
+  'jobs?tasks=completed',
+  'search',
+  'network',
+  'settings',
+]) {
   const { page } = await Dashboard.open(master, view)
   times.push(await shown(page, { overview: '.topology a', jobs: '.empty', network: '.badge' }[view] ?? 'tbody tr'))
   console.log(`| ${view}, ms | ${times.at(-1).toFixed(0)} |`)

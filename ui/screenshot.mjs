@@ -17,14 +17,26 @@ const began = performance.now()
 let job
 for (let batch = 1; performance.now() - began < 35_000; batch++) {
   if (job) await master.run('job', 'wait', job.id)
-  const files = Object.fromEntries(Array.from({ length: 40 }, (_, index) => [index, randomBytes(150_000)]))
-  const cid = await master.run('add', '-rQ', folder('batch', files))
+  const files = Object.fromEntries(Array.from({ length: 60 }, (_, index) => [index, randomBytes(150_000)]))
+  const cid = await master.run('add', '-rQ', '--pin-name', `scans-${batch}`, folder('batch', files))
   job = JSON.parse(
-    await master.run('job', 'run', 'render', '--over', cid, '--name', `batch ${batch}`, '--detach', '--format', 'json'),
+    await master.run(
+      'job',
+      'run',
+      'render',
+      '--over',
+      cid,
+      '--name',
+      `render-${batch}`,
+      '--detach',
+      '--format',
+      'json',
+    ),
   )
 }
 await node('laptop').join(master, 'leecher')
 await ui.page.getByRole('link', { name: 'laptop' }).waitFor()
+await ui.figure('Tasks running', /^[4-9]$/)
 await ui.see('The cluster is healthy')
 await ui.page.screenshot({ path: join(import.meta.dirname, '../docs/dashboard.png'), caret: 'initial' })
 await end()

@@ -52,7 +52,7 @@ export class Api {
   async call<R extends Replying<'json'>>(route: R, ...[request]: Arguments<R>): Promise<Routes[R]['json']> {
     const decoder = new TextDecoder()
     let text = ''
-    for await (const piece of this.#send(route, request as AnyRequest)) text += decoder.decode(piece, { stream: true })
+    for await (const piece of this.#send(route, request)) text += decoder.decode(piece, { stream: true })
     return JSON.parse(text || 'null') as Routes[R]['json']
   }
 
@@ -60,7 +60,7 @@ export class Api {
   async *lines<R extends Replying<'line'>>(route: R, ...[request]: Arguments<R>): AsyncGenerator<Routes[R]['line']> {
     const decoder = new TextDecoder()
     let rest = ''
-    for await (const piece of this.#send(route, request as AnyRequest)) {
+    for await (const piece of this.#send(route, request)) {
       const lines = decoder.decode(piece, { stream: true }).split('\n')
       lines[0] = rest + lines[0]
       rest = lines.pop() ?? ''
@@ -71,7 +71,7 @@ export class Api {
 
   /** The reply of any route, piece by piece. */
   bytes<R extends keyof Routes>(route: R, ...[request]: Arguments<R>): AsyncGenerator<Uint8Array> {
-    return this.#send(route, request as AnyRequest)
+    return this.#send(route, request)
   }
 
   async *#send(route: string, request: AnyRequest = {}): AsyncGenerator<Uint8Array> {

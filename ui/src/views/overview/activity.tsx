@@ -4,10 +4,12 @@ import { Activity as ActivityIcon } from 'lucide-preact'
 import { clock, sentence, short } from '../../format'
 import { Empty, toneOf } from '../../parts/basics'
 import { useLive } from '../../state/live'
+import { useQuery } from '../../state/query'
 import { href } from '../../state/route'
+import { api } from '../../state/session'
 
 /** An event's text, tone and link. */
-function describe({ type, message, data }: Schemas['Event']): [string, string, string?] {
+function describe({ type, message, data }: Schemas['Event'], jobs: Schemas['JobStatus'][]): [string, string, string?] {
   const { peer, role, state, name, cid, task, kind, job } = data
   const [subject, change = ''] = type.split('.')
   const verb = change.replace('_', ' ')
@@ -30,7 +32,7 @@ function describe({ type, message, data }: Schemas['Event']): [string, string, s
       return [`Task ${kind} ${verb}`, toneOf(change), href('jobs', { task: task ?? '' })]
     case 'job':
       return [
-        `Job ${short(job ?? '')} ${change === 'pending' ? 'submitted' : verb}`,
+        `Job ${jobs.find(({ id }) => id === job)?.name || short(job ?? '')} ${change === 'pending' ? 'submitted' : verb}`,
         change === 'pending' ? 'busy' : toneOf(change),
         href('jobs', { id: job ?? '' }),
       ]
@@ -40,7 +42,13 @@ function describe({ type, message, data }: Schemas['Event']): [string, string, s
 }
 
 export function Activity() {
-  const { activity, withNames } = useLive()
+  const { activity, withNames, hasNoLeader } = useLive()
+  // Events have no names of jobs.
+  const latest = useQuery((signal) => api.call('GET /api/v2/jobs', { query: { limit: 20 }, signal }), [], {
+    on: /^job\.pending/,
+    everyMs: 60_000,
+    paused: hasNoLeader || !activity.some(({ data }) => data.job),
+  }).data
   if (!activity.length)
     return (
       <Empty icon={ActivityIcon} title="All quiet">
@@ -50,7 +58,7 @@ export function Activity() {
   return (
     <ol class="activity">
       {activity.map((event) => {
-        const [text, tone, link] = describe(event)
+        const [text, tone, link] = describe(event, latest?.jobs ?? [])
         return (
           <li key={event.id}>
             <i class={tone} />
