@@ -10,7 +10,7 @@ use super::{
     leader::LeaderMsg,
     publisher,
     topics::{
-        Audience, read_receipts, read_refusals, refusals_topic, submissions_topic, tasks_topic, unpack, verify_spec,
+        Audience, read_receipts_of, read_refusals, refusals_topic, submissions_topic, tasks_topic, unpack, verify_spec,
     },
 };
 use crate::base::{HasKind, Kind};
@@ -59,8 +59,9 @@ async fn specs_of(submitter: Arc<Submitter>, masters_only: bool) {
     let Some(mut incoming) = subscribe(link, &topic).await else { return };
     let mut buckets = Buckets::default();
     while let Some(message) = incoming.recv().await {
-        let judged =
-            judge(&submitter, &message, &mut |specs| buckets.take(message.author, specs as f64 * cost, boot_ms()));
+        let judged = judge(&submitter, &message, masters_only, &mut |specs| {
+            buckets.take(message.author, specs as f64 * cost, boot_ms())
+        });
         match judged {
             Ok(specs) => {
                 link.metrics.judged(TASKS, MessageVerdict::Accepted);
@@ -88,6 +89,7 @@ async fn specs_of(submitter: Arc<Submitter>, masters_only: bool) {
 fn judge(
     submitter: &Submitter,
     message: &Incoming,
+    masters_only: bool,
     allow: &mut dyn FnMut(usize) -> bool,
 ) -> Result<Vec<SignedSpec>, MessageVerdict> {
     let (cluster, now_ms) = (&submitter.link.cluster, submitter.link.log_ms());
@@ -112,7 +114,8 @@ fn judge(
         return Err(MessageVerdict::Ignored);
     }
     for signed in &specs {
-        verify_spec(signed, cluster, now_ms)
+        // On the common topic, members of earlier releases must come to the same verdict.
+        verify_spec(signed, masters_only.then_some(message.author), cluster, now_ms)
             .inspect_err(|e| refuse(signed, e.kind(), e.to_string()))
             .map_err(rejected)?;
     }
@@ -148,7 +151,8 @@ async fn refusals(Submitter { link, receipts, .. }: &Submitter) {
 async fn receipts_for(submitter: &Submitter, audience: Audience) {
     let Some(mut incoming) = subscribe(&submitter.link, &audience.topic(&submitter.link.cluster)).await else { return };
     while let Some(message) = incoming.recv().await {
-        match read_receipts(&message.data, &submitter.link.cluster, submitter.link.clock.now_ms()) {
+        let publisher = (audience != Audience::Everyone).then_some(message.author);
+        match read_receipts_of(publisher, &message.data, &submitter.link.cluster, submitter.link.clock.now_ms()) {
             Err(e) => {
                 tracing::debug!(author = %message.author, via = %message.via, "a receipt message is refused: {e}");
                 submitter.link.metrics.judged(RECEIPTS, MessageVerdict::Rejected);

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{PeerId, cbor};
+use crate::base::{PeerId, Role, cbor};
 use crate::cluster::{
     model::{ClusterId, Receipt, SignedSpec, SpecError, refusal::Refusal},
     state::TASK_KEPT_MS,
@@ -98,14 +98,25 @@ pub(super) fn unpack<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<Vec
 /// may have missed the receipts.
 pub fn read_specs(bytes: &[u8], cluster: &ClusterId, now_ms: u64) -> Result<Vec<SignedSpec>, SpecError> {
     let specs: Vec<SignedSpec> = unpack(bytes)?;
-    specs.iter().try_for_each(|signed| verify_spec(signed, cluster, now_ms))?;
+    specs.iter().try_for_each(|signed| verify_spec(signed, None, cluster, now_ms))?;
     Ok(specs)
 }
 
-pub(super) fn verify_spec(signed: &SignedSpec, cluster: &ClusterId, now_ms: u64) -> Result<(), SpecError> {
+/// `publisher` has signed the whole message, as gossipsub has verified, so its own specs need no second signature check.
+pub(super) fn verify_spec(
+    signed: &SignedSpec,
+    publisher: Option<PeerId>,
+    cluster: &ClusterId,
+    now_ms: u64,
+) -> Result<(), SpecError> {
     let last_ms = signed.spec.not_after_ms.saturating_sub(1);
     let is_kept = now_ms.saturating_sub(last_ms) <= TASK_KEPT_MS;
-    signed.verify(cluster, if is_kept { now_ms.min(last_ms) } else { now_ms }).map(drop)
+    let now_ms = if is_kept { now_ms.min(last_ms) } else { now_ms };
+    if publisher != Some(signed.spec.author) {
+        return signed.verify(cluster, now_ms).map(drop);
+    }
+    signed.spec.check(cluster, now_ms)?;
+    Ok(signed.certificate.verify_shown_by(signed.spec.author, cluster, now_ms)?)
 }
 
 /// Decodes and verifies a payload of a topic of refusals.
@@ -117,9 +128,24 @@ pub(crate) fn read_refusals(bytes: &[u8], cluster: &ClusterId, now_ms: u64) -> R
 
 /// Decodes and verifies a payload of the receipts topic.
 pub fn read_receipts(bytes: &[u8], cluster: &ClusterId, now_ms: u64) -> Result<Vec<Receipt>, SpecError> {
+    read_receipts_of(None, bytes, cluster, now_ms)
+}
+
+/// As [`read_receipts`], with a `publisher` as in [`verify_spec`].
+pub(super) fn read_receipts_of(
+    publisher: Option<PeerId>,
+    bytes: &[u8],
+    cluster: &ClusterId,
+    now_ms: u64,
+) -> Result<Vec<Receipt>, SpecError> {
     let receipts: Vec<Receipt> = unpack(bytes)?;
     for receipt in &receipts {
-        receipt.verify(cluster, now_ms)?;
+        if publisher == Some(receipt.certificate.peer) {
+            receipt.certificate.verify(cluster, now_ms)?;
+            receipt.certificate.require(Role::Master)?;
+        } else {
+            receipt.verify(cluster, now_ms)?;
+        }
     }
     Ok(receipts)
 }
@@ -184,6 +210,20 @@ mod tests {
         assert!(read_specs(&empty, &id, 0).is_err());
         let future = cbor::to_vec(&Payload { v: 2, salt: 0, items: vec![spec(1, 5_000)] });
         assert!(read_specs(&future, &id, 0).is_err());
+    }
+
+    #[test]
+    fn a_publisher_vouches_only_for_its_own_items_in_its_own_cluster() {
+        let ((cluster, _, certificate), foreign) = (cluster(), ClusterKey::from_seed([8; 32]).id());
+        let (own, unsigned) = (certificate.peer, SignedSpec { signature: Vec::new(), ..spec(1, 5_000) });
+        let body = ReceiptBody::Accepted { task: TaskId([1; 32]), log_index: 4 };
+        let receipts = Payload::pack(vec![Receipt { body, certificate, signature: Vec::new() }], || 1).remove(0);
+        for (publisher, id, is_valid) in
+            [(own, cluster.id(), true), (PeerId::random(), cluster.id(), false), (own, foreign, false)]
+        {
+            assert_eq!(verify_spec(&unsigned, Some(publisher), &id, 0).is_ok(), is_valid);
+            assert_eq!(read_receipts_of(Some(publisher), &receipts, &id, 0).is_ok(), is_valid);
+        }
     }
 
     #[test]
