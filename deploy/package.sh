@@ -61,7 +61,7 @@ NAME=ipfs-kit-$VERSION-$(uname -m)-linux
 PREFIX=$WORK/$NAME
 mkdir -p "$OUT"
 lay_out
-GZIP_LEVEL=9 DEB_COMPRESSION=(-Zxz)
+GZIP_LEVEL=6 DEB_COMPRESSION=(-Zxz -z2)
 [ "$(stat -c %s "$PREFIX/bin/ipfs-kit")" -le $OPTIMISED_BYTES ] || GZIP_LEVEL=1 DEB_COMPRESSION=(-Zgzip -z1)
 tarball
 if command -v dpkg-gencontrol >/dev/null; then deb; else echo "no .deb is built without dpkg-dev" >&2; fi
