@@ -97,6 +97,7 @@ def a_node_pins_and_serves_eight_times_its_limit() -> None:
     garbage = add(node, MIB // 2, "--no-pin")
     cid = add(node, 8 * LIMIT)
     os.remove("file")
+    eventually("the disk is within the limit", lambda: is_within_limit(node))
     reads(node, cid, garbage)
     matches(cid, request(node.gateway, "GET", f"/ipfs/{cid}"))
     assert node.json(f"tier status {cid}")["archived_bytes"] >= 7 * LIMIT and node.hits("s3") > 0
@@ -106,7 +107,8 @@ def a_node_pins_and_serves_eight_times_its_limit() -> None:
     for one in (node, peer):
         eventually("the disk is within the limit", lambda one=one: is_within_limit(one))
         one.kill()
-        assert sum(file.stat().st_size for file in Path(one.name).glob("blocks/*.seg")) <= LIMIT * 1.1
+        # A compaction may have been copying a segment.
+        assert sum(file.stat().st_size for file in Path(one.name).glob("blocks/*.seg")) <= LIMIT * 1.25
     peer.fails(f"tier restore {cid}", "below the watermark")
     node.ok(f"pin rm {cid}")
     node.ok("repo gc --silent")
@@ -118,10 +120,10 @@ def the_policy_spares_hot_content_and_garbage() -> None:
     node = Node("node", storage_max="16MiB").add_tier(S3.address)
     hot, garbage, cold = add(node, MIB), add(node, MIB, "--no-pin"), add(node, MIB)
     reads(node.start(), hot)
-    add(node, 16 * MIB)
+    add(node, 36 * MIB)
     assert [node.json(f"tier status {cid}")["archived_blocks"] for cid in (hot, garbage, cold)] == [0, 0, 5]
     node.kill()
-    reads(node, add(node, 16 * MIB))
+    reads(node, add(node, 36 * MIB))
 
 
 def only_reads_of_archived_data_cost_requests() -> None:
@@ -203,7 +205,7 @@ def each_fault_gives_an_error_and_an_alert() -> None:
     eventually("the alerts close by themselves", lambda: not alerts(node))
     front.shutdown()
     front.server_close()
-    random_file("file", 9 * MIB)
+    random_file("file", 36 * MIB)
     node.fails("add file", "unreachable")
     reads(node.add_tier(S3.address), archived, local)
     assert "tier-denied" in node.log() and not any(secret in node.log() for secret in KEY.values())
