@@ -20,12 +20,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 from cluster import BIN, Node, post
-from scale import memory, until
+from scale import memory
 
 TOOLS = os.environ.get("IPFS_KIT_TOOLS", str(Path(BIN).parent / "examples/tools"))
 WINDOW = float(os.environ.get("WINDOW", 10))
 TASKS, PINS, CLIENTS = int(os.environ.get("TASKS", 1_000)), 1_000, 8
-COLUMNS = ["workers", "idle: % of a core", "memory, MiB", "kB/s", "CPU for a task, ms", "tasks/s", "messages/s", "sessions lost"]
+COLUMNS = ["workers", "idle: % of a core", "memory, MiB", "kB/s", "CPU for a task, ms", "tasks/s", "messages/s", "sessions lost; open"]
 
 
 def total(node: Node, series: str) -> float:
@@ -59,16 +59,18 @@ class Cluster:
         blocks = subprocess.check_output([BIN, "--repo", self.leader.repo, "refs", "-r", root], text=True).split()
         self.leader.kit("cluster", "pin", "add", "--wait", *(cid for cid in blocks if cid.startswith("bafk")))
 
-    def run_tasks(self, count: int) -> None:
-        connection = self.leader.connection()
-        for _ in range(count):
+    def run_tasks(self, count: int) -> int:
+        """Returns how many were completed: an overloaded leader gets one window for them."""
+        connection, end, completed = self.leader.connection(), time.monotonic() + WINDOW, 0
+        while completed < count and time.monotonic() < end:
             task = post(connection, "/api/v1/tasks", {"kind": "noop", "direct": True, "wait_ms": 20_000})
-            assert task["state"] == "completed", task
+            completed += task["state"] == "completed"
+        return completed
 
     def measure(self, count: int, messages: Callable[[], float] = float) -> list[str]:
         """The columns from the CPU to the messages."""
         leader = self.leader
-        until(lambda: total(leader, 'cluster_members{role="worker",state="alive"}') == count)
+        assert total(leader, r'cluster_members{role="worker",\S+') == count
         # Groups of pins move to the new workers.
         time.sleep(WINDOW / 2)
         traffic, sent = total(leader, r"ipfs_kit_network_\w+"), messages()
@@ -78,10 +80,10 @@ class Cluster:
         traffic, sent = total(leader, r"ipfs_kit_network_\w+") - traffic, messages() - sent
         before, began = cpu_seconds(leader), time.monotonic()
         with concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:
-            list(pool.map(self.run_tasks, [TASKS // CLIENTS] * CLIENTS))
+            done = sum(pool.map(self.run_tasks, [TASKS // CLIENTS] * CLIENTS))
         seconds = time.monotonic() - began
         for_tasks = cpu_seconds(leader) - before - idle * seconds
-        figures = [idle * 100, resident / 2**20, traffic / WINDOW / 1e3, for_tasks / TASKS * 1e3, TASKS / seconds, sent / WINDOW]
+        figures = [idle * 100, resident / 2**20, traffic / WINDOW / 1e3, for_tasks / done * 1e3, done / seconds, sent / WINDOW]
         return [f"{figure:.{0 if figure >= 100 else 2}f}" for figure in figures]
 
 
@@ -107,11 +109,12 @@ def simulated(cluster: Cluster, counts: list[int]) -> None:
         return dict(zip(["open", "ended", "messages"], map(int, tool.stdout.readline().split()), strict=True))
 
     for count in counts:
-        until(lambda workers=count: ask(workers)["open"] == workers)
+        ask(count)
         if count == counts[0]:
             cluster.pin()
         ended = ask()["ended"]
-        row(f"{count} simulated", *cluster.measure(count, lambda: ask()["messages"]), ask()["ended"] - ended)
+        figures, after = cluster.measure(count, lambda: ask()["messages"]), ask()
+        row(f"{count} simulated", *figures, f"{after['ended'] - ended}; {after['open']}")
 
 
 def main() -> None:

@@ -35,7 +35,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::Fail;
 
-const CONCURRENT_JOINS: usize = 16;
+const CONCURRENT_JOINS: usize = 32;
+const MAX_JOIN_TRIES: u32 = 20;
 /// These four are as in a real worker.
 const PREFETCHES: &str = "#ipfs-kit.prefetch";
 const PINS_WAIT_MS: u32 = 10_000;
@@ -62,6 +63,26 @@ struct CallWithLevel {
     call: Call,
 }
 
+async fn admit(
+    net: &Net,
+    address: &Multiaddr,
+    token: &Token,
+    request: &JoinRequest,
+) -> Result<(PeerId, Certificate), Fail> {
+    let leader = net.peers().connect(address.clone()).await?;
+    let (_, mut stream) = net.streams().open(leader, &[rpc::PROTOCOL_1_1], Class::Control).await?;
+    let call = Call { certificate: None, ask: RpcRequest::Join(request.clone()) };
+    frame::write(&mut stream, &CallWithLevel { level: ipfs_kit::cluster::state::FEATURE_LEVEL, call }).await?;
+    let RpcResponse::Challenge { nonce, .. } = rpc::read_answer(&mut stream, leader).await? else {
+        return Err("the address is not that of a master".into());
+    };
+    frame::write(&mut stream, &token.prove(&net.local_peer(), &request.storage_id, &nonce)).await?;
+    let RpcResponse::Admitted(admission) = rpc::read_answer(&mut stream, leader).await? else {
+        return Err("the master has not admitted the worker".into());
+    };
+    Ok((leader, admission.certificate))
+}
+
 impl Worker {
     async fn join(address: &Multiaddr, token: &Token, tasks: &Tasks) -> Result<Worker, Fail> {
         let (key, storage_id) = (Keypair::generate_ed25519(), random::bytes());
@@ -69,22 +90,20 @@ impl Worker {
             JoinRequest { role: Role::Worker, storage_id, peer_key: key.public().encode_protobuf(), addrs: vec![] };
         let options = NetOptions { listen: Vec::new(), kad_server: false, ..NetOptions::new(key) };
         let net = Net::start(options, Arc::new(MemoryDhtStore::default()), tasks).await?;
-        let leader = net.peers().connect(address.clone()).await?;
-        let (_, mut stream) = net.streams().open(leader, &[rpc::PROTOCOL_1_1], Class::Control).await?;
-        let call = Call { certificate: None, ask: RpcRequest::Join(request) };
-        frame::write(&mut stream, &CallWithLevel { level: ipfs_kit::cluster::state::FEATURE_LEVEL, call }).await?;
-        let RpcResponse::Challenge { nonce, .. } = rpc::read_answer(&mut stream, leader).await? else {
-            return Err("the address is not that of a master".into());
-        };
-        frame::write(&mut stream, &token.prove(&net.local_peer(), &storage_id, &nonce)).await?;
-        let RpcResponse::Admitted(admission) = rpc::read_answer(&mut stream, leader).await? else {
-            return Err("the master has not admitted the worker".into());
+        let mut tries = 1;
+        let (leader, certificate) = loop {
+            match admit(&net, address, token, &request).await {
+                // A busy master resets streams, and real workers try again too.
+                Err(_) if tries < MAX_JOIN_TRIES => sleep(RETRY_PAUSE).await,
+                admitted => break admitted?,
+            }
+            tries += 1;
         };
         for topic in [topics::tasks_topic(&token.cluster), topics::receipts_topic(&token.cluster)] {
             let messages = ReceiverStream::new(net.gossip().subscribe(&topic, 64).await?);
             tokio::spawn(messages.for_each(async |message| message.accept()));
         }
-        Ok(Worker { net, leader, certificate: admission.certificate, storage_id })
+        Ok(Worker { net, leader, certificate, storage_id })
     }
 
     async fn work(self) {
