@@ -29,8 +29,11 @@ impl Tiers {
     pub fn alerts(&self) -> Vec<TierAlert> {
         let (mut alerts, broken) = (Vec::new(), self.blocks().broken_packs());
         for bucket in self.catalog.buckets() {
-            alerts.extend(bucket.failure());
             let tier = bucket.spec.name.clone();
+            alerts.extend(bucket.failure().or_else(|| {
+                let message = self.check_owner(&bucket).err()?.to_string();
+                Some(TierAlert { name: DENIED.into(), tier: tier.clone(), message })
+            }));
             let is_here = |id: u64| self.catalog.pack(id).is_some_and(|pack| pack.tier == tier);
             let damaged: Vec<_> = broken.iter().filter(|(id, _)| is_here(**id)).collect();
             if let Some((first, _)) = damaged.first() {

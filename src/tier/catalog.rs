@@ -20,6 +20,8 @@ const ALL: &[u8] = b"all";
 const PACKS: &str = "tier_packs";
 /// By folder, the digest of the list of pins in it.
 const SAVED_PINS: &str = "tier_pins";
+/// By folder, the identity of the repo that may change it.
+const OWNERS: &str = "tier_owners";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Pack {
@@ -89,6 +91,16 @@ impl Catalog {
             None => lock(&self.packs).remove(&id),
         };
         Ok(())
+    }
+
+    pub fn owner(&self, bucket: &Bucket) -> Result<Option<Vec<u8>>> {
+        self.state.get(OWNERS, bucket.folder.as_bytes())
+    }
+
+    pub async fn set_owner(&self, bucket: &Bucket, owner: Vec<u8>) -> Result<()> {
+        // An earlier owner may have replaced the list.
+        self.set_saved_pins(bucket, None).await?;
+        self.commit(OWNERS, bucket.folder.as_bytes(), Some(owner)).await
     }
 
     pub fn saved_pins(&self, bucket: &Bucket) -> Result<Option<Vec<u8>>> {

@@ -11,6 +11,7 @@ mod credentials;
 mod download;
 mod format;
 mod options;
+mod ownership;
 mod packs;
 mod recovery;
 mod transport;
@@ -21,7 +22,7 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::{TryFutureExt, future::BoxFuture};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -53,6 +54,7 @@ type Result<T, E = StoreError> = std::result::Result<T, E>;
 /// The tiers of a node.
 pub(crate) struct Tiers {
     repo: Repo,
+    folder_id: Vec<u8>,
     options: TierOptions,
     catalog: Catalog,
     downloads: Downloads,
@@ -82,7 +84,8 @@ impl Tiers {
         let catalog =
             Catalog::load(repo.state().clone(), &|spec, folder| Bucket::new(spec, folder, &options, requests.clone()))?;
         let downloads = Downloads::new(options.buffer_bytes(), tasks.clone());
-        let tiers = Arc::new(Tiers { repo: repo.clone(), options, catalog, downloads, work, requests, exist });
+        let (repo, folder_id) = (repo.clone(), ownership::identify(repo.dir()));
+        let tiers = Arc::new(Tiers { repo, folder_id, options, catalog, downloads, work, requests, exist });
         tiers.attach();
         Ok(tiers)
     }
@@ -118,6 +121,7 @@ impl Tiers {
         self.check_has_packs(&bucket).await?;
         let repo = self.repo.clone();
         spawn_blocking(move || repo.allow_stubs()).await.map_err(|_| StoreError::Closed)??;
+        self.catalog.set_owner(&bucket, self.folder_id.clone()).await?;
         match known {
             Some(at) => buckets[at] = bucket.clone(),
             None => buckets.push(bucket.clone()),
@@ -155,7 +159,7 @@ impl Tiers {
             ));
         }
         // A server that is gone must not keep its tier alive.
-        if let Err(error) = self.purge(&bucket).await.and(bucket.delete(format::PINS).await) {
+        if let Err(error) = self.purge(&bucket).and_then(|()| bucket.delete(format::PINS)).await {
             tracing::warn!(%error, folder = bucket.url(), "unused objects may be left");
         }
         let mut buckets = self.catalog.buckets();

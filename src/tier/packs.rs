@@ -136,8 +136,9 @@ impl Tiers {
         Ok(sparse)
     }
 
-    /// Deletes the objects of incomplete packs.
+    /// Deletes the objects of incomplete packs. Every upload and deletion passes through here.
     pub(super) async fn purge(&self, bucket: &Bucket) -> Result<()> {
+        self.check_owner(bucket)?;
         let incomplete = self.catalog.packs(&|pack| pack.tier == bucket.spec.name && !pack.is_complete);
         for (id, _) in incomplete {
             bucket.delete(&index_name(id)).await?;

@@ -28,7 +28,10 @@ impl Tiers {
         let list = spawn_blocking(move || format::encode_pins(pins)).await.map_err(|_| StoreError::Closed)?;
         let (_work, digest, mut result) = (self.work.lock().await, Some(format::digest(&list).to_vec()), Ok(()));
         for bucket in self.catalog.buckets() {
-            if self.describe(&bucket).packs > 0 && self.catalog.saved_pins(&bucket)? != digest {
+            if self.check_owner(&bucket).is_ok()
+                && self.describe(&bucket).packs > 0
+                && self.catalog.saved_pins(&bucket)? != digest
+            {
                 // After a crash the bucket may have either list.
                 self.catalog.set_saved_pins(&bucket, None).await?;
                 match bucket.put(PINS, list.clone()).await {

@@ -214,3 +214,22 @@ fn wrong_input_is_refused_with_its_remedy() {
     refuses(&format!("tier add cold s3://bucket/moved {access}"), "its packs are not in");
     refuses("tier recover cold", "--from");
 }
+
+#[test]
+fn a_copied_repo_changes_the_bucket_only_after_it_has_taken_over() {
+    let (folder, server, data) = (tempfile::tempdir().unwrap(), Server::start(), content(9, 64));
+    let (original, copied) = (start(&folder.path().join("original"), ""), folder.path().join("copy"));
+    add_tier(&original, &server);
+    let cid = add(&original, &data, &[]);
+    original.ok(&["tier", "archive", &cid]);
+    assert!(std::process::Command::new("cp").arg("-a").arg(original.stop()).arg(&copied).status().unwrap().success());
+    let (before, copy) = (server.objects().clone(), start(&copied, ""));
+    assert!(cat(&copy, &cid) == data);
+    copy.ok(&["pin", "rm", &cid]);
+    copy.run(&["repo", "gc"]);
+    assert!(*server.objects() == before, "the original's objects have changed");
+    assert!(copy.fails(&["tier", "archive", &add(&copy, b"new", &[])]).contains("repeat 'ipfs-kit tier add'"));
+    add_tier(&copy, &server);
+    copy.ok(&["repo", "gc"]);
+    assert!(!server.objects().keys().any(|name| name.ends_with(".car")));
+}

@@ -296,8 +296,9 @@ def kill_at_each_step(line: str, prepare: Callable[[Node, str], object]) -> None
     kills = 0
     for where in ("before", "after", "pwritev", "fdatasync", "?unlink,unlinkat"):
         for step in itertools.count(1):
-            shutil.rmtree("node")
-            shutil.copytree("template", "node")
+            # The folder itself stays: a copy of it may not change the bucket.
+            subprocess.run(["find", "node", "-mindepth", "1", "-delete"], check=True)
+            shutil.copytree("template", "node", dirs_exist_ok=True)
             for key in S3.objects(node.folder, ""):
                 S3.call("DELETE", key)
             for key, data in objects.items():
