@@ -14,7 +14,7 @@ use tokio::sync::{Mutex, watch};
 
 use super::Node;
 use crate::{
-    base::{Cid, Kind, Tasks},
+    base::{Cid, HasKind, Kind, Tasks},
     config::Storage,
     content::{CONCURRENT_PINS, Content, ContentError},
     events::Events,
@@ -144,12 +144,13 @@ impl Tiering {
         Ok((adopted, incomplete))
     }
 
-    /// Returns the CID if blocks are missing. A pin of this node keeps its name.
+    /// Returns the CID if blocks are missing or damaged. A pin of this node keeps its name.
     async fn pin_if_complete(&self, pin: &Pin) -> Result<Option<Cid>, ContentError> {
         let name = self.content.pinned(&pin.cid)?.and_then(|own| own.name).or_else(|| pin.name.clone());
         match Box::pin(self.content.pin(&pin.cid, pin.kind, name)).await {
             Ok(_) | Err(ContentError::Store(StoreError::PinnedRecursively { .. })) => Ok(None),
             Err(ContentError::NotFoundOffline { .. }) => Ok(Some(pin.cid)),
+            Err(error) if error.kind() == Kind::Corrupt => Ok(Some(pin.cid)),
             Err(error) => Err(error),
         }
     }
