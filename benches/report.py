@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Runs the comparisons of report.toml, and writes the tables and the chart of docs/performance.md.
 
-    IPFS_BIN=/path/to/ipfs benches/report.py [--resume]
+    IPFS_BIN=/path/to/ipfs benches/report.py [--resume] [NAME…]
 
+With names of report.toml, the other sections and the chart stay as they are.
 Each script's output stays in target/report; --resume runs only those without one.
 """
 
@@ -106,15 +107,25 @@ def main() -> None:
         sys.exit(__doc__)
     OUTPUT.mkdir(parents=True, exist_ok=True)
     lines = [shell('. benches/lib.sh; echo "Measured on $(machine), beside Kubo $("$IPFS_BIN" version -n)."')]
-    everything = []
-    for name, run in tomllib.loads((ROOT / "benches/report.toml").read_text()).items():
+    runs, named = tomllib.loads((ROOT / "benches/report.toml").read_text()), set(sys.argv[1:]) - {"--resume"}
+    if unknown := named - set(runs):
+        sys.exit(f"report.toml has no {', '.join(sorted(unknown))}")
+    page, everything = PAGE.read_text(), []
+    heading, *sections = page[page.index(BEGIN) + len(BEGIN) : page.index(END)].strip().split("\n\n## ")
+    own_run = ""
+    if named:
+        own_run, lines = shell('. benches/lib.sh; echo "Measured on $(machine)."'), [heading]
+    for name, run in runs.items():
+        if named and name not in named:
+            lines += [f"\n## {section}" for section in sections if section.startswith(run["title"] + "\n")]
+            continue
         results = measure(name, run)
         lines += ["", f"## {run['title']}", "", "| work | ipfs-kit | peer | ratio |", "|---|--:|--:|--:|"]
-        lines += [*(result.row() for result in results), "", f"Method: `{run['command']}`. {run['method']}"]
+        lines += [*(result.row() for result in results), "", f"Method: `{run['command']}`. {run['method']} {own_run}".rstrip()]
         everything += results
-    page = PAGE.read_text()
     PAGE.write_text("\n".join([page[: page.index(BEGIN)] + BEGIN, "", *lines, "", page[page.index(END) :]]))
-    PAGE.with_suffix(".svg").write_text(chart(everything))
+    if not named:
+        PAGE.with_suffix(".svg").write_text(chart(everything))
 
 
 if __name__ == "__main__":
