@@ -10,6 +10,7 @@ use crate::cluster::state::catalog::{Change, Entry, EntryId, Filter, RequestPage
 /// The leader answers, unless a variant says otherwise.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[allow(clippy::large_enum_variant, reason = "its message boxes it")]
 pub enum CatalogRequest {
     /// To any master. The log applies an `id` once.
     Change {
@@ -32,6 +33,7 @@ pub enum CatalogRequest {
 /// The response to the [`CatalogRequest`] of the same name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[allow(clippy::large_enum_variant, reason = "its message boxes it")]
 pub enum CatalogResponse {
     Done,
     Measure(u64),

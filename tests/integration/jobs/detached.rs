@@ -64,7 +64,7 @@ fn a_retry_runs_only_what_failed_and_input_and_result_are_cluster_pins() {
     master.ok(&["job", "retry", &id]);
     let job = master.json(&["job", "wait", &id, "-o", &world.path("out")]);
     assert_eq!((world.processed(), world.read("out/total")), (vec!["050".into()], "102\n".into()));
-    let pins = String::from_utf8(master.ok(&["cluster", "pin", "ls"])).unwrap();
+    let pins = String::from_utf8(master.ok(&["cluster", "pin", "ls", "--long"])).unwrap();
     assert!(pins.contains(&text(&job, "over")) && pins.contains(&text(&job, "cid")), "{pins}");
     let checkpoint = pins.lines().find(|line| line.contains("checkpoint")).unwrap().split(' ').next().unwrap();
     assert_eq!(
