@@ -42,10 +42,10 @@ use std::{
 pub(crate) use access::AccessOptions;
 pub use cluster_keys::{LIVE, cluster_keys};
 pub use error::ConfigError;
+pub(crate) use handler_tables::HandlerTable;
 pub(crate) use membership::RoleChoice;
 pub(crate) use pins::PinOptions;
 pub(crate) use plugins::PluginSpec;
-pub(crate) use handler_tables::HandlerTable;
 pub use retrieval::Retrieval;
 pub(crate) use serving::{DEFAULT_HEARTBEAT, Rotation, ServingOptions};
 pub use settings::Settings;

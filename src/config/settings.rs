@@ -262,7 +262,11 @@ impl Settings {
     pub fn value(&self, key: &Key, config: &Config) -> Value {
         // `Config` has only the role that a preset stands for.
         let is_preset = key.name == "role" && self.preset().is_some();
-        if key.is_in_config() && !is_preset { key.value(config) } else { handler_tables::redact(key.name, self.get(key.name)) }
+        if key.is_in_config() && !is_preset {
+            key.value(config)
+        } else {
+            handler_tables::redact(key.name, self.get(key.name))
+        }
     }
 
     /// The name of the space in which records about CIDs are shared, if any, and the authors whose records are taken.

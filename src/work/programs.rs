@@ -44,8 +44,8 @@ pub(crate) struct Programs {
 impl Programs {
     /// The handlers of `settings`, which `search` has found. It blocks while it hashes their programs.
     pub fn new(settings: &Settings, search: Search, repo: PathBuf) -> Result<Arc<Self>, ConfigError> {
-// A file that appears in the working or home folder may come from a download, or from a task.
-let search = Search { named: settings.file.clone(), here: repo.clone(), home: None, ..search };
+        // A file that appears in the working or home folder may come from a download, or from a task.
+        let search = Search { named: settings.file.clone(), here: repo.clone(), home: None, ..search };
         let programs = Programs { search, repo, stamps: Mutex::default(), loaded: Mutex::default() };
         programs.adopt(settings)?;
         Ok(Arc::new(programs))

@@ -51,7 +51,7 @@ enum Command {
         /// The version
         #[arg(value_name = "NAME[@VERSION]")]
         reference: String,
-        /// A new or empty folder [default: NAME@NUMBER]
+        /// A new or empty folder; by default NAME@NUMBER
         #[arg(short, long, value_name = "PATH")]
         output: Option<PathBuf>,
         #[command(flatten)]

@@ -63,38 +63,38 @@ pub(super) async fn ask(
 
 /// The members that would run the tasks. If there is none, an operator may have changed that a moment ago.
 async fn runners(server: &TaskServer, kind: &str, author: PeerId) -> Result<Vec<(PeerId, u32)>, ClusterError> {
-let announced = || server.ask(|answer| LeaderMsg::Runners { kind: kind.into(), author, answer });
-let is_none = |found: &Result<Vec<_>, _>| !found.as_ref().is_ok_and(|members| !members.is_empty());
-let (mut found, began) = (announced().await?, time::now());
-if is_none(&found) && tokio::time::timeout(ANNOUNCE, is_installed(server, kind)).await == Ok(true) {
-while is_none(&found) && began.elapsed() < ANNOUNCE {
-tokio::time::sleep(LOOK).await;
-found = announced().await?;
-}
-}
-found
+    let announced = || server.ask(|answer| LeaderMsg::Runners { kind: kind.into(), author, answer });
+    let is_none = |found: &Result<Vec<_>, _>| !found.as_ref().is_ok_and(|members| !members.is_empty());
+    let (mut found, began) = (announced().await?, time::now());
+    if is_none(&found) && tokio::time::timeout(ANNOUNCE, is_installed(server, kind)).await == Ok(true) {
+        while is_none(&found) && began.elapsed() < ANNOUNCE {
+            tokio::time::sleep(LOOK).await;
+            found = announced().await?;
+        }
+    }
+    found
 }
 
 /// Whether any member has a handler of this kind in its settings.
 async fn is_installed(TaskServer { link, raft, data, .. }: &TaskServer, kind: &str) -> bool {
-let mut asking = Vec::new();
-for member in raft.state().members().unwrap_or_default() {
-if member.peer == link.peer || link.net.peers().is_connected(&member.peer) {
-asking.push(ask(link, &**data, member.peer, WorkerRequest::Handler(kind.into())));
-}
-}
-let mut answers = stream::iter(asking).buffer_unordered(AT_ONCE);
-while let Some(answer) = answers.next().await {
-if matches!(answer, Ok(WorkerResponse::Handlers(own)) if !own.is_empty()) {
-return true;
-}
-}
-false
+    let mut asking = Vec::new();
+    for member in raft.state().members().unwrap_or_default() {
+        if member.peer == link.peer || link.net.peers().is_connected(&member.peer) {
+            asking.push(ask(link, &**data, member.peer, WorkerRequest::Handler(kind.into())));
+        }
+    }
+    let mut answers = stream::iter(asking).buffer_unordered(AT_ONCE);
+    while let Some(answer) = answers.next().await {
+        if matches!(answer, Ok(WorkerResponse::Handlers(own)) if !own.is_empty()) {
+            return true;
+        }
+    }
+    false
 }
 
 /// The sessions have the versions too, but would miss an edit that was made a moment ago.
 async fn handlers(server: &TaskServer, kind: String, author: PeerId) -> Result<Vec<HandlerInfo>, ClusterError> {
-let members = runners(server, &kind, author).await?;
+    let members = runners(server, &kind, author).await?;
     let describe = |(member, slots): (PeerId, u32)| {
         let asking = ask(&server.link, &*server.data, member, WorkerRequest::Handler(kind.clone()));
         async move {

@@ -23,7 +23,11 @@ impl Site {
         let folder = tempfile::tempdir().unwrap();
         let (dir, settings) = (folder.path().to_str().unwrap(), folder.path().join("settings.yaml"));
         fs::write(folder.path().join("script"), script.replace("DIR", dir)).unwrap();
-        fs::write(&settings, json!({"tasks": tasks, "api": {"socket": "DIR/repo/api.sock"}}).to_string().replace("DIR", dir)).unwrap();
+        fs::write(
+            &settings,
+            json!({"tasks": tasks, "api": {"socket": "DIR/repo/api.sock"}}).to_string().replace("DIR", dir),
+        )
+        .unwrap();
         let extra = vec!["--config", settings.to_str().unwrap()];
         Site { daemon: Daemon::start(&folder.path().join("repo"), &Start { extra, ..start }), folder }
     }
