@@ -27,13 +27,14 @@ run_task() {
   local result
   result=$(remote task submit word-count "$CID" --wait --format json | jq -er .result) && remote cat "$result" | grep -w 120
 }
-only_liveness() {
+only_probes() {
   local answered
   on second "$CURL -fu any:$TOKEN $URL/openapi.json" | jq -r --arg url "$URL" '[.paths | to_entries[] | .key as $path | .value | keys[] |
     "url \($url)\($path)\nrequest \(ascii_upcase)\ncacert api.crt\nmax-time 20\noutput /dev/null\nwrite-out \"%{http_code} \($path)\\n\""] | join("\nnext\n")' >"$SCRATCH/second/all"
   answered=$(on second "curl -s -K all")
   grep -v ^401 <<<"$answered"
-  [ "$(grep -c ^401 <<<"$answered")" -gt 200 ] && [ "$(grep -v ^401 <<<"$answered")" = "200 /health" ] &&
+  [ "$(grep -c ^401 <<<"$answered")" -gt 200 ] && [ "$(grep -v ^401 <<<"$answered")" = $'200 /health\n200 /ready' ] &&
+    [ "$(on second "$CURL $URL/ready")" = '{"ready":true}' ] &&
     [ "$(on second "$CURL $URL/health")" = '{"status":"ok"}' ]
 }
 
@@ -42,7 +43,7 @@ check "a folder is added and read back" add_folder
 check "it is pinned in the cluster" pin_folder
 check "a task counts its words" run_task
 check "curl reads the metrics over HTTP/1.1" on second "$CURL -f --http1.1 -H 'Authorization: Bearer ${TOKEN:-}' $URL/metrics"
-check "without a token only liveness answers" only_liveness
+check "without a token only the probes answer" only_probes
 check "the command line says that it needs a token" refused IPFS_KIT_API_TOKEN anonymous add -r notes
 check "loopback needs a token too" refused 401 on first "curl -fsSk https://127.0.0.1:5001/metrics"
 check "an unknown certificate is rejected" refused api-ca-file on second "ipfs-kit --api-url $URL --api-token-file token id"
