@@ -335,8 +335,8 @@ fn a_cluster_with_the_first_release_names_the_master_that_is_too_old_for_a_comma
     for command in [&["doctor"][..], &["task", "list"]] {
         assert!(master.fails(command).contains("the daemon may be of an earlier build"));
     }
-    for role in ["worker", "leecher"] {
-        let member = mixed.start(role, false, Some((&master, role)));
+    // Both stay: a stopped worker would make the cluster unhealthy.
+    for member in &["worker", "leecher"].map(|role| mixed.start(role, false, Some((&master, role)))) {
         // The default limit of one call is 10 s: the status must not wait for alerts that this master does not have.
         assert_eq!(member.json(&["cluster", "status", "--timeout", "8s"])["healthy"], true);
         for command in [&["task", "list"][..], &["cluster", "alerts"], &["cluster", "config", "show"]] {
