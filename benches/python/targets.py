@@ -72,7 +72,7 @@ def parquet(megabytes: int = 500) -> None:
     our_ms, their_ms = (1000 * median(side) for side in zip(*rounds, strict=True))
     [counts] = ours.metrics.analyze_metrics()["connections"].values()
     table(
-        f"{megabytes} MB, {COLUMNS} columns | ipfs-kit, ms | ipfsspec with Kubo, ms | ratio (goal 10) | MB moved | MB of the column",
+        f"{megabytes} MB, {COLUMNS} columns | ipfs-kit, ms | ipfsspec with Kubo, ms | ratio | MB moved | MB of the column",
         f"one column | {our_ms:.1f} | {their_ms:.1f} | {their_ms / our_ms:.1f} | {counts['received_bytes'] / 3e6:.2f} | {rows * 8e-6:.2f}",
     )
 
@@ -101,7 +101,7 @@ def loader(samples: int = 50_000) -> None:
 
     our_rate, plain_rate = (samples / median(side) for side in zip(*[(seconds(ours), seconds(plain)) for _ in range(5)], strict=True))
     table(
-        f"{samples} JSON files | ipfs-kit, samples/s | plain files | ratio (goal 0.5)",
+        f"{samples} JSON files | ipfs-kit, samples/s | plain files | ratio",
         f"a shuffled epoch | {our_rate:.0f} | {plain_rate:.0f} | {our_rate / plain_rate:.2f}",
     )
 
@@ -116,7 +116,7 @@ def memory(mebibytes: int = 5120) -> None:
 
     cid, uploading = client.add(file)["cid"], peak()
     assert sum(map(len, client.stream(cid))) == mebibytes << 20
-    table(f"{mebibytes} MiB | peak of the client, MiB (goal 100)", f"upload | {uploading}", f"download | {peak()}")
+    table(f"{mebibytes} MiB | peak of the client, MiB", f"upload | {uploading}", f"download | {peak()}")
 
 
 def failover() -> None:
@@ -132,7 +132,7 @@ def failover() -> None:
 
     ways = {"is killed": signal.SIGKILL, "freezes": signal.SIGSTOP}
     rows = (f"{name} | {pause(how, 'status')} | {pause(how, 'add', b'data')}" for name, how in ways.items())
-    table("the first node | a read, ms (goal 1000) | a write, ms", *rows)
+    table("the first node | a read, ms | a write, ms", *rows)
 
 
 if __name__ == "__main__":
