@@ -43,17 +43,19 @@ impl Cluster {
     /// Keeps DAGs for an owner, whatever users and other owners do with the same CIDs.
     pub(crate) async fn hold_pins(
         &self,
-        owner: &str,
+        owner: &Owner,
         cids: Vec<Cid>,
         expires_in: Option<Duration>,
     ) -> Result<(), ClusterError> {
+        let owner = &owner.to_string();
         let expires_ms = expires_in.map(|span| self.time_in(span));
         self.put_entries(cids.into_iter().map(|cid| Entry { expires_ms, ..Entry::new(owner, cid) }).collect(), None)
             .await
     }
 
     /// Removes an owner's entries of these CIDs, or all its entries.
-    pub(crate) async fn release_pins(&self, owner: &str, cids: Option<Vec<Cid>>) -> Result<(), ClusterError> {
+    pub(crate) async fn release_pins(&self, owner: &Owner, cids: Option<Vec<Cid>>) -> Result<(), ClusterError> {
+        let owner = &*owner.to_string();
         // The keys of the others are not their CIDs.
         if let Some(cids) = cids.as_ref().filter(|_| owner != FOLLOWED && !owner.starts_with(REQUESTS)) {
             return self.remove_entries(cids.iter().map(|cid| EntryId::new(owner, cid)).collect()).await;

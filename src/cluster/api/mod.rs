@@ -4,6 +4,7 @@ mod access;
 pub mod auto_role;
 pub mod catalog;
 pub mod changes;
+mod copies;
 mod facts;
 pub mod founding;
 mod health;

@@ -1,4 +1,4 @@
-//! RPC messages of members (`/ipfs-kit/cluster/1.0.0` to `1.3.0`): one request and one response a stream, two to join.
+//! RPC messages of members (`/ipfs-kit/cluster/1.0.0` to `1.4.0`): one request and one response a stream, two to join.
 //!
 //! Every call but a join carries the caller's certificate, which must name the authenticated peer of the stream.
 
@@ -35,8 +35,10 @@ pub const PROTOCOL: &str = "/ipfs-kit/cluster/1.0.0";
 pub const PROTOCOL_1_1: &str = "/ipfs-kit/cluster/1.1.0";
 /// The version after that of [pipelined calls](super::pipeline). It adds [`RpcRequest::Copies`] and [`RpcRequest::Rows`].
 pub(crate) const PROTOCOL_1_3: &str = "/ipfs-kit/cluster/1.3.0";
+/// The version that adds the calls about holds, disk space and the registry.
+pub(crate) const PROTOCOL_1_4: &str = "/ipfs-kit/cluster/1.4.0";
 /// The versions that this build serves.
-pub(crate) const PROTOCOLS: &[&str] = &[PROTOCOL_1_3, PROTOCOL_1_1, PROTOCOL];
+pub(crate) const PROTOCOLS: &[&str] = &[PROTOCOL_1_4, PROTOCOL_1_3, PROTOCOL_1_1, PROTOCOL];
 /// The largest call, in bytes: forwarded requests of one log entry fit.
 pub const MAX_CALL_BYTES: usize = 320 * 1024;
 /// The largest response, in bytes: the status of 10,000 members fits.

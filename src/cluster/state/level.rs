@@ -12,7 +12,7 @@ use super::{
 use crate::base::Kind;
 
 /// The highest feature level this build supports.
-pub const FEATURE_LEVEL: u32 = 5;
+pub const FEATURE_LEVEL: u32 = 6;
 /// From this level on a task's row lists its failed attempts.
 pub(super) const FAILURES_LEVEL: u32 = 2;
 /// From this level on the log may hold [`Command::Return`] and [`Command::Supersede`].
@@ -21,6 +21,8 @@ const RETURN_LEVEL: u32 = 3;
 pub(super) const PRUNE_LEVEL: u32 = 4;
 /// From this level on there are typed tables and [`Command::Write`].
 pub(crate) const ROWS_LEVEL: u32 = 5;
+/// From this level on each hold has its own numbers of copies, and the registry is in the log.
+pub(crate) const HOLDS_LEVEL: u32 = 6;
 
 impl Command {
     /// The lowest feature level at which the command may be logged.

@@ -16,7 +16,7 @@ use crate::{
     base::{Cid, Kind, cid},
     cluster::{
         ClusterError,
-        catalog::{Change, Entry, EntryId, FOLLOWED, Filter, Labels, ListedPin, PinQuery, REQUESTS, USER},
+        catalog::{Change, Entry, EntryId, FOLLOWED, Filter, Labels, ListedPin, Owner, PinQuery, REQUESTS, USER},
         replication::Pool,
     },
     config::duration,
@@ -224,7 +224,7 @@ pub(super) async fn remove(State(node): State<Node>, Json(request): Json<RemoveR
         cluster.change_catalog(Change::Remove(vec![id])).await?;
     }
     match &request.owner {
-        Some(owner) => cluster.release_pins(owner, (!all).then_some(roots)).await?,
+        Some(owner) => cluster.release_pins(&Owner::parse(owner), (!all).then_some(roots)).await?,
         None => cluster.pin_remove(roots).await?,
     }
     changed(request.pins.cids)

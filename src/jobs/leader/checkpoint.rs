@@ -7,6 +7,7 @@ use futures::FutureExt;
 use super::{Entry, Leader, Record};
 use crate::{
     base::{Cid, Kind, PeerId, time},
+    cluster::catalog::Owner,
     content::ContentError,
     dag::{DagPath, read::DirEntry},
     jobs::{Error, from_json, journal::Journal, lock, run::is_passing, to_json},
@@ -22,13 +23,13 @@ const POLL: (Duration, Duration) = (Duration::from_millis(20), Duration::from_se
 const SLOW: Duration = Duration::from_secs(3);
 
 /// Two owners take turns, so that one checkpoint stays pinned while the next is copied.
-fn owner(job: &str, number: u64) -> String {
-    format!("job:{job}:checkpoint-{}", number % 2)
+fn owner(job: &str, number: u64) -> Owner {
+    Owner::Checkpoint { job: job.into(), slot: (number % 2) as u8 }
 }
 
 impl Leader {
     /// Pins content in the cluster, and waits until every holder that can has a copy; returns those.
-    pub(super) async fn keep(&self, entry: &Entry, owner: &str, cid: Cid) -> Result<Vec<PeerId>, Error> {
+    pub(super) async fn keep(&self, entry: &Entry, owner: &Owner, cid: Cid) -> Result<Vec<PeerId>, Error> {
         let (cluster, began) = (&self.jobs.cluster, time::now());
         let mut status = None;
         loop {
@@ -66,7 +67,7 @@ impl Leader {
     }
 
     /// As [`Leader::keep`], until the job's author is not the only member that has the input.
-    pub(super) async fn keep_input(&self, entry: &Entry, owner: &str, cid: Cid, author: PeerId) -> Result<(), Error> {
+    pub(super) async fn keep_input(&self, entry: &Entry, owner: &Owner, cid: Cid, author: PeerId) -> Result<(), Error> {
         let content = &self.jobs.content;
         if author != content.repo().keypair().public().to_peer_id() {
             content.hint(&cid, author);

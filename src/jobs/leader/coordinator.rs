@@ -10,6 +10,7 @@ use futures::{FutureExt, future::try_join_all};
 use super::{Entry, Leader, PAUSE, Record, Spec, Specs};
 use crate::{
     base::{Cid, alongside, time},
+    cluster::catalog::Owner,
     jobs::{
         Error, FailedTask, JobOutput, JobState, executor, from_json,
         journal::Journal,
@@ -57,8 +58,8 @@ pub async fn run(leader: Arc<Leader>, entry: Arc<Entry>, round_ms: u64) {
 
 impl Coordinator<'_> {
     /// The owner of the cluster pins of its inputs and its result.
-    fn owner(&self) -> String {
-        format!("job:{}", self.entry.id)
+    fn owner(&self) -> Owner {
+        Owner::Job(self.entry.id.clone())
     }
 
     async fn work(&self) -> Result<JobOutput, Error> {

@@ -7,6 +7,7 @@
 mod change;
 mod entry;
 mod index;
+mod owner;
 mod query;
 mod records;
 mod requests;
@@ -14,5 +15,6 @@ mod requests;
 pub use change::{Change, Writer};
 pub use entry::{Entry, EntryId, FOLLOWED, Labels, REQUESTS, USER};
 pub use index::Catalog;
+pub use owner::Owner;
 pub use query::Filter;
 pub use requests::{NameMatch, PinRequest, Progress, RequestPage, RequestQuery, RequestState};

@@ -1,0 +1,81 @@
+//! Sans-IO: the owners of the cluster's holds, and the text by which the catalog stores them.
+
+use std::fmt;
+
+use super::{FOLLOWED, REQUESTS, USER};
+
+const JOBS: &str = "job:";
+/// In characters of base32.
+const JOB_ID_LENGTH: usize = 16;
+const CHECKPOINT: &str = ":checkpoint-";
+const VERSIONS: &str = "registry:";
+
+/// The owner of a hold in the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Owner {
+    /// Users who pin without `--owner`.
+    User,
+    /// The name that was given with `--owner`.
+    Named(String),
+    /// Pins that follow an IPNS name or a DNSLink.
+    Followed,
+    /// The Pinning Service API's requests, by the name of their token.
+    Requests(String),
+    /// The inputs and the result of the detached job with this id.
+    Job(String),
+    /// A job's checkpoint. Slots 0 and 1 take turns, so that one checkpoint is held while the next is copied.
+    Checkpoint { job: String, slot: u8 },
+    /// The versions of `dataset:NAME` or `model:NAME`.
+    Versions(String),
+}
+
+impl Owner {
+    /// The reverse of `to_string`.
+    pub fn parse(text: &str) -> Owner {
+        if let Some(token) = text.strip_prefix(REQUESTS) {
+            return Owner::Requests(token.into());
+        }
+        if let Some(job) = text.strip_prefix(JOBS).and_then(Owner::parse_job) {
+            return job;
+        }
+        if let Some(name) = text.strip_prefix(VERSIONS)
+            && (name.starts_with("dataset:") || name.starts_with("model:"))
+        {
+            return Owner::Versions(name.into());
+        }
+
+        match text {
+            USER => Owner::User,
+            FOLLOWED => Owner::Followed,
+            _ => Owner::Named(text.into()),
+        }
+    }
+
+    /// Users may choose owners such as `job:nightly`, so only the form of a job's id counts.
+    fn parse_job(text: &str) -> Option<Owner> {
+        let (id, rest) = text.split_at_checked(JOB_ID_LENGTH)?;
+        if !id.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7')) {
+            return None;
+        }
+
+        match rest.strip_prefix(CHECKPOINT) {
+            Some("0") => Some(Owner::Checkpoint { job: id.into(), slot: 0 }),
+            Some("1") => Some(Owner::Checkpoint { job: id.into(), slot: 1 }),
+            _ => rest.is_empty().then(|| Owner::Job(id.into())),
+        }
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Owner::User => f.write_str(USER),
+            Owner::Named(name) => f.write_str(name),
+            Owner::Followed => f.write_str(FOLLOWED),
+            Owner::Requests(token) => write!(f, "{REQUESTS}{token}"),
+            Owner::Job(id) => write!(f, "{JOBS}{id}"),
+            Owner::Checkpoint { job, slot } => write!(f, "{JOBS}{job}{CHECKPOINT}{slot}"),
+            Owner::Versions(name) => write!(f, "{VERSIONS}{name}"),
+        }
+    }
+}
