@@ -1,0 +1,257 @@
+"""A cluster of real daemons, and the calls to them. Each call is written to the history."""
+
+import http.client
+import json
+import logging
+import math
+import os
+import pathlib
+import signal
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+from .network import Machine
+
+BIN = os.environ.get("IPFS_KIT_BIN", str(pathlib.Path(__file__).resolve().parents[3] / "target/release/ipfs-kit"))
+# Seconds within which the cluster has to do what it owes. Only a run that fails waits that long.
+PATIENCE = 180
+CALL_TIMEOUT = 45
+MASTERS = 3
+WORKERS = 2
+# Both the minimum and the default target, so that everything acknowledged outlives the loss of one disk.
+COPIES = 2
+DISK_BYTES = 8 << 20
+
+SETTINGS = {
+    "IPFS_KIT_CONFIG": "/dev/null",
+    "IPFS_KIT_API_SOCKET": "api.sock",
+    "IPFS_KIT_GATEWAY_ADDRESS": "off",
+    "IPFS_KIT_DISCOVERY_MDNS": "false",
+    "IPFS_KIT_RETRIEVAL_ROUTERS": "none",
+    "IPFS_KIT_STORAGE_RECLAIM_AFTER": "3s",
+    "IPFS_KIT_TASKS_HANDLERS": "nap=sleep 2",
+    "IPFS_KIT_WORKERS": "2",
+    # A cache that still fills would look like a leak.
+    "IPFS_KIT_CACHE_MEMORY_SIZE": "1MiB",
+    "IPFS_KIT_CACHE_STATE_SIZE": "1MiB",
+    "IPFS_KIT_CACHE_PEERS_SIZE": "1MiB",
+}
+
+history = logging.getLogger("history")
+
+
+class Violation(Exception):
+    """The cluster has broken a promise."""
+
+
+class NotYet(Exception):
+    """Something is not so, but may become so; `until` tries again."""
+
+
+class Failed(NotYet):
+    """A call was not acknowledged. It may have taken effect all the same, or do so later."""
+
+    def __init__(self, message: str, status: int | None = None):
+        super().__init__(message)
+        self.status = status
+
+
+class NoRoute(Violation):
+    """The tested build lacks a route."""
+
+
+def require(condition: object, violation: str) -> None:
+    if not condition:
+        raise Violation(violation)
+
+
+def expect(condition: object, obstacle: object) -> None:
+    if not condition:
+        raise NotYet(obstacle)
+
+
+def until(what: str, attempt: Callable[[], Any], seconds: float = PATIENCE) -> Any:
+    """Repeats `attempt` while it raises `NotYet`, and returns its result."""
+    deadline = time.monotonic() + seconds
+    pause = 0.2
+    while True:
+        try:
+            return attempt()
+        except NotYet as obstacle:
+            require(time.monotonic() < deadline, f"not within {seconds} s: {what}: {obstacle}")
+
+        time.sleep(pause)
+        pause = min(pause * 1.5, 1.5)
+
+
+class Node:
+    """A daemon that keeps its repo and its address over restarts. Its API is a Unix socket, which works while it is cut off."""
+
+    def __init__(self, folder: pathlib.Path, number: int, disk_bytes: int):
+        self.machine = Machine(number)
+        self.name = self.machine.name
+        self.address = f"/ip4/{self.machine.address}/tcp/4001"
+        self.repo = folder / self.name
+        self.log = folder / f"{self.name}.log"
+        self.disk_bytes = disk_bytes
+        self.peer = ""
+        self.process: subprocess.Popen[str] | None = None
+        self.lock = threading.RLock()
+        # Whether it is started, and neither stopped nor frozen.
+        self.is_running = False
+        self.is_retired = False
+        # When the cluster was whole again after the last fault of this node.
+        self.recovered_at = math.inf
+
+    def __repr__(self) -> str:
+        return self.name
+
+    @property
+    def is_reachable(self) -> bool:
+        return self.is_running and self.machine.is_connected
+
+    def disturb(self, how: str) -> None:
+        history.info("%s %s", self, how)
+        self.recovered_at = math.inf
+
+    def start(self, *args: str) -> None:
+        command = self.machine.command(BIN, "--repo", str(self.repo), "daemon", "--swarm", self.address, *args)
+        inherited = {key: value for key, value in os.environ.items() if not key.startswith("IPFS_")}
+        own = {"IPFS_KIT_NODE_NAME": self.name, "IPFS_KIT_STORAGE_MAX": str(self.disk_bytes)}
+        with self.lock, self.log.open("a") as log:
+            expect(not self.is_retired, f"{self} is retired")
+            self.disturb("starts")
+            self.process = subprocess.Popen(command, env=inherited | SETTINGS | own, stdout=subprocess.PIPE, stderr=log, text=True)
+
+        watchdog = threading.Timer(PATIENCE, self.process.kill)
+        watchdog.start()
+        self.is_running = any(line.startswith("Daemon is ready") for line in self.process.stdout or [])
+        watchdog.cancel()
+        if not self.is_running:
+            raise NotYet(f"{self} exits with {self.process.wait()} before it is ready")
+
+    def send(self, how: signal.Signals) -> None:
+        self.disturb(f"gets {how.name}")
+        self.is_running = how == signal.SIGCONT
+        if self.process:
+            self.process.send_signal(how)
+
+    def stop(self, how: signal.Signals = signal.SIGKILL) -> None:
+        self.send(how)
+        if self.process:
+            self.process.wait(PATIENCE)
+
+    def retire(self) -> None:
+        """Kills the daemon for good."""
+        with self.lock:
+            self.is_retired = True
+            self.stop()
+
+    def request(self, method: str, path: str, body: bytes | None, headers: dict[str, str], timeout: float = CALL_TIMEOUT) -> bytes:
+        connection = http.client.HTTPConnection("localhost")
+        connection.sock = socket.socket(socket.AF_UNIX)
+        connection.sock.settimeout(timeout)
+        try:
+            connection.sock.connect(str(self.repo / "api.sock"))
+            connection.request(method, path, body, headers)
+            response = connection.getresponse()
+            reply = response.read()
+        except (OSError, http.client.HTTPException) as error:
+            raise Failed(f"{self} {path}: {error!r}") from None
+        finally:
+            connection.close()
+
+        if response.status == 404 and b"nothing answers at" in reply:
+            raise NoRoute(f"the build lacks {path.partition('?')[0]}")
+        if response.status >= 300:
+            raise Failed(f"{self} {path}: {response.status} {reply.decode(errors='replace').strip()}", response.status)
+        return reply
+
+    def lines(self, method: str, path: str, body: Any = None, token: str = "", timeout: float = CALL_TIMEOUT) -> list[Any]:
+        """Calls a route that replies with lines of JSON. A relative path begins at `/api/v2`."""
+        path = path if path.startswith("/") else f"/api/v2/{path}"
+        text = "" if body is None else json.dumps(body)
+        headers = {"Content-Type": "application/json"}
+        if token:
+            headers["Authorization"] = f"Bearer {token}"
+
+        history.info("%s %s %s %s", self, method, path, text)
+        try:
+            reply = self.request(method, path, text.encode(), headers, timeout)
+        except Failed as error:
+            history.info("  failed: %s", error)
+            raise
+
+        history.info("  ok: %.2000s", reply.decode().replace("\n", " "))
+        return [json.loads(line) for line in reply.splitlines()]
+
+    def call(self, method: str, path: str, body: Any = None, token: str = "") -> Any:
+        lines = self.lines(method, path, body, token)
+        return lines[-1] if lines else None
+
+    def get(self, path: str) -> Any:
+        return self.call("GET", path)
+
+    def post(self, path: str, body: Any = None) -> Any:
+        return self.call("POST", path, body)
+
+
+class Cluster:
+    """Masters and workers with small disks, and a leecher, the users' own machine, which no fault touches."""
+
+    leecher: Node
+
+    def __init__(self, folder: pathlib.Path):
+        self.folder = folder
+        # Former members too.
+        self.nodes: list[Node] = []
+        self.masters: list[Node] = []
+        self.workers: list[Node] = []
+        self.is_closed = False
+
+    @property
+    def members(self) -> list[Node]:
+        return self.masters + self.workers
+
+    def found(self) -> None:
+        self.masters.append(self.add_node(DISK_BYTES))
+        # On a busy machine, the default timing would elect leaders all the time.
+        self.masters[0].post("cluster/init", {"timing": "wan"})
+        self.manage("config", key="pins.repair_delay", value="2")
+        self.manage("config", key="pins.min_copies", value=str(COPIES))
+
+        self.masters += [self.join("master") for _ in range(MASTERS - 1)]
+        self.workers += [self.join("worker") for _ in range(WORKERS)]
+        self.leecher = self.join("leecher", disk_bytes=1 << 30)
+
+    def add_node(self, disk_bytes: int, *args: str) -> Node:
+        node = Node(self.folder, len(self.nodes), disk_bytes)
+        self.nodes.append(node)
+        expect(not self.is_closed, "the run has ended")
+
+        # A join fails when its master crashes.
+        until(f"the start of {node}", lambda: node.start(*args))
+        node.peer = node.post("/api/v0/id")["ID"]
+        return node
+
+    def join(self, role: str, disk_bytes: int = DISK_BYTES) -> Node:
+        token = self.manage("token", role=role)["token"]
+        master = until("a running master", self.master)
+        return self.add_node(disk_bytes, "--join", f"{master.address}/p2p/{master.peer}", "--token", token)
+
+    def master(self) -> Node:
+        reachable = [node for node in self.masters if node.is_reachable]
+        expect(reachable, "no master runs")
+        return reachable[0]
+
+    def manage(self, route: str, **body: Any) -> Any:
+        return until(f"cluster {route} {body}", lambda: self.master().post(f"cluster/{route}", body))
+
+    def close(self) -> None:
+        self.is_closed = True
+        for node in self.nodes:
+            node.retire()

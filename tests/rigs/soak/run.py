@@ -1,0 +1,203 @@
+"""Uses the features of a cluster at once while its members fail. IPFS_KIT_BIN names the binary (target/release/ipfs-kit)."""
+
+import argparse
+import functools
+import logging
+import os
+import pathlib
+import queue
+import random
+import shutil
+import signal
+import sys
+import tempfile
+import threading
+import time
+import traceback
+from collections.abc import Callable
+
+from . import network
+from .checks import Checks, disk_bytes
+from .faults import Faults
+from .harness import BIN, Cluster, NoRoute, Violation, history, require, until
+from .levels import Levels
+from .model import Model
+from .workloads import WORKLOADS
+
+# A shorter run ends before memory can level off.
+LONG_RUN_SECONDS = 600
+
+
+class Run:
+    def __init__(self, folder: pathlib.Path, seed: int, seconds: int, workloads: list[str]):
+        self.seconds = seconds
+        self.began = time.monotonic()
+        self.cluster = Cluster(folder)
+        self.model = Model()
+        self.checks = Checks(self.cluster, self.model)
+        self.faults = Faults(self.cluster, self.checks, seed)
+        self.levels = Levels()
+        self.workloads = {name: WORKLOADS[name](self.checks, random.Random(f"{seed} {name}")) for name in workloads}
+        self.missing_routes: set[str] = set()
+        self.resting = threading.Event()
+        # The first failure of any thread, or None when the run has passed.
+        self.verdict: queue.Queue[str | None] = queue.Queue()
+
+    def phases(self) -> None:
+        self.cluster.found()
+        self.checks.settle()
+        for workload in self.workloads.values():
+            workload.prepare()
+        self.say("the cluster is founded")
+
+        threads = [self.repeat(name, workload.step, workload.PAUSE) for name, workload in self.workloads.items()]
+        threads.append(self.repeat("audit", self.checks.audit_next, 1))
+        threads.append(self.repeat("exits", self.checks.daemons_run, 1))
+        threads.append(self.repeat("levels", self.levels.sample, 2))
+        faults = self.inject_faults()
+
+        self.resting.set()
+        for thread in threads:
+            thread.join()
+        growing = self.levels.growing()
+
+        self.check_what_is_kept()
+        self.check_that_space_returns()
+        self.checks.logs_are_clean()
+        require(not growing, f"not levelled off: {', '.join(growing)}")
+        require(not self.missing_routes, "; ".join(self.missing_routes))
+
+        actions = sum(workload.done.total() for workload in self.workloads.values())
+        print(f"soak: all checks passed after {faults} faults and {actions} actions of clients")
+        self.verdict.put(None)
+
+    def inject_faults(self) -> int:
+        began = time.monotonic()
+        schedule = self.faults.schedule()
+        count = 0
+        # The first fault needs something to endanger.
+        time.sleep(5)
+        self.checks.settle()
+
+        while (progress := (time.monotonic() - began) / self.seconds) < 1 or not count:
+            if self.seconds >= LONG_RUN_SECONDS and progress > 0.15 and not self.faults.spared:
+                self.watch_levels()
+
+            fault = next(schedule)
+            history.info("fault: %s", fault.__name__)
+            victims = fault()
+            ended = time.monotonic()
+            self.checks.settle()
+            self.say(f"{fault.__name__} {victims}: whole {time.monotonic() - ended:.0f} s later, with {len(self.model.holds)} holds")
+            count += 1
+
+            # Clients that have waited get their turn.
+            time.sleep(2)
+        return count
+
+    def watch_levels(self) -> None:
+        self.levels.watched = {"master": self.cluster.masters[0], "worker": self.cluster.workers[0], "leecher": self.cluster.leecher}
+        self.faults.spared = list(self.levels.watched.values())
+        self.say(f"{self.faults.spared} keep their processes from now on")
+
+    def check_what_is_kept(self) -> None:
+        self.checks.settle()
+        for name, workload in self.workloads.items():
+            require(workload.done, f"the workload {name} has done nothing")
+            workload.check()
+            self.say(f"{name}: " + ", ".join(f"{count} {action}" for action, count in workload.done.items()))
+
+        for hold in self.model.holds:
+            until(f"check 3: no spare copy of {hold}", functools.partial(self.checks.has_no_spare_copies, hold))
+
+        # Reclaiming the spare copies must not have touched the others.
+        self.checks.settle()
+        self.say(f"{len(self.model.holds)} holds read back; {self.disks()}")
+
+    def check_that_space_returns(self) -> None:
+        for hold in list(self.model.holds):
+            self.model.release(hold)
+        for workload in self.workloads.values():
+            workload.remove_all()
+
+        until("check 3: no pins after all are removed", self.checks.has_no_pins)
+        for node in self.cluster.members:
+            until(f"check 3: a nearly empty disk on {node}", functools.partial(self.checks.is_nearly_empty, node))
+        self.say(f"everything is removed; {self.disks()}")
+
+    def disks(self) -> str:
+        sizes = until("the sizes of the disks", lambda: {node: disk_bytes(node) >> 10 for node in self.cluster.members})
+        return f"KiB on the disks: {sizes}"
+
+    def say(self, text: str) -> None:
+        history.info("%s", text)
+        print(f"{time.monotonic() - self.began:4.0f} s  {text}", flush=True)
+
+    def spawn(self, name: str, work: Callable[[], None]) -> threading.Thread:
+        def report_failure() -> None:
+            try:
+                work()
+            except Violation as violation:
+                self.verdict.put(f"{name}: {violation}")
+            except Exception:
+                self.verdict.put(f"{name}: {traceback.format_exc()}")
+
+        thread = threading.Thread(target=report_failure, name=name, daemon=True)
+        thread.start()
+        return thread
+
+    def repeat(self, name: str, step: Callable[[], None], pause: float) -> threading.Thread:
+        def loop() -> None:
+            while not self.resting.is_set():
+                try:
+                    step()
+                except NoRoute as route:
+                    # The other workloads continue, so that an earlier release is judged by what it does have.
+                    self.missing_routes.add(str(route))
+                    self.say(f"{name} ends early: {route}")
+                    return
+                self.resting.wait(pause)
+
+        return self.spawn(name, loop)
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seconds", type=int, default=60, help="for how long new faults begin (60)")
+    parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="repeats the choices of a run, but not its timing")
+    parser.add_argument("--only", nargs="+", choices=WORKLOADS, default=list(WORKLOADS), help="runs only these workloads")
+    arguments = parser.parse_args()
+
+    if arguments.seconds < 1:
+        parser.error("--seconds must be at least 1")
+    if not shutil.which(BIN):
+        parser.error(f"{BIN} is not a program; build it, or set IPFS_KIT_BIN")
+    return arguments
+
+
+def main() -> None:
+    arguments = parse_arguments()
+    network.isolate()
+
+    folder = pathlib.Path(tempfile.mkdtemp(prefix="soak-"))
+    print(f"seed {arguments.seed}, {arguments.seconds} s, in {folder}", flush=True)
+    # In UTC, as the daemons' logs.
+    logging.Formatter.converter = time.gmtime
+    logging.basicConfig(filename=folder / "history.log", level=logging.INFO, format="%(asctime)s %(threadName)s: %(message)s")
+
+    run = Run(folder, arguments.seed, arguments.seconds, arguments.only)
+    for ending in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(ending, signal.default_int_handler)
+    try:
+        run.spawn("run", run.phases)
+        failure = run.verdict.get()
+    except KeyboardInterrupt:
+        failure = "interrupted"
+
+    history.info("verdict: %s", failure or "passed")
+    run.cluster.close()
+    if failure:
+        print(f"FAIL  {failure}\nseed {arguments.seed}; the history, the logs and the repos are in {folder}", file=sys.stderr, flush=True)
+        # An orderly exit would wait for the threads that still repeat their calls.
+        os._exit(1)
+    shutil.rmtree(folder)

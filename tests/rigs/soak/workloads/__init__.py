@@ -1,0 +1,24 @@
+"""One client for each feature. To add one, derive it from `Workload` in a file of its own, and name it here."""
+
+from .base import Workload
+from .garbage import Garbage
+from .jobs import Jobs
+from .oversized import Oversized
+from .pinning import Pinning
+from .pins import Pins
+from .settings import Settings
+from .tasks import Tasks
+from .tokens import Tokens
+from .versions import Versions
+
+WORKLOADS: dict[str, type[Workload]] = {
+    "pins": Pins,
+    "pinning": Pinning,
+    "oversized": Oversized,
+    "versions": Versions,
+    "jobs": Jobs,
+    "tasks": Tasks,
+    "settings": Settings,
+    "tokens": Tokens,
+    "garbage": Garbage,
+}

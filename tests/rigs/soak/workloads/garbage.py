@@ -1,0 +1,34 @@
+"""Collects garbage amid the other workloads, but not after them: check 3 is about what the members reclaim by themselves."""
+
+import contextlib
+import time
+
+from ..harness import Failed, Node, require, until
+from .base import Action, Workload
+
+
+class Garbage(Workload):
+    PAUSE = 3.0
+
+    def actions(self) -> list[Action]:
+        return [self.collect_on_leecher] * 4 + [self.collect_on_member] * 4 + [self.collect_everywhere]
+
+    def collect_on_leecher(self) -> None:
+        """Leaves the cluster with the only copies."""
+        self.collect(self.cluster.leecher)
+
+    def collect_on_member(self) -> None:
+        self.collect(until("a member", self.member))
+
+    def collect_everywhere(self) -> None:
+        # It fails while a member is away.
+        with contextlib.suppress(Failed):
+            until("a master", self.master).post("cluster/gc", {})
+
+    def collect(self, node: Node) -> None:
+        began = time.monotonic()
+        try:
+            errors = [line for line in node.lines("POST", "/api/v0/repo/gc?silent=true&stream-errors=true") if line.get("Error")]
+        except Failed as error:
+            errors = [error]
+        require(not errors or node.recovered_at > began, f"a garbage collection has failed on {node}, which had no fault: {errors}")

@@ -1,0 +1,106 @@
+"""Detached jobs of the leecher: their results, their cancellation and their removal."""
+
+import dataclasses
+import hashlib
+import time
+from typing import Any
+
+from ..content import Content, Files
+from ..harness import expect, require, until
+from ..model import Hold
+from .base import Action, Workload
+
+MAX_JOBS = 3
+
+
+def checksums(files: Files) -> Files:
+    """The result of a job of the kind `hash` with one task for each file."""
+    return {name: f"{hashlib.sha256(data).hexdigest()}  {name}\n".encode() for name, data in files.items()}
+
+
+@dataclasses.dataclass
+class Job:
+    id: str
+    state: str
+    result: Hold | None = None
+
+
+class Jobs(Workload):
+    PAUSE = 3.0
+
+    def prepare(self) -> None:
+        self.jobs: list[Job] = []
+
+    def actions(self) -> list[Action]:
+        return [self.complete, self.complete, self.cancel] if len(self.jobs) < MAX_JOBS else [self.remove]
+
+    def complete(self) -> None:
+        files = self.new_files()
+        asked_at = time.monotonic()
+        status = self.wait(self.submit("hash", files))
+        require(status["state"] == "completed", f"a job has not completed: {status}")
+
+        result = Hold(f"the job {status['id']}", status["cid"], Content(status["cid"], checksums(files)))
+        self.promise(result, asked_at)
+        self.jobs.append(Job(status["id"], "completed", result))
+
+    def cancel(self) -> None:
+        """The state in the reply is final. The job may have been faster than its cancellation."""
+        job = self.submit("nap", self.new_files())
+        time.sleep(self.random.random())
+
+        def cancel() -> Any:
+            status = self.cluster.leecher.get(f"jobs/status?id={job}")
+            return status if status["ended_ms"] else self.cluster.leecher.post(f"jobs/cancel?id={job}")
+
+        status = self.insist([], cancel)
+        require(status["state"] in ("cancelled", "completed"), f"a job was not cancelled: {status}")
+        self.jobs.append(Job(job, status["state"]))
+
+    def remove(self) -> None:
+        self.check()
+        job = self.random.choice(self.jobs)
+        if job.result:
+            self.model.release(job.result)
+        self.delete(job.id)
+        self.jobs.remove(job)
+
+    def check(self) -> None:
+        listed = {job["id"]: job["state"] for job in self.read("jobs")["jobs"]}
+        for job in self.jobs:
+            state = listed.pop(job.id, "not listed")
+            require(state == job.state, f"check 1: the job {job.id} was {job.state}, and is now {state}")
+        require(listed.keys() <= self.model.doubtful, f"removed jobs are listed: {listed}")
+
+    def remove_all(self) -> None:
+        for job in self.read("jobs")["jobs"]:
+            self.delete(job["id"])
+
+    def submit(self, kind: str, files: Files) -> str:
+        """The input leaves the leecher as soon as the job no longer needs its submitter."""
+        key = f"job-{next(self.numbers)}"
+        self.model.tasks += len(files)
+
+        def submit() -> str:
+            status = self.cluster.leecher.post(f"jobs/submit?key={key}", {"kind": kind, "over": content.cid, "chunk": 1})
+            expect(status["state"] != "pending", status)
+            return status["id"]
+
+        with self.offered(files) as content:
+            job = self.insist([key], submit)
+
+        # After the job's removal, a late attempt would make it again.
+        if key in self.model.doubtful:
+            self.model.doubtful.add(job)
+        return job
+
+    def wait(self, job: str) -> Any:
+        def ended() -> Any:
+            status = self.member().get(f"jobs/status?id={job}&wait_ms=5000")
+            expect(status["state"] not in ("pending", "running"), status)
+            return status
+
+        return until(f"the end of the job {job}", ended)
+
+    def delete(self, job: str) -> None:
+        self.insist([], lambda: self.cluster.leecher.post(f"jobs/rm?id={job}"), done_if=404)

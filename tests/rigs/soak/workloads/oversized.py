@@ -1,0 +1,34 @@
+"""Pins a folder that fits on no member. It must not take the space that the other workloads need, nor leave any behind."""
+
+import time
+
+from ..content import upload
+from ..harness import DISK_BYTES, Failed, require, until
+from .base import Action, Workload
+
+
+class Oversized(Workload):
+    PAUSE = 20.0
+
+    def prepare(self) -> None:
+        self.content = upload(self.cluster.leecher, {"huge": self.random.randbytes(DISK_BYTES * 5 // 4)}, "pin=true")
+        self.model.note_blocks(self.content)
+
+    def actions(self) -> list[Action]:
+        return [self.pin_and_remove]
+
+    def pin_and_remove(self) -> None:
+        node = until("a member", self.member)
+        try:
+            # The expiry ends an attempt that arrives after the removal.
+            node.post("cluster/pins", {"cids": [self.content.cid], "owner": "greedy", "expire_in": "30s"})
+            # A member that does not get the root block in time cannot know the size, and accepts it.
+            time.sleep(5)
+            status = node.get(f"cluster/pins/status?cid={self.content.cid}")
+            require(not status["complete"], f"check 1: a copy is larger than its disk: {status}")
+        except Failed:
+            pass
+        self.remove_all()
+
+    def remove_all(self) -> None:
+        self.insist([], lambda: self.member().post("cluster/pins/rm", {"cids": [], "owner": "greedy", "all": True}))

@@ -1,0 +1,45 @@
+"""Single tasks, sent directly or by gossip, and jobs in the foreground."""
+
+from ..content import Content, upload
+from ..harness import PATIENCE, require, until
+from .base import Action, Workload
+from .jobs import checksums
+
+MAX_OPEN_TASKS = 10
+
+
+class Tasks(Workload):
+    def prepare(self) -> None:
+        self.open: list[str] = []
+        self.text = upload(self.cluster.leecher, {"text": b"some words\n"}, "pin=true")
+
+    def actions(self) -> list[Action]:
+        return [self.submit, self.submit, self.submit, self.run_job]
+
+    def submit(self) -> None:
+        task = {"kind": "word-count", "input": self.text.cid, "direct": self.random.random() < 0.5}
+        self.open.append(self.insist([], lambda: self.cluster.leecher.post("tasks", task))["id"])
+        if len(self.open) > MAX_OPEN_TASKS:
+            self.wait(self.open.pop(0))
+
+    def run_job(self) -> None:
+        """Its results are new, so they have to come from the workers. It has to outlast every fault, so it is not repeated."""
+        leecher = self.cluster.leecher
+        files = {str(number): self.random.randbytes(16) for number in range(4)}
+        self.model.tasks += len(files)
+
+        with self.offered(files) as content:
+            last = leecher.lines("POST", "jobs", {"kind": "hash", "over": content.cid, "chunk": 1}, timeout=PATIENCE)[-1]
+        require("done" in last and not last["done"]["failed"], f"a job has not completed: {last}")
+
+        result = Content(last["done"]["cid"], checksums(files))
+        result.read_from(leecher)
+        leecher.post(f"/api/v0/pin/rm?arg={result.cid}")
+
+    def check(self) -> None:
+        for task in self.open:
+            self.wait(task)
+
+    def wait(self, task: str) -> None:
+        outcome = until(f"the outcome of the task {task}", lambda: self.cluster.leecher.get(f"tasks/wait?id={task}&timeout=20s"))
+        require(outcome["state"] == "completed", f"a task has not completed: {outcome}")
