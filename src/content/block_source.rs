@@ -255,17 +255,6 @@ impl BlockSource {
     }
 }
 
-/// Maximum links of one DAG that are queued for a visit.
-const MAX_PENDING_LINKS: usize = if cfg!(test) { 200_000 } else { 2_000_000 };
-
-/// Errors when too many links are queued: a deep and wide DAG could otherwise fill the memory.
-pub(crate) fn check_pending_links(links: usize) -> Result<(), DagError> {
-    if links <= MAX_PENDING_LINKS {
-        return Ok(());
-    }
-    Err(DagError::TooLarge { what: "links of a DAG waiting", count: links as u64, limit: MAX_PENDING_LINKS as u64 })
-}
-
 /// Sends the items of a [`channel_stream`].
 pub(crate) type Sender<T> = mpsc::Sender<Result<T, ContentError>>;
 

@@ -1,17 +1,16 @@
 //! CAR archives: [`Content::export`] writes a DAG as a CARv1 in Kubo's block order, [`Content::import`] reads archives.
 
-use std::io;
+use std::{io, sync::Arc};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use futures::{
-    FutureExt, Stream, StreamExt, TryStreamExt,
-    future::{BoxFuture, MaybeDone, maybe_done},
-};
+use futures::{Stream, StreamExt, TryStreamExt};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{
     Content, ContentError,
-    block_source::{BlockSource, channel_stream, check_pending_links, stream_closed},
+    block_source::{BlockSource, channel_stream, stream_closed},
     cid_set::CidSet,
+    links::{LinkWalk, ReadAhead, Repeats},
     pins::{PinProgress, fetch_all},
     prefetch::Follow,
 };
@@ -38,14 +37,6 @@ const SYNC_BYTES: u64 = 32 * 1024 * 1024;
 /// Batches being hashed or stored while the next one is read.
 pub(super) const CONCURRENT_BATCHES: usize = 8;
 
-type PendingBlock = std::pin::Pin<Box<MaybeDone<BoxFuture<'static, Result<Bytes, ContentError>>>>>;
-
-/// A link whose block is not yet exported, with its block request if already sent.
-struct PendingLink {
-    cid: Cid,
-    block: Option<PendingBlock>,
-}
-
 /// How a DAG is exported.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ExportOptions {
@@ -66,10 +57,8 @@ impl Content {
         channel_stream(4, move |sender| async move {
             let mut out = BytesMut::with_capacity(PIECE_BYTES + WHOLE_BYTES);
             out.put_slice(&car::header(&[root]));
-            let mut walk =
-                ExportWalk { source, partial: options.partial, open: Vec::new(), seen: CidSet::default(), ahead: 0 };
-            walk.open.push(PendingLink { cid: root, block: None });
-            while let Some((cid, data)) = walk.next().await? {
+            let mut blocks = ExportedBlocks::new(source, root, options);
+            while let Some((cid, data)) = blocks.next().await? {
                 out.put_slice(&car::section_head(&cid, data.len()));
                 if data.len() <= WHOLE_BYTES {
                     out.put_slice(&data);
@@ -95,65 +84,51 @@ impl Content {
     }
 }
 
-/// A depth-first walk that visits each block once.
-struct ExportWalk {
+/// The blocks of an archive, in its order.
+struct ExportedBlocks {
     source: BlockSource,
     partial: bool,
-    /// A stack: the last link is visited next.
-    open: Vec<PendingLink>,
-    seen: CidSet,
-    /// Number of requested blocks in `open`.
-    ahead: usize,
+    walk: LinkWalk<Option<(ReadAhead<Bytes>, OwnedSemaphorePermit)>>,
+    /// A permit for each block that is read ahead.
+    ahead: Arc<Semaphore>,
 }
 
-impl ExportWalk {
-    /// The next block; None at the end.
+impl ExportedBlocks {
+    fn new(source: BlockSource, root: Cid, options: ExportOptions) -> Self {
+        let mut walk = LinkWalk::new(Repeats::SkipVisited);
+        walk.add_root(root, None);
+        ExportedBlocks { source, partial: options.partial, walk, ahead: Arc::new(Semaphore::new(AHEAD)) }
+    }
+
     async fn next(&mut self) -> Result<Option<(Cid, Bytes)>, ContentError> {
-        loop {
-            let Some(PendingLink { cid, block }) = self.open.pop() else { return Ok(None) };
-            self.ahead -= usize::from(block.is_some());
-            if !self.seen.insert(&cid) {
-                continue;
-            }
-            let data = match block {
-                Some(mut block) => {
-                    block.as_mut().await;
-                    block.as_mut().take_output().expect("it was waited for")
-                }
-                None => self.source.get(&cid).await,
-            };
+        while let Some((cid, started)) = self.walk.pop() {
             if self.partial && cid::admit(&cid).is_err() {
                 // This node stores no block of such a CID.
                 continue;
             }
-            let links = data.and_then(|data| Ok((dag::links(&cid, &data)?, data)));
-            let (links, data) = match links {
-                Ok(found) => found,
-                Err(ContentError::NotFoundOffline { .. }) if self.partial => continue,
-                Err(error) => return Err(error),
+
+            let read = match started {
+                Some((read, _permit)) => read.finish().await,
+                None => self.source.get(&cid).await,
             };
-            check_pending_links(self.open.len() + links.len())?;
-            self.open.extend(links.into_iter().rev().map(|cid| PendingLink { cid, block: None }));
+            let data = match read {
+                Err(ContentError::NotFoundOffline { .. }) if self.partial => continue,
+                read => read?,
+            };
+
+            self.walk.follow(&dag::links(&cid, &data)?)?;
             self.read_ahead();
             return Ok(Some((cid, data)));
         }
+        Ok(None)
     }
 
     fn read_ahead(&mut self) {
-        for open in self.open.iter_mut().rev().take(AHEAD) {
-            if self.ahead >= AHEAD {
-                break;
-            }
-            if open.block.is_some() || self.seen.contains(&open.cid) {
-                continue;
-            }
-            let (source, cid) = (self.source.clone(), open.cid);
-            let get: BoxFuture<'static, _> = Box::pin(async move { source.get(&cid).await });
-            let mut block = Box::pin(maybe_done(get));
-            // Polled once to start the request while earlier blocks are sent.
-            let _ = block.as_mut().now_or_never();
-            open.block = Some(block);
-            self.ahead += 1;
+        for (cid, started) in self.walk.upcoming(AHEAD, Option::is_none) {
+            let Ok(permit) = self.ahead.clone().try_acquire_owned() else { break };
+            let source = self.source.clone();
+            let cid = *cid;
+            *started = Some((ReadAhead::start(async move { source.get(&cid).await }), permit));
         }
     }
 }

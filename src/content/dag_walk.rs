@@ -1,24 +1,15 @@
 //! [`Content::walk`]: streams a UnixFS tree in the order in which `get` and tar streams write it.
 
-use std::{
-    collections::VecDeque,
-    pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{
-    Stream,
-    future::{BoxFuture, MaybeDone, maybe_done},
-};
+use futures::Stream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{
     Content, ContentError, TreeEvent,
-    block_source::{BlockSource, Sender, channel_stream, check_pending_links, stream_closed},
+    block_source::{BlockSource, Sender, channel_stream, stream_closed},
+    links::{LinkWalk, ReadAhead, Repeats},
     prefetch::Follow,
     read::{node, send_file},
     tree::MAX_DEPTH,
@@ -42,85 +33,87 @@ impl Content {
     /// a round trip each.
     pub fn walk(&self, root: Cid) -> impl Stream<Item = Result<TreeEvent, ContentError>> + Send + Unpin + 'static {
         let source = self.source(root).caching().with_prefetch(root, Follow::Entries);
-        channel_stream(8, move |sender| async move {
-            let bytes = source.get(&root).await?;
-            let walk =
-                Walk { source, sender, permits: Arc::new(Semaphore::new(AHEAD_BLOCKS)), pending: AtomicUsize::new(0) };
-            walk.node(root, bytes, Vec::new()).await
-        })
+        channel_stream(8, move |sender| TreeSender { source, sender }.send_tree(root))
     }
 }
 
-type PendingBlock = Pin<Box<MaybeDone<BoxFuture<'static, Result<Bytes, ContentError>>>>>;
+/// The note on a queued entry of a directory.
+#[derive(Default)]
+struct Entry {
+    name: Vec<u8>,
+    /// The number of names in its path.
+    depth: usize,
+    started: Option<(ReadAhead<Bytes>, OwnedSemaphorePermit)>,
+}
 
-struct Walk {
+struct TreeSender {
     source: BlockSource,
     sender: Sender<TreeEvent>,
-    permits: Arc<Semaphore>,
-    /// Unvisited entries of all open directories.
-    pending: AtomicUsize,
 }
 
-impl Walk {
+impl TreeSender {
+    async fn send_tree(self, root: Cid) -> Result<(), ContentError> {
+        let permits = Arc::new(Semaphore::new(AHEAD_BLOCKS));
+        let mut walk = LinkWalk::new(Repeats::Visit);
+        walk.add_root(root, Entry::default());
+
+        let mut path = Vec::new();
+        while let Some((cid, Entry { name, depth, started })) = walk.pop() {
+            if depth > MAX_DEPTH {
+                let error =
+                    DagError::TooLarge { what: "levels of folders", count: depth as u64, limit: MAX_DEPTH as u64 };
+                return Err(error.into());
+            }
+            if depth > 0 {
+                path.truncate(depth - 1);
+                path.push(name);
+            }
+
+            // This entry needs no permit, so that deep trees make progress when all are taken.
+            let block = started.map_or_else(|| self.request(cid), |(block, _permit)| block);
+            for (cid, entry) in walk.upcoming(AHEAD_IN_DIR, |entry| entry.depth == depth && entry.started.is_none()) {
+                let Ok(permit) = permits.clone().try_acquire_owned() else { break };
+                entry.started = Some((self.request(*cid), permit));
+            }
+
+            let entries = self.send_node(cid, block.finish().await?, path.clone()).await?;
+            let note = |entry: DirEntry| (entry.cid, Entry { name: entry.name, depth: depth + 1, started: None });
+            walk.follow_noted(entries.into_iter().map(note))?;
+        }
+        Ok(())
+    }
+
+    fn request(&self, cid: Cid) -> ReadAhead<Bytes> {
+        let source = self.source.clone();
+        ReadAhead::start(async move { source.get(&cid).await })
+    }
+
+    /// Sends the events of one node, and returns its entries if it is a directory.
+    async fn send_node(&self, cid: Cid, bytes: Bytes, path: Vec<Vec<u8>>) -> Result<Vec<DirEntry>, ContentError> {
+        let attributes = attributes(&cid, &bytes);
+        if !attributes.is_empty() {
+            self.send(TreeEvent::Attributes(attributes)).await?;
+        }
+
+        match node(&self.source, &cid, &bytes).await? {
+            UnixFsNode::Symlink(target) => self.send(TreeEvent::Symlink { path, target }).await?,
+            UnixFsNode::File(file) => {
+                self.send(TreeEvent::File { path, size: file.size }).await?;
+                drop(file);
+                let all = 0..u64::MAX;
+                send_file(&self.source, cid, Some(bytes), all, DEFAULT_WINDOW_BYTES, &self.sender, TreeEvent::Data)
+                    .await?;
+            }
+            UnixFsNode::Directory(entries) => {
+                self.send(TreeEvent::Dir { path }).await?;
+                return Ok(entries);
+            }
+        }
+        Ok(Vec::new())
+    }
+
     async fn send(&self, event: TreeEvent) -> Result<(), ContentError> {
         self.sender.send(Ok(event)).await.map_err(stream_closed)
-    }
-
-    fn node<'a>(&'a self, cid: Cid, bytes: Bytes, path: Vec<Vec<u8>>) -> BoxFuture<'a, Result<(), ContentError>> {
-        Box::pin(async move {
-            if path.len() > MAX_DEPTH {
-                let (count, limit) = (path.len() as u64, MAX_DEPTH as u64);
-                return Err(DagError::TooLarge { what: "levels of folders", count, limit }.into());
-            }
-            let attributes = attributes(&cid, &bytes);
-            if !attributes.is_empty() {
-                self.send(TreeEvent::Attributes(attributes)).await?;
-            }
-            match node(&self.source, &cid, &bytes).await? {
-                UnixFsNode::Symlink(target) => self.send(TreeEvent::Symlink { path, target }).await,
-                UnixFsNode::File(file) => {
-                    self.send(TreeEvent::File { path, size: file.size }).await?;
-                    drop(file);
-                    let (all, window) = (0..u64::MAX, DEFAULT_WINDOW_BYTES);
-                    send_file(&self.source, cid, Some(bytes), all, window, &self.sender, TreeEvent::Data).await
-                }
-                UnixFsNode::Directory(entries) => {
-                    drop(bytes);
-                    self.send(TreeEvent::Dir { path: path.clone() }).await?;
-                    self.dir(entries, path).await
-                }
-            }
-        })
-    }
-
-    async fn dir(&self, entries: Vec<DirEntry>, path: Vec<Vec<u8>>) -> Result<(), ContentError> {
-        check_pending_links(self.pending.fetch_add(entries.len(), Ordering::Relaxed) + entries.len())?;
-        let mut rest = entries.into_iter();
-        let mut ahead: VecDeque<(DirEntry, PendingBlock, Option<OwnedSemaphorePermit>)> = VecDeque::new();
-        loop {
-            while ahead.len() < AHEAD_IN_DIR {
-                // The first entry needs no permit, so that deep trees make progress when all permits are taken.
-                let permit = self.permits.clone().try_acquire_owned().ok();
-                if permit.is_none() && !ahead.is_empty() {
-                    break;
-                }
-                let Some(entry) = rest.next() else { break };
-                let (source, cid) = (self.source.clone(), entry.cid);
-                let get: BoxFuture<'static, _> = Box::pin(async move { source.get(&cid).await });
-                let mut coming = Box::pin(maybe_done(get));
-                // Polled once to start the request while earlier entries are written.
-                let _ = futures::poll!(coming.as_mut());
-                ahead.push_back((entry, coming, permit));
-            }
-            let Some((entry, mut coming, permit)) = ahead.pop_front() else { return Ok(()) };
-            self.pending.fetch_sub(1, Ordering::Relaxed);
-            coming.as_mut().await;
-            let bytes = coming.as_mut().take_output().expect("it was waited for")?;
-            drop((coming, permit));
-            let mut below = path.clone();
-            below.push(entry.name);
-            self.node(entry.cid, bytes, below).await?;
-        }
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use futures::{Stream, StreamExt, stream::FuturesUnordered};
+use futures::{Stream, stream::FuturesUnordered};
 
 use super::{
     Content, ContentError,
-    block_source::{BlockSource, Sender, channel_stream, check_pending_links, stream_closed},
+    block_source::{BlockSource, Sender, channel_stream, stream_closed},
     cid_set::CidSet,
+    links::{LinkWalk, Repeats},
     prefetch::Follow,
     read::find,
 };
@@ -93,15 +94,12 @@ impl Content {
             for root in roots {
                 let source = content.source(root).with_prefetch(root, Follow::Links);
                 stats.roots.push(DagStat { cid: root, bytes: 0, blocks: 0 });
-                let (mut seen, mut open, mut coming) = (CidSet::default(), vec![root], FuturesUnordered::new());
-                seen.insert(&root);
-                loop {
-                    while coming.len() < CONCURRENT_FETCHES {
-                        let Some(cid) = open.pop() else { break };
-                        let source = &source;
-                        coming.push(async move { measure(source, cid).await });
-                    }
-                    let Some(measured) = coming.next().await else { break };
+
+                let mut walk = LinkWalk::new(Repeats::SkipQueued);
+                walk.add_root(root, ());
+                let mut running = FuturesUnordered::new();
+                let visit = |cid, ()| measure(&source, cid);
+                while let Some(measured) = walk.next_finished(&mut running, CONCURRENT_FETCHES, visit).await {
                     let (cid, bytes, links) = measured?;
                     if let Some(root) = stats.roots.last_mut() {
                         root.bytes += bytes;
@@ -111,9 +109,7 @@ impl Content {
                         stats.unique_blocks += 1;
                         stats.unique_bytes += bytes;
                     }
-                    check_pending_links(open.len() + links.len())?;
-                    // Pushed in reverse, as the stack returns the last link first.
-                    open.extend(links.into_iter().rev().filter(|cid| seen.insert(cid)));
+                    walk.follow(&links)?;
                     if reported.elapsed() >= REPORT_EVERY {
                         reported = time::now();
                         sender.send(Ok(stats.clone())).await.map_err(stream_closed)?;

@@ -7,7 +7,8 @@ use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, future::Either, 
 
 use super::{
     Content, ContentError, EntryKind, LsEntry, LsOptions,
-    block_source::{channel_stream, check_pending_links, stream_closed},
+    block_source::{channel_stream, stream_closed},
+    links::check_pending_links,
     read::send_file,
 };
 use crate::{

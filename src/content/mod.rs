@@ -26,9 +26,11 @@ mod fs_walk;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
 mod gc;
+mod holds;
 #[cfg(test)]
 mod hostile_tests;
 mod ignore_rules;
+mod links;
 mod ls;
 mod many_files;
 pub mod mfs;
@@ -67,6 +69,7 @@ pub use error::ContentError;
 pub use extract::{extract, extract_tar};
 pub use fs_walk::{WalkEvent, WalkOptions, Walker, root_of};
 pub use ignore_rules::IgnoreRules;
+pub(crate) use links::{LinkWalk, Repeats};
 pub use ls::{LsEntry, LsOptions};
 pub use open::ContentFile;
 pub use options::{

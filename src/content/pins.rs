@@ -16,13 +16,14 @@ use tokio::task::JoinHandle;
 
 use super::{
     Content, ContentError, PinEntry, PinFilter, PinType,
-    block_source::{BlockSource, channel_stream, check_pending_links, stream_closed},
+    block_source::{BlockSource, channel_stream, stream_closed},
     cid_set::CidSet,
+    links::{LinkWalk, Repeats, StoredBlocks},
     throttle::CHUNK_BYTES,
 };
 use crate::{
     base::Cid,
-    store::{Pin, PinKind, StoreError, pins::CLUSTER_COPIES},
+    store::{Pin, PinKind, StoreError, pins::OwnerKind},
 };
 
 /// Concurrent block requests while a DAG is fetched.
@@ -127,17 +128,17 @@ impl Content {
         Ok(block != *cid)
     }
 
-    /// Whether this node keeps `cid` as a copy of a cluster's pin.
-    async fn is_cluster_copy(&self, cid: Cid) -> Result<bool, ContentError> {
-        let (pins, mut after) = (self.repo.pins().clone(), None);
-        let search = move || loop {
-            let mut page = pins.holds_after(CLUSTER_COPIES, after.as_ref(), PAGE)?;
-            if page.is_empty() || page.iter().any(|(_, held)| held.hash() == cid.hash()) {
-                return Ok(!page.is_empty());
-            }
-            after = page.pop();
-        };
-        crate::base::spawn_blocking(search).await.map_err(ContentError::joined)?
+    /// What to tell a user who unpins a CID that has no pin.
+    async fn unpinned_hint(&self, cid: Cid) -> Result<&'static str, ContentError> {
+        let holds = self.holds_on(cid).await?;
+        Ok(if holds.iter().any(|hold| hold.owner.kind == OwnerKind::ClusterCopy) {
+            "is not pinned or pinned indirectly: this node keeps it as a copy of a cluster pin, which \
+             'ipfs-kit cluster pin rm' removes from all members"
+        } else if holds.is_empty() {
+            "is not pinned or pinned indirectly; pin ls shows what is pinned, and below what"
+        } else {
+            "is not pinned or pinned indirectly; 'ipfs-kit why' shows what keeps it"
+        })
     }
 
     /// Removes a pin of this kind, or of any kind.
@@ -151,11 +152,7 @@ impl Content {
         let hint = match self.repo.pins().get(&cid)? {
             Some(pin) if pin.kind == PinKind::Recursive => "is pinned recursively, and only direct pins were to go",
             Some(_) => "is not pinned recursively; it is pinned directly",
-            None if self.is_cluster_copy(cid).await? => {
-                "is not pinned or pinned indirectly: this node keeps it as a copy of a cluster pin, which \
-                 'ipfs-kit cluster pin rm' removes from all members"
-            }
-            None => "is not pinned or pinned indirectly; pin ls shows what is pinned, and below what",
+            None => self.unpinned_hint(cid).await?,
         };
         Err(ContentError::NotPinned { cid: Box::new(cid), hint })
     }
@@ -197,26 +194,22 @@ impl Content {
     fn indirect_pins(&self) -> impl Stream<Item = Result<PinEntry, ContentError>> + Send + Unpin + 'static {
         let content = self.clone();
         channel_stream(256, move |sender| async move {
-            let (mut seen, mut walked) = (CidSet::default(), CidSet::default());
+            let mut listed = CidSet::default();
+            let mut walk = StoredBlocks::new(&content);
             let mut pin_pages = content.pin_pages();
             while let Some(page) = pin_pages.try_next().await? {
                 for pin in page.into_iter().filter(|pin| pin.kind == PinKind::Recursive) {
-                    let source = content.source(pin.cid).offline();
-                    let mut open = vec![pin.cid];
-                    while let Some(cid) = open.pop() {
-                        if !walked.insert(&cid) {
-                            continue;
+                    walk.add_root(pin.cid);
+                    while let Some(mut block) = walk.next().await? {
+                        if block.size.is_none() {
+                            return Err(ContentError::NotFoundOffline { cid: Box::new(block.cid) });
                         }
-                        let mut links = source.links(&cid).await?;
-                        links.retain(|link| seen.insert(link));
-                        check_pending_links(open.len() + links.len())?;
-                        for link in &links {
-                            let (kind, via) = (PinType::Indirect, Some(pin.cid));
-                            let entry = PinEntry { cid: *link, kind, name: None, via };
+
+                        block.links.retain(|link| listed.insert(link));
+                        for cid in block.links {
+                            let entry = PinEntry { cid, kind: PinType::Indirect, name: None, via: Some(pin.cid) };
                             sender.send(Ok(entry)).await.map_err(stream_closed)?;
                         }
-                        // In fetch order, so that this queue grows no longer than it did during the fetch.
-                        open.extend(links.into_iter().rev());
                     }
                 }
             }
@@ -284,17 +277,10 @@ impl Content {
 
     /// As [`Content::holds`], but does not trust a pin: blocks may have been lost since.
     pub(crate) async fn has_all_blocks(&self, cid: &Cid) -> Result<bool, ContentError> {
-        let source = self.source(*cid).offline();
-        let mut seen = CidSet::default();
-        let mut open = vec![*cid];
-        while let Some(cid) = open.pop() {
-            match source.links(&cid).await {
-                Ok(links) => {
-                    open.extend(links.into_iter().rev().filter(|cid| seen.insert(cid)));
-                    check_pending_links(open.len())?;
-                }
-                Err(ContentError::NotFoundOffline { .. }) => return Ok(false),
-                Err(error) => return Err(error),
+        let mut walk = self.stored_blocks(*cid).storing_cached();
+        while let Some(block) = walk.next().await? {
+            if block.size.is_none() {
+                return Ok(false);
             }
         }
         Ok(true)
@@ -337,45 +323,52 @@ pub(super) async fn fetch_all(
     base: Option<Cid>,
     progress: &PinProgress,
 ) -> Result<(), ContentError> {
-    let mut seen = CidSet::default();
-    seen.insert(&root);
-    // Boxed, as most entries have no base and the stack may be long.
-    let mut open = vec![(root, base.map(Box::new), None)];
-    let mut coming = FuturesUnordered::new();
-    let mut leaves = 0;
+    let visit = |cid: Cid, FetchNote { base, declared_size }| async move {
+        let bytes = source.claim_sized(&cid, declared_size).await?;
+        let links = source.links(&cid).await?;
+        let sizes = if links.is_empty() { HashMap::new() } else { source.declared_sizes(&cid).await? };
+        let before = match &base {
+            Some(base) => source.clone().offline().links(base).await?,
+            None => Vec::new(),
+        };
+        progress.count(bytes);
+        Ok::<_, ContentError>((changed(links, before), sizes))
+    };
+
+    let mut walk = LinkWalk::new(Repeats::SkipQueued);
+    walk.add_root(root, FetchNote { base: base.map(Box::new), declared_size: None });
+    let mut running = FuturesUnordered::new();
+    let mut since_yield = 0;
     loop {
         let window = fetch_window(progress.blocks(), progress.bytes(), source.rate());
-        while coming.len() < window {
-            let Some((cid, base, declared)) = open.pop() else { break };
-            coming.push(async move {
-                let bytes = source.claim_sized(&cid, declared).await?;
-                let links = source.links(&cid).await?;
-                let sizes = if links.is_empty() { HashMap::new() } else { source.declared_sizes(&cid).await? };
-                let before = match &base {
-                    Some(base) => source.clone().offline().links(base).await?,
-                    None => Vec::new(),
-                };
-                progress.count(bytes);
-                Ok::<_, ContentError>((links, before, sizes))
-            });
-        }
-        let Some(found) = coming.next().await else { return Ok(()) };
-        let (links, before, sizes) = found?;
-        let new = changed(links, before);
-        let new: Vec<_> = new.into_iter().filter(|(cid, _)| seen.insert(cid)).collect();
-        // Most links of a local DAG lead to leaves, which the index knows without a read.
-        let here = source.blocks.claim_leaves(new.iter().map(|(cid, _)| cid));
-        here.iter().flatten().for_each(|bytes| progress.count(u64::from(*bytes)));
-        leaves += here.len();
-        let new: Vec<_> = new.into_iter().zip(here).filter_map(|(link, leaf)| leaf.is_none().then_some(link)).collect();
-        if leaves >= LEAVES_PER_YIELD {
-            leaves = 0;
+        let Some(visited) = walk.next_finished(&mut running, window, visit).await else { return Ok(()) };
+        let (links, sizes) = visited?;
+        since_yield += links.len();
+
+        let note = |(cid, base)| (cid, FetchNote { base, declared_size: sizes.get(&cid).copied() });
+        walk.follow_some(links.into_iter().map(note), |links| claim_leaves(source, links, progress))?;
+
+        if since_yield >= LEAVES_PER_YIELD {
+            since_yield = 0;
             tokio::task::yield_now().await;
         }
-        // Pushed in reverse, as the stack returns the last link first.
-        check_pending_links(open.len() + new.len())?;
-        open.extend(new.into_iter().rev().map(|(cid, base)| (cid, base, sizes.get(&cid).copied())));
     }
+}
+
+/// What [`fetch_all`] knows about a queued link.
+struct FetchNote {
+    /// The block at the same position in the base. Boxed, as most links have none and the queue may be long.
+    base: Option<Box<Cid>>,
+    declared_size: Option<u64>,
+}
+
+/// Claims, counts and removes the links to stored leaves. These are most links of a local DAG, and need no read.
+fn claim_leaves(source: &BlockSource, links: &mut Vec<(Cid, FetchNote)>, progress: &PinProgress) {
+    let sizes = source.blocks.claim_leaves(links.iter().map(|(cid, _)| cid));
+    sizes.iter().flatten().for_each(|bytes| progress.count(u64::from(*bytes)));
+
+    let mut sizes = sizes.into_iter();
+    links.retain(|_| sizes.next().flatten().is_none());
 }
 
 /// The concurrent requests after `blocks` with `bytes` in all, under a limit of `rate` bytes a second.

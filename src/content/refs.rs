@@ -1,20 +1,15 @@
 //! [`Content::refs`] and [`Content::local_refs`]: links between blocks in depth-first order, and all stored CIDs.
 
-use std::{
-    collections::{HashMap, VecDeque, hash_map::Entry},
-    pin::Pin,
-};
+use std::collections::{HashMap, hash_map::Entry};
 
 use bytes::Bytes;
-use futures::{
-    FutureExt, Stream,
-    future::{BoxFuture, MaybeDone, maybe_done},
-};
+use futures::Stream;
 
 use super::{
     Content, ContentError,
-    block_source::{BlockSource, Sender, channel_stream, check_pending_links, stream_closed},
+    block_source::{BlockSource, Sender, channel_stream, stream_closed},
     cid_set::CidSet,
+    links::{LinkWalk, ReadAhead, Repeats},
     prefetch::Follow,
 };
 use crate::{
@@ -53,17 +48,13 @@ pub struct Reference {
 }
 
 type Links = Vec<(Cid, Vec<u8>)>;
-type PendingLinks = Pin<Box<MaybeDone<BoxFuture<'static, Result<Links, ContentError>>>>>;
 
+/// The note on a queued link.
 struct Link {
-    to: Cid,
     name: Vec<u8>,
-    pending: Option<PendingLinks>,
-}
-
-struct Level {
-    from: Cid,
-    links: VecDeque<Link>,
+    /// The root's links have depth 1.
+    depth: u32,
+    below: Option<ReadAhead<Links>>,
 }
 
 impl Content {
@@ -154,45 +145,39 @@ struct RefsWalk<'a> {
 
 impl RefsWalk<'_> {
     async fn run(&mut self, root: Cid) -> Result<(), ContentError> {
-        let links = links(self.source.clone(), root, self.options.names).await?;
-        let mut levels = vec![level(root, links)];
-        let mut open = levels[0].links.len();
-        loop {
-            let depth = levels.len() as u32;
-            let Some(level) = levels.last_mut() else { return Ok(()) };
-            let from = level.from;
-            self.read_ahead(level, depth);
-            let Some(Link { to, name, pending }) = level.links.pop_front() else {
-                levels.pop();
-                continue;
-            };
-            open -= 1;
-            let (deeper, named) = self.seen.visit(&to, depth, self.options);
-            if !deeper && !named {
+        // `seen` decides about repeats, as it spans all roots and may depend on the depth.
+        let mut walk = LinkWalk::new(Repeats::Visit);
+        let below = links(self.source.clone(), root, self.options.names).await?;
+        walk.follow_noted(at_depth(below, 1))?;
+
+        // The blocks from the root to the parent of the current one.
+        let mut path = vec![root];
+        while let Some((to, Link { name, depth, below })) = walk.pop() {
+            let (deeper, listed) = self.seen.visit(&to, depth, self.options);
+            if !deeper && !listed {
                 continue;
             }
-            let below = match pending {
-                Some(mut pending) => {
-                    pending.as_mut().await;
-                    pending.as_mut().take_output().expect("it was waited for")
-                }
-                None => self.request_links(to, deeper).await,
-            }?;
-            if named {
+
+            let below = below.unwrap_or_else(|| self.request_links(to, deeper));
+            self.read_ahead(&mut walk, depth);
+            let below = below.finish().await?;
+
+            path.truncate(depth as usize);
+            if listed && let Some(&from) = path.last() {
                 self.sender.send(Ok(Reference { from, to, name })).await.map_err(stream_closed)?;
             }
-            if deeper && !below.is_empty() {
-                open += below.len();
-                check_pending_links(open)?;
-                levels.push(self::level(to, below));
+            if deeper {
+                path.push(to);
+                walk.follow_noted(at_depth(below, depth + 1))?;
             }
         }
+        Ok(())
     }
 
     /// The links of a block. Without `deeper` the result is empty, and the block is only fetched if missing.
-    fn request_links(&self, cid: Cid, deeper: bool) -> BoxFuture<'static, Result<Links, ContentError>> {
+    fn request_links(&self, cid: Cid, deeper: bool) -> ReadAhead<Links> {
         let (source, names) = (self.source.clone(), self.options.names);
-        async move {
+        ReadAhead::start(async move {
             if deeper {
                 return links(source, cid, names).await;
             }
@@ -201,28 +186,24 @@ impl RefsWalk<'_> {
                 None => drop(source.get(&cid).await?),
             }
             Ok(Vec::new())
-        }
-        .boxed()
+        })
     }
 
-    fn read_ahead(&self, level: &mut Level, depth: u32) {
+    fn read_ahead(&self, walk: &mut LinkWalk<Link>, depth: u32) {
         // Deep levels request fewer blocks, as the levels above have requested theirs.
-        let ahead = if depth > AHEAD_LEVELS { 0 } else { (AHEAD >> depth).max(2) };
+        let ahead = if depth > AHEAD_LEVELS { 0 } else { (AHEAD >> depth).max(2) - 1 };
         let deeper = self.options.max_depth.is_none_or(|max| depth < max);
-        for link in level.links.iter_mut().take(ahead) {
-            let known = self.options.unique && self.options.max_depth.is_none() && self.seen.seen.contains(&link.to);
-            if link.pending.is_none() && !known {
-                let mut pending = Box::pin(maybe_done(self.request_links(link.to, deeper)));
-                // Polled once to start the request while earlier references are sent.
-                let _ = pending.as_mut().now_or_never();
-                link.pending = Some(pending);
+        for (cid, link) in walk.upcoming(ahead, |link| link.depth == depth && link.below.is_none()) {
+            let known = self.options.unique && self.options.max_depth.is_none() && self.seen.seen.contains(cid);
+            if !known {
+                link.below = Some(self.request_links(*cid, deeper));
             }
         }
     }
 }
 
-fn level(from: Cid, links: Links) -> Level {
-    Level { from, links: links.into_iter().map(|(to, name)| Link { to, name, pending: None }).collect() }
+fn at_depth(links: Links, depth: u32) -> impl Iterator<Item = (Cid, Link)> {
+    links.into_iter().map(move |(cid, name)| (cid, Link { name, depth, below: None }))
 }
 
 async fn links(source: BlockSource, cid: Cid, names: bool) -> Result<Links, ContentError> {

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{Stream, TryStreamExt};
+use futures::{Stream, StreamExt};
 
 use super::{
     Content, ContentError,
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     base::Cid,
-    store::{Damage, Fault},
+    store::{Damage, Fault, pins::OwnerKind},
 };
 
 /// Interval of progress events.
@@ -126,7 +126,7 @@ impl Content {
         Ok(Fault { file: format!("blocks/{segment:08}.seg"), offset: Some(offset), cid, reason, mended })
     }
 
-    /// Checks that the roots of all pins, holds and the files tree are stored.
+    /// Checks that the roots of all holds are stored.
     async fn check_roots(&self, sender: &Sender<VerifyEvent>) -> Result<(), ContentError> {
         let missing = async |cid: Cid, why: &str| {
             let here = cid == *empty_dir().cid() || self.repo.blocks().has(&cid).await?;
@@ -140,18 +140,18 @@ impl Content {
                 sender.send(Ok(VerifyEvent::Fault(Box::new(fault)))).await.map_err(stream_closed)
             }
         };
-        let mut pages = self.pin_pages();
-        // Unreadable rows were reported by `check_files`.
-        while let Ok(Some(page)) = pages.try_next().await {
-            for pin in &page {
-                missing(pin.cid, "is pinned").await?;
+
+        let mut pages = self.hold_pages();
+        while let Some(page) = pages.next().await {
+            // Unreadable rows were reported by `check_files`.
+            for hold in page.unwrap_or_default() {
+                match hold.owner.kind {
+                    OwnerKind::Operation => {}
+                    OwnerKind::Pin => missing(hold.root, "is pinned").await?,
+                    OwnerKind::Files => missing(hold.root, "is the root of the files tree").await?,
+                    _ => missing(hold.root, &format!("is held by the {}", hold.owner)).await?,
+                }
             }
-        }
-        for (owner, cid) in self.repo.pins().holds("").unwrap_or_default() {
-            missing(cid, &format!("is held by {owner}")).await?;
-        }
-        if let Ok(Some(root)) = self.repo.files_root() {
-            missing(root, "is the root of the files tree").await?;
         }
         Ok(())
     }

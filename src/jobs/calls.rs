@@ -96,10 +96,9 @@ impl Jobs {
     pub async fn submit(&self, mut job: Job, key: Option<String>) -> Result<JobStatus, Error> {
         job.check()?;
         self.cluster.check_member()?;
-        let mut roots = Vec::new();
-        for cid in self.resolve_inputs(&mut job).await? {
-            roots.push(self.content.repo().pins().under_way(&cid));
-            self.content.protect(cid).await?;
+        let inputs = self.resolve_inputs(&mut job).await?;
+        let _holds = self.content.hold_all(&inputs).await?;
+        for cid in inputs {
             // Content that no peer has is an error now, and not a job that waits.
             self.link("", cid).await?;
             self.content.announce(&cid).await;

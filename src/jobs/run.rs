@@ -46,12 +46,10 @@ impl Jobs {
                 self.cluster.check_member()?;
             }
             // Keeps the inputs of tasks and their results from garbage collection.
-            let (repo, mut roots) = (self.content.repo(), Vec::new());
+            let repo = self.content.repo();
             let _adding = repo.blocks().adding();
-            for cid in self.resolve_inputs(&mut job).await? {
-                roots.push(repo.pins().under_way(&cid));
-                self.content.protect(cid).await?;
-            }
+            let inputs = self.resolve_inputs(&mut job).await?;
+            let _holds = self.content.hold_all(&inputs).await?;
             let author = repo.keypair().public().to_peer_id();
             let plans = self.plan(&job, author).await?;
             let run = Run { jobs: self, job: &job, plans: &plans, author, progress, detached: None };

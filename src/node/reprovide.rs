@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{base::Cid, routing::RootPages, store::Repo};
 
-/// Pages of roots: pins first, then outputs retained for tasks and the cluster.
+/// Pages of roots: pins first, then the stored holds of all other owners.
 pub fn pages(repo: Repo) -> RootPages {
     Arc::new(move |after, limit| {
         let repo = repo.clone();
@@ -25,8 +25,8 @@ fn page(repo: &Repo, after: Option<Cid>, limit: usize) -> Vec<Cid> {
             return page.into_iter().map(|pin| pin.cid).collect();
         }
     }
-    let mut held: Vec<Cid> =
-        pins.holds("").map_err(failed).unwrap_or_default().into_iter().map(|(_, cid)| cid).collect();
+    let holds = pins.holds_after(None, None, usize::MAX).map_err(failed).unwrap_or_default();
+    let mut held: Vec<Cid> = holds.into_iter().map(|hold| hold.root).collect();
     held.retain(|cid| matches!(pins.get(cid), Ok(None)));
     held.sort_unstable();
     held.dedup();

@@ -17,12 +17,13 @@ use crate::{
     },
     content::{Content, PinProgress},
     net::Net,
-    store::{Batch, Durability},
+    store::{
+        Batch, Durability,
+        pins::{Owner, OwnerKind},
+    },
 };
 
 const TABLE: &str = "pin_requests";
-/// The start of the owners of the holds; the CID follows.
-const HOLDS: &str = crate::store::pins::SERVICE_PINS;
 /// How often a fetch checks that its request still exists and is within its quota.
 const CHECK: Duration = Duration::from_millis(250);
 /// The wait for one block, after which other requests get their turn.
@@ -96,7 +97,7 @@ impl LocalRequests {
         let origins = entry.request.iter().flat_map(|request| request.origins.clone()).collect();
         self.net.peers().connect_all(origins).await.into_iter().for_each(|peer| self.content.hint(&entry.cid, peer));
         let (repo, fetched) = (self.content.repo(), PinProgress::default());
-        let _until_held = (repo.pins().under_way(&entry.cid), repo.blocks().adding());
+        let _until_held = (self.content.hold(entry.cid).await?, repo.blocks().adding());
         let unwanted = async {
             while self.catalog().get(&entry.id)?.is_some() && fetched.bytes() <= self.catalog().allowance(entry)? {
                 tokio::time::sleep(CHECK).await;
@@ -109,7 +110,7 @@ impl LocalRequests {
         };
         let _holding = self.holding.read().await;
         if is_complete && self.catalog().keeps(&entry.cid)? {
-            repo.pins().hold(&format!("{HOLDS}{}", entry.cid), &entry.cid).await?;
+            repo.pins().hold_for(&Owner::new(OwnerKind::Request, entry.cid), &entry.cid).await?;
             self.content.announce_later(&entry.cid).await;
         }
         Ok(Progress { is_complete, bytes: fetched.bytes(), error })
@@ -129,7 +130,7 @@ impl LocalRequests {
         let _releasing = self.holding.write().await;
         let is_unused = !self.catalog().keeps(&root)?;
         if is_unused {
-            self.content.repo().pins().release(&format!("{HOLDS}{root}")).await?;
+            self.content.repo().pins().release_for(&Owner::new(OwnerKind::Request, root)).await?;
         }
         Ok(is_unused)
     }
@@ -138,9 +139,9 @@ impl LocalRequests {
     pub async fn release_unused(&self) -> Result<bool, PinningError> {
         let (mut after, mut remains) = (None, false);
         loop {
-            let mut page = self.content.repo().pins().holds_after(HOLDS, after.as_ref(), PAGE)?;
-            for (_, root) in &page {
-                remains |= !self.release(*root).await?;
+            let mut page = self.content.repo().pins().holds_after(Some(OwnerKind::Request), after.as_ref(), PAGE)?;
+            for hold in &page {
+                remains |= !self.release(hold.root).await?;
             }
             after = page.pop();
             if after.is_none() {

@@ -1,7 +1,7 @@
 //! The cluster's [`DataPlane`]: runs task attempts on this node's content, and retains their outputs.
 //!
-//! A hold is a garbage-collection root with an owner. An attempt's output is held by `task:<task>:<fence>`. When the
-//! Raft log has accepted the completion, the hold moves to `cluster:<task>:<fence>` until the cluster deletes the task;
+//! A hold is a garbage-collection root with an owner. An attempt's output is held by [`OwnerKind::Attempt`]. When the
+//! Raft log has accepted the completion, the hold moves to [`OwnerKind::TaskResult`] until the cluster deletes the task;
 //! when it was refused, only the holds of that attempt are released.
 
 mod catalog;
@@ -36,6 +36,7 @@ use crate::{
     config::cluster_keys,
     content::{CONCURRENT_PINS, Content, ContentError, PrefetchBudget, Throttle},
     dag::pb::PbNode,
+    store::pins::{Owner, OwnerKind},
 };
 
 /// Pins of more than one block that are copied at once; each wants many blocks.
@@ -60,21 +61,18 @@ pub struct TaskRunner {
     prefetches: PrefetchBudget,
 }
 
-/// The owners of results of tasks that ran without a cluster start with this.
-const HERE: &str = "here:";
-
 fn boot_ms() -> u64 {
     time::since_boot().as_millis() as u64
 }
 
 /// The owner of the hold on an attempt's output.
-fn attempt_owner(task: &TaskId, fence: &Fence) -> String {
-    format!("task:{task}:{fence}")
+fn attempt_owner(task: &TaskId, fence: &Fence) -> Owner {
+    Owner::new(OwnerKind::Attempt, format_args!("{task}:{fence}"))
 }
 
 /// The owner of the hold on an accepted output.
-fn cluster_owner(task: &TaskId, fence: &Fence) -> String {
-    format!("cluster:{task}:{fence}")
+fn cluster_owner(task: &TaskId, fence: &Fence) -> Owner {
+    Owner::new(OwnerKind::TaskResult, format_args!("{task}:{fence}"))
 }
 
 impl TaskRunner {
@@ -127,19 +125,21 @@ impl TaskRunner {
         let attempt = async {
             let _of_kind = OptionFuture::from(program.as_ref().map(|program| program.slot())).await;
             let slot = self.here.clone().acquire_many_owned(slots).await.map_err(|_| WorkError::Stopped)?;
-            self.attempt(assignment, &format!("{HERE}{task}"), Some(slot)).await
+            self.attempt(assignment, &Owner::new(OwnerKind::LocalResult, task), Some(slot)).await
         };
         alongside(attempt, prefetch).await
     }
 
     /// Ends the hold on a result of [`TaskRunner::run_here`].
     pub(crate) async fn release_here(&self, task: &TaskId) {
-        self.release(&format!("{HERE}{task}")).await;
+        self.release(&Owner::new(OwnerKind::LocalResult, task)).await;
     }
 
     /// Ends the holds on all such results of earlier runs of the daemon.
     pub(crate) async fn release_old(&self) {
-        self.release_all(self.kept(HERE.into()).await).await;
+        let keys = self.kept(OwnerKind::LocalResult.prefix().into()).await;
+        let owners = keys.iter().map(|key| Owner::from_key(key)).collect();
+        self.release_all(owners).await;
     }
 
     /// Runs an attempt for the cluster.
@@ -170,7 +170,7 @@ impl TaskRunner {
     async fn attempt(
         &self,
         assignment: Assignment,
-        owner: &str,
+        owner: &Owner,
         slot: Option<OwnedSemaphorePermit>,
     ) -> Result<TaskResult, WorkError> {
         let Assignment { task, fence, mut spec, cancel } = assignment;
@@ -183,10 +183,7 @@ impl TaskRunner {
         spec.params.retain(|name, _| ![NEAR, BULK, BYTES].contains(&name.as_str()));
         // These protect from garbage collection: the blocks that it adds or fetches, and its input.
         let adding = Arc::new(Mutex::new(Some(self.content.repo().blocks().adding())));
-        let _input = spec.input.map(|input| self.content.repo().pins().under_way(&input));
-        if let Some(input) = spec.input {
-            self.content.protect(input).await?;
-        }
+        let _input = self.content.hold_all(spec.input.as_slice()).await?;
         // The handler's threads must also stop when this future is dropped, as at the end of a membership.
         let cancel = cancel.child_token();
         let dropped = cancel.clone().drop_guard();
@@ -200,7 +197,7 @@ impl TaskRunner {
             cancel: cancel.clone(),
             in_job,
             invocation: invocation.clone(),
-            owner: Some(owner.to_owned()),
+            owner: Some(owner.key()),
             printed: process::Printer::default(),
             adding: Arc::downgrade(&adding),
         };
@@ -220,6 +217,7 @@ impl TaskRunner {
         self.check_version(&spec.kind, &invocation).await?;
         if let Some(cid) = &result.cid {
             let repo = self.content.repo();
+            let _until_stored = self.content.hold(*cid).await?;
             // `TaskContext::output` may have done this.
             if !repo.pins().is_held(owner, cid).map_err(ContentError::from)? {
                 if repo.blocks().disk_cache().is_some() {
@@ -227,9 +225,8 @@ impl TaskRunner {
                     Box::pin(self.content.fetch(cid)).await?;
                 }
                 repo.blocks().sync().await.map_err(ContentError::from)?;
-                repo.pins().hold(owner, cid).await.map_err(ContentError::from)?;
+                repo.pins().hold_for(owner, cid).await.map_err(ContentError::from)?;
             }
-            self.content.protect(*cid).await?;
             // Now, so that the record is there when the author gets the outcome.
             if !in_job {
                 self.content.announce(cid).await;
@@ -271,15 +268,15 @@ impl TaskRunner {
     }
 
     /// Releases several owners at once, so that they share syncs.
-    async fn release_all(&self, owners: Vec<String>) {
+    async fn release_all(&self, owners: Vec<Owner>) {
         for part in owners.chunks(CONCURRENT_PINS) {
             join_all(part.iter().map(|owner| self.release(owner))).await;
         }
     }
 
-    async fn release(&self, owner: &str) {
-        if let Err(error) = self.content.repo().pins().release(owner).await {
-            tracing::warn!(owner, %error, "a hold of the cluster could not be released");
+    async fn release(&self, owner: &Owner) {
+        if let Err(error) = self.content.repo().pins().release_for(owner).await {
+            tracing::warn!(%owner, %error, "a hold of the cluster could not be released");
         }
     }
 }
@@ -335,10 +332,10 @@ impl DataPlane for TaskRunner {
     fn resume(&self, waiting: Vec<(TaskId, Fence)>) -> BoxFuture<'static, ()> {
         let runner = self.clone();
         Box::pin(async move {
-            let waiting: BTreeSet<String> = waiting.iter().map(|(task, fence)| attempt_owner(task, fence)).collect();
-            match runner.content.repo().pins().holds("task:") {
+            let waiting: BTreeSet<Owner> = waiting.iter().map(|(task, fence)| attempt_owner(task, fence)).collect();
+            match runner.content.repo().pins().holds_of(OwnerKind::Attempt) {
                 Ok(holds) => {
-                    let owners = holds.into_iter().map(|(owner, _)| owner);
+                    let owners = holds.into_iter().map(|hold| hold.owner);
                     runner.release_all(owners.filter(|owner| !waiting.contains(owner)).collect()).await;
                 }
                 Err(error) => tracing::warn!(%error, "the holds of earlier attempts cannot be read"),
@@ -410,8 +407,7 @@ impl DataPlane for TaskRunner {
             let _adding = content.repo().blocks().adding();
             let has_links = content.has_links(&cid).await.map_err(failed)?;
             let _permit = if has_links { dags.acquire().await.ok() } else { None };
-            content.fetch(&cid).await.map_err(failed)?;
-            content.repo().pins().hold(&owner, &cid).await.map_err(|error| failed(error.into()))?;
+            content.keep(&Owner::from_key(&owner), cid).await.map_err(failed)?;
             content.announce_later(&cid).await;
             Ok(())
         })
@@ -423,14 +419,14 @@ impl DataPlane for TaskRunner {
 
     fn drop_copy(&self, owner: String) -> BoxFuture<'static, ()> {
         let runner = self.clone();
-        Box::pin(async move { runner.release(&owner).await })
+        Box::pin(async move { runner.release(&Owner::from_key(&owner)).await })
     }
 
     fn membership_ended(&self) -> BoxFuture<'static, ()> {
         let pins = self.content.repo().pins().clone();
         Box::pin(async move {
-            for prefix in [crate::store::pins::CLUSTER_COPIES, "cluster:"] {
-                if let Err(error) = pins.pin_holds(prefix, "cluster").await {
+            for kind in [OwnerKind::ClusterCopy, OwnerKind::TaskResult] {
+                if let Err(error) = pins.pin_holds(kind).await {
                     tracing::warn!(%error, "what this node has kept for the cluster cannot become its own pins");
                 }
             }

@@ -20,7 +20,7 @@ use crate::cluster::membership::{
 use crate::cluster::model::{MemberState, refused};
 use crate::cluster::state::admission::Tokens;
 use crate::cluster::{Cluster, ClusterError, Token};
-use crate::store::pins::CLUSTER_COPIES;
+use crate::store::pins::OwnerKind;
 
 /// Exists while this worker has drained itself. An operator's drain is never reverted.
 const DRAIN_MARKER: &str = "cluster/drained";
@@ -112,7 +112,7 @@ impl Cluster {
         }
         if let Some(node) = link.node {
             let marker = link.repo.dir().join(DRAIN_MARKER);
-            let has_copies = !self.data().kept(CLUSTER_COPIES.into()).await.is_empty();
+            let has_copies = !self.data().kept(OwnerKind::ClusterCopy.prefix().into()).await.is_empty();
             let draining = MemberState::Draining.to_string();
             if !self.status().await?.members.iter().any(|member| member.node == node && member.state == draining) {
                 credential.admit(link, role).await?;

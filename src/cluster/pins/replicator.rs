@@ -46,7 +46,7 @@ const TICK: Duration = Duration::from_millis(250);
 /// Pause after a failed call.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The start of the owners of all copies.
-const OWNERS: &str = crate::store::pins::CLUSTER_COPIES;
+const OWNERS: &str = crate::store::pins::OwnerKind::ClusterCopy.prefix();
 
 /// The owner of the garbage-collection root of a copy. A group's owners have a common prefix.
 fn owner(pin: &PinId) -> String {

@@ -8,8 +8,9 @@ use super::MarkWalk;
 use crate::{
     base::{Cid, Kind, spawn_blocking},
     content::{
-        CidSet, Content, ContentError,
-        block_source::{BlockSource, check_pending_links, stream_closed},
+        Content, ContentError,
+        block_source::{BlockSource, stream_closed},
+        links::{LinkWalk, Repeats},
     },
     store::{Pin, PinKind, StoreError},
 };
@@ -35,47 +36,55 @@ impl Content {
 
     /// The stored blocks of these pins.
     pub(crate) fn blocks_of(&self, pins: &[Pin]) -> PinnedBlocks {
-        let open = pins.iter().rev().map(|pin| (pin.cid, pin.kind)).collect();
-        PinnedBlocks { source: self.source(Cid::default()).offline(), open, seen: CidSet::default() }
+        PinnedBlocks {
+            source: self.source(Cid::default()).offline(),
+            roots: pins.iter().rev().map(|pin| (pin.cid, pin.kind)).collect(),
+            walk: LinkWalk::new(Repeats::SkipVisited),
+        }
     }
 }
 
-/// A depth-first walk, the order in which files are read. It takes links from the store, and so reads no archive.
+/// Lists blocks in the order in which files are read. It takes links from the store, and so reads no archive.
 pub(crate) struct PinnedBlocks {
     source: BlockSource,
-    open: Vec<(Cid, PinKind)>,
-    seen: CidSet,
+    /// The next one is last.
+    roots: Vec<(Cid, PinKind)>,
+    walk: LinkWalk,
 }
 
 impl PinnedBlocks {
     /// The next blocks. A missing one is an error.
     pub(crate) async fn next_page(&mut self) -> Result<Option<Vec<Cid>>, ContentError> {
-        let (mut page, before) = (Vec::new(), self.open.len());
-        while page.len() < PAGE
-            && let Some((cid, kind)) = self.open.pop()
-        {
-            if kind == PinKind::Recursive {
-                if !self.seen.insert(&cid) {
-                    continue;
-                }
-                if self.source.blocks.is_broken(&cid) {
-                    // The object may be back; if not, the error names it.
-                    self.source.get_uncached(&cid).await?;
-                }
-                let links = self.source.links(&cid).await.map_err(|error| match error {
-                    ContentError::NotFoundOffline { cid } => StoreError::tier(
-                        Kind::NotFound,
-                        format!("this node lacks {cid}; 'ipfs-kit pin add' fetches it"),
-                    )
-                    .into(),
-                    error => error,
-                })?;
-                self.open.extend(links.into_iter().rev().map(|link| (link, kind)));
-                check_pending_links(self.open.len().saturating_sub(before))?;
-            }
-            page.push(cid);
+        let mut page = Vec::new();
+        while page.len() < PAGE {
             tokio::task::consume_budget().await;
+            if let Some((cid, ())) = self.walk.pop() {
+                let links = self.links(&cid).await?;
+                self.walk.follow(&links)?;
+                page.push(cid);
+                continue;
+            }
+
+            match self.roots.pop() {
+                Some((root, PinKind::Recursive)) => self.walk.add_root(root, ()),
+                Some((root, PinKind::Direct)) => page.push(root),
+                None => break,
+            }
         }
         Ok((!page.is_empty()).then_some(page))
+    }
+
+    async fn links(&self, cid: &Cid) -> Result<Vec<Cid>, ContentError> {
+        if self.source.blocks.is_broken(cid) {
+            // The object may be back; if not, the error names it.
+            self.source.get_uncached(cid).await?;
+        }
+
+        self.source.links(cid).await.map_err(|error| match error {
+            ContentError::NotFoundOffline { cid } => {
+                StoreError::tier(Kind::NotFound, format!("this node lacks {cid}; 'ipfs-kit pin add' fetches it")).into()
+            }
+            error => error,
+        })
     }
 }

@@ -1,8 +1,7 @@
 //! Concurrent mark-and-sweep garbage collection: removes blocks that no root reaches while the node serves.
 //!
-//! Roots are pins, holds of tasks and the cluster, the durable and the current root of the files tree, and pins in
-//! progress. An add protects blocks that it stored or found with [`crate::store::blocks::Adding`], from its first block
-//! until they are pinned. Start with [`Content::collect`].
+//! The roots are those of [all holds](super::holds). An add protects blocks that it stored or found with
+//! [`crate::store::blocks::Adding`], from its first block until they are pinned. Start with [`Content::collect`].
 
 mod cold;
 #[cfg(test)]
@@ -35,6 +34,7 @@ use crate::{
     store::{
         Pin, PinKind, StoreError,
         blocks::{Collection, MarkStep, Marker, RemovalGeneration, SLICE, TIDY_PERCENT},
+        pins::OwnerKind,
     },
 };
 
@@ -52,7 +52,7 @@ const SWEEP_ROUNDS: usize = 4;
 /// The share of garbage at which a segment is compacted when the limit is near, in percent.
 const NEAR_LIMIT_PERCENT: u8 = 5;
 /// The reason of the last roots whose DAGs have to be complete.
-const HELD: &str = "held for a task or a cluster pin";
+const HELD: &str = "held for a task, a version, a pinning request or a cluster pin";
 
 /// Serialises collections.
 pub(super) type CollectionLock = Arc<Mutex<()>>;
@@ -75,7 +75,7 @@ impl Content {
 
     /// Marks a new root and its DAG in a running collection. The root must already be recorded or registered as in
     /// progress.
-    pub(crate) async fn protect(&self, root: Cid) -> Result<(), ContentError> {
+    pub(super) async fn protect(&self, root: Cid) -> Result<(), ContentError> {
         let Some(marker) = self.repo.blocks().marker() else { return Ok(()) };
         let (source, runtime) = (self.source(root).offline(), Handle::current());
         let walk = move || {
@@ -196,10 +196,10 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
         mut on_marked: impl FnMut(&Marker, Marked),
     ) -> Result<(), ContentError> {
         let repo = &content.repo;
-        // Both are read before and after the pins, so that a root that becomes a pin in between is in one of the two.
-        let under_way = repo.pins().roots_under_way();
-        let holds = || repo.pins().holds("").map(|holds| holds.into_iter().map(|(_, cid)| cid).collect::<Vec<_>>());
-        let held = holds()?;
+        // The other holds are read before and after the pins, so that a root is found that moves between the two.
+        let others = || content.holds_without_pins().map(|holds| holds.map(|hold| (hold.owner.kind, hold.root)));
+        let mut held: Vec<(OwnerKind, Cid)> = others()?.collect();
+
         let mut after = None;
         loop {
             let page = repo.pins().list(after.as_ref(), PAGE)?;
@@ -215,23 +215,20 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
             }
         }
         on_marked(self.marker.as_mut(), Marked::All("pinned: indirect"));
-        for cid in held.into_iter().chain(holds()?) {
-            self.marker.as_mut().keep(&cid);
+
+        // A block is walked once, so the holds come first that tolerate the least.
+        held.extend(others()?);
+        for (_, root) in held.iter().filter(|(kind, _)| kind.is_complete()) {
+            self.marker.as_mut().keep(root);
             self.mark_reachable(&check_cancelled)?;
         }
         on_marked(self.marker.as_mut(), Marked::All(HELD));
-        // The files tree and pins in progress may be incomplete.
+
         self.strict = false;
-        let files = [Some(content.files().root()?), repo.files_root()?];
-        // The root of an empty tree need not be stored.
-        let files = files.into_iter().flatten().filter(|root| root != empty_dir().cid());
-        self.tree = true;
-        for root in files {
-            self.marker.as_mut().keep(&root);
-            self.mark_reachable(&check_cancelled)?;
-        }
-        self.tree = false;
-        for root in under_way.into_iter().chain(repo.pins().roots_under_way()) {
+        held.retain(|(kind, _)| !kind.is_complete());
+        held.sort_by_key(|(kind, _)| kind.is_transient());
+        for (kind, root) in held {
+            self.tree = !kind.is_transient();
             self.marker.as_mut().keep(&root);
             self.mark_reachable(&check_cancelled)?;
         }

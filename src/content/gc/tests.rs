@@ -326,7 +326,7 @@ async fn holds_that_become_pins_while_pins_are_listed_are_kept() {
         // As when a member leaves its cluster.
         let on_marked = |_: &_, marked| {
             if matches!(marked, Marked::All("pinned: indirect")) {
-                runtime.block_on(content.repo().pins().pin_holds("pin:", "cluster")).unwrap();
+                runtime.block_on(content.repo().pins().pin_holds(super::OwnerKind::ClusterCopy)).unwrap();
             }
         };
         MarkWalk::strict(&content, collection.marker(), runtime.clone()).roots(&content, || Ok(()), on_marked).unwrap();
@@ -434,7 +434,7 @@ async fn block_rm_refuses_blocks_below_a_hold() {
     let leaf = content.repo().blocks().links(&node).await.unwrap().unwrap()[0];
     for cid in [root, node, leaf] {
         let refused = content.block_remove(&[cid], false).await.unwrap().remove(0).unwrap_err();
-        assert_eq!(refused.to_string(), "held for a task or a cluster pin");
+        assert_eq!(refused.to_string(), super::HELD);
     }
     assert!(collect(content).await.unwrap().is_empty());
 }

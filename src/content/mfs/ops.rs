@@ -105,9 +105,11 @@ impl Mfs {
             }
             None => (FilesPath::parse(from)?.name().map(str::to_owned), None),
         };
+        let mut _cached = None;
         if let Some(cid) = &cid {
             // Fetched before this change takes the lock.
             FsNode::decode(cid, &self.content.block_get(cid).await?)?;
+            _cached = self.content.store_cached(*cid).await?;
         }
         let name = name.as_deref();
         self.change_linking(cid.map(|cid| (cid, generation)), flush, |mut tx| async move {
@@ -248,6 +250,7 @@ impl Mfs {
     /// Replaces the root of the tree and returns the old one. Blocks that only the old root reaches become garbage.
     pub async fn chroot(&self, root: Option<Cid>) -> Result<Cid, ContentError> {
         let root = root.unwrap_or(*crate::content::block_source::empty_dir().cid());
+        let _cached = self.content.store_cached(root).await?;
         let _sweep_guard = self.content.block_sweeps(&root, self.content.repo().blocks().removal_generation()).await?;
         let mut tx = self.begin(true).await?;
         let node = FsNode::decode(&root, &self.content.offline().block_get(&root).await?)?;

@@ -17,12 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub(crate) use self::budget::PrefetchBudget;
 use self::window::{FetchedBlock, MIN_BLOCK_BYTES, PrefetchStep, PrefetchWindow, SizedLink, WINDOW_BYTES};
-use super::{
-    ContentError,
-    block_source::{BlockSource, check_pending_links},
-    read::node,
-    tree::MAX_DEPTH,
-};
+use super::{ContentError, block_source::BlockSource, links::check_pending_links, read::node, tree::MAX_DEPTH};
 use crate::{
     base::{Cid, Codec, time},
     dag::{

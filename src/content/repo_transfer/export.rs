@@ -12,17 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{PinRow, TransferError};
 use crate::{
-    base::{Cid, Kind, spawn_blocking},
+    base::{Cid, Kind},
     content::{
         Content, ContentError,
-        block_source::{Sender, channel_stream, check_pending_links, empty_dir, stream_closed},
-        cid_set::CidSet,
+        block_source::{Sender, channel_stream, empty_dir, stream_closed},
+        links::StoredBlocks,
     },
     dag::car,
-    store::{
-        Cursor, Pin, PinKind, StoreError,
-        pins::{CLUSTER_COPIES, SERVICE_PINS},
-    },
+    store::{Cursor, PinKind, StoreError},
 };
 
 /// Approximate size of the pieces of the archive.
@@ -87,15 +84,12 @@ struct Exporter {
 }
 
 impl Content {
-    /// The pins that an export has, in pages.
-    pub(crate) fn exported_pins(&self) -> BoxStream<'static, Result<Vec<Pin>, ContentError>> {
-        copies_and_pins(self)
-    }
-
     /// Streams a whole repo while it is in use: the archive, the pins, and blocks stored meanwhile.
     pub fn export_repo(&self) -> BoxStream<'static, Result<ExportPiece, ContentError>> {
         let content = self.clone();
         channel_stream(4, move |sender| async move {
+            // Blocks of the files tree that were read by their CID may be in the disk cache only.
+            let _files = content.hold(content.files().root()?).await?;
             let mut out = Exporter {
                 content,
                 sender,
@@ -203,33 +197,32 @@ impl Exporter {
 
     /// Counts and lists the pinned blocks that the store does not know at all, as after the loss of a file.
     async fn count_missing(&mut self) -> Result<(), ContentError> {
-        let (repo, mut seen) = (self.content.repo().clone(), CidSet::default());
+        let repo = self.content.repo().clone();
         let damaged = repo.blocks().lost().await?.into_iter().filter_map(|damage| damage.cid);
         let mut counted: HashSet<_> = damaged.chain(self.unread.iter().copied()).map(|cid| *cid.hash()).collect();
         let generation = repo.blocks().removal_generation();
-        let mut pages = copies_and_pins(&self.content);
+
+        // Blocks that cannot be read are counted already.
+        let mut walk = StoredBlocks::new(&self.content).ignoring(|_| true);
+        let mut pages = self.content.kept_roots();
         while let Some(page) = pages.try_next().await? {
             for pin in page {
-                let (source, mut open) = (self.content.source(pin.cid).offline(), vec![pin.cid]);
-                while let Some(cid) = open.pop() {
-                    match source.links(&cid).await {
-                        Ok(links) if pin.kind == PinKind::Recursive => {
-                            open.extend(links.into_iter().filter(|cid| seen.insert(cid)));
-                            check_pending_links(open.len())?;
-                        }
-                        Err(ContentError::NotFoundOffline { .. }) => {
-                            // It may have been unpinned and collected meanwhile.
-                            let unsure =
-                                repo.blocks().removed_since(generation) && repo.pins().get(&pin.cid)?.is_none();
-                            if !unsure && counted.insert(*cid.hash()) {
-                                self.leave_out(&cid);
-                            }
-                        }
-                        // Blocks that cannot be read are counted already.
-                        Ok(_) | Err(_) => {}
+                let mut next = match pin.kind {
+                    PinKind::Direct => Some(walk.read(pin.cid).await?),
+                    PinKind::Recursive => {
+                        walk.add_root(pin.cid);
+                        walk.next().await?
                     }
-                    // The index answers most without a wait.
-                    tokio::task::coop::consume_budget().await;
+                };
+                while let Some(block) = next {
+                    if block.size.is_none() {
+                        // It may have been unpinned and collected meanwhile.
+                        let unsure = repo.blocks().removed_since(generation) && repo.pins().get(&pin.cid)?.is_none();
+                        if !unsure && counted.insert(*block.cid.hash()) {
+                            self.leave_out(&block.cid);
+                        }
+                    }
+                    next = walk.next().await?;
                 }
             }
         }
@@ -251,7 +244,7 @@ impl Exporter {
             let files = self.content.files().root()?;
             self.done.files_root = (files != *empty_dir().cid()).then(|| files.to_string());
             self.done.pins = 0;
-            let mut pages = copies_and_pins(&self.content);
+            let mut pages = self.content.kept_roots();
             while let Some(page) = pages.try_next().await? {
                 for some in page.chunks(PINS) {
                     self.done.pins += some.len() as u64;
@@ -268,36 +261,4 @@ impl Exporter {
         }
         Err(TransferError::Restless { tries: MAX_ATTEMPTS }.into())
     }
-}
-
-/// Pages of the copies that the node holds for its cluster, as pins, and then of its pins. An import has no other way to
-/// keep the copies from garbage collection. They come first, since they become pins when the membership ends.
-fn copies_and_pins(content: &Content) -> BoxStream<'static, Result<Vec<Pin>, ContentError>> {
-    held(content, CLUSTER_COPIES, "cluster")
-        .chain(held(content, SERVICE_PINS, "pinning"))
-        .chain(content.pin_pages())
-        .boxed()
-}
-
-/// Pages of the holds whose owners start with `prefix`, as pins with this name.
-fn held(
-    content: &Content,
-    prefix: &'static str,
-    name: &'static str,
-) -> BoxStream<'static, Result<Vec<Pin>, ContentError>> {
-    let pins = content.repo().pins().clone();
-    let copies = stream::try_unfold(None, move |after| {
-        let pins = pins.clone();
-        let reading = spawn_blocking(move || {
-            let (mut holds, mut page) = (pins.holds_after(prefix, after.as_ref(), PINS)?, Vec::new());
-            for (_, cid) in &holds {
-                if pins.get(cid)?.is_none_or(|own| own.kind != PinKind::Recursive) {
-                    page.push(Pin { cid: *cid, kind: PinKind::Recursive, name: Some(name.into()) });
-                }
-            }
-            Ok(holds.pop().map(|last| (page, Some(last))))
-        });
-        async move { reading.await.map_err(ContentError::joined)? }
-    });
-    copies.boxed()
 }

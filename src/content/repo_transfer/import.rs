@@ -11,8 +11,8 @@ use super::{
 use crate::{
     base::{Block, Cid, LinkedBlock, cid},
     content::{
-        block_source::{Sender, check_pending_links, empty_dir, stream_closed},
-        cid_set::CidSet,
+        block_source::{Sender, empty_dir, stream_closed},
+        links::{LinkWalk, Repeats},
         mfs::{CpOptions, FilesPath, Mfs},
     },
     dag::{self, DagError},
@@ -48,8 +48,8 @@ struct Importer {
     origin: Arc<dyn ImportSource>,
     counts: ImportCounters,
     sender: Sender<ImportEvent>,
-    /// Blocks whose DAG was visited completely.
-    seen: CidSet,
+    /// Shared by all roots, so that a DAG that was copied completely is not visited again.
+    links: LinkWalk,
 }
 
 pub(super) async fn run(
@@ -62,7 +62,7 @@ pub(super) async fn run(
     let _adding = content.repo().blocks().adding();
     let counts = ImportCounters::default();
     let (progress, counted) = (sender.clone(), counts.clone());
-    let importer = Importer { content, origin, counts, sender, seen: CidSet::default() };
+    let importer = Importer { content, origin, counts, sender, links: LinkWalk::new(Repeats::SkipQueued) };
     let mut work = Box::pin(importer.all(files));
     let mut tick = tokio::time::interval(PROGRESS_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -184,7 +184,7 @@ impl Importer {
             complete.extend(recursive);
             return Ok((complete, incomplete));
         }
-        // At least one is incomplete: try each alone. `walk` has reset `seen`, as visited DAGs may be incomplete.
+        // At least one is incomplete: try each alone. `walk` has reset `links`, as visited DAGs may be incomplete.
         for pin in recursive {
             match self.walk(&[pin.cid], false).await? {
                 Ok(()) => complete.push(pin),
@@ -196,21 +196,16 @@ impl Importer {
 
     /// Copies the DAGs of these roots. A missing block ends the walk; with `partial` it is only counted.
     async fn walk(&mut self, roots: &[Cid], partial: bool) -> Result<Result<(), BlockFailure>, ContentError> {
-        let mut open: Vec<Cid> = roots.iter().rev().filter(|cid| self.seen.insert(cid)).copied().collect();
+        self.links.follow(roots)?;
         let (content, origin, counts) = (self.content.clone(), self.origin.clone(), self.counts.clone());
-        let mut coming = FuturesUnordered::new();
+        let mut running = FuturesUnordered::new();
+        let visit = |cid, ()| copy_and_link(&content, &*origin, &counts, cid);
         loop {
-            while coming.len() < CONCURRENT_FETCHES {
-                let Some(cid) = open.pop() else { break };
-                coming.push(copy_and_link(&content, &*origin, &counts, cid));
-            }
-            let Some(taken) = coming.next().await else { return Ok(Ok(())) };
-            match taken? {
-                Ok(links) => {
-                    check_pending_links(open.len() + links.len())?;
-                    // Pushed in reverse, as the stack returns the last link first.
-                    open.extend(links.into_iter().rev().filter(|cid| self.seen.insert(cid)));
-                }
+            let Some(copied) = self.links.next_finished(&mut running, CONCURRENT_FETCHES, visit).await else {
+                return Ok(Ok(()));
+            };
+            match copied? {
+                Ok(links) => self.links.follow(&links)?,
                 Err(BlockFailure { missing: true, .. }) if partial => {
                     counts.0.files_missing.fetch_add(1, Ordering::Relaxed);
                 }
@@ -219,7 +214,7 @@ impl Importer {
                     self.report_skipped(Skipped { what: "block".into(), name: cid.to_string(), reason }).await?;
                 }
                 Err(failure) => {
-                    self.seen = CidSet::default();
+                    self.links = LinkWalk::new(Repeats::SkipQueued);
                     return Ok(Err(failure));
                 }
             }
@@ -280,10 +275,11 @@ impl Importer {
             self.report_skipped(left).await?;
             return Ok(None);
         }
-        self.seen = CidSet::default();
+        self.links = LinkWalk::new(Repeats::SkipQueued);
         if let Err(failure) = self.walk(&[root], true).await? {
             return Err(DagError::malformed("files tree", failure.reason).into());
         }
+        let _cached = self.content.store_cached(root).await?;
         self.content.repo().blocks().sync().await?;
         let tree = self.content.files();
         match files {

@@ -471,7 +471,7 @@ async fn copies_that_a_member_holds_for_the_cluster_are_exported_as_pins() {
         from.repo().pins().hold(owner, &cid).await.unwrap();
         cid
     };
-    let (copy, own, _output) = (add("pin:a", false).await, add("pin:b", true).await, add("cluster:c", false).await);
+    let (copy, own, _output) = (add("pin:a", false).await, add("pin:b", true).await, add("task:c", false).await);
     let out = dir.path().join("export");
     assert_eq!(export(&from, &out).await.pins, 2);
     let to = content(&dir.path().join("to"));

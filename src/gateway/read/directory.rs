@@ -44,7 +44,7 @@ impl ShardWalk {
 
     /// The number of links that it holds.
     pub fn pending(&self) -> usize {
-        self.stack.links.len()
+        self.stack.links.queued()
     }
 
     pub async fn next(&mut self, reader: &Reader) -> Result<Option<ShardItem>> {

@@ -27,7 +27,7 @@ pub(super) use self::{
 use super::{error::Result, service::Gateway};
 use crate::{
     base::Cid,
-    content::BlockReader,
+    content::{BlockReader, LinkWalk, Repeats},
     dag::{DagError, pb::MAX_LINKS},
 };
 
@@ -79,10 +79,16 @@ struct Link<T> {
     place: T,
 }
 
-/// The unvisited links of a depth-first walk.
+/// The walker's note on a [`Link`].
+struct Queued<T> {
+    weight: Option<u64>,
+    place: T,
+    fetch: Option<AbortOnDropHandle<()>>,
+}
+
+/// A [`LinkWalk`] that fetches its next blocks into the store.
 struct Stack<T> {
-    /// The next one is last.
-    links: Vec<(Link<T>, Option<AbortOnDropHandle<()>>)>,
+    links: LinkWalk<Queued<T>>,
     /// The fetch of the link that is being visited; ending it would cancel the want.
     visiting: Option<AbortOnDropHandle<()>>,
     fetches: usize,
@@ -90,36 +96,38 @@ struct Stack<T> {
 
 impl<T> Stack<T> {
     fn new(root: Cid, place: T) -> Self {
-        Stack { links: vec![(Link { cid: root, weight: None, place }, None)], visiting: None, fetches: 0 }
+        let mut links = LinkWalk::new(Repeats::Visit).with_limit(MAX_PENDING_LINKS);
+        links.add_root(root, Queued { weight: None, place, fetch: None });
+        Stack { links, visiting: None, fetches: 0 }
     }
 
     /// Adds the links of a node, in their order.
-    fn push(&mut self, links: impl DoubleEndedIterator<Item = Link<T>>) -> Result<()> {
-        self.links.extend(links.rev().map(|link| (link, None)));
-        check_limit("links of a DAG waiting", self.links.len(), MAX_PENDING_LINKS)
+    fn push(&mut self, links: impl Iterator<Item = Link<T>>) -> Result<()> {
+        let links = links.map(|Link { cid, weight, place }| (cid, Queued { weight, place, fetch: None }));
+        Ok(self.links.follow_noted(links)?)
     }
 
     /// The next link; those after it are fetched meanwhile.
     async fn pop(&mut self, reader: &Reader) -> Option<(Cid, T)> {
         // Stored blocks are read without waiting.
         tokio::task::consume_budget().await;
-        let (next, fetch) = self.links.pop()?;
+        let (next, Queued { place, fetch, .. }) = self.links.pop()?;
         self.fetches -= usize::from(fetch.is_some());
         self.visiting = fetch;
         let mut ahead = 0u64;
-        for (link, fetch) in self.links.iter_mut().rev().take(AHEAD_BLOCKS) {
+        for (cid, link) in self.links.upcoming(AHEAD_BLOCKS, |_| true) {
             let Some(weight) = link.weight else { continue };
             if ahead >= AHEAD_BYTES || self.fetches >= 2 * AHEAD_BLOCKS {
                 break;
             }
             ahead = ahead.saturating_add(weight);
-            if fetch.is_none() {
-                let Some(started) = reader.blocks.fetch_ahead(link.cid) else { break };
-                *fetch = Some(started);
+            if link.fetch.is_none() {
+                let Some(started) = reader.blocks.fetch_ahead(*cid) else { break };
+                link.fetch = Some(started);
                 self.fetches += 1;
             }
         }
-        Some((next.cid, next.place))
+        Some((next, place))
     }
 }
 

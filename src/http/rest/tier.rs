@@ -205,6 +205,9 @@ async fn stats(State(node): State<Node>) -> Reply<CacheStats> {
 
 async fn clear(State(node): State<Node>) -> Reply<BlockTotal> {
     let Some(cache) = node.repo().blocks().disk_cache() else { return total(Amount::default()) };
+    // Blocks of the files tree that were read by their CID may be in the cache only.
+    let _files = node.content().hold(node.content().files().root()?).await?;
+
     let before = cache.stat().await.stored;
     cache.clear().await;
     total(before)

@@ -65,11 +65,9 @@ impl Coordinator<'_> {
     async fn work(&self) -> Result<JobOutput, Error> {
         let Coordinator { leader: Leader { jobs, log, .. }, entry, round_ms, journal } = self;
         let Spec { mut job, author, reuse } = from_json(log.row::<Specs>(&entry.id)?.unwrap_or_default())?;
-        let (inputs, owner, mut roots) = (jobs.resolve_inputs(&mut job).await?, self.owner(), Vec::new());
-        for cid in &inputs {
-            roots.push(jobs.content.repo().pins().under_way(cid));
-            jobs.content.protect(*cid).await?;
-        }
+        let owner = self.owner();
+        let inputs = jobs.resolve_inputs(&mut job).await?;
+        let _holds = jobs.content.hold_all(&inputs).await?;
         if entry.record.borrow().status.state == JobState::Pending {
             let copy = |cid: Cid| self.leader.keep_input(entry, &owner, cid, author).boxed();
             try_join_all(inputs.into_iter().map(copy)).await?;

@@ -18,7 +18,11 @@ use crate::{
     config::Storage,
     content::{CONCURRENT_PINS, Content, ContentError},
     events::Events,
-    store::{Blocks, DiskCache, Pin, PinKind, Repo, StoreError, blocks::Amount},
+    store::{
+        Blocks, DiskCache, Pin, PinKind, Repo, StoreError,
+        blocks::Amount,
+        pins::{Hold, Owner, OwnerKind},
+    },
     tier::{Adopted, TierOptions, Tiers},
 };
 
@@ -77,18 +81,18 @@ impl Tiering {
         self.content.repo().blocks()
     }
 
-    /// These DAGs; without any, all pins, the copies of cluster pins, and the files tree if it is complete.
+    /// These DAGs; without any, all that the node keeps, with the files tree if it is complete.
     async fn roots(&self, cids: &[Cid]) -> Result<Vec<Pin>, ContentError> {
         let whole = |cid: Cid| Pin { cid, kind: PinKind::Recursive, name: None };
         if !cids.is_empty() {
             return cids.iter().map(|cid| Ok(self.content.repo().pins().get(cid)?.unwrap_or(whole(*cid)))).collect();
         }
-        let mut pins = self.content.exported_pins().try_concat().await?;
+        let mut pins = self.content.kept_roots().try_concat().await?;
         if let Some(root) = self.content.repo().files_root()?
             && self.blocks().has(&root).await?
             && self.content.has_all_blocks(&root).await?
         {
-            pins.push(Pin { name: Some("files".into()), ..whole(root) });
+            pins.push(Hold::new(Owner::new(OwnerKind::Files, ""), root).to_pin());
         }
         Ok(pins)
     }

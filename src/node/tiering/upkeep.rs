@@ -10,7 +10,7 @@ use crate::{base::time, events::Events, tier::TierAlert};
 const ALERT_INTERVAL: Duration = Duration::from_millis(500);
 /// The least pause between two lists of pins, and between two probes of a failing tier.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
-/// The list is compared this often without an event, which holds of the Pinning Service API do not have.
+/// The list is compared this often without an event, which only pins and cluster copies have.
 const MAX_SAVE_INTERVAL: Duration = Duration::from_secs(300);
 /// The pause is so many times as long as saving the list took.
 const SAVE_PACE: u32 = 20;

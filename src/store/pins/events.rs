@@ -2,7 +2,7 @@
 
 use tokio::sync::broadcast;
 
-use super::{CLUSTER_COPIES, HOLDS, PINS, Pin, Pins, pin, read_cid};
+use super::{HOLDS, OwnerKind, PINS, Pin, Pins, pin, read_cid};
 use crate::base::Cid;
 
 /// Events that a subscriber may be behind.
@@ -24,7 +24,7 @@ impl PinEvent {
         match (table, value) {
             (PINS, Some(value)) => pin(read_cid(key).ok()?, value).ok().map(PinEvent::Added),
             (PINS, None) => read_cid(key).ok().map(PinEvent::Removed),
-            (HOLDS, _) if key.starts_with(CLUSTER_COPIES.as_bytes()) => {
+            (HOLDS, _) if key.starts_with(OwnerKind::ClusterCopy.prefix().as_bytes()) => {
                 let cid = read_cid(key.splitn(2, |byte| *byte == 0).nth(1)?).ok()?;
                 Some(if value.is_some() { PinEvent::CopyAdded(cid) } else { PinEvent::CopyRemoved(cid) })
             }

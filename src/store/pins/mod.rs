@@ -2,6 +2,7 @@
 
 mod events;
 mod group_commit;
+mod owner;
 mod temporary;
 #[cfg(test)]
 mod tests;
@@ -11,8 +12,11 @@ use std::{ops::Bound, sync::Arc};
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::events::PinEvent;
 pub use self::temporary::TemporaryPin;
+pub(crate) use self::{
+    events::PinEvent,
+    owner::{Hold, Owner, OwnerKind, same_root},
+};
 use self::{
     group_commit::{GroupCommit, Transaction},
     temporary::TemporaryPins,
@@ -46,10 +50,8 @@ pub const MAX_NAME_BYTES: usize = 255;
 /// Longest owner of a hold, in bytes.
 pub const MAX_OWNER_BYTES: usize = 255;
 
-/// The prefix of the owners that hold a member's copies of the cluster's pins.
-pub(crate) const CLUSTER_COPIES: &str = "pin:";
-/// The same for the content of the Pinning Service API on a lone node.
-pub(crate) const SERVICE_PINS: &str = "pinning:";
+/// The hold of a running operation, which ends when the guard is dropped.
+pub(crate) type HoldGuard = TemporaryPin;
 
 const PINS: &str = "pins";
 const HOLDS: &str = "holds";
@@ -185,11 +187,17 @@ impl Pins {
     /// Protects `cid` and everything below it on behalf of `owner`, such as `task:<id>:<fence>`. An owner may hold
     /// several roots.
     pub async fn hold(&self, owner: &str, cid: &Cid) -> Result<(), StoreError> {
+        self.hold_for(&Owner::from_key(owner), cid).await
+    }
+
+    /// Stores a hold on a DAG whose blocks are durable.
+    pub(crate) async fn hold_for(&self, owner: &Owner, cid: &Cid) -> Result<(), StoreError> {
         self.hold_instead(owner, cid, None).await
     }
 
-    /// As [`Pins::hold`]; the same commit removes all holds of `former`, another owner.
-    pub(crate) async fn hold_instead(&self, owner: &str, cid: &Cid, former: Option<String>) -> Result<(), StoreError> {
+    /// As [`Pins::hold_for`]; the same commit removes all holds of `former`, another owner.
+    pub(crate) async fn hold_instead(&self, owner: &Owner, cid: &Cid, former: Option<Owner>) -> Result<(), StoreError> {
+        let owner = &owner.key();
         if owner.is_empty() || owner.len() > MAX_OWNER_BYTES || owner.contains('\0') {
             return Err(StoreError::Invalid {
                 what: format!("the owner {owner:?} of a hold"),
@@ -199,7 +207,7 @@ impl Pins {
         let key = hold_key(owner, &cid.to_bytes());
         self.add_root(cid, move |tx| {
             let is_new = tx.get(HOLDS, &key)?.is_none();
-            former.map_or(Ok(()), |former| release_in(tx, &former))?;
+            former.map_or(Ok(()), |former| release_in(tx, &former.key()))?;
             if is_new {
                 tx.put(HOLDS, key, Vec::new());
             }
@@ -209,47 +217,63 @@ impl Pins {
     }
 
     /// Whether `owner` holds `cid`.
-    pub(crate) fn is_held(&self, owner: &str, cid: &Cid) -> Result<bool, StoreError> {
-        Ok(self.state.get(HOLDS, &hold_key(owner, &cid.to_bytes()))?.is_some())
+    pub(crate) fn is_held(&self, owner: &Owner, cid: &Cid) -> Result<bool, StoreError> {
+        Ok(self.state.get(HOLDS, &hold_key(&owner.key(), &cid.to_bytes()))?.is_some())
     }
 
     /// Removes all holds of `owner`, if any.
     pub async fn release(&self, owner: &str) -> Result<(), StoreError> {
-        let owner = owner.to_owned();
+        self.release_for(&Owner::from_key(owner)).await
+    }
+
+    /// As [`Pins::release`].
+    pub(crate) async fn release_for(&self, owner: &Owner) -> Result<(), StoreError> {
+        let owner = owner.key();
         self.group.change(move |tx| release_in(tx, &owner)).await
     }
 
-    /// Replaces the holds whose owner starts with `prefix` by recursive pins; new ones get `name`.
-    pub(crate) async fn pin_holds(&self, prefix: &str, name: &str) -> Result<(), StoreError> {
+    /// Replaces the holds of a kind by recursive pins. An existing pin keeps its name.
+    pub(crate) async fn pin_holds(&self, kind: OwnerKind) -> Result<(), StoreError> {
         /// So many share a sync.
         const AT_ONCE: usize = 256;
-        let holds = self.holds(prefix)?;
+        let holds = self.holds_of(kind)?;
         for part in holds.chunks(AT_ONCE) {
-            try_join_all(part.iter().map(|(_, cid)| async move {
-                let name = self.get(cid)?.is_none().then(|| name.to_owned());
-                self.add(cid, PinKind::Recursive, name).await
+            try_join_all(part.iter().map(|hold| async move {
+                let name = if self.get(&hold.root)?.is_none() { hold.owner.pin_name() } else { None };
+                self.add(&hold.root, PinKind::Recursive, name).await
             }))
             .await?;
         }
         for part in holds.chunks(AT_ONCE) {
-            try_join_all(part.iter().map(|(owner, _)| self.release(owner))).await?;
+            try_join_all(part.iter().map(|hold| self.release_for(&hold.owner))).await?;
         }
         Ok(())
     }
 
     /// Holds whose owner starts with `prefix`, ordered by owner.
     pub fn holds(&self, prefix: &str) -> Result<Vec<(String, Cid)>, StoreError> {
-        self.holds_after(prefix, None, usize::MAX)
+        self.hold_rows(prefix, None, usize::MAX)
     }
 
-    /// At most `limit` of those that follow the hold `after`.
+    /// The stored holds of a kind that has a prefix, ordered by owner.
+    pub(crate) fn holds_of(&self, kind: OwnerKind) -> Result<Vec<Hold>, StoreError> {
+        self.holds_after(Some(kind), None, usize::MAX)
+    }
+
+    /// At most `limit` of those that follow the hold `after`; without a kind, of all stored holds but users' pins.
     pub(crate) fn holds_after(
         &self,
-        prefix: &str,
-        after: Option<&(String, Cid)>,
+        kind: Option<OwnerKind>,
+        after: Option<&Hold>,
         limit: usize,
-    ) -> Result<Vec<(String, Cid)>, StoreError> {
-        let after = after.map(|(owner, cid)| hold_key(owner, &cid.to_bytes()));
+    ) -> Result<Vec<Hold>, StoreError> {
+        debug_assert!(kind.is_none_or(|kind| !kind.prefix().is_empty()));
+        let after = after.map(|hold| hold_key(&hold.owner.key(), &hold.root.to_bytes()));
+        let rows = self.hold_rows(kind.map_or("", OwnerKind::prefix), after, limit)?;
+        Ok(rows.into_iter().map(|(owner, root)| Hold::new(Owner::from_key(&owner), root)).collect())
+    }
+
+    fn hold_rows(&self, prefix: &str, after: Option<Vec<u8>>, limit: usize) -> Result<Vec<(String, Cid)>, StoreError> {
         let from = after.as_deref().map_or(Bound::Included(prefix.as_bytes()), Bound::Excluded);
         let mut to = prefix.as_bytes().to_vec();
         // No byte of UTF-8 is 0xff.

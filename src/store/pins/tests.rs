@@ -271,10 +271,11 @@ async fn a_hold_moves_to_another_owner_in_one_commit() {
     });
     pins.hold("task", &cid(1)).await.unwrap();
     pins.hold("task", &cid(2)).await.unwrap();
-    pins.hold_instead("cluster", &cid(2), Some("task".into())).await.unwrap();
+    let [cluster, task] = ["cluster", "task"].map(super::Owner::from_key);
+    pins.hold_instead(&cluster, &cid(2), Some(task.clone())).await.unwrap();
     assert_eq!(pins.holds("").unwrap(), [("cluster".to_owned(), cid(2))]);
     assert_eq!(*commits.lock().unwrap(), [1, 1, 3]);
-    assert!(pins.is_held("cluster", &cid(2)).unwrap() && !pins.is_held("task", &cid(2)).unwrap());
+    assert!(pins.is_held(&cluster, &cid(2)).unwrap() && !pins.is_held(&task, &cid(2)).unwrap());
 }
 
 #[tokio::test]

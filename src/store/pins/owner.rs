@@ -1,0 +1,190 @@
+//! Sans-IO: the holds of a node, their owners, and the text by which an owner is stored.
+
+use std::fmt;
+
+use super::{Pin, PinKind};
+use crate::base::Cid;
+
+/// The reasons for which a node keeps content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum OwnerKind {
+    /// A user's pin, by its name if it has one.
+    Pin,
+    /// A lone node's requests of the Pinning Service API, by their CID.
+    Request,
+    /// A version of a dataset or model on a lone node.
+    Version,
+    /// A version that this member has pushed to its cluster.
+    Push,
+    /// The output of an attempt that the cluster has not accepted yet, by task and fence.
+    Attempt,
+    /// The accepted output of a task, by task and fence.
+    TaskResult,
+    /// The output of a task that ran without a cluster, until its job has taken it.
+    LocalResult,
+    /// This member's copy of a cluster pin, by the pin's id.
+    ClusterCopy,
+    /// The files tree.
+    Files,
+    /// A running operation. Its hold is a guard in memory.
+    Operation,
+    /// An owner that a user of the library has chosen.
+    Library,
+}
+
+impl OwnerKind {
+    /// The kinds that have a [`prefix`](OwnerKind::prefix).
+    const PREFIXED: [OwnerKind; 7] = [
+        OwnerKind::Request,
+        OwnerKind::Version,
+        OwnerKind::Push,
+        OwnerKind::Attempt,
+        OwnerKind::TaskResult,
+        OwnerKind::LocalResult,
+        OwnerKind::ClusterCopy,
+    ];
+
+    /// The start of the stored keys of this kind.
+    pub(crate) const fn prefix(self) -> &'static str {
+        match self {
+            OwnerKind::Request => "pinning:",
+            // Users of the library may have stored plainer prefixes, such as `version:`.
+            OwnerKind::Version => "registry-version:",
+            OwnerKind::Push => "registry-push:",
+            OwnerKind::Attempt => "task:",
+            OwnerKind::TaskResult => "cluster:",
+            OwnerKind::LocalResult => "here:",
+            OwnerKind::ClusterCopy => "pin:",
+            OwnerKind::Pin | OwnerKind::Files | OwnerKind::Operation | OwnerKind::Library => "",
+        }
+    }
+
+    /// The kind's name in JSON.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            OwnerKind::Pin => "pin",
+            OwnerKind::Request => "pinning_request",
+            OwnerKind::Version => "version",
+            OwnerKind::Push => "pushed_version",
+            OwnerKind::Attempt => "task_attempt",
+            OwnerKind::TaskResult => "task_result",
+            OwnerKind::LocalResult => "local_task_result",
+            OwnerKind::ClusterCopy => "cluster_copy",
+            OwnerKind::Files => "files_tree",
+            OwnerKind::Operation => "running_operation",
+            OwnerKind::Library => "library_owner",
+        }
+    }
+
+    /// Whether all blocks are stored before such a hold is made, so that a missing one is a loss.
+    pub(crate) fn is_complete(self) -> bool {
+        !matches!(self, OwnerKind::Files | OwnerKind::Operation)
+    }
+
+    /// Whether such a hold ends with the work that made it.
+    pub(crate) fn is_transient(self) -> bool {
+        matches!(self, OwnerKind::Attempt | OwnerKind::LocalResult | OwnerKind::Operation)
+    }
+}
+
+/// The owner of a hold.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Owner {
+    pub kind: OwnerKind,
+    /// Tells the owners of one kind apart; it may be empty.
+    pub name: String,
+}
+
+impl Owner {
+    pub(crate) fn new(kind: OwnerKind, name: impl ToString) -> Owner {
+        Owner { kind, name: name.to_string() }
+    }
+
+    /// The owner's text in the table of holds, which the public calls take too.
+    pub(crate) fn key(&self) -> String {
+        format!("{}{}", self.kind.prefix(), self.name)
+    }
+
+    /// The reverse of [`Owner::key`].
+    pub(crate) fn from_key(key: &str) -> Owner {
+        OwnerKind::PREFIXED
+            .into_iter()
+            .find_map(|kind| Some(Owner::new(kind, key.strip_prefix(kind.prefix())?)))
+            .unwrap_or_else(|| Owner::new(OwnerKind::Library, key))
+    }
+
+    /// The name of the pin that replaces this owner's hold where the owner is absent: in an export, in a tier's list of
+    /// pins, and after the node has left its cluster.
+    pub(crate) fn pin_name(&self) -> Option<String> {
+        let name = match self.kind {
+            OwnerKind::ClusterCopy | OwnerKind::TaskResult => "cluster",
+            OwnerKind::Request => "pinning",
+            OwnerKind::Files => "files",
+            _ => &self.name,
+        };
+        (!name.is_empty()).then(|| name.to_owned())
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.kind.as_str().replace('_', " "))?;
+        if self.name.is_empty() { Ok(()) } else { write!(f, " {:?}", self.name) }
+    }
+}
+
+/// A root that garbage collection keeps for an owner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Hold {
+    pub owner: Owner,
+    pub root: Cid,
+    /// Only a user's pin can be direct.
+    pub scope: PinKind,
+}
+
+impl Hold {
+    /// A hold on `root` and everything below it.
+    pub(crate) fn new(owner: Owner, root: Cid) -> Hold {
+        Hold { owner, root, scope: PinKind::Recursive }
+    }
+
+    /// See [`Owner::pin_name`].
+    pub(crate) fn to_pin(&self) -> Pin {
+        Pin { cid: self.root, kind: self.scope, name: self.owner.pin_name() }
+    }
+}
+
+impl From<Pin> for Hold {
+    fn from(pin: Pin) -> Hold {
+        let owner = Owner { kind: OwnerKind::Pin, name: pin.name.unwrap_or_default() };
+        Hold { owner, root: pin.cid, scope: pin.kind }
+    }
+}
+
+/// Whether two CIDs name the same DAG, whatever their versions.
+pub(crate) fn same_root(a: &Cid, b: &Cid) -> bool {
+    a.codec() == b.codec() && a.hash() == b.hash()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_owners_keep_their_kind_and_their_key() {
+        for (key, kind) in [
+            ("pin:00ff", OwnerKind::ClusterCopy),
+            ("pinning:Qm", OwnerKind::Request),
+            ("task:a:1", OwnerKind::Attempt),
+            ("cluster:a:1", OwnerKind::TaskResult),
+            ("here:a", OwnerKind::LocalResult),
+            ("registry-version:model:a@1", OwnerKind::Version),
+            ("registry-push:model:a@1", OwnerKind::Push),
+            ("version:1", OwnerKind::Library),
+            ("pin", OwnerKind::Library),
+        ] {
+            let owner = Owner::from_key(key);
+            assert_eq!((owner.kind, owner.key().as_str()), (kind, key));
+        }
+    }
+}
