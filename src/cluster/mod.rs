@@ -52,11 +52,11 @@ use membership::{discovery, join, manage};
 use model::SignedSpec;
 use service::Services;
 
-pub(crate) use api::catalog;
 pub(crate) use api::{
     auto_role::{AutoRole, Credential},
     founding::Enrolment,
 };
+pub(crate) use api::{catalog, holds};
 pub(crate) use api::{changes, job_leader};
 pub use compat::{plan, replication, rpc, session};
 pub use error::ClusterError;

@@ -155,10 +155,21 @@ impl LocalRequests {
     pub async fn hand_over(&self) -> Result<(), PinningError> {
         while let Some(id) = self.catalog().first(1)?.pop() {
             let missing = || PinningError::new(Kind::Conflict, "a pin request was deleted while it was handed over");
-            let mut entry = Box::new(self.catalog().get(&id)?.ok_or_else(missing)?);
-            entry.request.iter_mut().for_each(|request| request.max_bytes = None);
-            self.cluster.change_catalog(Change::Request { entry, replaces: None, max_pins: u64::MAX }).await?;
-            self.change(Change::Remove(vec![id])).await?;
+            let holds = self.catalog().get(&id)?.ok_or_else(missing)?.history();
+            let ids = holds.iter().map(|hold| hold.id.clone()).collect();
+
+            // A replacement goes after the request that it replaces, unless an earlier try has brought both.
+            if self.cluster.entry(id).await?.is_none() {
+                let mut replaces = None;
+                for mut entry in holds.into_iter().map(Box::new) {
+                    entry.downgrade();
+                    entry.request.iter_mut().for_each(|request| request.max_bytes = None);
+                    let key = entry.id.key.clone();
+                    self.cluster.change_catalog(Change::Request { entry, replaces, max_pins: u64::MAX }).await?;
+                    replaces = Some(key);
+                }
+            }
+            self.change(Change::Remove(ids)).await?;
         }
         Ok(())
     }

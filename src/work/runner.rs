@@ -459,6 +459,15 @@ impl DataPlane for TaskRunner {
         Box::pin(async move { content.stored_bytes(cid).await.ok() })
     }
 
+    fn roots_above(&self, cid: Cid) -> BoxFuture<'static, Option<Vec<Cid>>> {
+        let content = self.content.clone();
+        Box::pin(async move {
+            let mut holds = content.holds_above(cid).await.ok()?;
+            holds.retain(|hold| matches!(hold.owner.kind, OwnerKind::ClusterCopy | OwnerKind::TaskResult));
+            Some(holds.into_iter().map(|hold| hold.root).collect())
+        })
+    }
+
     fn damaged(&self) -> BoxFuture<'static, ()> {
         let blocks = self.content.repo().blocks().clone();
         Box::pin(async move { blocks.found_damage().await })

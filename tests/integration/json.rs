@@ -543,6 +543,8 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let added = text(&worker.json(&["cluster-add", &write(&at("flat"), "flat")]), "cid");
     assert_eq!(worker.json(&["cluster-status", &added])["cid"], added.as_str());
     run(worker, "cluster pin recover", &[]);
+    run(worker, "why", &[&cid]);
+    run(leecher, "cluster usage", &[]);
     run(worker, "cluster pin import", &[&write(&at("pinset"), format!(r#"{{"cid": "{added}", "name": "flat"}}"#))]);
     run(worker, "cluster pin update", &[&added, &added, "--wait"]);
     let key = text(&master.json(&["auth", "create", "pinner", "--scope", "pinning"]), "token");

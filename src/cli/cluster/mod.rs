@@ -7,6 +7,7 @@ mod recovery;
 mod secret;
 mod settings;
 mod status;
+mod usage;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -96,6 +97,12 @@ Examples:
   ipfs-kit cluster peers
   ipfs-kit cluster peers --role master"))]
     Peers,
+    /// Show the bytes that the cluster keeps, by owner and by member
+    #[command(after_help = json_help::<usage::UsageReply>("Each root counts in full, so roots that share blocks take less disk space than their sum.
+
+Examples:
+  ipfs-kit cluster usage"))]
+    Usage,
     #[command(flatten)]
     Members(MemberCommand),
     #[command(flatten)]
@@ -213,6 +220,7 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
             })
         }
         ClusterCommand::Status { check } => status::run(check, client, context).await,
+        ClusterCommand::Usage => usage::run(client, context).await,
         ClusterCommand::Peers => {
             let mut status = status::read(client, context).await?;
             status.members.retain(|one| listed(one.member.role));

@@ -18,6 +18,7 @@ pub mod registry;
 pub mod resolve;
 pub mod stat;
 pub mod unpin;
+pub mod why;
 
 use clap::Subcommand;
 
@@ -42,6 +43,8 @@ pub enum Command {
     Unpin(unpin::UnpinArgs),
     /// List pins
     ListPins(list_pins::ListPinsArgs),
+    /// Show what keeps a CID, until when, and where its copies are
+    Why(why::WhyArgs),
     /// Read and change the files tree (MFS), a mutable directory
     Files(files::FilesArgs),
     /// Write and search metadata about CIDs
@@ -74,6 +77,7 @@ pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
         Command::Pin(args) => pin::run(args, context).await,
         Command::Unpin(args) => unpin::run(args, context).await,
         Command::ListPins(args) => list_pins::run(args, context).await,
+        Command::Why(args) => why::run(args, context).await,
         Command::Files(args) => files::run(args, context).await,
         Command::Meta(args) => meta::run(args, context).await,
         Command::Dataset(args) => registry::run(Collection::Dataset, args, context).await,

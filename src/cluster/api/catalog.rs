@@ -60,19 +60,32 @@ impl Cluster {
         if let Some(cids) = cids.as_ref().filter(|_| owner != FOLLOWED && !owner.starts_with(REQUESTS)) {
             return self.remove_entries(cids.iter().map(|cid| EntryId::new(owner, cid)).collect()).await;
         }
+
         let filter = Filter { owner: Some(owner.into()), ..Filter::default() };
-        let (mut query, cids) = (PinQuery { filter, ..PinQuery::default() }, cids.map(HashSet::<Cid>::from_iter));
+        let mut query = PinQuery { filter, ..PinQuery::default() };
+        let cids = cids.map(HashSet::<Cid>::from_iter);
+        let is_removed =
+            |entry: &Entry| entry.id.owner == owner && cids.as_ref().is_none_or(|cids| cids.contains(&entry.cid));
         loop {
-            let PinList { mut pins, next } = self.list_pins(query.clone()).await?;
-            pins.retain(|pin| {
-                pin.entry.id.owner == owner && cids.as_ref().is_none_or(|cids| cids.contains(&pin.entry.cid))
-            });
-            self.remove_entries(pins.into_iter().map(|pin| pin.entry.id).collect()).await?;
+            let PinList { pins, next } = self.list_pins(query.clone()).await?;
+
+            // With the holds that they replace, which would come back otherwise.
+            let holds = pins.iter().filter(|pin| is_removed(&pin.entry)).flat_map(|pin| pin.entry.history());
+            self.remove_entries(holds.filter(is_removed).map(|hold| hold.id).collect()).await?;
+
             query.after = next;
             if query.after.is_none() {
                 return Ok(());
             }
         }
+    }
+
+    /// Removes an owner's pins of these CIDs that have this name.
+    pub(crate) async fn release_named(&self, owner: &Owner, cids: Vec<Cid>, name: &str) -> Result<(), ClusterError> {
+        for cids in parts(cids) {
+            self.change_catalog(Change::Unpin { owner: owner.to_string(), cids, name: Some(name.into()) }).await?;
+        }
+        Ok(())
     }
 
     async fn remove_entries(&self, ids: Vec<EntryId>) -> Result<(), ClusterError> {
@@ -136,7 +149,7 @@ impl Cluster {
         let Some(status) = self.pin_status(entry.cid).await? else { return Ok(Progress::default()) };
         // The root before an update goes only when the new one is as safe.
         let reachable = status.replicas.iter().filter(|copy| copy.state != "away").count();
-        let wanted = entry.previous.map_or(0, |_| reachable.min(status.target as usize));
+        let wanted = if entry.is_replacement() { reachable.min(status.target as usize) } else { 0 };
         let is_complete = status.complete() >= wanted.max(status.min as usize);
         // A failed holder does not fail a request that others have.
         let failed = status.replicas.iter().find(|copy| copy.state == "failed" && status.complete() == 0);

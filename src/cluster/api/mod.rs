@@ -8,6 +8,7 @@ mod copies;
 mod facts;
 pub mod founding;
 mod health;
+pub mod holds;
 pub mod job_leader;
 mod members;
 mod pins;

@@ -5,6 +5,7 @@ use serde_bytes::ByteBuf;
 
 use super::pin_messages::{PinState, PinStatus};
 use crate::base::{Cid, Multiaddr};
+use crate::cluster::state::HOLDS_LEVEL;
 use crate::cluster::state::catalog::{Change, Entry, EntryId, Filter, RequestPage, RequestQuery};
 
 /// The leader answers, unless a variant says otherwise.
@@ -30,6 +31,13 @@ pub enum CatalogRequest {
     Details(Cid),
 }
 
+impl CatalogRequest {
+    /// Whether members of feature level 5 cannot read it.
+    pub fn needs_holds(&self) -> bool {
+        matches!(self, CatalogRequest::Change { change, .. } if change.level() >= HOLDS_LEVEL)
+    }
+}
+
 /// The response to the [`CatalogRequest`] of the same name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -41,6 +49,19 @@ pub enum CatalogResponse {
     List(PinList),
     Requests(RequestPage),
     Details(Option<PinDetails>),
+}
+
+impl CatalogResponse {
+    /// Makes it readable for a member of feature level 5.
+    pub fn downgrade(&mut self) {
+        match self {
+            CatalogResponse::Get(Some(entry)) => entry.downgrade(),
+            CatalogResponse::List(list) => list.pins.iter_mut().for_each(|pin| pin.entry.downgrade()),
+            CatalogResponse::Requests(page) => page.entries.iter_mut().for_each(Entry::downgrade),
+            CatalogResponse::Details(Some(details)) => details.entries.iter_mut().for_each(Entry::downgrade),
+            _ => {}
+        }
+    }
 }
 
 /// What placement knows of a member.

@@ -6,6 +6,7 @@ pub mod catalog_messages;
 pub mod clock;
 pub mod connections;
 pub mod elections;
+pub mod hold_messages;
 pub mod member_messages;
 mod own_addresses;
 pub mod pin_messages;

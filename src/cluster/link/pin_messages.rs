@@ -131,6 +131,11 @@ pub struct PinStatus {
 }
 
 impl PinStatus {
+    /// The members that have a complete copy and can be reached.
+    pub(crate) fn holders(&self) -> Vec<PeerId> {
+        self.replicas.iter().filter(|replica| replica.state == "pinned").map(|replica| replica.peer).collect()
+    }
+
     /// The number of complete copies on members that can be reached.
     pub fn complete(&self) -> usize {
         self.replicas.iter().filter(|replica| replica.state == "pinned").count()

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout_at;
 
 use super::catalog_messages::{CatalogRequest, CatalogResponse};
+use super::hold_messages::{self, HoldsRequest, HoldsResponse};
 use super::pin_messages::{CopiesRequest, CopiesResponse, HeldGroups, PinStatus, PinsPage, ReplicaReport};
 use super::worker_messages::{WorkerRequest, WorkerResponse};
 use crate::base::{Cid, Multiaddr, NodeId, PeerId, Role, cbor, frame, time};
@@ -149,6 +150,8 @@ pub enum RpcRequest {
     RetryPins,
     /// About the names, labels and owners of pins.
     Catalog(Box<CatalogRequest>),
+    /// About what keeps a root, and the space that it takes.
+    Holds(Box<HoldsRequest>),
     /// To the leader: refused if this member has the only copy of a pin.
     CopiesElsewhere(NodeId),
     /// To the leader: the strings that held settings, tokens and removed leechers before there were tables.
@@ -254,6 +257,8 @@ impl RpcRequest {
             RpcRequest::Jobs { .. } => &[PROTOCOL_1_3],
             RpcRequest::Submit(_) | RpcRequest::Task(_) | RpcRequest::Outcome { .. } => &[PROTOCOL],
             RpcRequest::Propose(_) | RpcRequest::Status => &[PROTOCOL],
+            RpcRequest::Holds(_) => &[PROTOCOL_1_4],
+            RpcRequest::Catalog(request) if request.needs_holds() => &[PROTOCOL_1_4],
             RpcRequest::Catalog(_) => &[PROTOCOL_1_3],
             RpcRequest::Copies(_) | RpcRequest::Rows { .. } => &[PROTOCOL_1_3],
             _ => &[PROTOCOL_1_1],
@@ -282,6 +287,7 @@ impl RpcRequest {
             RpcRequest::PinStatus(_) => "pin_status",
             RpcRequest::RetryPins => "retry_pins",
             RpcRequest::Catalog(_) => "catalog",
+            RpcRequest::Holds(_) => "holds",
             RpcRequest::CopiesElsewhere(_) => "copies_elsewhere",
             RpcRequest::Settings => "settings",
             RpcRequest::MemberValues { .. } => "member_values",
@@ -324,6 +330,7 @@ impl RpcRequest {
                     | RpcRequest::Pins { .. }
                     | RpcRequest::PinStatus(_)
                     | RpcRequest::Catalog(_)
+                    | RpcRequest::Holds(_)
                     | RpcRequest::Copies(_)
                     | RpcRequest::Settings
                     | RpcRequest::Rows { .. }
@@ -342,6 +349,9 @@ impl RpcRequest {
             | RpcRequest::TaskChange { wait_ms, .. }
             | RpcRequest::Run { wait_ms, .. }
             | RpcRequest::Output { wait_ms, .. } => Some(*wait_ms),
+            RpcRequest::Holds(request) if !matches!(**request, HoldsRequest::Lowered(_)) => {
+                Some(hold_messages::WAIT_MS)
+            }
             _ => None,
         }
     }
@@ -478,6 +488,8 @@ pub enum RpcResponse {
     Copies(CopiesResponse),
     /// Answers [`RpcRequest::Catalog`].
     Catalog(Box<CatalogResponse>),
+    /// Answers [`RpcRequest::Holds`].
+    Holds(Box<HoldsResponse>),
     /// Answers [`RpcRequest::Worker`].
     Worker(WorkerResponse),
     /// Answers [`RpcRequest::Rows`].

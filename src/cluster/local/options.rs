@@ -175,6 +175,13 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { Some(0) })
     }
 
+    /// The roots of this member's copies and results that contain `cid` below them; `None` if they cannot be read.
+    #[doc(hidden)]
+    fn roots_above(&self, cid: Cid) -> BoxFuture<'static, Option<Vec<Cid>>> {
+        let _ = cid;
+        Box::pin(async { Some(Vec::new()) })
+    }
+
     /// Returns when a stored block was found to be damaged since it last returned.
     fn damaged(&self) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())

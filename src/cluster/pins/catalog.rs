@@ -9,11 +9,16 @@ use super::{
 };
 use crate::base::{Kind, Role, spawn_blocking};
 use crate::cluster::link::{
-    LOG_LIMIT, Response, RpcResponse,
+    LOG_LIMIT, Response, RpcRequest, RpcResponse,
     catalog_messages::{CatalogRequest, CatalogResponse, Site},
 };
 use crate::cluster::model::{Certificate, ClusterError, refused, storage};
-use crate::cluster::state::{Command, ROWS_LEVEL, StateError, catalog::Change, rows::Table};
+use crate::cluster::state::{
+    Command, HOLDS_LEVEL, ROWS_LEVEL, StateError,
+    catalog::{Change, EntryId, Progress},
+    group::Copies,
+    rows::Table,
+};
 
 /// How long a change waits for the feature level, which a new cluster reaches moments after its founding.
 const LEVEL_WAIT: Duration = Duration::from_millis(2_500);
@@ -22,9 +27,10 @@ pub async fn answer(
     member: &Replicator,
     tracker: Option<&PinTracker>,
     from: &Certificate,
+    level: u32,
     request: CatalogRequest,
 ) -> Response {
-    let response = match (request, tracker) {
+    let mut response = match (request, tracker) {
         (CatalogRequest::Measure { cid, origins }, _) => {
             from.require(Role::Master)?;
             for peer in member.link.net.peers().connect_all(origins).await {
@@ -58,6 +64,10 @@ pub async fn answer(
             CatalogResponse::Requests(page.map_err(|_| ClusterError::Stopped)?.map_err(storage)?)
         }
     };
+
+    if level < HOLDS_LEVEL {
+        response.downgrade();
+    }
     Ok(RpcResponse::Catalog(Box::new(response)))
 }
 
@@ -66,12 +76,19 @@ impl PinTracker {
         *self.raft.watch_leads().borrow()
     }
 
-    async fn change(&self, from: &Certificate, change: Change, id: [u8; 16]) -> Result<CatalogResponse, ClusterError> {
+    pub(super) async fn change(
+        &self,
+        from: &Certificate,
+        change: Change,
+        id: [u8; 16],
+    ) -> Result<CatalogResponse, ClusterError> {
         check_role(from)?;
         if let Change::Put { pool: Some(pool), .. } = &change {
             check_capacity(self, pool.checked()?)?;
         }
-        self.require_tables().await?;
+        self.require_level(change.level()).await?;
+        self.settle_before_removal(&change).await?;
+
         let adds = matches!(change, Change::Put { .. } | Change::Request { .. });
         if adds || matches!(change, Change::Update { .. }) {
             self.progress.origins().adding(from.peer, self.raft.applied());
@@ -80,9 +97,63 @@ impl PinTracker {
         Ok(CatalogResponse::Done)
     }
 
+    /// Removing an updated pin gives the old one back, which is meant for a new root that could not be copied. The
+    /// leader notices copies with a delay, so this ends the updates whose roots have their minimum.
+    async fn settle_before_removal(&self, change: &Change) -> Result<(), ClusterError> {
+        let (ids, name) = match change {
+            Change::Remove(ids) => (ids.clone(), None),
+            Change::Unpin { owner, cids, name } => {
+                (cids.iter().map(|cid| EntryId::new(owner, cid)).collect(), name.as_deref())
+            }
+            _ => return Ok(()),
+        };
+        if self.raft.state().catalog().pending(1).map_err(storage)?.is_empty() {
+            return Ok(());
+        }
+
+        let mut updated = Vec::new();
+        for id in &ids {
+            let pins = self.raft.state().catalog().pins_at(id, name).map_err(storage)?;
+            updated.extend(pins.into_iter().filter(|pin| pin.is_replacement() && pin.request.is_none()));
+        }
+
+        for pin in updated {
+            let response = Box::pin(self.link.wait_for_leader(RpcRequest::PinStatus(pin.cid), LOG_LIMIT)).await?;
+            if matches!(response, RpcResponse::PinStatus(Some(status)) if status.complete() >= status.min as usize) {
+                let progress = Progress { is_complete: true, ..Progress::default() };
+                let settle = Change::Settle { id: pin.id, cid: pin.cid, progress };
+                self.link.propose_one(Command::Catalog(Box::new(settle)), LOG_LIMIT).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the roots whose strongest hold has changed with the cluster's settings. `checked` has the settings for
+    /// which this leader has done so.
+    pub(super) async fn follow_settings(&self, checked: &mut Option<Copies>) -> Result<(), ClusterError> {
+        let state = self.raft.state();
+        let settings = state.catalog().default_copies().map_err(storage)?;
+        if *checked == Some(settings) || state.catalog().pools().map_err(storage)?.is_empty() {
+            *checked = Some(settings);
+            return Ok(());
+        }
+
+        let mut cursor = Vec::new();
+        loop {
+            let Some(roots) = state.catalog().misplaced_roots(&mut cursor).map_err(storage)? else { break };
+            if !roots.is_empty() {
+                self.link.propose_one(Command::Catalog(Box::new(Change::Derive(roots))), LOG_LIMIT).await?;
+            }
+            tokio::task::yield_now().await;
+        }
+
+        *checked = Some(settings);
+        Ok(())
+    }
+
     async fn set_site(&self, from: &Certificate, site: Site) -> Result<CatalogResponse, ClusterError> {
         let key = Sites::key(from.node.ok_or_else(|| refused(Kind::Denied, "leechers hold no copies"))?);
-        self.require_tables().await?;
+        self.require_level(ROWS_LEVEL).await?;
         let known = self.link.row::<Sites>(&key, LOG_LIMIT).await?;
         if !known.is_some_and(|known| known.is_close_to(&site)) {
             let command = Command::Write { writes: vec![Sites::write(&key, Some(&site))], now_ms: self.raft.now_ms() };
@@ -91,9 +162,9 @@ impl PinTracker {
         Ok(CatalogResponse::Done)
     }
 
-    async fn require_tables(&self) -> Result<(), ClusterError> {
+    async fn require_level(&self, needed: u32) -> Result<(), ClusterError> {
         let (mut status, state) = (self.raft.watch(), self.raft.state());
-        let reached = status.wait_for(|_| state.level().is_ok_and(|level| level >= ROWS_LEVEL));
+        let reached = status.wait_for(|_| state.level().is_ok_and(|level| level >= needed));
         let too_old = |_| refused(Kind::Conflict, "the cluster can store this once all its masters are upgraded");
         tokio::time::timeout(LEVEL_WAIT, reached).await.map_err(too_old)?.map(drop).map_err(|_| ClusterError::Stopped)
     }

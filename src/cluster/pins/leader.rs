@@ -40,7 +40,12 @@ fn fitness(member: &Member, health: MemberHealth, delay_ms: u64, now_ms: u64) ->
 impl PinTracker {
     /// Proposes new holders for groups whose copies are too few, too many or on the wrong members.
     pub async fn lead(&self) {
+        let mut checked_settings = None;
         loop {
+            if let Err(error) = self.follow_settings(&mut checked_settings).await {
+                tracing::debug!(%error, "the copies of pins follow the new settings later");
+            }
+
             let changes = self.placement_changes(boot_ms());
             let changes = changes.inspect_err(|e| tracing::error!("the placement of pins cannot be read: {e}"));
             // The rest follows with the next check.

@@ -21,7 +21,7 @@ use crate::cluster::state::{
 /// A page ends once its entries have this size, so that it fits into a response.
 const PAGE_BYTES: usize = 1 << 20;
 /// The most entries of one CID that are shown.
-const MAX_ENTRIES: usize = 100;
+pub(super) const MAX_ENTRIES: usize = 100;
 const ADDRS_PER_HOLDER: usize = 4;
 
 /// The entries of a page.

@@ -5,12 +5,13 @@
 //! the content in the order of its [`queue`] and reports what is missing. [`progress`] collects the reports, from which the
 //! [`leader`] decides the next holders of the [`groups`], and [`status`] and [`census`] tell which pins lack copies.
 //! [`superseded`] moves pins between pools, and [`server`] answers the calls of members. [`catalog`] and [`listing`] serve
-//! names, labels and owners; [`sites`] has the zones and capacities.
+//! names, labels and owners; [`sites`] has the zones and capacities, and [`holds`] answers `why` and `cluster usage`.
 
 mod audit;
 pub mod catalog;
 pub mod census;
 pub mod groups;
+pub mod holds;
 mod leader;
 mod listing;
 mod origins;

@@ -13,7 +13,8 @@ use crate::cluster::local::boot_ms;
 use crate::cluster::model::{Certificate, ClusterError, Member, MemberState, PinRecord, refused, storage};
 use crate::cluster::settings;
 use crate::cluster::state::{
-    Command, MAX_REPLIES, PinChange, PinId, Reply, Request,
+    Command, HOLDS_LEVEL, MAX_REPLIES, PinChange, PinId, Reply, Request,
+    catalog::{Change, USER},
     command::MAX_PIN_CHANGES,
     group::{Group, MAX_POOLS, Pool},
 };
@@ -45,6 +46,11 @@ pub async fn change_pins(
         log(tracker, id, cids.iter().map(put).collect()).await?;
         return Ok(RpcResponse::Done);
     }
+    if tracker.raft.state().level().map_err(storage)? >= HOLDS_LEVEL {
+        Box::pin(tracker.change(from, Change::Unpin { owner: USER.into(), cids, name: None }, id)).await?;
+        return Ok(RpcResponse::Done);
+    }
+
     let removals = cids.iter().map(|cid| PinChange::Remove { id: Pool::default().pin_id(cid) });
     let Reply::Done { index } = log(tracker, id, removals.collect()).await? else {
         return Err(unexpected(tracker.link.peer));
@@ -97,7 +103,8 @@ pub(super) fn check_capacity(tracker: &PinTracker, pool: Pool) -> Result<(), Clu
     if pool.is_default() {
         return Ok(());
     }
-    let pools = tracker.progress.groups.borrow().pools();
+    let mut pools = tracker.raft.state().catalog().pools().map_err(storage)?;
+    pools.extend(tracker.progress.groups.borrow().pools());
     if pools.len() < MAX_POOLS || pools.contains(&pool) {
         return Ok(());
     }

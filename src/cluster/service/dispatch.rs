@@ -71,7 +71,11 @@ impl Services {
             }
             RpcRequest::Catalog(request) => {
                 let tracker = self.master.as_ref().map(|master| &*master.pins);
-                pins::catalog::answer(&self.replicator, tracker, from, *request).boxed().await
+                pins::catalog::answer(&self.replicator, tracker, from, level, *request).boxed().await
+            }
+            RpcRequest::Holds(request) => {
+                let tracker = self.master.as_ref().map(|master| &*master.pins);
+                pins::holds::answer(&self.replicator, tracker, from, *request).boxed().await
             }
             RpcRequest::Copies(CopiesRequest::States(pins)) => {
                 Ok(RpcResponse::Copies(CopiesResponse::States(lock(&self.replicator.replicas).states(&pins))))

@@ -33,9 +33,9 @@ pub(crate) const KEY: &str = Settings::NAME;
 /// The most changes that the history keeps.
 const MAX_HISTORY: u64 = 10_000;
 
-const MIN: &str = "pins.min_copies";
-const TARGET: &str = "pins.target_copies";
-const MAX: &str = "pins.max_copies";
+const MIN: &str = document::MIN_COPIES;
+const TARGET: &str = document::TARGET_COPIES;
+const MAX: &str = document::MAX_COPIES;
 const DELAY: &str = "pins.repair_delay";
 const RATE: &str = "pins.copy_rate";
 const PER_AUTHOR: &str = "tasks.per_author";
@@ -45,21 +45,21 @@ const COPY_RESULTS: &str = "tasks.copy_results";
 pub const KEYS: [ClusterKey; 7] = [
     ClusterKey {
         name: MIN,
-        default: 1,
+        default: document::DEFAULT_COPIES.min as u64,
         allowed: Allowed::Range(1, 64),
         guarded: true,
         about: "copies of a pin below which it is copied at once, and below which no member gives one up",
     },
     ClusterKey {
         name: TARGET,
-        default: 2,
+        default: document::DEFAULT_COPIES.target as u64,
         allowed: Allowed::Range(1, 64),
         guarded: false,
         about: "copies that the cluster keeps of a pin",
     },
     ClusterKey {
         name: MAX,
-        default: 3,
+        default: document::DEFAULT_COPIES.max as u64,
         allowed: Allowed::Range(1, 64),
         guarded: false,
         about: "copies while one moves to another member",
@@ -149,14 +149,9 @@ fn value(document: &Document, name: &str) -> u64 {
     document.value(name).unwrap_or(default)
 }
 
-fn copies_in(document: &Document) -> Copies {
-    let number = |name| value(document, name) as usize;
-    Copies { min: number(MIN), target: number(TARGET), max: number(MAX) }
-}
-
 /// Checks what settings demand of each other.
 pub(crate) fn check(document: &Document) -> Result<(), ClusterError> {
-    let Copies { min, target, max } = copies_in(document);
+    let Copies { min, target, max } = document.copies();
     if min > target || target > max {
         let why = format!(
             "{MIN} {min}, {TARGET} {target} and {MAX} {max} would not be in ascending order; change the others first"
@@ -173,7 +168,7 @@ fn read(state: &State) -> Result<Document, StateError> {
 /// How many copies there are of each pin, and after how many milliseconds those of a lost member are made elsewhere.
 pub(super) fn placement(state: &State) -> Result<(Copies, u64), StateError> {
     let document = read(state)?;
-    Ok((copies_in(&document), value(&document, DELAY) * 1_000))
+    Ok((document.copies(), value(&document, DELAY) * 1_000))
 }
 
 /// How many unfinished tasks one author may have.

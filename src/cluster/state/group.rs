@@ -49,6 +49,20 @@ impl Pool {
         self == Pool::default()
     }
 
+    /// Its target of copies, unless it follows the settings.
+    pub(crate) fn own_target(self) -> Option<u8> {
+        let [_, target, _] = self.0;
+        (!self.is_default()).then_some(target)
+    }
+
+    pub(super) fn to_bytes(self) -> [u8; 3] {
+        self.0
+    }
+
+    pub(super) fn from_bytes(bytes: [u8; 3]) -> Pool {
+        Pool(bytes)
+    }
+
     /// Checks a pool that came from the network.
     pub(crate) fn checked(self) -> Result<Pool, ClusterError> {
         let [min, target, max] = self.0;

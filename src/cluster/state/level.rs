@@ -30,7 +30,8 @@ impl Command {
         match self {
             Command::Return { .. } | Command::Supersede { .. } => RETURN_LEVEL,
             Command::Prune { .. } => PRUNE_LEVEL,
-            Command::Write { .. } | Command::Catalog(_) => ROWS_LEVEL,
+            Command::Write { .. } => ROWS_LEVEL,
+            Command::Catalog(change) => change.level(),
             _ => 0,
         }
     }

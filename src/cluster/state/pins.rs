@@ -8,7 +8,7 @@ use crate::{
 };
 
 use super::{
-    MAX_HOLDERS, MAX_PINS,
+    HOLDS_LEVEL, MAX_HOLDERS, MAX_PINS,
     apply::EntryContext,
     command::{Event, MAX_PIN_CHANGES, PinChange, Reply},
     error::StateError,
@@ -107,10 +107,16 @@ impl EntryContext<'_, '_> {
         if self.meta.pins + more > MAX_PINS {
             return Ok(Reply::refused(Kind::Busy, format!("the cluster has room for {MAX_PINS} pins")));
         }
-        let catalogued = self.mirror_batch(changes)?;
+        let catalogued = if self.level < HOLDS_LEVEL { self.mirror_batch(changes)? } else { Default::default() };
+        let has_entries = self.level >= HOLDS_LEVEL && !super::catalog::Catalog(self.view).first(1)?.is_empty();
         for change in changes {
+            if has_entries && self.change_plain_pin(change)? {
+                // It may have changed records that were read for later changes.
+                records.clear();
+                continue;
+            }
             let (PinChange::Put { id, .. } | PinChange::Holders { id, .. } | PinChange::Remove { id }) = change;
-            let old = records.remove(id).flatten();
+            let old = records.remove(id).map_or_else(|| get(self.view, PINS, &id.0), Ok)?;
             let (index, time_ms) = (self.index, self.meta.time_ms);
             match (change, old) {
                 (PinChange::Put { cid, holders, .. }, old) => {

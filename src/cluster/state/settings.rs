@@ -4,13 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{command::MAX_TEXT_BYTES, rows::Table};
+use super::{command::MAX_TEXT_BYTES, group::Copies, rows::Table};
 use crate::base::NodeId;
 
 /// Most proposals at once.
 const MAX_PROPOSALS: usize = 8;
 /// Proposals that are older are dropped, in milliseconds.
 const PROPOSAL_MS: u64 = 7 * 24 * 3_600_000;
+
+pub(crate) const MIN_COPIES: &str = "pins.min_copies";
+pub(crate) const TARGET_COPIES: &str = "pins.target_copies";
+pub(crate) const MAX_COPIES: &str = "pins.max_copies";
+/// The state machine compares holds with these, so other defaults need a new feature level.
+pub(crate) const DEFAULT_COPIES: Copies = Copies { min: 1, target: 2, max: 3 };
 
 /// Values by the names of their settings; `None` = the default.
 pub type Values = BTreeMap<String, Option<u64>>;
@@ -118,6 +124,16 @@ pub struct Author {
 }
 
 impl Document {
+    /// The numbers of copies of pins that name none.
+    pub(crate) fn copies(&self) -> Copies {
+        let number = |name, default| self.value(name).map_or(default, |value| value as usize);
+        Copies {
+            min: number(MIN_COPIES, DEFAULT_COPIES.min),
+            target: number(TARGET_COPIES, DEFAULT_COPIES.target),
+            max: number(MAX_COPIES, DEFAULT_COPIES.max),
+        }
+    }
+
     /// Reads the text in the log.
     pub fn read(text: Option<&str>) -> Result<Document, serde_json::Error> {
         text.map_or_else(|| Ok(Document::default()), serde_json::from_str)

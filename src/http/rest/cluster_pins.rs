@@ -58,6 +58,15 @@ pub struct ClusterPinsReply {
     pub cids: Vec<String>,
     /// For the next page; none at the end.
     pub next: Option<String>,
+    /// Effects of a change that the caller may not expect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) notes: Vec<String>,
+}
+
+impl ClusterPinsReply {
+    pub(super) fn new(cids: Vec<String>, next: Option<String>) -> Self {
+        ClusterPinsReply { cids, next, notes: Vec::new() }
+    }
 }
 
 /// Where the copies of a pin are.
@@ -118,7 +127,7 @@ impl From<PinStatus> for ReplicasReply {
 }
 
 impl ReplicasReply {
-    fn detailed(PinDetails { status, zones, entries, .. }: PinDetails) -> Self {
+    pub(super) fn detailed(PinDetails { status, zones, entries, .. }: PinDetails) -> Self {
         let mut reply = ReplicasReply { entries: entries.into_iter().map(Into::into).collect(), ..status.into() };
         reply.copies.iter_mut().zip(zones).for_each(|(copy, zone)| copy.zone = zone);
         reply
@@ -170,14 +179,23 @@ fn cids(request: &PinsRequest) -> Result<Vec<Cid>, HttpError> {
 
 /// Pins DAGs in the cluster; answers once the pins are in the log.
 pub async fn add(State(node): State<Node>, Json(request): Json<PinsRequest>) -> Reply<ClusterPinsReply> {
-    node.online()?.cluster.pin_add_to(request.pool()?, cids(&request)?).await?;
-    Ok(axum::Json(ClusterPinsReply { cids: request.cids, next: None }))
+    let cluster = &node.online()?.cluster;
+    let pool = request.pool()?;
+    let roots = cids(&request)?;
+
+    let lowered = if pool.is_default() { cluster.lowered_by_plain_add(&roots).await? } else { Vec::new() };
+    cluster.pin_add_to(pool, roots).await?;
+
+    let notes = lowered.into_iter().map(|(cid, copies)| {
+        format!("the pin of {cid} had {copies} copies and now follows pins.target_copies; add it with --copies {copies} to keep them")
+    });
+    Ok(axum::Json(ClusterPinsReply { cids: request.cids, next: None, notes: notes.collect() }))
 }
 
 /// Removes pins from the cluster.
 pub async fn remove(State(node): State<Node>, Json(request): Json<PinsRequest>) -> Reply<ClusterPinsReply> {
     node.online()?.cluster.pin_remove(cids(&request)?).await?;
-    Ok(axum::Json(ClusterPinsReply { cids: request.cids, next: None }))
+    Ok(axum::Json(ClusterPinsReply::new(request.cids, None)))
 }
 
 pub(super) fn state(params: &Params) -> Result<Option<PinState>, HttpError> {
@@ -202,6 +220,7 @@ pub async fn list(State(node): State<Node>, params: Params) -> Reply<ClusterPins
     Ok(axum::Json(ClusterPinsReply {
         cids: cids.iter().map(Cid::to_string).collect(),
         next: next.map(|id| id.to_string()),
+        notes: Vec::new(),
     }))
 }
 
@@ -239,5 +258,5 @@ pub async fn status(State(node): State<Node>, params: Params) -> Reply<ReplicasR
 /// Has all members try failed copies again.
 pub async fn recover(State(node): State<Node>) -> Reply<ClusterPinsReply> {
     node.online()?.cluster.retry_pins().await?;
-    Ok(axum::Json(ClusterPinsReply { cids: Vec::new(), next: None }))
+    Ok(axum::Json(ClusterPinsReply::new(Vec::new(), None)))
 }

@@ -28,7 +28,9 @@ mod settings;
 mod table;
 pub mod tasks;
 pub(crate) mod tier;
+pub(crate) mod usage;
 pub mod waits;
+pub(crate) mod why;
 
 use axum::{
     Router,

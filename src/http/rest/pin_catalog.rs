@@ -56,6 +56,8 @@ pub(super) struct RemoveRequest {
     owner: Option<String>,
     /// Remove all pins of the owner.
     all: Option<bool>,
+    /// Remove only the pins with this name; empty for those without one.
+    name: Option<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -67,6 +69,8 @@ pub(super) struct UpdateRequest {
     to: String,
     /// The pin's owner, if it has one.
     owner: Option<String>,
+    /// The pin's name, if the owner has several pins of `from`.
+    name: Option<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -117,16 +121,30 @@ pub(crate) struct EntryReply {
     pub follows: Option<String>,
     /// The job, token or other owner that has it, if no user does
     pub owner: Option<String>,
+    /// The root before an update: it stays until this one is copied, and is pinned again if this pin is removed first
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<String>,
 }
 
 impl From<Entry> for EntryReply {
-    fn from(Entry { id, cid, created_ms, name, labels, expires_ms, .. }: Entry) -> Self {
+    fn from(entry: Entry) -> Self {
+        let replaces = entry.replaced_roots().last().map(|root| root.to_string());
+        let Entry { id, cid, created_ms, name, labels, expires_ms, .. } = entry;
         let (follows, owner) = match id.owner.as_str() {
             USER => (None, None),
             FOLLOWED => (Some(id.key), None),
             _ => (None, Some(id.owner)),
         };
-        EntryReply { cid: cid.to_string(), name, labels, created_ms: Some(created_ms), expires_ms, follows, owner }
+        EntryReply {
+            cid: cid.to_string(),
+            name,
+            labels,
+            created_ms: Some(created_ms),
+            expires_ms,
+            follows,
+            owner,
+            replaces,
+        }
     }
 }
 
@@ -164,10 +182,20 @@ pub(crate) struct ClusterPinPage {
 }
 
 fn changed(cids: Vec<String>) -> Reply<ClusterPinsReply> {
-    Ok(axum::Json(ClusterPinsReply { cids, next: None }))
+    Ok(axum::Json(ClusterPinsReply::new(cids, None)))
+}
+
+/// A version without its hold would stay listed and lose its files.
+fn refuse_versions(owner: &Owner) -> Result<(), HttpError> {
+    let Owner::Versions(name) = owner else { return Ok(()) };
+    let command = name.replacen(':', " rm ", 1);
+    Err(HttpError::invalid(format!(
+        "the pins of '{owner}' belong to versions; remove one with 'ipfs-kit {command}@VERSION'"
+    )))
 }
 
 fn owner(given: Option<&str>) -> Result<&str, HttpError> {
+    refuse_versions(&Owner::parse(given.unwrap_or(USER)))?;
     match given {
         Some(owner) if [USER, FOLLOWED].contains(&owner) || owner.starts_with(REQUESTS) => Err(HttpError::invalid(
             format!("an owner is not empty, not '{FOLLOWED}', and does not begin with '{REQUESTS}'"),
@@ -216,6 +244,15 @@ pub(super) async fn remove(State(node): State<Node>, Json(request): Json<RemoveR
     if request.owner.as_deref() == Some(USER) || all && (request.owner.is_none() || !request.pins.cids.is_empty()) {
         return Err(HttpError::invalid("an owner is not empty; 'all' needs one, and takes no CIDs"));
     }
+
+    let owner = Owner::parse(request.owner.as_deref().unwrap_or(USER));
+    refuse_versions(&owner)?;
+    if request.name.is_some() && (all || !paths.is_empty() || matches!(owner, Owner::Followed | Owner::Requests(_))) {
+        return Err(HttpError::invalid(
+            "'name' chooses among the pins of a CID; it cannot be used with 'all', followed names or pin requests",
+        ));
+    }
+
     for path in paths {
         let id = EntryId::new(FOLLOWED, ContentPath::parse(path)?);
         if cluster.entry(id.clone()).await?.is_none() {
@@ -223,9 +260,10 @@ pub(super) async fn remove(State(node): State<Node>, Json(request): Json<RemoveR
         }
         cluster.change_catalog(Change::Remove(vec![id])).await?;
     }
-    match &request.owner {
-        Some(owner) => cluster.release_pins(&Owner::parse(owner), (!all).then_some(roots)).await?,
-        None => cluster.pin_remove(roots).await?,
+    match &request.name {
+        Some(name) => cluster.release_named(&owner, roots, name).await?,
+        None if owner == Owner::User => cluster.pin_remove(roots).await?,
+        None => cluster.release_pins(&owner, (!all).then_some(roots)).await?,
     }
     changed(request.pins.cids)
 }
@@ -233,7 +271,7 @@ pub(super) async fn remove(State(node): State<Node>, Json(request): Json<RemoveR
 pub(super) async fn update(State(node): State<Node>, Json(request): Json<UpdateRequest>) -> Reply<ClusterPinsReply> {
     let (owner, from, to) =
         (owner(request.owner.as_deref())?.into(), cid::parse(&request.from)?, cid::parse(&request.to)?);
-    node.online()?.cluster.change_catalog(Change::Update { owner, from, to }).await?;
+    node.online()?.cluster.change_catalog(Change::Update { owner, from, to, name: request.name }).await?;
     changed(vec![request.to])
 }
 
@@ -266,7 +304,7 @@ pub(super) async fn list(State(node): State<Node>, params: Params) -> Reply<Clus
             Ok(list) => {
                 let pins = Vec::from_iter(list.pins.into_iter().map(ClusterPin::from));
                 let cids = pins.iter().map(|pin| pin.entry.cid.clone()).collect();
-                let roots = ClusterPinsReply { cids, next: list.next.map(|next| HEXLOWER.encode(&next)) };
+                let roots = ClusterPinsReply::new(cids, list.next.map(|next| HEXLOWER.encode(&next)));
                 return Ok(axum::Json(ClusterPinPage { roots, pins: Some(pins) }));
             }
             Err(ClusterError::Outdated { .. }) if !is_filtered => {}

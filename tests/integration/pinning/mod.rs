@@ -2,6 +2,7 @@
 
 mod catalog;
 mod copies;
+mod holds;
 mod import;
 mod remote;
 mod service;

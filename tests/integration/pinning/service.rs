@@ -60,6 +60,15 @@ fn tokens_have_their_own_pins_and_quotas(server: &Daemon, holder: &Daemon) {
     ann.wait(&replaced, "pinned");
     until("the replaced content goes", || !survives_gc(holder, &shared));
     assert!(survives_gc(holder, &other));
+
+    // A replacement that is withdrawn, or fails, gives the old request back.
+    assert_eq!(ann.delete(&ann.post(&replaced, pin(ABSENT))), 202);
+    assert_eq!(ann.get(&replaced)["status"], "pinned");
+    ann.wait(&ann.post(&replaced, pin(&add(&source, [3; 1_200]))), "failed");
+    assert_eq!(ann.get(&replaced)["status"], "pinned");
+    assert!(survives_gc(holder, &other));
+    assert_eq!(ann.call("POST", &replaced, &pin(ABSENT)).0, 409, "failed replacements count for the quota");
+
     assert_eq!(ann.delete(&replaced), 202);
     until("the last content goes", || !survives_gc(holder, &other));
 }

@@ -53,6 +53,7 @@ pub fn details(entry: &EntryReply) -> String {
     parts.extend(entry.follows.iter().map(|path| format!("follows {path}")));
     parts.extend(entry.owner.iter().map(|owner| format!("owner {owner}")));
     parts.extend(entry.expires_ms.map(|at| format!("expires {}", time::utc(at))));
+    parts.extend(entry.replaces.iter().map(|old| format!("replaces {old} once copied")));
     parts.iter().flat_map(|part| ["  ".into(), printable(part)]).collect()
 }
 

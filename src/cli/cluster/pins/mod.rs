@@ -16,7 +16,10 @@ use serde_json::json;
 use crate::{
     base::{Cid, Codec, HasKind, Kind, cid, time},
     cli::{
-        Context, Failure, Listing, content::resolve::cid_of, json_help, output::printable::printable,
+        Context, Failure, Listing,
+        content::resolve::cid_of,
+        json_help,
+        output::{printable::printable, write_stderr},
         tasks::task::with_waiting_line,
     },
     cluster::replication::Pool,
@@ -98,7 +101,8 @@ pub enum ClusterPinCommand {
     /// Pin content in the cluster: its members copy it
     #[command(after_help = json_help::<AddOutput>("Members fetch it from this node or from others that provide it.
 Pinning a CID again changes its numbers of copies; the old copies stay until the new ones are complete.
-It keeps its name and labels, and expires only if --expire-in is given again.
+It keeps its name and labels, and expires only if --expire-in is given again. An add under another name that would
+shorten the life of a pin, or lower its copies, makes a second pin instead.
 
 Examples:
   ipfs-kit cluster pin add CID
@@ -118,7 +122,7 @@ Examples:
         wait: bool,
     },
     /// Move a pin to another CID in one step, with its name, labels, expiry and numbers of copies
-    #[command(after_help = json_help::<AddOutput>("The old content stays until the new has its copies.
+    #[command(after_help = json_help::<AddOutput>("The old content stays until the new has its copies. Removing the pin before that gives the old one back.
 
 Examples:
   ipfs-kit cluster pin update CID CID2"))]
@@ -132,6 +136,9 @@ Examples:
         /// Move the pin of this owner
         #[arg(long)]
         owner: Option<String>,
+        /// Move the pin with this name, if FROM has several
+        #[arg(long)]
+        name: Option<String>,
         /// Wait until it has its minimum of copies
         #[arg(long)]
         wait: bool,
@@ -201,7 +208,9 @@ async fn change(
     let mut changed = Vec::new();
     for part in cids.chunks(CIDS_PER_REQUEST) {
         body["cids"] = json!(part);
-        changed.extend(client.post_json::<ClusterPinsReply>(route, &body).await?.cids);
+        let reply: ClusterPinsReply = client.post_json(route, &body).await?;
+        reply.notes.iter().for_each(|note| write_stderr(&format!("{}\n", printable(note))));
+        changed.extend(reply.cids);
     }
     Ok(changed)
 }
@@ -274,11 +283,18 @@ pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context)
             let added = with_waiting_line(context, "the cluster's log", adding).await?;
             show_added(client, context, added, wait.then_some(began)).await
         }
-        ClusterPinCommand::Update { from, to, owner, wait } => {
+        ClusterPinCommand::Update { from, to, owner, name, wait } => {
             let cids = cids_of(client, context, vec![from, to]).await?;
-            let request = json!({"from": cids[0], "to": cids[1], "owner": owner});
+            let mut request = json!({"from": cids[0], "to": cids[1], "owner": owner});
+            if let Some(name) = name {
+                request["name"] = name.into();
+            }
+
             let updating = client.post_json::<ClusterPinsReply>("/api/v1/cluster/pins/update", &request);
             let added = with_waiting_line(context, "the cluster's log", updating).await?.cids;
+            if !wait && cids[0] != cids[1] {
+                context.note(&format!("{} stays until {} has its copies", cids[0], cids[1]));
+            }
             show_added(client, context, added, wait.then_some(began)).await
         }
         ClusterPinCommand::Rm(args) => remove::run(args, client, context).await,

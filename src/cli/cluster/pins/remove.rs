@@ -10,6 +10,7 @@ use super::{CONCURRENT_STATUS, change, find, status};
 use crate::{
     base::Kind,
     cli::{Context, Failure, content::resolve::cid_of, output::printable::printable, tasks::task::with_waiting_line},
+    cluster::catalog::Owner,
     http::{
         Client,
         client::ClientError,
@@ -32,6 +33,9 @@ pub struct RemoveArgs {
     /// Remove all pins of the owner
     #[arg(long, requires = "owner", conflicts_with = "cids")]
     all: bool,
+    /// Remove only the pin with this name, '' for the one without [default: all the owner's pins of the CID]
+    #[arg(long, conflicts_with = "all")]
+    name: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -42,7 +46,7 @@ pub struct RemoveOutput {
 
 /// Removes pins, and fails afterwards if some were unknown. The route takes those silently, so that calls can be repeated.
 pub async fn run(
-    RemoveArgs { cids: arguments, owner, all }: RemoveArgs,
+    RemoveArgs { cids: arguments, owner, all, name }: RemoveArgs,
     client: &Client,
     context: &Context,
 ) -> Result<(), Failure> {
@@ -52,13 +56,18 @@ pub async fn run(
         return context.show(&RemoveOutput { removed }, || "the owner has no pins now".into());
     }
     for argument in arguments {
-        if owner.is_none() && ContentPath::is_named(&argument) && unfollow(client, &argument).await? {
+        if owner.is_none() && name.is_none() && ContentPath::is_named(&argument) && unfollow(client, &argument).await? {
             removed.push(argument);
         } else {
             cids.push(cid_of(client, context, argument).await?);
         }
     }
     let (mut unknown, mut problems, mut sent) = (Vec::new(), Vec::new(), Vec::new());
+    let is_removed = |pin: &ReplicasReply, entry: &EntryReply| {
+        let has_name = name.as_deref().is_none_or(|name| name == entry.name.as_deref().unwrap_or_default());
+        entry.cid == pin.cid && entry.owner == owner && entry.follows.is_none() && has_name
+    };
+    let mut effects = Vec::new();
     let removing = async {
         let asked = stream::iter(&cids).map(async |cid| match context.common.cid_base {
             Some(_) => (cid, find(client, cid).await),
@@ -68,20 +77,36 @@ pub async fn run(
         let mut answers = asked.buffered(CONCURRENT_STATUS);
         while let Some((cid, answer)) = answers.next().await {
             sent.push(answer.as_ref().map_or(cid, |pin| &pin.cid).clone());
-            match answer.map(|pin| (kept_by_others(&pin, owner.as_ref()), pin.cid)) {
-                Ok((None, cid)) => removed.push(cid),
-                Ok((Some(problem), _)) => problems.push(problem),
+            match answer {
+                Ok(pin) => {
+                    let (own, others): (Vec<_>, Vec<_>) =
+                        pin.entries.iter().cloned().partition(|entry| is_removed(&pin, entry));
+                    match others.first() {
+                        Some(other) if own.is_empty() => problems.push(kept_by(&pin.cid, other)),
+                        _ => {
+                            removed.push(pin.cid.clone());
+                            effects.push(Effect { cid: pin.cid, removed: own, is_still_kept: !others.is_empty() });
+                        }
+                    }
+                }
                 Err(ClientError::Refused { kind: Kind::NotFound, .. }) => unknown.push(cid.as_str()),
                 Err(error) => return Err(error),
             }
         }
-        change(client, ROUTE, owner.as_ref().map_or(json!({}), |owner| json!({"owner": owner})), &sent).await
+
+        // Earlier releases refuse keys that they do not know.
+        let keys = [("owner", &owner), ("name", &name)];
+        let request = keys.into_iter().filter_map(|(key, value)| Some((key, value.clone()?))).collect();
+        change(client, ROUTE, request, &sent).await
     };
     with_waiting_line(context, "the cluster's log", removing).await?;
     let output = RemoveOutput { removed };
     if !output.removed.is_empty() {
         let lines = || output.removed.iter().map(|cid| format!("unpinned {cid}")).collect::<Vec<_>>().join("\n");
         context.show(&output, lines)?;
+    }
+    for effect in effects {
+        effect.tell(client, context).await;
     }
     if !unknown.is_empty() {
         problems
@@ -98,14 +123,45 @@ async fn unfollow(client: &Client, path: &str) -> Result<bool, ClientError> {
     }
 }
 
-/// Says how to remove a CID of which `owner` has no pin.
-fn kept_by_others(pin: &ReplicasReply, owner: Option<&String>) -> Option<String> {
-    let is_own = |entry: &EntryReply| entry.cid == pin.cid && entry.owner.as_ref() == owner && entry.follows.is_none();
-    let other = pin.entries.first().filter(|_| !pin.entries.iter().any(is_own))?;
+/// What the removal of one CID did.
+struct Effect {
+    cid: String,
+    removed: Vec<EntryReply>,
+    is_still_kept: bool,
+}
+
+impl Effect {
+    async fn tell(self, client: &Client, context: &Context) {
+        let cid = &self.cid;
+        if self.removed.len() > 1 {
+            let names: Vec<_> = self.removed.iter().map(|pin| pin.name.as_deref().unwrap_or("(no name)")).collect();
+            context.note(&printable(&format!("removed {} pins of {cid}: {}", names.len(), names.join(", "))));
+        }
+        if self.is_still_kept {
+            context.note(&format!("other pins still keep {cid}; 'ipfs-kit why {cid}' lists them"));
+        }
+
+        for pin in &self.removed {
+            let Some(old) = &pin.replaces else { continue };
+            let is_back = |entry: &EntryReply| entry.cid == *old && entry.owner == pin.owner;
+            if status(client, old, 0).await.is_ok_and(|now| now.entries.iter().any(is_back)) {
+                context.note(&format!("{old} stays pinned: {cid} was to replace it, and was not copied yet"));
+            }
+        }
+    }
+}
+
+/// Says how to remove a CID that only `other` pins keep.
+fn kept_by(cid: &str, other: &EntryReply) -> String {
     let arguments = match (&other.follows, &other.owner) {
         (Some(path), _) => path.clone(),
         (_, Some(owner)) => format!("{} --owner {owner}", other.cid),
         _ => other.cid.clone(),
     };
-    Some(printable(&format!("{} is kept by another pin, which 'ipfs-kit cluster pin rm {arguments}' removes", pin.cid)))
+    let command = match Owner::parse(other.owner.as_deref().unwrap_or_default()) {
+        Owner::Versions(name) => format!("{}@{cid}", name.replacen(':', " rm ", 1)),
+        Owner::Job(job) | Owner::Checkpoint { job, .. } => format!("job rm {job}"),
+        _ => format!("cluster pin rm {arguments}"),
+    };
+    printable(&format!("{cid} is kept by another pin, which 'ipfs-kit {command}' removes"))
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{PinRequest, RequestState};
 use crate::base::Cid;
+use crate::cluster::state::group::Pool;
 
 /// The owner of the pins that users add without naming one.
 pub const USER: &str = "";
@@ -38,7 +39,7 @@ impl EntryId {
     }
 }
 
-/// One reason to keep a DAG.
+/// A hold of the cluster: one reason to keep a DAG.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entry {
@@ -51,7 +52,13 @@ pub struct Entry {
     pub labels: Labels,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_ms: Option<u64>,
-    /// The root before an update. It is kept until `cid` has its copies, because the two share blocks.
+    /// Its own numbers of copies. An entry of feature level 5 gets those of its root before that root's holds change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Pool>,
+    /// The holds that it replaces, the oldest first. They keep their roots until `cid` has its copies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaced: Vec<Entry>,
+    /// What feature level 5 has in place of `replaced`: the root before an update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Cid>,
     /// The newest IPNS record of a followed name.
@@ -64,8 +71,19 @@ pub struct Entry {
 impl Entry {
     /// An owner's entry for a CID.
     pub fn new(owner: &str, cid: Cid) -> Entry {
-        let (created_ms, name, labels, expires_ms, previous, record, request) = Default::default();
-        Entry { id: EntryId::new(owner, cid), cid, created_ms, name, labels, expires_ms, previous, record, request }
+        Entry {
+            id: EntryId::new(owner, cid),
+            cid,
+            created_ms: 0,
+            name: None,
+            labels: Labels::new(),
+            expires_ms: None,
+            pool: None,
+            replaced: Vec::new(),
+            previous: None,
+            record: None,
+            request: None,
+        }
     }
 
     pub fn is_request_in(&self, state: RequestState) -> bool {
@@ -74,17 +92,21 @@ impl Entry {
 
     /// Whether it waits for the copies of its root.
     pub fn is_pending(&self) -> bool {
-        self.previous.is_some() || self.is_request_in(RequestState::Pinning)
+        self.is_replacement() || self.is_request_in(RequestState::Pinning)
+    }
+
+    pub fn is_replacement(&self) -> bool {
+        self.replaced_roots().next().is_some()
+    }
+
+    /// The roots that it keeps until its own is copied, the oldest first.
+    pub fn replaced_roots(&self) -> impl Iterator<Item = Cid> {
+        self.previous.into_iter().chain(self.replaced.iter().map(|old| old.cid))
     }
 
     /// The roots that it keeps, the older first.
     pub(super) fn roots(&self) -> impl Iterator<Item = Cid> {
-        self.previous.into_iter().chain([self.cid]).filter(|_| !self.is_request_in(RequestState::Failed))
-    }
-
-    /// Makes it keep the last complete root of the entry that it replaces.
-    pub(super) fn succeed(&mut self, old: &Entry) {
-        self.previous = old.roots().next().filter(|root| *root != self.cid);
+        self.replaced_roots().chain([self.cid]).filter(|_| !self.is_request_in(RequestState::Failed))
     }
 
     /// Says which limit it is over.

@@ -2,7 +2,7 @@
 //!
 //! All are in [`META`] under `pin/` and a letter. Every key ends with NUL, the owner, NUL and the entry's key.
 
-use super::{Entry, EntryId, requests};
+use super::{Entry, EntryId, USER, copies, requests};
 use crate::base::Cid;
 use crate::cluster::state::{
     Row, StateError, StateRead, StateReader,
@@ -51,6 +51,7 @@ pub(super) fn rows(entry: &Entry) -> Vec<Row> {
     prefixes.extend(entry.labels.iter().map(|(label, value)| label_prefix(label, value)));
     prefixes.extend(entry.expires_ms.map(expiry_prefix));
     prefixes.extend(entry.is_pending().then(|| PENDING.to_vec()));
+    prefixes.extend(copies::index_prefixes(entry));
     let indexed = prefixes.iter().map(|prefix| (key(prefix, &entry.id), Vec::new()));
     indexed.chain(requests::index_row(entry)).chain([(key(ENTRIES, &entry.id), records::encode(entry))]).collect()
 }
@@ -84,6 +85,13 @@ impl Catalog<'_> {
         self.under(&root_prefix(root), limit)?.iter().filter_map(|id| self.get(id).transpose()).collect()
     }
 
+    /// The owners of a pinned root, each once. A root without entries is a user's plain pin.
+    pub fn owners_of(self, root: &Cid) -> Result<Vec<String>, StateError> {
+        let mut owners: Vec<_> = self.under(&root_prefix(root), usize::MAX)?.into_iter().map(|id| id.owner).collect();
+        owners.dedup();
+        Ok(if owners.is_empty() { vec![USER.into()] } else { owners })
+    }
+
     pub fn keeps(self, root: &Cid) -> Result<bool, StateError> {
         Ok(!self.under(&root_prefix(root), 1)?.is_empty())
     }
@@ -97,7 +105,7 @@ impl Catalog<'_> {
         self.between(BY_EXPIRY, &expiry_prefix(now_ms), limit)
     }
 
-    fn under(self, prefix: &[u8], limit: usize) -> Result<Vec<EntryId>, StateError> {
+    pub(super) fn under(self, prefix: &[u8], limit: usize) -> Result<Vec<EntryId>, StateError> {
         self.between(prefix, &end_of(prefix), limit)
     }
 

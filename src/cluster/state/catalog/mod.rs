@@ -1,15 +1,20 @@
-//! Sans-IO: the catalog of pins: who wants a CID kept, under which name and labels, and for how long.
+//! Sans-IO: the catalog of the cluster's holds: which owner keeps a root, with how many copies, and for how long.
 //!
 //! Invariants: a CID that an [`Entry`] refers to has a pin record, which goes with the last such entry; a record without
 //! any entry is a user's plain pin. A node without a cluster keeps its pin requests in a catalog of its own, without
-//! records. Start with `entry.rs`, then `change.rs`.
+//! records. A change alters only its own hold, and the record follows from all of them ([`copies`]).
+//! Start with `entry.rs`, then `change.rs`.
 
 mod change;
+mod copies;
 mod entry;
 mod index;
+mod level5;
 mod owner;
+mod pins;
 mod query;
 mod records;
+mod replacement;
 mod requests;
 
 pub use change::{Change, Writer};

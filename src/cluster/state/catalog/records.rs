@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use super::{Catalog, Change, Entry, EntryId, USER, Writer};
+use super::{Catalog, Change, Entry, EntryId, FOLLOWED, USER, Writer};
 use crate::base::{Cid, Kind};
 use crate::cluster::model::PinRecord;
 use crate::cluster::state::{
-    MAX_PINS, PinChange, PinId, Reply, StateError, StateRead, StateReader, apply::EntryContext, group::Group,
-    reader::get, records::PINS,
+    HOLDS_LEVEL, MAX_PINS, PinChange, PinId, Reply, StateError, StateRead, StateReader,
+    apply::EntryContext,
+    group::{Group, Pool},
+    reader::get,
+    records::PINS,
 };
 
 impl<R: StateRead> StateReader<R> {
@@ -23,8 +26,18 @@ impl<R: StateRead> StateReader<R> {
 }
 
 /// The ids of tasks' results do not follow from their CIDs.
-fn is_catalogued(id: &PinId, cid: &Cid) -> bool {
+pub(super) fn is_catalogued(id: &PinId, cid: &Cid) -> bool {
     Group::of(id).pool.pin_id(cid) == *id
+}
+
+/// The roots that a change may pin.
+fn added_roots(change: &Change) -> BTreeSet<Cid> {
+    match change {
+        Change::Put { entries, .. } => entries.iter().map(|entry| entry.cid).collect(),
+        Change::Update { to, .. } | Change::Follow { to, .. } => [*to].into(),
+        Change::Request { entry, .. } => [entry.cid].into(),
+        _ => BTreeSet::new(),
+    }
 }
 
 impl Entry {
@@ -36,39 +49,105 @@ impl Entry {
 
 impl EntryContext<'_, '_> {
     pub(in crate::cluster::state) fn change_catalog(&mut self, change: &Change) -> Result<Reply, StateError> {
-        let (roots, pool, from): (BTreeSet<Cid>, _, _) = match change {
-            Change::Put { entries, pool } => (entries.iter().map(|entry| entry.cid).collect(), *pool, None),
-            Change::Update { from, to, .. } | Change::Follow { from, to, .. } => ([*to].into(), None, Some(from)),
-            Change::Request { entry, .. } => ([entry.cid].into(), None, None),
-            Change::Remove(_) | Change::Settle { .. } | Change::Expire { .. } => Default::default(),
-        };
+        if self.level < HOLDS_LEVEL {
+            return self.change_catalog_at_level_5(change);
+        }
+
+        let mut roots = added_roots(change);
         if !roots.is_empty() && self.meta.pins + roots.len() as u64 > MAX_PINS {
             return Ok(Reply::refused(Kind::Busy, format!("the cluster has room for {MAX_PINS} pins")));
         }
-        let inherited = from.map(|from| self.adopt(from)).transpose()?.flatten().map(|id| Group::of(&id).pool);
-        let newest = roots.iter().map(|root| self.adopt(root)).collect::<Result<Vec<_>, _>>()?;
+
+        // The change has to see every hold of its roots as an entry with numbers of copies.
+        roots.extend(self.other_roots(change)?);
+        for root in &roots {
+            if let Some(newest) = self.adopt(root)? {
+                Writer::new(self.view, self.meta.time_ms).assign_pool(root, Group::of(&newest).pool)?;
+            }
+        }
+
         let mut writer = Writer::new(self.view, self.meta.time_ms);
         if let Err((kind, message)) = writer.apply(change)? {
             return Ok(Reply::refused(kind, message));
         }
-        let released = writer.released;
-        let pool = pool.or(inherited.filter(|pool| !pool.is_default()));
-        for (cid, newest) in roots.into_iter().zip(newest) {
-            let id = pool.unwrap_or_default().pin_id(&cid);
-            // Inherited numbers do not replace those that a CID was given.
-            let moves =
-                |newest| pool.is_some() && newest != id && (from.is_none() || Group::of(&newest).pool.is_default());
-            if newest.is_none_or(moves) && (matches!(change, Change::Put { .. }) || Catalog(self.view).keeps(&cid)?) {
-                let (index, time_ms) = (self.index, self.meta.time_ms);
-                self.put_pin(id, PinRecord { cid, holders: Vec::new(), task: None, index, time_ms })?;
+        roots.append(&mut writer.released);
+
+        let settings = Catalog(self.view).default_copies()?;
+        for root in &roots {
+            if let Some(pool) = Catalog(self.view).pool_to_move_to(root, settings)? {
+                self.put_record(*root, pool)?;
             }
         }
-        self.release(released)?;
+        self.release(roots)?;
         Ok(self.done())
     }
 
+    /// The roots, beside the added ones, whose plain pins or numbers of copies a change depends on.
+    fn other_roots(&self, change: &Change) -> Result<Vec<Cid>, StateError> {
+        match change {
+            Change::Update { from, .. } | Change::Follow { from, .. } => Ok(vec![*from]),
+            Change::Unpin { cids, .. } | Change::Derive(cids) => Ok(cids.clone()),
+            Change::Put { entries, .. } => {
+                let mut roots = Vec::new();
+                for followed in entries.iter().filter(|entry| entry.id.owner == FOLLOWED) {
+                    roots.extend(Catalog(&*self.view).get(&followed.id)?.map(|old| old.cid));
+                }
+                Ok(roots)
+            }
+            _ => Ok(Vec::new()),
+        }
+    }
+
+    /// Makes the record in `pool` the root's newest. Older ones go when it has its copies.
+    fn put_record(&mut self, cid: Cid, pool: Pool) -> Result<(), StateError> {
+        let record = PinRecord { cid, holders: Vec::new(), task: None, index: self.index, time_ms: self.meta.time_ms };
+        let id = pool.pin_id(&cid);
+
+        // Records are ordered by their log index, and several changes can share one log entry.
+        for (other_id, other) in self.records_of(&cid)? {
+            if other_id != id && other.index == self.index {
+                self.put_pin(other_id, PinRecord { index: self.index - 1, ..other })?;
+            }
+        }
+        self.put_pin(id, record)
+    }
+
+    /// Applies a change of a user's plain pin if its CID has entries, so that it weakens no hold. Returns false
+    /// for a change that concerns one record only.
+    pub(in crate::cluster::state) fn change_plain_pin(&mut self, change: &PinChange) -> Result<bool, StateError> {
+        match change {
+            PinChange::Put { id, cid, .. } if is_catalogued(id, cid) => self.add_plain_pin(*cid, Group::of(id).pool),
+            PinChange::Remove { id } => match get::<PinRecord>(self.view, PINS, &id.0)? {
+                Some(pin) if is_catalogued(id, &pin.cid) && Catalog(self.view).keeps(&pin.cid)? => {
+                    self.change_catalog(&Change::Remove(vec![EntryId::new(USER, pin.cid)]))?;
+                    Ok(true)
+                }
+                _ => Ok(false),
+            },
+            _ => Ok(false),
+        }
+    }
+
+    fn add_plain_pin(&mut self, cid: Cid, asked: Pool) -> Result<bool, StateError> {
+        if !Catalog(self.view).keeps(&cid)? {
+            return Ok(false);
+        }
+        let current = self.records_of(&cid)?.pop().map(|(id, _)| Group::of(&id).pool).unwrap_or_default();
+        let settings = Catalog(self.view).default_copies()?;
+
+        let mut writer = Writer::new(self.view, self.meta.time_ms);
+        writer.assign_pool(&cid, current)?;
+        let hold = writer.merged(&Entry::new(USER, cid), Some(asked), settings)?;
+        writer.insert(&hold)?;
+        let pool = writer.catalog().pool_to_move_to(&cid, settings)?.unwrap_or(current);
+
+        // Also without a change: a new record makes the holders try a missing copy again.
+        self.put_record(cid, pool)?;
+        Ok(true)
+    }
+
     /// Gives a plain pin its entry, so that it outlasts those of other owners. Returns the CID's newest record.
-    fn adopt(&mut self, cid: &Cid) -> Result<Option<PinId>, StateError> {
+    pub(super) fn adopt(&mut self, cid: &Cid) -> Result<Option<PinId>, StateError> {
         let Some((id, pin)) = self.records_of(cid)?.pop() else { return Ok(None) };
         if !Catalog(self.view).keeps(cid)? {
             Writer::new(self.view, pin.time_ms).insert(&Entry::plain(&pin))?;
@@ -84,38 +163,6 @@ impl EntryContext<'_, '_> {
             }
         }
         Ok(())
-    }
-
-    /// Carries a batch of plain pins over to the user's entries, for the CIDs that have entries. Returns the roots to
-    /// [release](Self::release) after the batch, which itself must not remove their records.
-    pub(in crate::cluster::state) fn mirror_batch(
-        &mut self,
-        changes: &[PinChange],
-    ) -> Result<BTreeSet<Cid>, StateError> {
-        let (mut writer, mut added, mut removed) = (Writer::new(self.view, self.meta.time_ms), Vec::new(), Vec::new());
-        if writer.catalog().first(1)?.is_empty() {
-            return Ok(BTreeSet::new());
-        }
-        for change in changes {
-            let (id, cid, list) = match change {
-                PinChange::Put { id, cid, .. } => (id, Some(*cid), &mut added),
-                PinChange::Remove { id } => {
-                    (id, get(writer.view, PINS, &id.0)?.map(|pin: PinRecord| pin.cid), &mut removed)
-                }
-                PinChange::Holders { .. } => continue,
-            };
-            if let Some(cid) = cid
-                && writer.catalog().keeps(&cid)?
-                && is_catalogued(id, &cid)
-            {
-                list.push(cid);
-            }
-        }
-        removed.iter().try_for_each(|cid| writer.remove(&EntryId::new(USER, cid)))?;
-        for cid in added {
-            writer.insert(&writer.merged(Entry::new(USER, cid))?)?;
-        }
-        Ok(writer.released.into_iter().chain(removed).collect())
     }
 
     fn records_of(&self, cid: &Cid) -> Result<Vec<(PinId, PinRecord)>, StateError> {

@@ -6,6 +6,7 @@ use super::{Catalog, Entry, EntryId, Labels, Writer, change::Verdict, index};
 use crate::base::{Cid, Kind, Multiaddr, cbor};
 use crate::cluster::state::{
     Row, StateError,
+    group::Pool,
     reader::{get, next_key},
     records::{self, META},
 };
@@ -72,6 +73,14 @@ struct Usage {
     bytes: u64,
     /// The time of the newest request. Clients page by these times, so no two are equal.
     last_ms: u64,
+}
+
+impl Usage {
+    fn refusal(&self) -> Verdict {
+        let Usage { pins, bytes, .. } = self;
+        let why = format!("the token's quota is used up by {pins} pins of {bytes} bytes; remove some, failed ones too");
+        Err((Kind::Conflict, why))
+    }
 }
 
 /// A condition on the name of a request.
@@ -188,6 +197,24 @@ impl Writer<'_, '_> {
         replaces: Option<&str>,
         max_pins: u64,
     ) -> Result<Verdict, StateError> {
+        // A failed replacement is listed beside the request that it gives back, so replacements can add to the count.
+        let usage = self.catalog().usage(&entry.id.owner)?;
+        if usage.pins > max_pins && self.catalog().get(&entry.id)?.is_none() {
+            return Ok(usage.refusal());
+        }
+
+        let entry = Entry { pool: Some(Pool::default()), replaced: Vec::new(), ..entry.clone() };
+        self.insert_request(&entry, replaces, max_pins, Entry::replace_request)
+    }
+
+    /// `replace` makes the new request keep the content of the one that it replaces.
+    pub(super) fn insert_request(
+        &mut self,
+        entry: &Entry,
+        replaces: Option<&str>,
+        max_pins: u64,
+        replace: fn(&mut Entry, &Entry),
+    ) -> Result<Verdict, StateError> {
         if let Err(why) = entry.check() {
             return Ok(Err((Kind::Invalid, why)));
         }
@@ -195,23 +222,22 @@ impl Writer<'_, '_> {
         if self.catalog().get(&entry.id)?.is_some() {
             return Ok(Ok(()));
         }
+
         let usage = self.catalog().usage(&entry.id.owner)?;
         let created_ms = entry.created_ms.max(usage.last_ms.saturating_add(1));
         let mut new = Entry { created_ms, previous: None, ..entry.clone() };
+
         if let Some(key) = replaces {
             let Some(old) = self.catalog().get(&EntryId::new(&entry.id.owner, key))? else {
                 return Ok(Err((Kind::NotFound, "this token has no such pin request".into())));
             };
-            new.succeed(&old);
+            replace(&mut new, &old);
             if let Some((new, old)) = new.request.as_mut().zip(old.request) {
                 new.bytes = old.bytes;
             }
             self.remove(&old.id)?;
         } else if usage.pins >= max_pins || self.catalog().allowance(entry)? == 0 {
-            let Usage { pins, bytes, .. } = usage;
-            let why =
-                format!("the token's quota is used up by {pins} pins of {bytes} bytes; remove some, failed ones too");
-            return Ok(Err((Kind::Conflict, why)));
+            return Ok(usage.refusal());
         }
         self.insert(&new).map(Ok)
     }

@@ -14,29 +14,29 @@ use crate::cluster::state::{
 };
 
 impl TestMachine {
-    fn with_catalog() -> Self {
+    pub(super) fn with_catalog() -> Self {
         let mut machine = TestMachine::founded();
         machine.raise_level();
         machine
     }
 
-    fn change(&mut self, change: Change) -> bool {
+    pub(super) fn change(&mut self, change: Change) -> bool {
         matches!(self.one(Command::Catalog(Box::new(change))), Reply::Done { .. })
     }
 
-    fn pin_plain(&mut self, cid: Cid, add: bool) {
+    pub(super) fn pin_plain(&mut self, cid: Cid, add: bool) {
         let id = Pool::default().pin_id(&cid);
         let change = if add { PinChange::Put { id, cid, holders: Vec::new() } } else { PinChange::Remove { id } };
         self.one(Command::PinBatch { changes: vec![change] });
     }
 
-    fn pinned_roots(&self) -> BTreeSet<Cid> {
+    pub(super) fn pinned_roots(&self) -> BTreeSet<Cid> {
         let pins = self.state.pins(None, 99).unwrap();
         assert_eq!(self.state.meta().unwrap().pins, pins.len() as u64);
         pins.into_iter().map(|(_, pin)| pin.cid).collect()
     }
 
-    fn settle_pending(&mut self) {
+    pub(super) fn settle_pending(&mut self) {
         for id in self.state.catalog().pending(99).unwrap() {
             let cid = self.state.catalog().get(&id).unwrap().unwrap().cid;
             self.change(Change::Settle { id, cid, progress: Progress { is_complete: true, ..Progress::default() } });
@@ -118,11 +118,12 @@ proptest! {
                     wanted.insert((owner, root));
                 }
                 2 => {
+                    machine.settle_pending();
                     remove(&mut machine, owner, root);
                     wanted.remove(&(owner, root));
                 }
                 3 => machine.settle_pending(),
-                _ if machine.change(Change::Update { owner: owner.into(), from: root, to }) => {
+                _ if machine.change(Change::Update { owner: owner.into(), from: root, to, name: None }) => {
                     prop_assert!(wanted.remove(&(owner, root)));
                     wanted.insert((owner, to));
                 }
@@ -130,8 +131,9 @@ proptest! {
             }
             let (roots, pinned) = (wanted.iter().map(|(_, root)| *root).collect(), machine.pinned_roots());
             prop_assert!(pinned.is_superset(&roots));
-            prop_assert!(pinned.len() <= roots.len() + machine.state.catalog().pending(99).unwrap().len());
+            prop_assert!(pinned == roots || !machine.state.catalog().pending(99).unwrap().is_empty());
         }
+        machine.settle_pending();
         wanted.into_iter().for_each(|(owner, root)| remove(&mut machine, owner, root));
         prop_assert!(machine.pinned_roots().is_empty());
         prop_assert!(KvTables(machine.kv).range(META, b"pin/", Some(b"pin0"), 1).unwrap().is_empty());

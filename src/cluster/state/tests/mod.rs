@@ -3,6 +3,7 @@
 mod catalog;
 mod formats;
 mod histories;
+mod holds;
 mod pruning;
 mod task_cache;
 mod typed_tables;

@@ -1,0 +1,95 @@
+//! `why`: the holds that keep a CID.
+
+use clap::Args;
+
+use super::resolve::cid_of;
+use crate::{
+    base::time,
+    cli::{Context, Failure, Need, cluster::names::Names, json_help, output::printable::printable, reach},
+    http::rest::why::{ClusterHold, HeldRoot, OwnerReply, WhyReply},
+};
+
+/// Lists what keeps a CID on this node and in its cluster: each owner, until when, and where the copies are.
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<WhyReply>("It also finds a CID inside a held folder, version or result. If the lists may be incomplete, it says why and exits with 1.
+
+Examples:
+  ipfs-kit why CID"))]
+pub struct WhyArgs {
+    /// A CID, or a path below one
+    #[arg(value_name = "CID[/PATH]")]
+    path: String,
+}
+
+pub async fn run(args: WhyArgs, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, Need::Repo).await?;
+    let client = node.client();
+    let reading = async {
+        let cid = cid_of(client, context, args.path).await?;
+        client.get_json::<WhyReply>("/api/v1/why", &[("cid", &cid)]).await
+    };
+    let reply = reading.await;
+    let names = Names::read(client).await;
+    node.close().await;
+
+    let reply = reply?;
+    context.show(&reply, || names.substitute(&text(&reply)))?;
+    if reply.gaps.is_empty() { Ok(()) } else { Err(Failure::new(names.substitute(&reply.gaps.join("\n")))) }
+}
+
+fn text(reply: &WhyReply) -> String {
+    let mut lines: Vec<String> = reply.cluster.iter().flat_map(cluster_lines).collect();
+
+    if !reply.node.is_empty() {
+        lines.push("on this node:".into());
+    }
+    for hold in &reply.node {
+        lines.push(format!("  {}{}", owner_text(&hold.owner), inside_text(hold.inside.as_deref())));
+    }
+
+    if lines.is_empty() {
+        lines.push(format!("found nothing that keeps {}", reply.cid));
+    }
+    if reply.node.is_empty() && reply.stored {
+        lines.push("this node stores it without a hold; 'ipfs-kit repo gc' removes it here".into());
+    }
+    lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
+}
+
+fn cluster_lines(root: &HeldRoot) -> Vec<String> {
+    let mut lines = vec![format!("in the cluster{}:", inside_text(root.inside.as_deref()))];
+    lines.extend(root.holds.iter().map(|hold| format!("  {}", hold_text(hold))));
+
+    let complete = root.copies.iter().filter(|copy| copy.state == "pinned").count();
+    lines.push(format!("  {complete} of {} copies", root.target));
+    for copy in &root.copies {
+        let reason = copy.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        lines.push(format!("    {} {}{reason}", copy.peer, copy.state));
+    }
+    lines
+}
+
+fn hold_text(hold: &ClusterHold) -> String {
+    let mut parts = vec![owner_text(&hold.owner)];
+    parts.extend(hold.name.iter().map(|name| format!("named {name}")));
+    parts.extend(hold.copies.map(|copies| if copies == 1 { "1 copy".into() } else { format!("{copies} copies") }));
+    parts.push(match (&hold.replaced_by, hold.expires_ms) {
+        (Some(successor), _) => format!("until {successor} is copied"),
+        (None, Some(end)) => format!("until {}", time::utc(end)),
+        (None, None) if hold.owner.kind == "task_result" => "until the task's record expires".into(),
+        (None, None) => "until it is removed".into(),
+    });
+    parts.join(", ")
+}
+
+pub fn owner_text(owner: &OwnerReply) -> String {
+    let kind = owner.kind.replace('_', " ");
+    match &owner.owner {
+        Some(name) => format!("{kind} ({name})"),
+        None => kind,
+    }
+}
+
+fn inside_text(root: Option<&str>) -> String {
+    root.map(|root| format!(", inside {root}")).unwrap_or_default()
+}

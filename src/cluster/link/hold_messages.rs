@@ -1,0 +1,71 @@
+//! Sans-IO: messages about what keeps a root, and the space that it takes.
+
+use serde::{Deserialize, Serialize};
+
+use super::catalog_messages::PinDetails;
+use crate::base::{Cid, PeerId};
+use crate::cluster::model::TaskId;
+use crate::cluster::state::PinId;
+
+/// How long an answer may take, in milliseconds: members walk DAGs for it.
+pub const WAIT_MS: u32 = 20_000;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(clippy::large_enum_variant, reason = "its message boxes it")]
+pub enum HoldsRequest {
+    /// To the leader: the holds on a CID, and on the roots that contain it.
+    Why(Cid),
+    /// To the leader: a page of the held roots, with their sizes.
+    Usage { after: Option<PinId> },
+    /// To any master: which of these pins lose copies if they are added again without options.
+    Lowered(Vec<Cid>),
+    /// From a master to a member: which of its copies and results contain a CID.
+    RootsAbove(Cid),
+    /// From a master to a holder: the sizes of these DAGs.
+    Sizes(Vec<Cid>),
+}
+
+/// The response to the [`HoldsRequest`] of the same name.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HoldsResponse {
+    Why(ClusterHolds),
+    Usage {
+        roots: Vec<RootUsage>,
+        next: Option<PinId>,
+    },
+    /// Each with its present target of copies.
+    Lowered(Vec<(Cid, usize)>),
+    RootsAbove(Vec<Cid>),
+    Sizes(Vec<Option<u64>>),
+}
+
+/// What keeps a CID in the cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ClusterHolds {
+    pub pins: Vec<PinDetails>,
+    pub results: Vec<HeldResult>,
+    /// Whether there may be more holds than these.
+    pub is_cut_off: bool,
+    /// The members that did not say whether their copies contain the CID.
+    pub silent: Vec<PeerId>,
+}
+
+/// The result of a task, which is held as long as the task's record.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct HeldResult {
+    pub task: TaskId,
+    pub root: Cid,
+    pub holders: Vec<PeerId>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RootUsage {
+    /// Each once. The result of a task has none.
+    pub owners: Vec<String>,
+    /// The members that have a complete copy and can be reached.
+    pub holders: Vec<PeerId>,
+    /// `None` if no holder could measure it.
+    pub bytes: Option<u64>,
+}

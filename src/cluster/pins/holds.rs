@@ -1,0 +1,220 @@
+//! Answers `why` and `cluster usage`. The leader has the holds, and asks the members about the DAGs below them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use futures::{StreamExt, stream};
+
+use super::{
+    PinTracker, Replicator,
+    listing::{self, MAX_ENTRIES},
+    server::is_away,
+    status,
+};
+use crate::base::{Cid, Kind, PeerId, Role, cbor, time};
+use crate::cluster::link::{
+    Response, RpcRequest, RpcResponse,
+    hold_messages::{ClusterHolds, HeldResult, HoldsRequest, HoldsResponse, RootUsage},
+};
+use crate::cluster::model::{Certificate, ClusterError, PinRecord, refused, storage};
+use crate::cluster::settings;
+use crate::cluster::state::{
+    PinId, StateError,
+    catalog::{EntryId, USER},
+    group::Group,
+};
+
+/// The time that a holder gets to walk the DAGs of one page. For the rest it takes the sizes that their roots declare.
+const WALK_TIMEOUT: Duration = Duration::from_secs(8);
+/// The time in which the members have to answer.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(12);
+const CONCURRENT_CALLS: usize = 64;
+/// The roots in a page of the usage.
+const PAGE: usize = 1_000;
+/// The most roots and the most bytes in an answer to `why`.
+const MAX_ROOTS: usize = 100;
+const MAX_WHY_BYTES: usize = 2 << 20;
+
+pub async fn answer(
+    member: &Replicator,
+    tracker: Option<&PinTracker>,
+    from: &Certificate,
+    request: HoldsRequest,
+) -> Response {
+    let response = match (request, tracker) {
+        (HoldsRequest::Sizes(roots), _) => {
+            from.require(Role::Master)?;
+            HoldsResponse::Sizes(sizes(member, roots).await)
+        }
+        (HoldsRequest::RootsAbove(cid), _) => {
+            from.require(Role::Master)?;
+            let roots = tokio::time::timeout(MEMBERS_TIMEOUT, member.data.roots_above(cid)).await.ok().flatten();
+            let mut roots = roots.ok_or_else(|| refused(Kind::Busy, "this member could not search its copies"))?;
+            roots.truncate(MAX_ROOTS + 1);
+            HoldsResponse::RootsAbove(roots)
+        }
+        (_, None) => return Ok(member.link.redirect()),
+        (HoldsRequest::Lowered(cids), Some(tracker)) => {
+            HoldsResponse::Lowered(lowered(tracker, cids).map_err(storage)?)
+        }
+        (_, Some(tracker)) if !tracker.leads() || tracker.raft.read_barrier().await.is_err() => {
+            return Ok(member.link.redirect());
+        }
+        (HoldsRequest::Why(cid), Some(tracker)) => HoldsResponse::Why(why(tracker, cid).await?),
+        (HoldsRequest::Usage { after }, Some(tracker)) => usage(tracker, after).await?,
+    };
+    Ok(RpcResponse::Holds(Box::new(response)))
+}
+
+async fn sizes(member: &Replicator, roots: Vec<Cid>) -> Vec<Option<u64>> {
+    let deadline = time::timer_now() + WALK_TIMEOUT;
+
+    let mut sizes = Vec::new();
+    for root in roots.into_iter().take(PAGE) {
+        sizes.push(match tokio::time::timeout_at(deadline, member.data.stored_bytes(root)).await {
+            Ok(walked) => walked,
+            Err(_) => member.data.size(root).await,
+        });
+    }
+    sizes
+}
+
+fn lowered(tracker: &PinTracker, cids: Vec<Cid>) -> Result<Vec<(Cid, usize)>, StateError> {
+    let state = tracker.raft.state();
+    let mut lowered = Vec::new();
+    if tracker.progress.groups.borrow().pools().is_empty() {
+        return Ok(lowered);
+    }
+
+    let settings = state.catalog().default_copies()?;
+    for cid in cids {
+        let Some((newest, _)) = state.records_of(&cid)?.pop() else { continue };
+        let own_pool = match state.catalog().get(&EntryId::new(USER, cid))? {
+            Some(pin) if pin.name.is_none() => pin.pool,
+            None if !state.catalog().keeps(&cid)? => None,
+            _ => continue,
+        };
+
+        let target = own_pool.unwrap_or(Group::of(&newest).pool).copies(settings).target;
+        if target > settings.target {
+            lowered.push((cid, target));
+        }
+    }
+    Ok(lowered)
+}
+
+/// The answers of those members that answer in time.
+async fn ask_members(tracker: &PinTracker, requests: Vec<(PeerId, HoldsRequest)>) -> BTreeMap<PeerId, HoldsResponse> {
+    let calls = stream::iter(requests).map(|(peer, request)| async move {
+        let request = RpcRequest::Holds(Box::new(request));
+        let response = match peer == tracker.link.peer {
+            true => tracker.link.call_any_master(request, MEMBERS_TIMEOUT).await,
+            false => tracker.link.call_member(peer, request, MEMBERS_TIMEOUT).await,
+        };
+        match response {
+            Ok(RpcResponse::Holds(response)) => Some((peer, *response)),
+            _ => None,
+        }
+    });
+
+    let answers = calls.buffer_unordered(CONCURRENT_CALLS).take_until(tokio::time::sleep(MEMBERS_TIMEOUT));
+    answers.filter_map(std::future::ready).collect().await
+}
+
+/// The members that have the result of a task, and can be reached.
+fn result_holders(tracker: &PinTracker, id: &PinId, result: &PinRecord) -> Result<Vec<PeerId>, ClusterError> {
+    let state = tracker.raft.state();
+
+    let mut holders = BTreeSet::new();
+    for node in &result.holders {
+        let member = state.member(*node).map_err(storage)?;
+        holders.extend(member.filter(|member| !is_away(tracker, member)).map(|member| member.peer));
+    }
+    if settings::copy_results(state).map_err(storage)? {
+        holders.extend(status::status_of(tracker, id, result)?.holders());
+    }
+    Ok(holders.into_iter().collect())
+}
+
+async fn why(tracker: &PinTracker, cid: Cid) -> Result<ClusterHolds, ClusterError> {
+    let state = tracker.raft.state();
+    let members = state.members().map_err(storage)?;
+    let present = members.iter().filter(|member| !is_away(tracker, member));
+    let requests = present.map(|member| (member.peer, HoldsRequest::RootsAbove(cid))).collect();
+    let mut answers = ask_members(tracker, requests).await;
+
+    let mut holds = ClusterHolds::default();
+    let mut above = BTreeSet::new();
+    for member in &members {
+        match answers.remove(&member.peer) {
+            Some(HoldsResponse::RootsAbove(roots)) => above.extend(roots),
+            _ => holds.silent.push(member.peer),
+        }
+    }
+    holds.is_cut_off = above.len() > MAX_ROOTS;
+
+    // Both versions of a CID name the same root.
+    let mut roots = Vec::from_iter(Cid::new_v0(*cid.hash()).ok().filter(|v0| v0.codec() == cid.codec()));
+    roots.push(Cid::new_v1(cid.codec(), *cid.hash()));
+    roots.extend(above.into_iter().take(MAX_ROOTS));
+
+    let mut bytes = 0;
+    for root in roots {
+        if let Some(details) = listing::details(tracker, root).await? {
+            bytes += cbor::to_vec(&details).len();
+            holds.is_cut_off |= details.entries.len() == MAX_ENTRIES || bytes > MAX_WHY_BYTES;
+            if bytes > MAX_WHY_BYTES {
+                break;
+            }
+            holds.pins.push(details);
+        }
+
+        let records = state.pins_of(&root, MAX_ENTRIES).map_err(storage)?;
+        holds.is_cut_off |= records.len() == MAX_ENTRIES;
+        for (id, record) in records {
+            if let Some(task) = record.task {
+                holds.results.push(HeldResult { task, root, holders: result_holders(tracker, &id, &record)? });
+            }
+        }
+    }
+    Ok(holds)
+}
+
+async fn usage(tracker: &PinTracker, after: Option<PinId>) -> Result<HoldsResponse, ClusterError> {
+    let state = tracker.raft.state();
+    let rows = state.pins(after.as_ref(), PAGE).map_err(storage)?;
+    let next = rows.get(PAGE - 1).map(|(id, _)| *id);
+    let (results, pins): (Vec<_>, Vec<_>) = rows.into_iter().partition(|(_, record)| record.task.is_some());
+
+    let mut roots = Vec::new();
+    for (record, status) in status::statuses(tracker, pins).await? {
+        let owners = state.catalog().owners_of(&record.cid).map_err(storage)?;
+        roots.push((record.cid, RootUsage { owners, holders: status.holders(), bytes: None }));
+    }
+    for (id, record) in results {
+        let holders = result_holders(tracker, &id, &record)?;
+        roots.push((record.cid, RootUsage { owners: Vec::new(), holders, bytes: None }));
+    }
+
+    // Every holder is asked, since one may be slow or run an earlier release.
+    let mut by_holder: BTreeMap<PeerId, Vec<usize>> = BTreeMap::new();
+    for (position, (_, root)) in roots.iter().enumerate() {
+        for holder in &root.holders {
+            by_holder.entry(*holder).or_default().push(position);
+        }
+    }
+    let request =
+        |positions: &[usize]| HoldsRequest::Sizes(positions.iter().map(|position| roots[*position].0).collect());
+    let requests = by_holder.iter().map(|(holder, positions)| (*holder, request(positions))).collect();
+
+    for (holder, answer) in ask_members(tracker, requests).await {
+        let HoldsResponse::Sizes(sizes) = answer else { continue };
+        for (position, size) in by_holder[&holder].iter().zip(sizes) {
+            let (_, root) = &mut roots[*position];
+            root.bytes = root.bytes.max(size);
+        }
+    }
+    Ok(HoldsResponse::Usage { roots: roots.into_iter().map(|(_, root)| root).collect(), next })
+}

@@ -1,0 +1,152 @@
+//! Tests that no hold weakens another, also among those that feature level 5 has stored.
+
+use std::collections::BTreeMap;
+
+use proptest::{prelude::*, test_runner::RngSeed};
+
+use super::{TestMachine, cid};
+use crate::base::Cid;
+use crate::cluster::state::{
+    Command, KvTables, ROWS_LEVEL, Request, StateRead,
+    catalog::{Change, Entry, EntryId, USER},
+    group::{Group, Pool},
+    records::META,
+};
+
+fn put(entry: Entry, copies: Option<u8>) -> Change {
+    Change::Put { entries: vec![entry], pool: copies.map(|target| Pool::new(None, target, None).unwrap()) }
+}
+
+fn named(name: &str, root: Cid, expires_ms: Option<u64>) -> Entry {
+    Entry { name: Some(name.into()), expires_ms, ..Entry::new(USER, root) }
+}
+
+fn update(owner: &str, from: Cid, to: Cid) -> Change {
+    Change::Update { owner: owner.into(), from, to, name: None }
+}
+
+fn remove(owner: &str, root: Cid) -> Change {
+    Change::Remove(vec![EntryId::new(owner, root)])
+}
+
+impl TestMachine {
+    fn target(&self, root: Cid) -> Option<usize> {
+        let (id, _) = self.state.records_of(&root).unwrap().pop()?;
+        Some(Group::of(&id).pool.copies(self.state.catalog().default_copies().unwrap()).target)
+    }
+
+    fn pin_names(&self, root: Cid) -> Vec<String> {
+        let pins = self.state.catalog().pins_at(&EntryId::new(USER, root), None).unwrap();
+        pins.into_iter().map(|pin| pin.name.unwrap_or_default()).collect()
+    }
+}
+
+#[test]
+fn a_brief_pin_with_another_name_is_a_second_hold_also_within_one_import() {
+    let mut machine = TestMachine::with_catalog();
+    let end = machine.time_ms + 10;
+    let entries = vec![named("release", cid(1), None), named("preview", cid(1), Some(end))];
+    assert!(machine.change(Change::Put { entries, pool: None }));
+    assert_eq!(machine.pin_names(cid(1)), ["release", "preview"]);
+    assert!(!machine.change(update(USER, cid(1), cid(2))), "it has to name one of them");
+
+    machine.time_ms = end + 1;
+    machine.change(Change::Expire { now_ms: end + 1 });
+    assert_eq!(machine.pin_names(cid(1)), ["release"]);
+}
+
+#[test]
+fn a_refused_import_adds_none_of_its_pins() {
+    let mut machine = TestMachine::with_catalog();
+    let entries = vec![named("fine", cid(1), None), named("\0", cid(2), None)];
+
+    assert!(!machine.change(Change::Put { entries, pool: None }));
+    assert!(machine.pin_names(cid(1)).is_empty());
+}
+
+#[test]
+fn withdrawn_updates_give_the_earlier_pins_back_in_turn() {
+    let mut machine = TestMachine::with_catalog();
+    machine.change(put(named("site", cid(1), None), Some(3)));
+    machine.change(update(USER, cid(1), cid(2)));
+    machine.change(update(USER, cid(2), cid(3)));
+    machine.change(put(named("other", cid(1), None), Some(1)));
+    assert_eq!([1, 2, 3].map(|n| machine.target(cid(n))), [Some(3); 3]);
+
+    machine.change(remove(USER, cid(3)));
+    assert_eq!(machine.pin_names(cid(2)), ["site"]);
+
+    machine.change(remove(USER, cid(2)));
+    assert_eq!(machine.pin_names(cid(1)), ["other", "site"]);
+    assert_eq!([1, 2, 3].map(|n| machine.target(cid(n))), [Some(3), None, None]);
+}
+
+#[test]
+fn holds_of_level_5_keep_their_copies_and_their_pending_updates() {
+    let mut machine = TestMachine::founded();
+    let admission = machine.state.meta().unwrap().last_admission;
+    for level in 1..=ROWS_LEVEL {
+        machine.one(Command::RaiseLevel { level, admission });
+    }
+    machine.change(put(named("site", cid(1), None), Some(4)));
+    machine.change(put(Entry::new("legal", cid(2)), Some(3)));
+    machine.change(update(USER, cid(1), cid(2)));
+    let stored = machine.state.catalog().get(&EntryId::new(USER, cid(2))).unwrap().unwrap();
+    assert_eq!((stored.previous, stored.pool, stored.replaced.len()), (Some(cid(1)), None, 0));
+
+    machine.raise_level();
+    for root in [cid(1), cid(2)] {
+        machine.change(put(Entry::new("ci", root), Some(1)));
+        machine.change(remove("ci", root));
+    }
+    machine.change(remove(USER, cid(2)));
+
+    assert_eq!([1, 2].map(|n| machine.target(cid(n))), [Some(4), Some(3)]);
+    assert_eq!(machine.pin_names(cid(1)), ["site"]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 100, ..Default::default() })]
+
+    #[test]
+    fn a_root_has_the_most_copies_that_any_hold_asks_for(
+        log in prop::collection::vec(prop::collection::vec((0usize..3, 0u8..2, 0u8..7), 1..4), 1..15),
+    ) {
+        let mut machine = TestMachine::with_catalog();
+        let mut wanted = BTreeMap::new();
+
+        for steps in log {
+            let mut requests = Vec::new();
+            for (owner, root, copies) in steps {
+                let owner = [USER, "a", "ab"][owner];
+                let change = match copies {
+                    0 => {
+                        wanted.entry((root, owner)).or_insert(2);
+                        put(Entry::new(owner, cid(root)), None)
+                    }
+                    1..=4 => {
+                        wanted.insert((root, owner), usize::from(copies));
+                        put(Entry::new(owner, cid(root)), Some(copies))
+                    }
+                    _ => {
+                        wanted.remove(&(root, owner));
+                        remove(owner, cid(root))
+                    }
+                };
+                requests.push(Request::once(Command::Catalog(Box::new(change))));
+            }
+            machine.entry(requests);
+
+            for root in 0..2 {
+                let most = wanted.iter().filter(|((held, _), _)| *held == root).map(|(_, copies)| *copies).max();
+                prop_assert_eq!(machine.target(cid(root)), most);
+            }
+        }
+
+        for (root, owner) in wanted.into_keys() {
+            machine.change(remove(owner, cid(root)));
+        }
+        prop_assert!(machine.pinned_roots().is_empty());
+        prop_assert!(KvTables(machine.kv).range(META, b"pin/", Some(b"pin0"), 1).unwrap().is_empty());
+    }
+}

@@ -1,0 +1,126 @@
+//! `/api/v1/cluster/usage`: the bytes that the cluster keeps, by owner and by member.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use axum::{Json, extract::State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::why::OwnerReply;
+use crate::{
+    base::PeerId,
+    cluster::{catalog::Owner, holds::RootUsage},
+    http::{HttpError, Route, Scope},
+    node::Node,
+};
+
+/// This file's rows of the route table.
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::get("/api/v1/cluster/usage", Scope::Read, "Show the bytes kept by owner and by member", usage)
+            .note("As `cluster usage`. The holders measure every root, so it takes longer with more pins."),
+    ]
+}
+
+/// The bytes that the cluster keeps.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct UsageReply {
+    /// The owners, the largest first; a root with several owners counts for each
+    pub owners: Vec<OwnerUsage>,
+    /// The masters and workers
+    pub members: Vec<MemberUsage>,
+    /// Roots that count with 0 bytes, because no member with a complete copy could measure them
+    pub unmeasured: u64,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct OwnerUsage {
+    #[serde(flatten)]
+    pub owner: OwnerReply,
+    /// The roots that it holds
+    pub roots: u64,
+    /// Their bytes
+    pub bytes: u64,
+    /// The bytes of all their complete copies
+    pub copied_bytes: u64,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct MemberUsage {
+    /// Peer ID of the member
+    pub peer: String,
+    /// `alive`, `suspect`, `lost` or `draining`; the copies of a member that is away are not counted
+    pub state: String,
+    /// Its complete copies
+    pub roots: u64,
+    /// Their bytes
+    pub bytes: u64,
+    /// The bytes that it has left, by its last report
+    pub disk_free: Option<u64>,
+    /// The smaller of its `storage.max` and its disk
+    pub disk_total: Option<u64>,
+}
+
+#[derive(Default)]
+struct Sum {
+    roots: u64,
+    bytes: u64,
+    copied_bytes: u64,
+}
+
+impl Sum {
+    fn add(&mut self, root: &RootUsage) {
+        let bytes = root.bytes.unwrap_or(0);
+        self.roots += 1;
+        self.bytes = self.bytes.saturating_add(bytes);
+        self.copied_bytes = self.copied_bytes.saturating_add(bytes.saturating_mul(root.holders.len() as u64));
+    }
+}
+
+async fn usage(State(node): State<Node>) -> Result<Json<UsageReply>, HttpError> {
+    let cluster = &node.online()?.cluster;
+    let mut reply = UsageReply::default();
+    let mut by_owner: BTreeMap<OwnerReply, Sum> = BTreeMap::new();
+    let mut by_member: BTreeMap<PeerId, Sum> = BTreeMap::new();
+
+    let mut after = None;
+    loop {
+        let (roots, next) = cluster.usage(after).await?;
+        for root in &roots {
+            let owners = root.owners.iter().map(|owner| OwnerReply::from(Owner::parse(owner)));
+            for owner in owners.chain(root.owners.is_empty().then(|| OwnerReply::task_result(None))) {
+                by_owner.entry(owner).or_default().add(root);
+            }
+            for holder in &root.holders {
+                by_member.entry(*holder).or_default().add(root);
+            }
+            reply.unmeasured += u64::from(root.bytes.is_none());
+        }
+
+        after = next;
+        if after.is_none() {
+            break;
+        }
+    }
+
+    for (owner, Sum { roots, bytes, copied_bytes }) in by_owner {
+        reply.owners.push(OwnerUsage { owner, roots, bytes, copied_bytes });
+    }
+    reply.owners.sort_by_key(|owner| Reverse(owner.bytes));
+
+    let reports = cluster.resources().await?;
+    let disks: BTreeMap<_, _> = reports.into_iter().map(|report| (report.peer, report.resources)).collect();
+    for member in cluster.status().await?.members {
+        let sum = by_member.remove(&member.peer).unwrap_or_default();
+        let disk = disks.get(&member.peer);
+        reply.members.push(MemberUsage {
+            peer: member.peer.to_string(),
+            state: member.state,
+            roots: sum.roots,
+            bytes: sum.bytes,
+            disk_free: disk.map(|disk| disk.disk_free),
+            disk_total: disk.map(|disk| disk.disk_total),
+        });
+    }
+    Ok(Json(reply))
+}

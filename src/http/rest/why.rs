@@ -1,0 +1,189 @@
+//! `/api/v1/why`: the holds that keep a CID, on this node and in its cluster.
+
+use axum::{Json, extract::State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::cluster_pins::{CopyReply, ReplicasReply};
+use crate::{
+    base::{Cid, cid},
+    cluster::{
+        Cluster,
+        catalog::{Owner, PinDetails},
+        holds::ClusterHolds,
+    },
+    http::{HttpError, Route, Scope, params::Params},
+    node::Node,
+    store::pins::{OwnerKind, same_root},
+};
+
+/// The most holds of this node that are listed.
+const MAX_LOCAL_HOLDS: usize = 1_000;
+
+/// This file's rows of the route table.
+pub(super) fn rows() -> Vec<Route> {
+    vec![
+        Route::get("/api/v1/why", Scope::Read, "List what keeps a CID", why)
+            .text("cid", "A root, or a block below one")
+            .required()
+            .note("As `why`."),
+    ]
+}
+
+/// What keeps a CID.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct WhyReply {
+    /// The CID
+    pub cid: String,
+    /// Whether this node stores its block
+    pub stored: bool,
+    /// The holds of this node
+    pub node: Vec<NodeHold>,
+    /// The roots that the cluster holds: the CID, and those that contain it
+    pub cluster: Vec<HeldRoot>,
+    /// Why the lists may be incomplete; empty if they are complete
+    pub gaps: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct OwnerReply {
+    /// The kind of owner, such as `pin`, `request`, `followed_name`, `version`, `job`, `task_result` or `files`
+    pub kind: String,
+    /// Which one: the value of `--owner`, a token, a dataset or model, a job or a task; of a node's own pin, its name
+    pub owner: Option<String>,
+}
+
+impl OwnerReply {
+    pub(super) fn task_result(task: Option<String>) -> Self {
+        OwnerReply { kind: OwnerKind::TaskResult.as_str().into(), owner: task }
+    }
+}
+
+impl From<Owner> for OwnerReply {
+    fn from(owner: Owner) -> Self {
+        let (kind, owner) = match owner {
+            Owner::User => (OwnerKind::Pin.as_str(), None),
+            Owner::Named(name) => (OwnerKind::Pin.as_str(), Some(name)),
+            Owner::Requests(token) => (OwnerKind::Request.as_str(), Some(token)),
+            Owner::Versions(name) => (OwnerKind::Version.as_str(), Some(name)),
+            Owner::Followed => ("followed_name", None),
+            Owner::Job(job) | Owner::Checkpoint { job, .. } => ("job", Some(job)),
+        };
+        OwnerReply { kind: kind.into(), owner }
+    }
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct NodeHold {
+    #[serde(flatten)]
+    pub owner: OwnerReply,
+    /// The held root that contains the CID; null if the CID itself is held
+    pub inside: Option<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct HeldRoot {
+    /// The held root that contains the CID; null if the CID itself is held
+    pub inside: Option<String>,
+    /// Its holds
+    pub holds: Vec<ClusterHold>,
+    /// The number of copies that the cluster keeps: the largest of its holds
+    pub target: u32,
+    /// The members that have it or are to have it
+    pub copies: Vec<CopyReply>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ClusterHold {
+    #[serde(flatten)]
+    pub owner: OwnerReply,
+    /// Its name
+    pub name: Option<String>,
+    /// When it expires, in milliseconds since 1970
+    pub expires_ms: Option<u64>,
+    /// The number of copies that it asks for, if it has one of its own
+    pub copies: Option<u8>,
+    /// The root that replaces it; the hold ends when that is copied
+    pub replaced_by: Option<String>,
+}
+
+fn inside(cid: &Cid, root: &Cid) -> Option<String> {
+    (!same_root(cid, root)).then(|| root.to_string())
+}
+
+async fn why(State(node): State<Node>, params: Params) -> Result<Json<WhyReply>, HttpError> {
+    let cid = cid::parse(params.text("cid").ok_or_else(|| HttpError::invalid("'cid' is required"))?)?;
+    let stored = node.repo().blocks().has(&cid).await?;
+    let mut reply = WhyReply { cid: cid.to_string(), stored, ..WhyReply::default() };
+
+    let mut holds = node.content().holds_on(cid).await?;
+    holds.extend(node.content().holds_above(cid).await?);
+    if holds.len() > MAX_LOCAL_HOLDS {
+        reply.gaps.push(format!("only {MAX_LOCAL_HOLDS} of this node's {} holds are listed", holds.len()));
+    }
+    for hold in holds.into_iter().take(MAX_LOCAL_HOLDS) {
+        // The name of a copy is an id that users never see.
+        let kind = hold.owner.kind;
+        let owner = Some(hold.owner.name).filter(|name| !name.is_empty() && kind != OwnerKind::ClusterCopy);
+        let owner = OwnerReply { kind: kind.as_str().into(), owner };
+        reply.node.push(NodeHold { owner, inside: inside(&cid, &hold.root) });
+    }
+
+    if Cluster::role_on_disk(node.repo().dir())?.is_some() {
+        match node.online() {
+            Ok(online) => match online.cluster.why(cid).await {
+                Ok(holds) => reply.add_cluster(&cid, holds),
+                Err(error) => reply.gaps.push(format!("the cluster's holds are not listed: {error}")),
+            },
+            Err(_) => reply.gaps.push("the cluster's holds are not listed: start this member's daemon".into()),
+        }
+    }
+    Ok(Json(reply))
+}
+
+impl WhyReply {
+    fn add_cluster(&mut self, cid: &Cid, holds: ClusterHolds) {
+        self.cluster.extend(holds.pins.into_iter().map(|pin| pinned_root(cid, pin)));
+
+        for result in holds.results {
+            let owner = OwnerReply::task_result(Some(result.task.to_string()));
+            let copy = |peer: String| CopyReply { peer, state: "pinned".into(), reason: None, zone: None };
+            self.cluster.push(HeldRoot {
+                inside: inside(cid, &result.root),
+                holds: vec![ClusterHold { owner, name: None, expires_ms: None, copies: None, replaced_by: None }],
+                target: result.holders.len().max(1) as u32,
+                copies: result.holders.iter().map(|peer| copy(peer.to_string())).collect(),
+            });
+        }
+
+        if holds.is_cut_off {
+            self.gaps.push("the cluster may have more holds than are listed".into());
+        }
+        for peer in holds.silent {
+            self.gaps.push(format!("{peer} did not say whether its copies contain the CID"));
+        }
+    }
+}
+
+fn pinned_root(cid: &Cid, pin: PinDetails) -> HeldRoot {
+    let root = pin.status.cid;
+
+    let mut holds = Vec::new();
+    for entry in &pin.entries {
+        let Some(hold) = entry.history().into_iter().rfind(|hold| hold.cid == root) else { continue };
+        let owner = match Owner::parse(&hold.id.owner) {
+            Owner::Followed => OwnerReply { owner: Some(hold.id.key), ..Owner::Followed.into() },
+            owner => owner.into(),
+        };
+        holds.push(ClusterHold {
+            owner,
+            name: hold.name,
+            expires_ms: hold.expires_ms,
+            copies: hold.pool.and_then(|pool| pool.own_target()),
+            replaced_by: (entry.cid != root).then(|| entry.cid.to_string()),
+        });
+    }
+
+    let status = ReplicasReply::detailed(pin);
+    HeldRoot { inside: inside(cid, &root), holds, target: status.target, copies: status.copies }
+}
