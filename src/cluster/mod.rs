@@ -366,6 +366,11 @@ impl Cluster {
         Ok(member_file::load(dir)?.map(|file| file.role))
     }
 
+    /// The encoded certificate of the membership in the repo at `dir`.
+    pub(crate) fn certificate_on_disk(dir: &Path) -> Result<Option<Vec<u8>>, ClusterError> {
+        Ok(member_file::load(dir)?.map(|file| crate::base::cbor::to_vec(&file.certificate)))
+    }
+
     /// Whether the repo at `dir` has a membership whose certificate has expired, by this machine's clock.
     pub(crate) fn has_expired_on_disk(dir: &Path) -> Result<bool, ClusterError> {
         let expires_ms = member_file::load(dir)?.and_then(|file| file.certificate.expires_ms);

@@ -121,7 +121,7 @@ impl Content {
             let content = content.clone();
             async move {
                 let Some(mut page) = pages.try_next().await? else { return Ok(None) };
-                page.retain(|hold| hold.owner.kind.is_complete() && !hold.owner.kind.is_transient());
+                page.retain(|hold| hold.owner.kind.is_promise());
                 page.retain(|hold| seen.insert(&to_v1(&hold.root)));
 
                 let pins = spawn_blocking(move || content.as_new_pins(&page)).await.map_err(ContentError::joined)??;

@@ -61,6 +61,7 @@ use std::{
 
 pub(crate) use add::CONCURRENT_PINS;
 pub(crate) use block_reader::BlockReader;
+pub(crate) use block_source::{Sender, channel_stream, stream_closed};
 pub use blocks::BlockFormat;
 pub use car::{CarImport, ExportOptions, ImportStats};
 pub(crate) use cid_set::CidSet;

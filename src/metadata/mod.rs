@@ -26,6 +26,7 @@ pub mod sync;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod transfer;
 pub mod wire;
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -41,6 +42,7 @@ pub use error::MetadataError;
 pub use query::{Order, Query};
 pub use record::{Entry, Property, Record, Stamp};
 pub use store::{Found, Totals};
+pub(crate) use transfer::RecordPage;
 
 use store::Store;
 

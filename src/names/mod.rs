@@ -19,6 +19,7 @@ mod resolve;
 mod routers;
 mod service;
 mod table;
+mod transfer;
 
 use std::{
     collections::HashMap,
@@ -32,6 +33,7 @@ pub use options::{NameOptions, PublishOptions};
 pub use path::{ContentPath, Name, Root};
 pub use publish::Published;
 pub use routers::{Copies, RecordRouter};
+pub(crate) use transfer::ExportedName;
 
 use self::{
     cache::Cache,

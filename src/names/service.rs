@@ -140,7 +140,7 @@ async fn republish(names: &Names, name: PeerId) -> Result<(), NameError> {
 
 /// Adopts `current` if it is newer, and extends the record's validity if its key is here. The sequence number stays, so
 /// a node that has missed an update never overrides it. Returns the record unless it has expired.
-fn renew(
+pub(super) fn renew(
     inner: &Inner,
     name: PeerId,
     stored: &mut Option<Row>,

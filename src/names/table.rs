@@ -46,7 +46,7 @@ impl Row {
         Some(Row { record: Record::decode(&record).ok()?, renewal })
     }
 
-    fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         cbor::to_vec(&StoredRow { record: self.record.bytes().clone(), renewal: self.renewal.clone() })
     }
 

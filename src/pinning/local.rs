@@ -1,5 +1,7 @@
 //! The pin requests of a node without a cluster: a catalog in its repo, and a hold on each root that has been fetched.
 
+pub(super) mod transfer;
+
 use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,

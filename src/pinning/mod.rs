@@ -18,6 +18,7 @@ pub mod wire;
 use std::sync::Arc;
 
 pub use error::PinningError;
+pub(crate) use local::transfer::{export_requests, import_requests};
 pub use requests::Account;
 
 use crate::{base::Tasks, cluster::Cluster, config::PinOptions, content::Content, names::Names, net::Net};

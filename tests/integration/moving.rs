@@ -108,7 +108,7 @@ fn a_repo_export_round_trips() {
     let mut names: Vec<_> =
         fs::read_dir(&one).unwrap().map(|f| f.unwrap().file_name().into_string().unwrap()).collect();
     names.sort();
-    assert_eq!(names, ["blocks.car", "pins.jsonl", "repo.json"]);
+    assert_eq!(names, ["blocks.car", "pins.jsonl", "repo.json", "state.bin"]);
     let manifest: Value = serde_json::from_slice(&fs::read(one.join("repo.json")).unwrap()).unwrap();
     assert_eq!((&manifest["format"], &manifest["version"]), (&json!("ipfs-kit-repo"), &json!(1)));
     assert_eq!(manifest["files_root"].as_str().unwrap(), all.files);

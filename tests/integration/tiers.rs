@@ -114,6 +114,45 @@ fn nothing_that_is_kept_depends_on_the_cache() {
 }
 
 #[test]
+fn the_files_tree_takes_its_blocks_out_of_the_cache() {
+    let folder = tempfile::tempdir().unwrap();
+    let source = start(&folder.path().join("source"), "");
+    let reader = start(&folder.path().join("reader"), "cache.disk_size: 8MiB");
+    reader.ok(&["connect", &source.address()]);
+    // Each file has a root and three leaves.
+    let data = [1, 2, 3, 4].map(|seed| content(seed, 600));
+    let cids = data.each_ref().map(|data| add(&source, data, &[]));
+    let copy = |node: &Daemon, cid: &str| node.ok(&["files", "cp", &format!("/ipfs/{cid}"), &format!("/{cid}")]);
+    let is_stored = |cid: &str| {
+        let stored = String::from_utf8(reader.ok(&["refs", "local"])).unwrap();
+        String::from_utf8(source.ok(&["refs", cid])).unwrap().lines().all(|leaf| stored.contains(leaf))
+    };
+
+    copy(&source, &cids[0]);
+    let root = String::from_utf8(source.ok(&["files", "stat", "--hash", "/"])).unwrap();
+    cat(&reader, &format!("{}/{}", root.trim(), cids[0]));
+    assert!(!is_stored(&cids[0]));
+    reader.ok(&["files", "chroot", "--confirm", root.trim()]);
+    assert!(is_stored(&cids[0]));
+
+    cat(&reader, &cids[1]);
+    copy(&reader, &cids[1]);
+    assert!(is_stored(&cids[1]));
+
+    // These two are read after their copy.
+    copy(&reader, &cids[2]);
+    cat(&reader, &cids[2]);
+    let export = reader.json(&["repo", "export", folder.path().join("export").to_str().unwrap()]);
+    assert!(export["bytes"].as_u64().unwrap() > 3 * 600 * 1024, "{export}");
+    copy(&reader, &cids[3]);
+    cat(&reader, &cids[3]);
+
+    reader.ok(&["cache", "clear"]);
+    reader.ok(&["repo", "gc"]);
+    assert!(cids.map(|cid| reader.ok(&["--offline", "cat", &cid])) == data);
+}
+
+#[test]
 fn the_settings_of_the_python_package_take_effect() {
     let folder = tempfile::tempdir().unwrap();
     let settings = "resources: {max_memory: 1GB, max_storage: 100GB}\ncache: {memory_size: 500MB, disk_size: 5GB}\n\

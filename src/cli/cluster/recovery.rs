@@ -27,7 +27,8 @@ use crate::{
 #[derive(Subcommand, Debug)]
 pub enum RecoveryCommand {
     /// Write the cluster's state and key into a new file; needs a master's daemon
-    #[command(after_help = json_help::<BackupOutput>("The file lets any node join as a master: keep it secret. It has members, settings, pins and tasks, but no content.
+    #[command(after_help = json_help::<BackupOutput>("The file lets any node join as a master: keep it secret. It has members, settings, tokens, pins, pin requests, tasks,
+jobs, and the versions and aliases of datasets and models. Content and metadata records are in the members' 'repo export'.
 
 Examples:
   ipfs-kit cluster backup monday.cluster"))]
@@ -101,7 +102,10 @@ pub async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Fail
         RecoveryCommand::Restore { file } => {
             let repo = open(context).await?;
             let restored = Cluster::restore(&repo, &file).await;
-            finish(repo, restored, context).await
+            finish(repo, restored, context).await?;
+            context
+                .note("a backup has no content or metadata records; 'ipfs-kit repo import' adds those of lost members");
+            Ok(())
         }
     }
 }
@@ -123,7 +127,9 @@ async fn backup(file: &Path, context: &Context) -> Result<(), Failure> {
     }
     part.commit(false).map_err(failed)?;
     let output = BackupOutput { file: file.display().to_string(), size };
-    context.show(&output, || format!("{}: {}", output.file, output::bytes(output.size)))
+    context.show(&output, || format!("{}: {}", output.file, output::bytes(output.size)))?;
+    context.note("not in this backup: content, metadata records and names; run 'ipfs-kit repo export' on each member");
+    Ok(())
 }
 
 /// Opens the repo, which no daemon may use.

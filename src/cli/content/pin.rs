@@ -79,7 +79,7 @@ Examples:
         #[arg(action = ArgAction::Set, value_name = "BOOL")]
         unpin: bool,
     },
-    /// Check that recursive pins, or the given DAGs, are complete and undamaged
+    /// Check that all kept content, or the given DAGs, is complete and undamaged
     #[command(after_help = json_help::<Listing<VerifiedPin>>(
         "Reads and hashes every block, without the network. The given DAGs need not be pinned.
 The exit code is 1 when something is broken.
@@ -90,7 +90,7 @@ Examples:
   ipfs-kit pin verify --verbose      whole pins too
   ipfs-kit pin verify --quiet        the CIDs of broken pins alone"))]
     Verify {
-        /// CIDs, or paths below them [default: all recursive pins]
+        /// CIDs, or paths below them [default: recursive pins, versions, pin requests, cluster copies, results]
         #[arg(value_name = "CID[/PATH]")]
         paths: Vec<String>,
     },

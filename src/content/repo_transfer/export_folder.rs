@@ -1,9 +1,11 @@
 //! [`ExportWriter`] writes an export folder atomically, [`ExportFolder`] reads it as the source of an import.
 //!
-//! `repo.json` is the manifest; `pins.jsonl` has one pin per line; `blocks.car` is one CARv1 of every block; `keys/`
-//! and `identity.key` exist if keys were requested. See `docs/reference/repo-export.md`.
+//! `repo.json` is the manifest; `pins.jsonl` has one pin per line; `blocks.car` is one CARv1 of every block; `state.bin`
+//! has what the layers above store; `keys/` and `identity.key` exist if keys were requested.
+//! See `docs/reference/repo-export.md`.
 
 use std::{
+    collections::HashSet,
     fs::{self, File},
     io::{self, Read, Seek, Write},
     path::{Path, PathBuf},
@@ -55,6 +57,7 @@ const MAX_LISTED: usize = 1000;
 const MANIFEST: &str = "repo.json";
 const PINS: &str = "pins.jsonl";
 const BLOCKS: &str = "blocks.car";
+pub(crate) const STATE_FILE: &str = "state.bin";
 const KEYS: &str = "keys";
 const IDENTITY: &str = "identity.key";
 
@@ -79,6 +82,16 @@ pub struct Manifest {
     pub bytes: u64,
     /// The first thousand damaged blocks, which are not in the export.
     pub left_out: Vec<String>,
+}
+
+/// All keys of `repo.json`.
+#[derive(Serialize, Deserialize)]
+struct ManifestFile {
+    #[serde(flatten)]
+    manifest: Manifest,
+    /// Whether the export has a [`STATE_FILE`], whose loss would go unnoticed otherwise.
+    #[serde(default)]
+    state: bool,
 }
 
 impl Manifest {
@@ -171,6 +184,11 @@ impl ExportWriter {
         Ok(ExportWriter { to: to.into(), partial, car, pins: io::BufWriter::new(pins) })
     }
 
+    /// Where the caller writes and syncs the [`STATE_FILE`].
+    pub(crate) fn state_path(&self) -> PathBuf {
+        self.partial.join(STATE_FILE)
+    }
+
     /// Appends to the archive.
     pub fn car(&mut self, bytes: &[u8]) -> Result<(), ContentError> {
         self.car.write_all(bytes).map_err(file_error(&self.partial.join(BLOCKS)))
@@ -224,7 +242,8 @@ impl ExportWriter {
         let error = file_error(&self.partial);
         self.pins.flush().and_then(|()| self.pins.get_ref().sync_all()).map_err(&error)?;
         self.car.sync_all().map_err(&error)?;
-        let mut text = serde_json::to_vec_pretty(&manifest).expect("plain data becomes JSON");
+        let whole = ManifestFile { manifest: manifest.clone(), state: self.state_path().exists() };
+        let mut text = serde_json::to_vec_pretty(&whole).expect("plain data becomes JSON");
         text.push(b'\n');
         let mut file = File::create_new(self.partial.join(MANIFEST)).map_err(&error)?;
         file.write_all(&text).and_then(|()| file.sync_all()).map_err(&error)?;
@@ -250,7 +269,9 @@ fn remove_interrupted(partial: &Path) -> Result<(), ContentError> {
     };
     for entry in entries {
         let name = entry.map_err(file_error(partial))?.file_name();
-        if ![MANIFEST, PINS, BLOCKS, KEYS, IDENTITY].iter().any(|ours| name == *ours) && name != "identity.tmp" {
+        if ![MANIFEST, PINS, BLOCKS, STATE_FILE, KEYS, IDENTITY].iter().any(|ours| name == *ours)
+            && name != "identity.tmp"
+        {
             return Err(ContentError::Exists { path: partial.into(), found: "no export that was interrupted" });
         }
     }
@@ -261,7 +282,10 @@ fn remove_interrupted(partial: &Path) -> Result<(), ContentError> {
 pub struct ExportFolder {
     dir: PathBuf,
     manifest: Manifest,
+    has_state: bool,
     keys_taken: bool,
+    /// The roots and names of recursive pins that are not imported.
+    ignored_pins: HashSet<(Cid, Option<String>)>,
     /// Unreadable lines of the pin list.
     bad_pins: Mutex<Vec<Skipped>>,
 }
@@ -284,12 +308,35 @@ impl ExportFolder {
         let mut text = Vec::new();
         file.take(MAX_MANIFEST_BYTES).read_to_end(&mut text).map_err(file_error(&path))?;
         let manifest = Manifest::read(dir, &text)?;
-        Ok(ExportFolder { dir: dir.into(), manifest, keys_taken: false, bad_pins: Mutex::default() })
+        let has_state =
+            serde_json::from_slice(&text).is_ok_and(|file: ManifestFile| file.state) || dir.join(STATE_FILE).exists();
+        Ok(ExportFolder {
+            dir: dir.into(),
+            manifest,
+            has_state,
+            keys_taken: false,
+            ignored_pins: HashSet::new(),
+            bad_pins: Mutex::default(),
+        })
     }
 
     /// Set when the caller imports the keys, so that they are not reported as skipped.
     pub fn keys_taken(self, keys_taken: bool) -> ExportFolder {
         ExportFolder { keys_taken, ..self }
+    }
+
+    /// The same export without these recursive pins, by root and name.
+    pub(crate) fn without_pins(self, ignored_pins: HashSet<(Cid, Option<String>)>) -> ExportFolder {
+        ExportFolder { ignored_pins, ..self }
+    }
+
+    fn ignores(&self, pin: &Pin) -> bool {
+        pin.kind == PinKind::Recursive && self.ignored_pins.contains(&(pin.cid, pin.name.clone()))
+    }
+
+    /// Its [`STATE_FILE`]; exports of older builds have none.
+    pub(crate) fn state(&self) -> Result<Option<File>, ContentError> {
+        self.has_state.then(|| self.open_file(STATE_FILE)).transpose()
     }
 
     /// The manifest.
@@ -423,6 +470,7 @@ impl ImportSource for ExportFolder {
             stream::try_unfold(state, move |(mut rows, mut count)| async move {
                 loop {
                     match rows.next() {
+                        Ok(Some(pin)) if self.ignores(&pin) => count += 1,
                         Ok(Some(pin)) => return Ok(Some((pin, (rows, count + 1)))),
                         Ok(None) => break,
                         // The other lines are valid.

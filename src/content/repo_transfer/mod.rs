@@ -44,6 +44,7 @@ use serde::{Deserialize, Serialize};
 
 pub use error::TransferError;
 pub use export::{ExportPiece, Exported};
+pub(crate) use export_folder::STATE_FILE;
 pub use export_folder::{ExportFolder, ExportWriter, Manifest, PinRow};
 pub use kubo::{KuboFolder, KuboKeys, NamedKey};
 
@@ -116,7 +117,7 @@ pub enum FilesImport {
 /// An item that was not imported.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Skipped {
-    /// `pin`, `files`, `key`, `block`, or `archive` for what has no CID.
+    /// `pin`, `files`, `key`, `block`, `state`, or `archive` for what has no CID.
     pub what: String,
     /// Its CID or name.
     pub name: String,

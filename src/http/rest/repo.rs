@@ -60,6 +60,12 @@ pub async fn export(State(node): State<Node>, params: Params) -> Result<Response
     reply::stream(StreamType::Bytes, params.trailers, Box::pin(pieces)).await
 }
 
+/// Exports everything else that users have stored, as the bytes of one file.
+pub async fn export_state(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
+    let pieces = node.export_state().map(|piece| piece.map_err(HttpError::from));
+    reply::stream(StreamType::Bytes, params.trailers, Box::pin(pieces)).await
+}
+
 /// Imports another repo; the reply has one event a line.
 pub async fn import(
     State(node): State<Node>,
@@ -81,7 +87,11 @@ pub async fn import(
         None => FilesImport::AsRoot,
     };
     let origin: Arc<dyn ImportSource> = match from {
-        ImportFrom::Export(dir) => Arc::new(ExportFolder::open(&absolute(dir)?)?.keys_taken(keys_taken)),
+        ImportFrom::Export(dir) => {
+            let export = ExportFolder::open(&absolute(dir)?)?.keys_taken(keys_taken);
+            let lines = node.import_export(export, files).map(|line| line.map_err(HttpError::from));
+            return reply::lines(params.trailers, lines).await;
+        }
         ImportFrom::KuboFolder(dir) => {
             let scratch = node.repo().scratch()?;
             Arc::new(KuboFolder::open(&absolute(dir)?, scratch).await?.keys_taken(keys_taken))

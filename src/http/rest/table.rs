@@ -61,6 +61,9 @@ fn node() -> Vec<Route> {
         Route::post("/api/v1/repo/export", Admin, "Export the repo", repo::export)
             .note("Every block, the pins and the root of the files tree, as frames.")
             .bytes("text/plain"),
+        Route::post("/api/v1/repo/export/state", Admin, "Export the repo's other data", repo::export_state)
+            .note("Metadata, datasets, models, pin requests and names: the file `state.bin` of an export.")
+            .bytes("text/plain"),
         Route::post("/api/v1/repo/import", Admin, "Import another repo", repo::import)
             .note(r#"`from` is `{"export": FOLDER}`, `{"kubo_folder": FOLDER}` or `{"kubo_api": URL}`."#)
             .lines::<ImportEvent>(),

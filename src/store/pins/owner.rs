@@ -81,6 +81,16 @@ impl OwnerKind {
         !matches!(self, OwnerKind::Files | OwnerKind::Operation)
     }
 
+    /// Whether the node has promised to keep the whole DAG. Exports, tiers and `pin verify` cover these holds.
+    pub(crate) fn is_promise(self) -> bool {
+        self.is_complete() && !self.is_transient()
+    }
+
+    /// Whether an export has the owner too. An import turns the other promises into pins.
+    pub(crate) fn is_exported(self) -> bool {
+        matches!(self, OwnerKind::Request | OwnerKind::Version | OwnerKind::Push | OwnerKind::Library)
+    }
+
     /// Whether such a hold ends with the work that made it.
     pub(crate) fn is_transient(self) -> bool {
         matches!(self, OwnerKind::Attempt | OwnerKind::LocalResult | OwnerKind::Operation)

@@ -1,5 +1,6 @@
 //! Managed cluster pins, the Pinning Service API and its client, between real daemons.
 
+mod backup;
 mod catalog;
 mod copies;
 mod holds;

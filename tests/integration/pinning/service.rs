@@ -15,11 +15,11 @@ impl Tenant<'_> {
         (status, serde_json::from_str(&reply).unwrap_or_default())
     }
 
-    fn get(&self, rest: &str) -> Value {
+    pub fn get(&self, rest: &str) -> Value {
         self.call("GET", rest, &Value::Null).1
     }
 
-    fn delete(&self, path: &str) -> u16 {
+    pub fn delete(&self, path: &str) -> u16 {
         self.call("DELETE", path, &Value::Null).0
     }
 
@@ -30,7 +30,7 @@ impl Tenant<'_> {
         format!("/{}", text(&reply["requestid"]))
     }
 
-    fn wait(&self, path: &str, status: &str) -> Value {
+    pub fn wait(&self, path: &str, status: &str) -> Value {
         eventually(status, || Some(self.get(path)).filter(|reply| reply["status"] == status))
     }
 }

@@ -6,25 +6,27 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::totals::totals;
 use crate::{
     base::PeerId,
     cli::{
         Context, Failure, Need, json_help,
-        output::{
-            self,
-            progress::{Progress, ProgressArg},
-        },
+        output::progress::{Progress, ProgressArg},
         reach,
     },
+    content::repo_transfer::ExportWriter,
     http::ClientError,
+    node::state_transfer::{Omission, StateCounts},
 };
 
-/// Writes the whole repo into a new folder: one archive (CARv1) of every block, the pins, the files tree's root.
+/// Writes the whole repo into a new folder: blocks, pins, files tree, metadata, datasets, models, pin requests, names.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<ExportOutput>(
     "The folder appears when it is complete and durable. The repo can be used and changed during the export.
 Keys are exported only with --with-keys: anyone who reads them can impersonate this node.
-The exit code is 1 when damaged or lost blocks were left out.
+The output names what the node stores and the export lacks, such as settings and tokens, and how to keep it.
+Bans and scores of peers, and the cache of job results, are never exported.
+The exit code is 1 when damaged or lost data was left out.
 
 Examples:
   ipfs-kit repo export backup
@@ -60,6 +62,9 @@ struct ExportOutput {
     damaged: u64,
     /// CID of such a block; the first thousand
     left_out: Vec<String>,
+    #[serde(flatten)]
+    state: StateCounts,
+    not_exported: Vec<Omission>,
 }
 
 pub async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
@@ -72,12 +77,19 @@ pub async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
     let peer: PeerId = id.parse().map_err(|_| ClientError::Malformed { reason: format!("its id is {id:?}") })?;
     let progress = Progress::new(context, args.progress, "exported", 1);
     let client = node.client().clone().with_timeout(context.timeout_or(None));
-    let written = client.repo_export(&args.dir, |bytes| progress.bytes(bytes));
+    let writer = ExportWriter::begin(&args.dir).map_err(ClientError::from)?;
+    let state = client.export_state(&writer).await?;
+    let written = client.export_content(writer, |bytes| progress.bytes(bytes));
     let (mut writer, done) = written.await?;
     drop(progress);
     let keys = if args.with_keys { writer.keys(&repo).map_err(ClientError::from)? } else { Vec::new() };
     writer.finish(&peer, &done).map_err(ClientError::from)?;
     node.close().await;
+
+    let mut not_exported = state.omitted;
+    if !args.with_keys {
+        not_exported.insert(0, Omission::new("private keys", "pass --with-keys"));
+    }
     let output = ExportOutput {
         path: args.dir.display().to_string(),
         peer_id: peer.to_string(),
@@ -88,25 +100,35 @@ pub async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
         keys,
         damaged: done.damaged,
         left_out: done.left_out,
+        state: state.counts,
+        not_exported,
     };
     context.show(&output, || output.text(args.with_keys))?;
-    match output.damaged {
-        0 => Ok(()),
-        n => Err(Failure::new(format!(
-            "{n} damaged or lost blocks were left out ({}); all else is in the export; 'ipfs-kit pin verify' says what they belong to",
+
+    let mut losses = state.failed;
+    if output.damaged > 0 {
+        losses.push(format!(
+            "{} damaged or lost blocks were left out ({}); 'ipfs-kit pin verify' says what they belong to",
+            output.damaged,
             output.left_out.join(", ")
-        ))),
+        ));
     }
+    if losses.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(format!("{}; all else is in the export", losses.join("; "))))
 }
 
 impl ExportOutput {
     fn text(&self, with_keys: bool) -> String {
-        let ExportOutput { path, blocks, bytes, pins, keys, .. } = self;
-        let keys = match (with_keys, keys.len()) {
-            (false, _) => "without keys".to_owned(),
-            (true, 0) => "and this node's key".to_owned(),
-            (true, n) => format!("this node's key and {n} more"),
-        };
-        format!("exported {blocks} blocks ({}) and {pins} pins, {keys}, to {path}", output::bytes(*bytes))
+        let mut text = format!("exported {} to {}", totals(self.blocks, self.bytes, self.pins, &self.state), self.path);
+        if with_keys {
+            text.push_str("\nkeys: self");
+            text.extend(self.keys.iter().map(|name| format!(", {name}")));
+        }
+        for Omission { what, remedy } in &self.not_exported {
+            text.push_str(&format!("\nnot exported: {what}; {remedy}"));
+        }
+        text
     }
 }

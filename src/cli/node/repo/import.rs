@@ -6,7 +6,7 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::KEYS_STAY;
+use super::{KEYS_STAY, totals::totals};
 use crate::{
     base::Keypair,
     cli::{
@@ -18,18 +18,19 @@ use crate::{
         reach,
     },
     config,
-    content::repo_transfer::{ExportFolder, ImportEvent, ImportProgress, KuboKeys, Skipped},
+    content::repo_transfer::{ExportFolder, KuboKeys, STATE_FILE, Skipped},
     http::{
         ClientError,
         model::moving::{ImportFrom, ImportRequest},
     },
+    node::state_transfer::{ImportLine, ImportedState, StateCounts},
     store::{Keys, Repo},
 };
 
 /// Most skipped items in the output; standard error names all of them.
 const NAMED: usize = 1000;
 
-/// Imports the blocks, pins and files tree of another repo. Nothing in this repo is replaced.
+/// Imports an export, or the blocks, pins and files tree of Kubo. Nothing in this repo is replaced.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<ImportOutput>(
     "Every block is hashed, and a pin is made when all of its blocks are durable. Run an interrupted import again
@@ -88,6 +89,10 @@ struct ImportOutput {
     left_behind: Vec<SkippedItem>,
     /// Number of items that were not imported
     left_behind_count: u64,
+    #[serde(flatten)]
+    state: StateCounts,
+    /// Something that needs attention, such as a name whose key is missing
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -116,31 +121,44 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
         report_skipped(left);
     }
     let mut lost = !left.is_empty();
+    let has_state = matches!(&from, ImportFrom::Export(dir) if dir.join(STATE_FILE).exists());
     let request =
         ImportRequest { from, files_to: args.files_to, without_files: args.without_files, keys_taken: args.with_keys };
     let progress = Progress::new(context, args.progress, "brought", 1);
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     let mut events = client.repo_import(&request).await?;
-    let (mut moved, mut whole, keys_left) = (ImportProgress::default(), false, left.len() as u64);
-    while let Some(event) = events.next::<ImportEvent>().await? {
+    let keys_left = left.len() as u64;
+    let mut done = None;
+    while let Some(event) = events.next::<ImportLine>().await? {
         match event {
-            ImportEvent::Progress(now) => progress.blocks(now.blocks, now.bytes),
-            ImportEvent::LeftBehind(one) => {
+            ImportLine::Progress(now) => progress.blocks(now.blocks, now.bytes),
+            ImportLine::LeftBehind(one) => {
                 lost |= one.what != "key" || args.with_keys;
                 report_skipped(&one);
                 if left.len() < NAMED {
                     left.push(one);
                 }
             }
-            ImportEvent::Done(now) => (moved, whole) = (now, true),
+            ImportLine::Done { content, state } => done = Some((content, state)),
         }
     }
     drop(progress);
-    if !whole {
+    let Some((moved, state)) = done else {
         let reason = "the import was interrupted; run it again to continue it".into();
         return Err(ClientError::Broken { reason }.into());
-    }
+    };
     node.close().await;
+
+    let is_state_ignored = has_state && state.is_none();
+    let ImportedState { counts, mut warnings } = state.unwrap_or_default();
+    if is_state_ignored {
+        let what = "metadata, datasets, models, pin requests and names";
+        warnings.push(format!("the daemon is too old to import {what}; upgrade it, and import again"));
+    }
+    for warning in &warnings {
+        output::write_stderr(&format!("warning: {warning}\n"));
+    }
+
     let skipped = |Skipped { what, name, reason }| SkippedItem { what, name, reason };
     let output = ImportOutput {
         blocks: moved.blocks,
@@ -154,6 +172,8 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
         keys,
         left_behind: left.into_iter().map(skipped).collect(),
         left_behind_count: moved.left_behind + keys_left,
+        state: counts,
+        warnings,
     };
     context.show(&output, || output.text())?;
     if lost {
@@ -164,8 +184,7 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
 
 impl ImportOutput {
     fn text(&self) -> String {
-        let bytes = output::bytes(self.bytes);
-        let mut out = format!("brought {} blocks ({bytes}) and {} pins", self.blocks, self.pins_brought);
+        let mut out = format!("imported {}", totals(self.blocks, self.bytes, self.pins_brought, &self.state));
         if self.pins_here > 0 {
             out.push_str(&format!("; {} pins were here already", self.pins_here));
         }

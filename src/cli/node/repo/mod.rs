@@ -5,6 +5,7 @@ mod gc;
 mod import;
 mod migrate;
 mod stat;
+mod totals;
 mod verify;
 mod version;
 

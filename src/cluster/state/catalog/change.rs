@@ -96,6 +96,11 @@ impl<'v, 'o> Writer<'v, 'o> {
         Ok(Ok(()))
     }
 
+    /// Adds an entry of an export as it is, unless its id is taken.
+    pub fn import(&mut self, entry: &Entry) -> Result<(), StateError> {
+        if self.catalog().get(&entry.id)?.is_some() { Ok(()) } else { self.insert(entry) }
+    }
+
     pub(super) fn insert(&mut self, entry: &Entry) -> Result<(), StateError> {
         self.remove(&entry.id)?;
         index::rows(entry).into_iter().for_each(|(key, value)| self.view.put(META, key, value));

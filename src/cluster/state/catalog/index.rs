@@ -76,6 +76,13 @@ impl Catalog<'_> {
         self.under(ENTRIES, limit)
     }
 
+    /// At most `limit` entries of all owners that follow `after`; none only at the end.
+    pub fn entries_after(self, after: Option<&EntryId>, limit: usize) -> Result<Vec<Entry>, StateError> {
+        let from = after.map_or_else(|| ENTRIES.to_vec(), |id| [key(ENTRIES, id), vec![0]].concat());
+        let rows = self.0.range(META, &from, Some(&end_of(ENTRIES)), limit)?;
+        rows.iter().map(|(_, value)| records::decode(META, value)).collect()
+    }
+
     pub fn owned_by(self, owner: &str, limit: usize) -> Result<Vec<EntryId>, StateError> {
         self.under(&key(ENTRIES, &EntryId::new(owner, "")), limit)
     }

@@ -1,0 +1,98 @@
+//! The records in a repo's export: all entries as they were signed, with the credentials that let members pass them on.
+
+use std::{collections::BTreeSet, ops::Bound};
+
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+
+use super::{
+    Entry, FILE, Metadata, MetadataError,
+    signature::{self, Verifier},
+    store::{MAX_CREDENTIAL_BYTES, Store},
+    tables::{ENTRIES, decode},
+};
+use crate::{
+    base::{Keypair, PeerId},
+    store::Durability,
+};
+
+/// Entries in a page; 8 MiB if all have the largest size.
+const PAGE: usize = 512;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RecordPage {
+    /// With the removals, so that no old copy of a record returns.
+    entries: Vec<Entry>,
+    credentials: Vec<(PeerId, ByteBuf)>,
+    /// The exported node, if it was in no cluster. Its records become those of the importing node, which could neither
+    /// change nor share them otherwise.
+    lone_author: Option<PeerId>,
+}
+
+impl RecordPage {
+    pub(crate) fn records(&self) -> u64 {
+        self.entries.iter().filter(|entry| entry.record.is_some()).count() as u64
+    }
+}
+
+impl Metadata {
+    /// The page after a key, which is empty at first, and the page's last key. `certificate` is this node's in its cluster.
+    pub(crate) async fn export_page(
+        &self,
+        after: Vec<u8>,
+        certificate: Option<Vec<u8>>,
+    ) -> Result<Option<(RecordPage, Vec<u8>)>, MetadataError> {
+        // Opening would create the file, and an export has to work on a full disk.
+        if matches!(self.inner.repo.dir().join(FILE).with_extension("redb").try_exists(), Ok(false)) {
+            return Ok(None);
+        }
+
+        let me = self.inner.repo.peer_id();
+        let read = move |store: &Store| {
+            let mut rows = store.kv.scan(ENTRIES, Bound::Excluded(&after), Bound::Unbounded, PAGE)?;
+            let entries = rows.iter().map(|(_, bytes)| decode(bytes)).collect::<Result<Vec<_>, _>>()?;
+
+            let mut credentials = Vec::new();
+            for author in BTreeSet::from_iter(entries.iter().map(|entry| entry.author)) {
+                let credential =
+                    if author == me { certificate.clone().map(ByteBuf::from) } else { store.credential(&author)? };
+                credentials.extend(credential.map(|credential| (author, credential)));
+            }
+
+            let page = RecordPage { entries, credentials, lone_author: certificate.is_none().then_some(me) };
+            Ok(rows.pop().map(|(last, _)| (page, last)))
+        };
+        self.on_own_thread(read).await
+    }
+
+    /// Verifies a page and stores its entries durably, unless this node has newer ones.
+    pub(crate) async fn import_page(&self, page: RecordPage) -> Result<(), MetadataError> {
+        let key = self.inner.repo.keypair().clone();
+        let RecordPage { entries, mut credentials, lone_author } = page;
+        let predecessor = lone_author.filter(|author| *author != self.inner.repo.peer_id());
+        credentials.retain(|(_, credential)| credential.len() <= MAX_CREDENTIAL_BYTES);
+
+        let write = move |store: &Store| {
+            let mut verifier = Verifier::default();
+            entries.iter().try_for_each(|entry| verifier.verify(entry))?;
+
+            let (inherited, others) = entries.into_iter().partition(|entry| Some(entry.author) == predecessor);
+            store.insert(sign_as_own(store, &key, inherited)?, &[], Durability::Immediate)?;
+            store.insert(others, &credentials, Durability::Immediate)?;
+            Ok(())
+        };
+        self.on_own_thread(write).await
+    }
+}
+
+/// Signs those entries anew, with their old times, about whose CIDs this node has no record of its own.
+fn sign_as_own(store: &Store, key: &Keypair, entries: Vec<Entry>) -> Result<Vec<Entry>, MetadataError> {
+    let me = key.public().to_peer_id();
+    let mut records = Vec::new();
+    for entry in entries {
+        if entry.record.is_some() && store.get(&entry.cid)?.iter().all(|known| known.author != me) {
+            records.push(((entry.cid, entry.record), entry.stamp));
+        }
+    }
+    signature::sign(key, records)
+}

@@ -1,0 +1,108 @@
+//! Streams the state of a running node, one part after the other.
+
+use bytes::Bytes;
+use futures::{TryStreamExt, stream::BoxStream};
+
+use super::{ExportedHold, Item, PartError, file};
+use crate::{
+    cluster::Cluster,
+    content::{ContentError, Sender, channel_stream, stream_closed},
+    node::Node,
+    pinning,
+    store::PinKind,
+};
+
+const REGISTRY_PIECE_BYTES: usize = 1 << 20;
+
+impl Node {
+    /// The bytes of the file of state.
+    pub(crate) fn export_state(&self) -> BoxStream<'static, Result<Bytes, ContentError>> {
+        let node = self.clone();
+        channel_stream(2, move |sender| Exporter { node, sender }.run())
+    }
+}
+
+struct Exporter {
+    node: Node,
+    sender: Sender<Bytes>,
+}
+
+impl Exporter {
+    async fn run(self) -> Result<(), ContentError> {
+        // A damaged table must not prevent the rescue of everything else.
+        let parts = [
+            ("the holds", self.holds().await),
+            ("the metadata records", self.records().await),
+            ("the datasets and models", self.registry().await),
+            ("the pin requests", self.requests().await),
+            ("the IPNS names", self.names().await),
+        ];
+        for (part, outcome) in parts {
+            if let Err(error) = outcome {
+                self.send(Item::Failed(format!("{part} could not be exported: {error}"))).await?;
+            }
+        }
+
+        for omission in self.node.omissions() {
+            self.send(Item::Omitted(omission)).await?;
+        }
+        self.send(Item::End).await
+    }
+
+    async fn send(&self, item: Item) -> Result<(), ContentError> {
+        let frame = file::encode(&item).map_err(|error| ContentError::Internal { what: error.to_string() })?;
+        self.sender.send(Ok(frame.into())).await.map_err(stream_closed)
+    }
+
+    async fn holds(&self) -> Result<(), PartError> {
+        let mut pages = self.node.content().hold_pages();
+        while let Some(page) = pages.try_next().await? {
+            let mut holds = Vec::new();
+            for hold in page.into_iter().filter(|hold| hold.owner.kind.is_exported()) {
+                let pin = self.node.repo().pins().get(&hold.root)?;
+                let is_pinned = pin.is_some_and(|pin| pin.kind == PinKind::Recursive);
+                holds.push(ExportedHold { owner: hold.owner.key(), root: hold.root, is_pinned });
+            }
+            if !holds.is_empty() {
+                self.send(Item::Holds(holds)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn records(&self) -> Result<(), PartError> {
+        let certificate = Cluster::certificate_on_disk(self.node.repo().dir())?;
+        let mut after = Vec::new();
+        while let Some((page, last)) = self.node.metadata().export_page(after, certificate.clone()).await? {
+            self.send(Item::Records(page)).await?;
+            after = last;
+        }
+        Ok(())
+    }
+
+    async fn registry(&self) -> Result<(), PartError> {
+        // The registry is in the metadata records.
+        let exported: Vec<u8> = Vec::new();
+        for piece in exported.chunks(REGISTRY_PIECE_BYTES) {
+            self.send(Item::Registry(Bytes::copy_from_slice(piece))).await?;
+        }
+        Ok(())
+    }
+
+    async fn requests(&self) -> Result<(), PartError> {
+        let mut after = None;
+        loop {
+            let page = pinning::export_requests(self.node.repo(), after).await?;
+            let Some(last) = page.last() else { return Ok(()) };
+            after = Some(last.id.clone());
+            self.send(Item::Requests(page)).await?;
+        }
+    }
+
+    async fn names(&self) -> Result<(), PartError> {
+        for name in self.node.names().export().await? {
+            self.send(Item::Name(name)).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,186 @@
+//! The backups of `docs/guides/backup.md`, from the first command to the last read.
+
+use std::{fs, process::Output};
+
+use serde_json::json;
+
+use super::{service::Tenant, *};
+use crate::common::binary;
+
+/// Runs a command in `folder` on one of its repos, with or without a daemon.
+fn on_repo(folder: &Path, repo: &str, line: &str) -> Output {
+    binary().current_dir(folder).args(["--repo", repo]).args(line.split_whitespace()).output().unwrap()
+}
+
+/// Standard output and standard error of a command that ends with this code.
+fn printed(output: Output, code: i32) -> String {
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+/// What [`store_everything`] has stored.
+struct Stored {
+    /// A pin request keeps it, a record describes it, and a name points to it.
+    cid: String,
+    request: String,
+    token: String,
+    name: String,
+}
+
+fn store_everything(node: &Daemon, token_options: &str) -> Stored {
+    let weights = node.repo.with_file_name("weights");
+    for (content, options) in [("first", "--alias production"), ("second", "")] {
+        fs::write(&weights, content).unwrap();
+        run(node, &format!("model push net {} {options}", weights.display()));
+    }
+
+    let cid = add(node, "requested");
+    run(node, &format!("meta put {cid} --title Report"));
+    run(node, "key gen blog");
+    let name =
+        String::from_utf8(node.ok(&["name", "publish", "-Q", "--allow-offline", "--key", "blog", &cid])).unwrap();
+
+    let ann = Tenant(node, token(node, &format!("ann {token_options}")));
+    let request = ann.post("", json!({"cid": cid, "name": "mine"}));
+    ann.wait(&request, "pinned");
+    Stored { cid, request, token: ann.1, name: name.trim().into() }
+}
+
+fn weights(node: &Daemon, reference: &str) -> String {
+    let out = tempfile::tempdir().unwrap();
+    run(node, &format!("model pull {reference} -o {}", out.path().display()));
+    fs::read_to_string(out.path().join("weights")).unwrap()
+}
+
+fn titles(node: &Daemon, cid: &str) -> Vec<String> {
+    column(&run(node, &format!("meta get {cid}"))["records"], "title")
+}
+
+fn assert_restored(node: &Daemon, stored: &Stored) {
+    assert_eq!([weights(node, "net@production"), weights(node, "net")], ["first", "second"]);
+    assert_eq!(titles(node, &stored.cid), ["Report"]);
+    assert_eq!(node.ok(&["cat", &format!("/ipns/{}", stored.name)]), b"requested");
+
+    let request = Tenant(node, stored.token.clone()).get(&stored.request);
+    assert_eq!([&request["status"], &request["pin"]["name"]], ["pinned", "mine"], "{request}");
+}
+
+fn own_pins(node: &Daemon) -> String {
+    String::from_utf8(node.ok(&["pin", "ls", "--type", "recursive", "--quiet"])).unwrap()
+}
+
+#[test]
+fn a_lone_node_comes_back_from_its_export() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = |name: &str| folder.path().join(name);
+    let ok = |repo: &str, line: &str| printed(on_repo(folder.path(), repo, line), 0);
+    let old = lone(&at("old"), &[]);
+    let stored = store_everything(&old, "");
+    let said = ok("old", "repo export --with-keys monday");
+    old.kill();
+
+    // With the old identity and without a daemon.
+    ok("heir", "repo import monday --with-keys --with-identity");
+    fs::copy(at("old/api-tokens.json"), at("heir/api-tokens.json")).unwrap();
+    ok("heir", "repo gc");
+    assert_restored(&lone(&at("heir"), &[]), &stored);
+    assert!(said.contains("not exported: API tokens; copy "), "{said}");
+
+    // Into another node's daemon, twice.
+    let other = lone(&at("other"), &[]);
+    assert!(ok("other", "repo import monday").contains("will expire without its key"));
+    assert!(!ok("other", "repo import monday --with-keys").contains("warning"));
+    let stored = Stored { token: token(&other, "ann"), ..stored };
+    ok("other", "repo gc");
+    assert_restored(&other, &stored);
+    assert!(ok("other", "pin verify --verbose").contains(&stored.cid));
+
+    // Records and holds have their owners again.
+    run(&other, &format!("meta put {} --title Revised", stored.cid));
+    ok("other", "repo import monday");
+    assert_eq!(titles(&other, &stored.cid), ["Revised"]);
+    assert_eq!(own_pins(&other), "");
+    assert_eq!(Tenant(&other, stored.token).delete(&stored.request), 202);
+    assert!(!survives_gc(&other, &stored.cid));
+}
+
+#[test]
+fn damaged_state_is_reported_and_its_content_is_kept() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = |name: &str| folder.path().join(name);
+    let ends = |code, repo: &str, line: &str| printed(on_repo(folder.path(), repo, line), code);
+    let old = lone(&at("old"), &[]);
+    let stored = store_everything(&old, "");
+    old.stop();
+    ends(0, "old", "repo export monday");
+
+    let import = |code, repo: &str| {
+        ends(0, repo, "init");
+        let said = ends(code, repo, "repo import monday");
+        ends(0, repo, "repo gc");
+        assert_eq!(ends(0, repo, &format!("--offline cat {}", stored.cid)), "requested");
+        said
+    };
+    let mut state = fs::read(at("monday/state.bin")).unwrap();
+    let title = state.windows(6).position(|bytes| bytes == b"Report").unwrap();
+    state[title] ^= 1;
+    fs::write(at("monday/state.bin"), state).unwrap();
+    assert!(import(1, "flipped").contains("does not match its checksum"));
+    fs::write(at("monday/state.bin"), "").unwrap();
+    assert!(import(1, "cut").contains("cut off"));
+    fs::remove_file(at("monday/state.bin")).unwrap();
+    assert!(import(1, "lost").contains("left behind: state"));
+
+    // Without this key it is an export of a released build.
+    let mut manifest: Value = serde_json::from_slice(&fs::read(at("monday/repo.json")).unwrap()).unwrap();
+    manifest.as_object_mut().unwrap().remove("state").unwrap();
+    fs::write(at("monday/repo.json"), manifest.to_string()).unwrap();
+    assert!(import(0, "released").contains("an older build made it"));
+
+    fs::write(at("old/metadata.redb"), [7; 8192]).unwrap();
+    let said = ends(1, "old", "repo export tuesday");
+    assert!(said.contains("the metadata records could not be exported") && said.contains("1 pin request"), "{said}");
+}
+
+#[test]
+fn a_cluster_comes_back_after_all_its_machines_are_lost() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = |name: &str| folder.path().join(name);
+    let ok = |repo: &str, line: &str| printed(on_repo(folder.path(), repo, line), 0);
+    let master = founder(&at("master"), &[]);
+    run(&master, "cluster config set pins.target_copies 1");
+    let worker = member(&master, "worker", "worker", &[]);
+    let stored = store_everything(&master, "--cluster");
+    let pinned = add(&worker, "only on the worker");
+    run(&worker, &format!("cluster pin add {pinned} --name archive --wait"));
+
+    let backup_said = ok("master", "cluster backup monday.cluster");
+    let export_said = ok("master", "repo export --with-keys master.export");
+    ok("worker", "repo export worker.export");
+    let lost_worker = worker.peer.clone();
+    for lost in [master, worker] {
+        fs::remove_dir_all(lost.kill()).unwrap();
+    }
+
+    ok("new-master", "cluster restore monday.cluster");
+    let master = lone(&at("new-master"), &[]);
+    let worker = member(&master, "new-worker", "worker", &[]);
+    ok("new-master", "repo import master.export --with-keys");
+    run(&worker, "meta sync");
+    assert_eq!(titles(&worker, &stored.cid), ["Report"], "members accept the records of a lost one");
+    ok("new-worker", "repo import worker.export");
+    run(&master, &format!("cluster remove {lost_worker}"));
+
+    until("all pins have their copies", || listed(&master, "--state replicated") == listed(&master, ""));
+    for node in [&master, &worker] {
+        for cid in own_pins(node).lines() {
+            node.ok(&["pin", "rm", cid]);
+        }
+        node.ok(&["repo", "gc"]);
+    }
+    assert_restored(&master, &stored);
+    assert_eq!(weights(&worker, "net@production"), "first");
+    assert_eq!(listed(&master, "--name archive"), [pinned.as_str()]);
+    assert_eq!(worker.ok(&["--offline", "cat", &pinned]), b"only on the worker");
+    assert!(backup_said.contains("repo export") && export_said.contains("cluster backup"));
+}
