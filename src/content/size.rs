@@ -17,6 +17,9 @@ impl Content {
     /// As [`Content::fetch`], counting in `progress`. The caller keeps the blocks from garbage collection.
     pub(crate) async fn fetch_counted(&self, root: &Cid, progress: &PinProgress) -> Result<(), ContentError> {
         fetch_all(&self.source(*root), *root, None, progress).await?;
-        Ok(self.repo.blocks().sync().await?)
+        if self.syncs {
+            self.repo.blocks().sync().await?;
+        }
+        Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! For `gateway.serve: cluster`: which CIDs the cluster's pins cover.
+//! For `gateway.serve: cluster`: which CIDs the cluster's pins cover. The holds of jobs do not count, because
+//! submitters who may not pin can cause them.
 //!
 //! The cluster knows only roots. A client that verifies asks for a DAG block by block, so the gateway remembers the
 //! links that it has shown below a pin, and serves them for as long as that root is pinned.
@@ -90,7 +91,7 @@ impl Pinned {
         let _permit = self.lookups.acquire().await;
         let v0 = Cid::new_v0(*root.hash()).ok().filter(|v0| v0.codec() == root.codec());
         for spelling in v0.into_iter().chain([root]) {
-            if cluster.pin_status(spelling).await?.is_some() {
+            if cluster.pin_status_without_jobs(spelling).await?.is_some() {
                 return Ok(true);
             }
         }

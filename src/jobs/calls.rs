@@ -11,6 +11,8 @@ use crate::{
 
 /// The longest wait of one call, in milliseconds.
 const MAX_WAIT_MS: u32 = 20_000;
+/// How the answer of an earlier release to a request or a field that it does not know begins.
+const UNKNOWN_TO_LEADER: &str = "unexpected JSON: unknown ";
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -20,6 +22,9 @@ pub(crate) enum Request {
         key: String,
         job: Box<Job>,
         wait_ms: Option<u32>,
+        /// The name of the caller's API token, if that may not pin.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        token: Option<String>,
     },
     /// Waits for the job's end.
     Status {
@@ -48,6 +53,16 @@ pub(crate) enum Request {
     },
     Retry {
         id: String,
+    },
+    /// A retry that discards the checkpoint. `token` is as in `Submit`.
+    Restart {
+        id: String,
+        token: Option<String>,
+    },
+    #[serde(rename = "rm")]
+    Remove {
+        id: String,
+        token: Option<String>,
     },
     /// Reads the cache of results.
     LookUp(Vec<Key>),
@@ -83,8 +98,23 @@ impl From<Error> for Response {
 
 impl Jobs {
     /// Calls the leader.
-    pub async fn call<T: DeserializeOwned>(&self, request: Request) -> Result<T, Error> {
-        match from_json(self.cluster.call_jobs(to_json(&request), request.wait_ms()).boxed().await?)? {
+    pub async fn call<T: DeserializeOwned>(&self, mut request: Request) -> Result<T, Error> {
+        let response = loop {
+            let response = from_json(self.cluster.call_jobs(to_json(&request), request.wait_ms()).boxed().await?)?;
+            if !matches!(&response, Response::Error { message, .. } if message.starts_with(UNKNOWN_TO_LEADER)) {
+                break response;
+            }
+
+            match &mut request {
+                // That leader has no quotas.
+                Request::Submit { token, .. } if token.is_some() => *token = None,
+                _ => {
+                    return Err(Error::refused(Kind::Conflict, "the leader runs an earlier release; upgrade it first"));
+                }
+            }
+        };
+
+        match response {
             Response::Ok(value) => {
                 serde_json::from_value(value).map_err(|error| Error::refused(Kind::Bug, error.to_string()))
             }
@@ -93,18 +123,19 @@ impl Jobs {
     }
 
     /// Hands a job to the cluster; returns when it no longer needs this node.
-    pub async fn submit(&self, mut job: Job, key: Option<String>) -> Result<JobStatus, Error> {
+    pub async fn submit(&self, mut job: Job, key: Option<String>, token: Option<String>) -> Result<JobStatus, Error> {
         job.check()?;
         self.cluster.check_member()?;
         let inputs = self.resolve_inputs(&mut job).await?;
-        let _holds = self.content.hold_all(&inputs).await?;
+        let _inputs = self.content.hold_all(&inputs).await?;
         for cid in inputs {
             // Content that no peer has is an error now, and not a job that waits.
             self.link("", cid).await?;
             self.content.announce(&cid).await;
         }
         let key = key.unwrap_or_else(|| data_encoding::HEXLOWER.encode(&random::bytes::<16>()));
-        let request = |wait_ms| Request::Submit { key: key.clone(), job: Box::new(job.clone()), wait_ms };
+        let request =
+            |wait_ms| Request::Submit { key: key.clone(), job: Box::new(job.clone()), wait_ms, token: token.clone() };
         let mut status: JobStatus = self.call(request(None)).await?;
         while status.state == JobState::Pending {
             status = self.call(request(Some(MAX_WAIT_MS))).await.map_err(|error| match is_passing(&error) {

@@ -11,6 +11,9 @@ pub(crate) enum Error {
     /// Its description, its input or a result cannot be used.
     #[error("{0}")]
     Invalid(String),
+    /// It would keep more than its submitter may.
+    #[error("{0}")]
+    OverQuota(String),
     #[error(transparent)]
     Content(#[from] ContentError),
     #[error(transparent)]
@@ -36,6 +39,7 @@ impl HasKind for Error {
     fn kind(&self) -> Kind {
         match self {
             Error::Invalid(_) => Kind::Invalid,
+            Error::OverQuota(_) => Kind::Denied,
             Error::Content(error) => error.kind(),
             Error::Cluster(error) => error.kind(),
             Error::Stage { error, .. } => error.kind(),

@@ -27,6 +27,7 @@ use crate::{
         },
         state::MAX_ATTEMPTS,
     },
+    store::pins::HoldGuard,
 };
 
 /// Most tasks at a time: fewer than the calls that a master serves for one member.
@@ -57,6 +58,8 @@ type Params = BTreeMap<String, String>;
 /// The work on some entries.
 pub struct Task {
     pub input: Cid,
+    /// Workers fetch the input from this node.
+    pub _hold: HoldGuard,
     /// The largest entry, and the size of all.
     pub near: Option<Cid>,
     pub bytes: u64,
@@ -131,7 +134,12 @@ impl<'a> Executor<'a> {
     /// Runs a task and fetches its result. Only its worker has that, so the task runs again if the worker is lost first.
     pub async fn run(&self, task: &Task) -> Result<(Option<TaskId>, Ended), Error> {
         if self.run.is_local() {
-            return Ok((None, self.run_here(task.input).boxed().await));
+            let ended = self.run_here(task.input).boxed().await;
+            if let Ended::Completed { result: Some(result), .. } = ended {
+                // The runner holds it for some minutes only.
+                self.run.holds.insert(result, self.run.jobs.content.hold(result).await?);
+            }
+            return Ok((None, ended));
         }
         let mut runs = 0;
         loop {
@@ -140,6 +148,7 @@ impl<'a> Executor<'a> {
             let Ended::Completed { result: Some(result), ref worker } = ended else { return Ok((id, ended)) };
             match self.fetch(result, worker.as_deref().copied()).boxed().await {
                 Ok(()) => return Ok((id, ended)),
+                Err(error @ Error::OverQuota(_)) => return Err(error),
                 Err(error) if runs < MAX_RUNS && matches!(error.kind(), Kind::NotFound | Kind::Timeout) => {
                     tracing::info!(%result, "a task of a job runs again, because its result cannot be fetched: {error}");
                 }
@@ -337,11 +346,11 @@ impl<'a> Executor<'a> {
         // The pin of the job's results syncs them.
         let (_slot, content) = (self.fetches.acquire().await, self.run.jobs.content.without_syncs());
         let Some(worker) = worker.filter(|worker| *worker != content.repo().keypair().public().to_peer_id()) else {
-            return Ok(content.fetch(&result).await.map(drop)?);
+            return self.run.holds.fetch(&content, result).await;
         };
         content.hint(&result, worker);
         tokio::select! {
-            fetched = content.fetch(&result) => Ok(fetched.map(drop)?),
+            fetched = self.run.holds.fetch(&content, result) => fetched,
             () = until_lost(&self.run.jobs.cluster, worker) => {
                 let message = format!("the worker {worker} is lost, and with it the result {result}; run the job again");
                 Err(Error::refused(Kind::NotFound, message))

@@ -9,10 +9,12 @@ mod calls;
 mod chunks;
 mod error;
 mod executor;
+mod holds;
 mod input;
 mod journal;
 mod leader;
 mod logs;
+mod quota;
 mod results;
 mod reuse;
 mod run;
@@ -34,7 +36,7 @@ pub(crate) use self::{
     calls::Request,
     error::Error,
     logs::JobLog,
-    status::{JobList, JobStage, JobState, JobStatus, JobTasks},
+    status::{JobList, JobStage, JobState, JobStatus, JobTasks, RemovedJob},
 };
 pub use self::{
     spec::Job,

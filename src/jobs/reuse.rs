@@ -19,7 +19,7 @@ use tokio::{
     task::JoinHandle,
 };
 
-use super::{Error, Jobs, Request, digest, executor::FETCHES, lock};
+use super::{Error, Jobs, Request, digest, executor::FETCHES, holds::Holds, lock};
 use crate::{
     base::{Cid, PeerId, cbor, spawn_blocking},
     cluster::{
@@ -160,12 +160,12 @@ impl Reuse {
         }
     }
 
-    /// The result for an input that was looked up, once this node stores all of it.
-    pub async fn fetch(&self, input: &Cid) -> Option<Cached> {
+    /// The result for an input that was looked up, once the job holds all of it.
+    pub async fn fetch(&self, input: &Cid, holds: &Holds<'_>) -> Option<Cached> {
         let cached = lock(&self.found).get(&self.key(input))?.clone();
         let Some(result) = cached.result else { return Some(cached) };
         let (_slot, content) = (self.fetches.acquire().await, self.jobs.content.without_syncs());
-        if content.offline().fetch(&result).await.is_ok() {
+        if holds.fetch(&content.offline(), result).await.is_ok() {
             return Some(cached);
         }
         let own = content.repo().keypair().public().to_peer_id();
@@ -173,7 +173,7 @@ impl Reuse {
             return None;
         }
         cached.holders.iter().filter(|peer| **peer != own).for_each(|peer| content.hint(&result, *peer));
-        if content.with_timeout(BLOCK_LIMIT).fetch(&result).await.is_err() {
+        if holds.fetch(&content.with_timeout(BLOCK_LIMIT), result).await.is_err() {
             self.misses.fetch_add(1, Ordering::Relaxed);
             return None;
         }

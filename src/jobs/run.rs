@@ -7,6 +7,7 @@ use tokio::sync::watch;
 
 use super::{
     Error, Job, JobOutput, JobStage, JobState, Jobs,
+    holds::Holds,
     journal::{Journal, stage_key},
     lock,
     spec::{Plan, Source},
@@ -25,6 +26,7 @@ pub struct Run<'a> {
     pub plans: &'a [Plan],
     pub author: PeerId,
     pub progress: &'a watch::Sender<Vec<JobStage>>,
+    pub holds: &'a Holds<'a>,
     pub detached: Option<Detached<'a>>,
 }
 
@@ -45,14 +47,14 @@ impl Jobs {
             if job.parallel != Some(0) {
                 self.cluster.check_member()?;
             }
-            // Keeps the inputs of tasks and their results from garbage collection.
-            let repo = self.content.repo();
-            let _adding = repo.blocks().adding();
+
             let inputs = self.resolve_inputs(&mut job).await?;
-            let _holds = self.content.hold_all(&inputs).await?;
-            let author = repo.keypair().public().to_peer_id();
+            let _inputs = self.content.hold_all(&inputs).await?;
+            let holds = Holds::default();
+
+            let author = self.content.repo().keypair().public().to_peer_id();
             let plans = self.plan(&job, author).await?;
-            let run = Run { jobs: self, job: &job, plans: &plans, author, progress, detached: None };
+            let run = Run { jobs: self, job: &job, plans: &plans, author, progress, holds: &holds, detached: None };
             let ended = run.stages().boxed().await;
             let Some(last) = run.last_result() else { return ended };
             // Also after an error: the stages before may have taken hours.

@@ -118,7 +118,10 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
         reuse.finish().await;
     }
     let notes = notes.iter().map(|note| format!("{}: {note}", plan.name)).collect();
-    Ok(Outcome { cid: results.store(jobs).await?, failed, notes })
+
+    let (cid, hold) = jobs.write_held(results.store(jobs).boxed()).await?;
+    run.holds.insert(cid, hold);
+    Ok(Outcome { cid, failed, notes })
 }
 
 /// The version of the stage's handler whose results are reused; waits for a worker that has one.
@@ -204,13 +207,16 @@ impl Stage<'_> {
     }
 
     async fn store_input(&self, range: Range<usize>) -> Result<Task, Error> {
+        // These writes are local, and the task then holds their root.
+        let _adding = self.run.jobs.content.repo().blocks().adding();
         let mut entries = self.input.part(self.run.jobs, range.clone()).await?;
         // No worker stores the new folder, but one may store its entries. Shared ones are fetched once at most.
         let near = entries.iter().max_by_key(|entry| entry.tsize).map(|entry| entry.cid);
         let bytes = entries.iter().map(|entry| entry.tsize).fold(0, u64::saturating_add);
         entries.extend_from_slice(&self.shared);
         let (input, first) = (store_paths(self.run.jobs, entries).await?, self.name(range.start));
-        Ok(Task { input, near, bytes, range, first, retry: 0 })
+        let hold = self.run.jobs.content.hold(input).await?;
+        Ok(Task { input, _hold: hold, near, bytes, range, first, retry: 0 })
     }
 
     fn name(&self, at: usize) -> String {
@@ -233,7 +239,7 @@ impl Stage<'_> {
             if part.input.is_none() {
                 reuse.look_up(&[input]).boxed().await;
             }
-            if let Some(found) = reuse.fetch(&input).boxed().await {
+            if let Some(found) = reuse.fetch(&input, self.run.holds).boxed().await {
                 return Ok((None, self.done(part, key, found.result, true).boxed().await));
             }
         }
@@ -277,13 +283,17 @@ impl Stage<'_> {
         }
     }
 
-    /// Reads the entries of a result, which this node stores; a file is one entry.
+    /// Reads the entries of a result, which the job holds; a file is one entry.
     async fn done(&self, part: &Part, key: String, result: Option<Cid>, is_reused: bool) -> Step {
         let jobs = self.run.jobs;
         let reading = async {
             let result = match result {
                 Some(result) => result,
-                None if self.run.detached.is_some() => store_paths(jobs, Vec::new()).await?,
+                None if self.run.detached.is_some() => {
+                    let (empty, hold) = jobs.write_held(store_paths(jobs, Vec::new()).boxed()).await?;
+                    self.run.holds.insert(empty, hold);
+                    empty
+                }
                 None => return Ok(Vec::new()),
             };
             let (link, is_folder) = jobs.link("", result).await?;
@@ -293,7 +303,11 @@ impl Stage<'_> {
             }
             let file = vec![DirEntry { name: self.result_name(part), ..link }];
             match file[0].name.contains(&b'/') {
-                true => jobs.content.directory_links(store_paths(jobs, file).await?).await,
+                true => {
+                    let (folder, hold) = jobs.write_held(store_paths(jobs, file).boxed()).await?;
+                    self.run.holds.insert(folder, hold);
+                    jobs.content.directory_links(folder).await
+                }
                 false => Ok(file),
             }
         };

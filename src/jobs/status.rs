@@ -127,6 +127,8 @@ pub(crate) struct JobStatus {
     pub created_ms: u64,
     /// When it ended, in milliseconds since 1970
     pub ended_ms: Option<u64>,
+    /// When it is removed with its input and results, in milliseconds since 1970; null until it ends, or if it never is
+    pub expires_ms: Option<u64>,
     /// Number of entries of the stages that have begun
     pub entries: usize,
     /// Number of their tasks
@@ -166,6 +168,13 @@ impl JobStatus {
         (self.state, self.ended_ms) = (state, Some(now_ms));
         self.set_stages(stages);
     }
+}
+
+/// A job that was removed.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct RemovedJob {
+    /// Job ID
+    pub id: String,
 }
 
 /// A page of the detached jobs.

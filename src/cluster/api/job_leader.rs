@@ -4,13 +4,15 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::sync::mpsc;
 
-use crate::base::{HasKind, Kind, PeerId, Role};
+use crate::base::{Cid, HasKind, Kind, PeerId, Role};
 pub(crate) use crate::cluster::jobs::{JobCall, JobRow, JobRows};
-use crate::cluster::link::{REQUEST_TIMEOUT, RpcRequest, RpcResponse, unexpected};
+use crate::cluster::link::{REQUEST_TIMEOUT, RpcRequest, RpcResponse, pin_messages::PinStatus, unexpected};
 use crate::cluster::model::{refused, spec::IN_JOB, storage};
 use crate::cluster::service::Services;
+use crate::cluster::settings;
 use crate::cluster::state::{
-    Command, ROWS_LEVEL, Reply, Request,
+    Command, HOLDS_LEVEL, ROWS_LEVEL, Reply, Request,
+    catalog::{Change, Entry, Owner},
     rows::{Table, Write},
 };
 use crate::cluster::tasks::TaskServer;
@@ -23,6 +25,8 @@ const CHECK_TERM: Duration = Duration::from_secs(1);
 const LEVEL_LIMIT: Duration = Duration::from_secs(8);
 /// Records that are read at once.
 const PAGE: usize = 1_000;
+/// Holds that one log entry changes.
+const HOLDS_PER_ENTRY: usize = 16;
 
 /// The log during one term of this node as the leader. The term is the fence: later, nothing is written.
 pub(crate) struct JobLeader {
@@ -52,6 +56,16 @@ impl Cluster {
             .await
             .map_err(|e| refused(e.kind(), e.to_string()))?;
         services.jobs.answer(from, request).await
+    }
+
+    /// As [`Cluster::pin_status`], but `None` for a root that only jobs hold.
+    pub(crate) async fn pin_status_without_jobs(&self, root: Cid) -> Result<Option<PinStatus>, ClusterError> {
+        let Some(details) = self.pin_details(root).await? else { return Ok(None) };
+        let is_of_job = |hold: &Entry| matches!(Owner::parse(&hold.id.owner), Owner::Job(_) | Owner::Checkpoint { .. });
+
+        // A leader that reports no holds is of a release without detached jobs.
+        let is_pinned = details.entries.is_empty() || !details.entries.iter().all(is_of_job);
+        Ok(is_pinned.then_some(details.status))
     }
 
     /// `Some` while this node leads.
@@ -122,6 +136,46 @@ impl JobLeader {
         self.tasks.raft.state().rows(&T::path(""), "", usize::MAX).and_then(|rows| T::decode(&rows)).map_err(storage)
     }
 
+    /// How long ended jobs are kept; `None` is for good.
+    pub fn retention_ms(&self) -> Result<Option<u64>, ClusterError> {
+        settings::job_retention_ms(self.tasks.raft.state()).map_err(storage)
+    }
+
+    /// What the jobs of a submitter that may not pin can keep; `None` is no limit.
+    pub fn quota_bytes(&self) -> Result<Option<u64>, ClusterError> {
+        settings::job_quota(self.tasks.raft.state()).map_err(storage)
+    }
+
+    /// Whether every master reads the table of archived jobs.
+    pub fn has_archive(&self) -> Result<bool, ClusterError> {
+        Ok(self.tasks.raft.state().level().map_err(storage)? >= HOLDS_LEVEL)
+    }
+
+    pub fn holds(&self, owner: &Owner) -> Result<Vec<Entry>, ClusterError> {
+        let catalog = self.tasks.raft.state().catalog();
+        let ids = catalog.owned_by(&owner.to_string(), usize::MAX).map_err(storage)?;
+        ids.iter().filter_map(|id| catalog.get(id).map_err(storage).transpose()).collect()
+    }
+
+    /// Unlike [`Cluster::release_pins`], this never reaches a later leader, which may need the holds.
+    pub async fn release(&self, holds: Vec<Entry>) -> Result<(), ClusterError> {
+        for holds in holds.chunks(HOLDS_PER_ENTRY) {
+            let ids = holds.iter().map(|hold| hold.id.clone()).collect();
+            self.propose(Command::Catalog(Box::new(Change::Remove(ids)))).await?;
+        }
+        Ok(())
+    }
+
+    pub async fn set_expiry(&self, mut holds: Vec<Entry>, expires_ms: Option<u64>) -> Result<(), ClusterError> {
+        holds.retain(|hold| hold.expires_ms != expires_ms);
+
+        for holds in holds.chunks(HOLDS_PER_ENTRY) {
+            let entries = holds.iter().map(|hold| Entry { expires_ms, ..hold.clone() }).collect();
+            self.propose(Command::Catalog(Box::new(Change::Put { entries, pool: None }))).await?;
+        }
+        Ok(())
+    }
+
     /// Fails while the cluster has no tables.
     pub async fn check_level(&self) -> Result<(), ClusterError> {
         let (raft, began) = (&self.tasks.raft, crate::base::time::now());
@@ -171,22 +225,22 @@ impl JobLeader {
         }
     }
 
-    /// The tasks of a detached job that have not ended, those of earlier leaders too.
-    pub async fn unfinished_tasks(&self, job: &str) -> Result<Vec<TaskId>, ClusterError> {
+    /// The tasks that have not ended, those of earlier leaders too, by the IDs of their jobs.
+    pub async fn unfinished_tasks(&self) -> Result<BTreeMap<String, Vec<TaskId>>, ClusterError> {
         // Submissions that were given up may still be on their way into the log; this entry follows them.
         self.write(Vec::new()).await?;
-        let mut found = Vec::new();
+        let mut found = BTreeMap::<String, Vec<TaskId>>::new();
         for state in [TaskState::Pending, TaskState::Assigned] {
             let mut after = None;
             loop {
                 let page = self.tasks.raft.state().tasks_in(state, after, PAGE).map_err(storage)?;
                 let Some(last) = page.last() else { break };
                 after = Some((last.accepted_index, last.id));
-                found.extend(
-                    page.iter()
-                        .filter(|task| task.spec.params.get(IN_JOB).is_some_and(|id| id == job))
-                        .map(|task| task.id),
-                );
+                for mut task in page {
+                    if let Some(job) = task.spec.params.remove(IN_JOB) {
+                        found.entry(job).or_default().push(task.id);
+                    }
+                }
                 tokio::task::yield_now().await;
             }
         }

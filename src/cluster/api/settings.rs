@@ -3,7 +3,7 @@
 use crate::base::Kind;
 use crate::cluster::model::refused;
 use crate::cluster::settings::{
-    ClusterSetting, ClusterSettings, KEYS, change, check, fetch, key, number, set, unknown_proposal,
+    ClusterSetting, ClusterSettings, change, check, fetch, key, number, own_keys, set, unknown_proposal,
 };
 use crate::cluster::state::settings::{Document, Proposal, VoteResult};
 use crate::cluster::{Cluster, ClusterError};
@@ -16,7 +16,7 @@ impl Cluster {
     pub async fn all_settings(&self) -> Result<ClusterSettings, ClusterError> {
         let document = fetch(&*self.link()?).await?;
         let of_members = self.data().member_keys().iter().filter(|key| document.values.contains_key(key.name));
-        let settings = KEYS.iter().chain(of_members).map(|key| ClusterSetting::of(key, &document)).collect();
+        let settings = own_keys().chain(of_members).map(|key| ClusterSetting::of(key, &document)).collect();
         let Document { revision, changes, proposals, .. } = document;
         Ok(ClusterSettings { revision, settings, changes, proposals })
     }

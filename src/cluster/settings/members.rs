@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
-use super::{KEY, KEYS, feed::ValueFeed, read};
+use super::{KEY, feed::ValueFeed, own_keys, read};
 use crate::base::{HasKind, Role};
 use crate::cluster::link::{RpcRequest, RpcResponse};
 use crate::cluster::model::ClusterError;
@@ -93,7 +93,7 @@ pub async fn follow(feed: Arc<ValueFeed>) {
 
 fn values(state: &State) -> Result<MemberValues, StateError> {
     let document = read(state)?;
-    let of_members = document.values.into_iter().filter(|(name, _)| !KEYS.iter().any(|key| key.name == name));
+    let of_members = document.values.into_iter().filter(|(name, _)| !own_keys().any(|key| key.name == name));
     Ok(MemberValues { revision: document.revision, values: of_members.collect() })
 }
 

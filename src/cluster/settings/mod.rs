@@ -40,8 +40,12 @@ const DELAY: &str = "pins.repair_delay";
 const RATE: &str = "pins.copy_rate";
 const PER_AUTHOR: &str = "tasks.per_author";
 const COPY_RESULTS: &str = "tasks.copy_results";
+const JOB_RETENTION: &str = "jobs.retention";
+const JOB_QUOTA: &str = "jobs.quota";
 
-/// All settings of the cluster.
+const DAY_SECONDS: u64 = 24 * 3600;
+
+/// The settings of the cluster's pins and tasks. `Cluster::settings` lists all.
 pub const KEYS: [ClusterKey; 7] = [
     ClusterKey {
         name: MIN,
@@ -94,6 +98,39 @@ pub const KEYS: [ClusterKey; 7] = [
     },
 ];
 
+/// The other settings of the cluster: the length of [`KEYS`] is part of the public API.
+const LATER_KEYS: &[ClusterKey] = &[
+    ClusterKey {
+        name: JOB_RETENTION,
+        default: 30 * DAY_SECONDS,
+        allowed: Allowed::Read(retention),
+        guarded: false,
+        about: "seconds for which a detached job is kept after its end, with its input and results; 0 is no limit",
+    },
+    ClusterKey {
+        name: JOB_QUOTA,
+        default: 10 << 30,
+        allowed: Allowed::Read(quota),
+        guarded: false,
+        about: "most bytes that detached jobs keep for a leecher, or a token without the scope write; 0 is no limit",
+    },
+];
+
+/// All settings of the cluster, without those of its members.
+pub(crate) fn own_keys() -> impl Iterator<Item = &'static ClusterKey> {
+    KEYS.iter().chain(LATER_KEYS)
+}
+
+fn retention(name: &str, text: &str) -> Result<u64, String> {
+    let span = read_duration(text).filter(|span| span.subsec_nanos() == 0 && span.as_secs() <= 3650 * DAY_SECONDS);
+    let wrong = || format!("{name} is a duration in whole seconds from 0 to 3650d, such as 12h or 30d, not '{text}'");
+    span.map(|span| span.as_secs()).ok_or_else(wrong)
+}
+
+fn quota(name: &str, text: &str) -> Result<u64, String> {
+    read_size(text).ok_or_else(|| format!("{name} is a size such as 10GiB, not '{text}'"))
+}
+
 fn seconds(name: &str, text: &str) -> Result<u64, String> {
     let span = read_duration(text).filter(|span| span.subsec_nanos() == 0 && span.as_secs() <= 30 * 24 * 3600);
     let wrong = || format!("{name} is a duration in whole seconds from 0 to 30d, such as 10s or 5m, not '{text}'");
@@ -107,9 +144,9 @@ fn bytes(name: &str, text: &str) -> Result<u64, String> {
 
 /// Finds a setting of the cluster, or one of its members'.
 pub(crate) fn key(data: &dyn DataPlane, name: &str) -> Result<&'static ClusterKey, ClusterError> {
-    let (own, of_members) = (KEYS.iter(), data.member_keys().iter());
+    let (own, of_members) = (own_keys(), data.member_keys().iter());
     own.chain(of_members).find(|key| key.name == name).ok_or_else(|| {
-        let known: Vec<&str> = KEYS.iter().map(|key| key.name).collect();
+        let known: Vec<&str> = own_keys().map(|key| key.name).collect();
         let why = format!(
             "'{name}' is no setting of the cluster; there are {}, and those of 'ipfs-kit config show' that are numbers, \
              sizes, times, or true or false, but for import.…",
@@ -145,7 +182,7 @@ fn spelling(key: &ClusterKey, value: Option<u64>) -> String {
 
 /// The value of a setting, or its default.
 fn value(document: &Document, name: &str) -> u64 {
-    let default = KEYS.iter().find(|key| key.name == name).map_or(0, |key| key.default);
+    let default = own_keys().find(|key| key.name == name).map_or(0, |key| key.default);
     document.value(name).unwrap_or(default)
 }
 
@@ -184,6 +221,18 @@ pub(super) fn copy_results(state: &State) -> Result<bool, StateError> {
 /// How many bytes a second a member may fetch for its copies.
 pub(super) fn copy_rate(state: &State) -> Result<u64, StateError> {
     Ok(value(&read(state)?, RATE))
+}
+
+/// How long an ended job is kept, if there is a limit.
+pub(super) fn job_retention_ms(state: &State) -> Result<Option<u64>, StateError> {
+    let seconds = value(&read(state)?, JOB_RETENTION);
+    Ok((seconds > 0).then_some(seconds * 1_000))
+}
+
+/// How many bytes jobs keep for a submitter that may not pin, if there is a limit.
+pub(super) fn job_quota(state: &State) -> Result<Option<u64>, StateError> {
+    let bytes = value(&read(state)?, JOB_QUOTA);
+    Ok((bytes > 0).then_some(bytes))
 }
 
 /// A setting of the cluster with its value.

@@ -12,12 +12,12 @@ use super::Json;
 use crate::{
     base::Kind,
     http::{
-        HttpError, Route,
-        Scope::{Read, Tasks},
+        Caller, HttpError, Route,
+        Scope::{Read, Tasks, Write},
         params::Params,
         reply,
     },
-    jobs::{JobList, JobLog, JobState, JobStatus, JobTasks, Request},
+    jobs::{JobList, JobLog, JobState, JobStatus, JobTasks, RemovedJob, Request},
     node::{Job, JobOutput, JobProgress, Node},
 };
 
@@ -83,7 +83,10 @@ pub(super) fn rows() -> Vec<Route> {
             .flag("failed", "Only failed tasks")
             .lines::<JobLog>(),
         of_job(Route::post("/api/v1/jobs/cancel", Tasks, "Cancel a job and its tasks", cancel)),
-        of_job(Route::post("/api/v1/jobs/retry", Tasks, "Run what is missing of a failed or cancelled job", retry)),
+        of_job(Route::post("/api/v1/jobs/retry", Tasks, "Run what is missing of a failed or cancelled job", retry))
+            .flag("from_scratch", "Discard its results so far, and run everything again"),
+        of_job(Route::post("/api/v1/jobs/rm", Tasks, "Remove an ended job, and release its input and results", remove))
+            .note("A token without the scope `write` removes only the jobs that it has submitted."),
     ]
 }
 
@@ -101,12 +104,17 @@ fn state(params: &Params) -> Result<Option<JobState>, HttpError> {
     serde_json::from_value(text(params, "state").into()).map_err(|error| HttpError::invalid(format!("state: {error}")))
 }
 
+/// The name of the caller's token, if that may not pin. Its jobs have a quota, and it removes no others.
+fn limited_token(caller: &Caller) -> Option<String> {
+    caller.name().filter(|_| !caller.has(Write)).map(str::to_owned)
+}
+
 async fn call<T: serde::de::DeserializeOwned>(node: &Node, request: Request) -> Reply<T> {
     Ok(axum::Json(node.jobs()?.call(request).await?))
 }
 
-async fn submit(State(node): State<Node>, params: Params, Json(job): Json<Job>) -> Reply<JobStatus> {
-    Ok(axum::Json(node.jobs()?.submit(job, text(&params, "key")).boxed().await?))
+async fn submit(State(node): State<Node>, caller: Caller, params: Params, Json(job): Json<Job>) -> Reply<JobStatus> {
+    Ok(axum::Json(node.jobs()?.submit(job, text(&params, "key"), limited_token(&caller)).boxed().await?))
 }
 
 async fn list(State(node): State<Node>, params: Params) -> Reply<JobList> {
@@ -127,8 +135,17 @@ async fn cancel(State(node): State<Node>, params: Params) -> Reply<JobStatus> {
     call(&node, Request::Cancel { id: id(&params)? }).await
 }
 
-async fn retry(State(node): State<Node>, params: Params) -> Reply<JobStatus> {
-    call(&node, Request::Retry { id: id(&params)? }).await
+async fn retry(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobStatus> {
+    let id = id(&params)?;
+    let request = match params.flag("from_scratch")? {
+        Some(true) => Request::Restart { id, token: limited_token(&caller) },
+        _ => Request::Retry { id },
+    };
+    call(&node, request).await
+}
+
+async fn remove(State(node): State<Node>, caller: Caller, params: Params) -> Reply<RemovedJob> {
+    call(&node, Request::Remove { id: id(&params)?, token: limited_token(&caller) }).await
 }
 
 async fn logs(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {

@@ -4,112 +4,125 @@ use std::time::Duration;
 
 use futures::FutureExt;
 
-use super::{Entry, Leader, Record};
+use super::{Entry, Leader, PAUSE, Record};
 use crate::{
-    base::{Cid, Kind, PeerId, time},
+    base::{Cid, PeerId, alongside},
     cluster::catalog::Owner,
     content::ContentError,
     dag::{DagPath, read::DirEntry},
-    jobs::{Error, from_json, journal::Journal, lock, run::is_passing, to_json},
+    jobs::{
+        Error, from_json,
+        holds::{Holds, fetch_held},
+        journal::Journal,
+        lock,
+        run::is_passing,
+        to_json,
+    },
 };
 
 const JOURNAL: &str = "journal.json";
 const MAX_JOURNAL_BYTES: u64 = 256 * 1024 * 1024;
-/// Time limit for a block of a checkpoint, whose holders may be starting too.
-const RESTORE_LIMIT: Duration = Duration::from_secs(60);
-/// The shortest and the longest pause between two looks at a pin's copies.
-const POLL: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// The timeout for a block of a checkpoint, and the pause before the next attempt to read it.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
+const RESTORE_PAUSE: Duration = Duration::from_secs(5);
 /// After so long the job's status says that it waits for copies.
 const SLOW: Duration = Duration::from_secs(3);
 
 /// Two owners take turns, so that one checkpoint stays pinned while the next is copied.
-fn owner(job: &str, number: u64) -> Owner {
+pub fn owner(job: &str, number: u64) -> Owner {
     Owner::Checkpoint { job: job.into(), slot: (number % 2) as u8 }
 }
 
+/// The copies of a root.
+pub struct Copies {
+    pub holders: Vec<PeerId>,
+    /// The target, as far as the cluster has members for it.
+    pub wanted: usize,
+}
+
 impl Leader {
-    /// Pins content in the cluster, and waits until every holder that can has a copy; returns those.
-    pub(super) async fn keep(&self, entry: &Entry, owner: &Owner, cid: Cid) -> Result<Vec<PeerId>, Error> {
-        let (cluster, began) = (&self.jobs.cluster, time::now());
-        let mut status = None;
-        loop {
-            let asking = async {
-                if status.is_none() {
-                    cluster.hold_pins(owner, vec![cid], None).await?;
-                }
-                cluster.pin_status(cid).await
-            };
-            let asked = asking.boxed().await;
-            match asked {
-                Err(error) if is_passing(&error) => {}
-                asked => status = asked?,
+    /// Pins content in the cluster, and waits until every holder that can has a copy.
+    pub(super) async fn keep(&self, entry: &Entry, owner: &Owner, cid: Cid) -> Result<Copies, Error> {
+        let cluster = &self.jobs.cluster;
+        while let Err(error) = cluster.hold_pins(owner, vec![cid], None).boxed().await {
+            if !is_passing(&error) {
+                return Err(error.into());
             }
-            if let Some(status) = &status {
-                let with = |state: &'static str| status.replicas.iter().filter(move |copy| copy.state == state);
-                // One that is away with a reason has yet to report to a new leader.
-                let away = with("away").filter(|copy| copy.reason.is_none()).count();
-                let is_settled = status.complete() + with("failed").count() + away == status.replicas.len();
-                if status.complete() >= status.target.max(1) as usize || is_settled && status.complete() > 0 {
-                    *lock(&entry.waiting) = None;
-                    return Ok(with("pinned").map(|copy| copy.peer).collect());
-                }
-                if let Some(copy) = with("failed").next().filter(|_| is_settled) {
-                    let why = copy.reason.as_deref().unwrap_or("it has failed");
-                    return Err(Error::refused(Kind::NotFound, format!("no member can copy {cid}: {why}")));
-                }
-            }
-            if began.elapsed() > SLOW {
-                *lock(&entry.waiting) =
-                    Some(format!("members copy {cid}; 'ipfs-kit cluster pin status {cid}' says how far"));
-            }
-            tokio::time::sleep((began.elapsed() / 8).clamp(POLL.0, POLL.1)).await;
+            *lock(&entry.waiting) = Some(error.to_string());
+            tokio::time::sleep(PAUSE).await;
         }
+
+        let report = async {
+            tokio::time::sleep(SLOW).await;
+            *lock(&entry.waiting) =
+                Some(format!("members copy {cid}; 'ipfs-kit cluster pin status {cid}' says how far"));
+        };
+        let copied = alongside(cluster.wait_for_copies(cid).boxed(), Some(report)).await;
+        *lock(&entry.waiting) = None;
+
+        let status = copied?;
+        let holders = status.replicas.iter().filter(|copy| copy.state == "pinned").map(|copy| copy.peer).collect();
+        Ok(Copies { holders, wanted: status.replicas.len().min(status.target as usize) })
     }
 
     /// As [`Leader::keep`], until the job's author is not the only member that has the input.
-    pub(super) async fn keep_input(&self, entry: &Entry, owner: &Owner, cid: Cid, author: PeerId) -> Result<(), Error> {
+    pub(super) async fn keep_input(&self, entry: &Entry, cid: Cid, author: PeerId) -> Result<(), Error> {
         let content = &self.jobs.content;
-        if author != content.repo().keypair().public().to_peer_id() {
-            content.hint(&cid, author);
-        }
+
         // A leecher may be connected to masters only.
         if self.log.is_leecher(&author) && !matches!(self.jobs.cluster.pin_status(cid).await, Ok(Some(_))) {
-            content.fetch(&cid).boxed().await?;
+            fetch_held(content, cid).await?;
         }
-        if self.keep(entry, owner, cid).await? == [author] {
-            content.fetch(&cid).boxed().await?;
+        if self.keep(entry, &entry.owner(), cid).await?.holders == [author] {
+            fetch_held(content, cid).await?;
         }
         Ok(())
     }
 
+    /// Replaces the checkpoint. `journal` must continue the one that [`Leader::restore`] has returned.
     pub(super) async fn save(&self, entry: &Entry, journal: Journal) -> Result<(), Error> {
         let jobs = &self.jobs;
-        let mut links = vec![jobs.put_file(JOURNAL, to_json(&journal)).await?];
-        links.extend(journal.results.into_iter().map(|(name, (cid, tsize))| DirEntry {
-            name: name.into(),
-            cid,
-            tsize,
-        }));
-        let (cid, _) = jobs.content.put_directory(&links, &jobs.import).await?;
+        let write = async {
+            let file = jobs.put_file(JOURNAL, to_json(&journal)).await?;
+            entry.usage.journal.set(file.tsize);
+
+            let link = |(name, (cid, tsize)): (String, _)| DirEntry { name: name.into(), cid, tsize };
+            let links: Vec<_> = journal.results.into_iter().map(link).chain([file]).collect();
+            Ok(jobs.content.put_directory(&links, &jobs.import).await?.0)
+        };
+        let (cid, _hold) = jobs.write_held(write.boxed()).await?;
+
         let before = entry.record.borrow().checkpoint;
         if before.is_some_and(|(_, same)| same == cid) {
             return Ok(());
         }
-        let number = before.map_or(0, |(number, _)| number + 1);
-        let (next, former) = (owner(&entry.id, number), owner(&entry.id, number + 1));
-        // An interrupted save may have left a pin.
-        jobs.cluster.release_pins(&next, None).boxed().await?;
-        self.keep(entry, &next, cid).await?;
-        let name = |record: &mut Record| record.checkpoint.replace((number, cid)) == before;
-        self.update(entry, &name).await?;
-        Ok(jobs.cluster.release_pins(&former, None).boxed().await?)
-    }
 
-    pub(super) async fn release_checkpoints(&self, job: &str) -> Result<(), Error> {
-        for number in 0..2 {
-            self.jobs.cluster.release_pins(&owner(job, number), None).boxed().await?;
+        let number = before.map_or(0, |(number, _)| number + 1);
+        let next = owner(&entry.id, number);
+        // An interrupted save may have left a pin.
+        self.log.release(self.log.holds(&next)?).await?;
+        self.keep(entry, &next, cid).await?;
+
+        let replace = |record: &mut Record| record.checkpoint.replace((number, cid)) == before;
+        if self.update(entry, &replace).await? {
+            self.log.release(self.log.holds(&owner(&entry.id, number + 1))?).await?;
         }
         Ok(())
+    }
+
+    /// Gives up a job's checkpoint and results, as a user has asked for.
+    pub(super) async fn discard_results(&self, entry: &Entry) -> Result<(), Error> {
+        let inputs = self.jobs.resolve_inputs(&mut self.spec(&entry.id)?.job).await?;
+        let mut holds = self.holds_of(entry)?;
+        holds.retain(|hold| !inputs.contains(&hold.cid));
+        self.log.release(holds).await?;
+
+        entry.usage.results.set(0);
+        let discard = |record: &mut Record| {
+            record.checkpoint = None;
+            std::mem::take(&mut record.from_scratch)
+        };
+        self.update(entry, &discard).await.map(drop)
     }
 
     /// The journal of the last checkpoint, without its results.
@@ -119,22 +132,47 @@ impl Leader {
         from_json(self.jobs.content.with_timeout(limit).cat_all(path, MAX_JOURNAL_BYTES).await?)
     }
 
-    /// The journal with its results, which this node then stores. Without them the job begins anew.
-    pub(super) async fn restore(&self, entry: &Entry) -> Journal {
-        let Some((_, cid)) = entry.record.borrow().checkpoint else { return Journal::default() };
-        let reading = async {
-            self.jobs.content.with_timeout(RESTORE_LIMIT).fetch(&cid).await?;
-            let mut journal = self.read_journal(entry, RESTORE_LIMIT).await?;
-            for DirEntry { name, cid, tsize } in self.jobs.content.directory_links(cid).await? {
-                journal.results.insert(String::from_utf8_lossy(&name).into(), (cid, tsize));
-            }
-            journal.results.remove(JOURNAL);
-            Ok::<_, Error>(journal)
+    /// The journal with its results, which this node then holds. It waits for as long as the checkpoint cannot be read:
+    /// only a user can tell that its holders will not return.
+    pub(super) async fn restore(&self, entry: &Entry, holds: &Holds<'_>) -> Journal {
+        let Some((_, cid)) = entry.record.borrow().checkpoint else {
+            entry.usage.results.set(0);
+            return Journal::default();
         };
-        *lock(&entry.waiting) = Some(format!("the leader fetches its checkpoint {cid}"));
-        let read = reading.await;
-        *lock(&entry.waiting) = None;
-        read.inspect_err(|error| tracing::warn!(job = entry.id, %error, "a job's checkpoint is lost"))
-            .unwrap_or_default()
+
+        let id = &entry.id;
+        let waiting = format!(
+            "the leader fetches its checkpoint {cid}; if that is lost, 'ipfs-kit job cancel {id}' and \
+             'ipfs-kit job retry {id} --from-scratch' run the job without it"
+        );
+        *lock(&entry.waiting) = Some(waiting.clone());
+
+        loop {
+            match self.read_checkpoint(entry, cid, holds).boxed().await {
+                Ok(journal) => {
+                    *lock(&entry.waiting) = None;
+                    return journal;
+                }
+                Err(error) => {
+                    tracing::warn!(job = id, %error, "a job's checkpoint cannot be read yet");
+                    *lock(&entry.waiting) = Some(format!("{waiting}. The last attempt failed: {error}"));
+                }
+            }
+            tokio::time::sleep(RESTORE_PAUSE).await;
+        }
+    }
+
+    async fn read_checkpoint(&self, entry: &Entry, root: Cid, holds: &Holds<'_>) -> Result<Journal, Error> {
+        let content = self.jobs.content.with_timeout(RESTORE_TIMEOUT);
+        holds.insert(root, content.hold(root).await?);
+        let bytes = fetch_held(&content, root).await?;
+        entry.usage.results.set(bytes.saturating_sub(entry.usage.journal.bytes()));
+
+        let mut journal = self.read_journal(entry, RESTORE_TIMEOUT).await?;
+        for DirEntry { name, cid, tsize } in content.directory_links(root).await? {
+            journal.results.insert(String::from_utf8_lossy(&name).into(), (cid, tsize));
+        }
+        journal.results.remove(JOURNAL);
+        Ok(journal)
     }
 }

@@ -7,14 +7,15 @@ use std::{
 
 use futures::{FutureExt, future::try_join_all};
 
-use super::{Entry, Leader, PAUSE, Record, Spec, Specs};
+use super::{Entry, Leader, PAUSE, Record, Spec, checkpoint::Copies};
 use crate::{
-    base::{Cid, alongside, time},
-    cluster::catalog::Owner,
+    base::{Cid, PeerId, alongside, time},
     jobs::{
-        Error, FailedTask, JobOutput, JobState, executor, from_json,
+        Error, FailedTask, JobOutput, JobState,
+        holds::{Holds, fetch_held, fetch_within},
         journal::Journal,
         lock,
+        quota::Quota,
         run::{Detached, Run},
         status::shortened,
     },
@@ -34,70 +35,155 @@ struct Coordinator<'a> {
     entry: &'a Entry,
     round_ms: u64,
     journal: Arc<Mutex<Journal>>,
+    quota: Option<&'a Quota>,
+    holds: &'a Holds<'a>,
 }
 
 pub async fn run(leader: Arc<Leader>, entry: Arc<Entry>, round_ms: u64) {
-    let _coordinating = entry.coordinating.lock().await;
-    // Keeps the inputs of tasks and their results from garbage collection.
-    let _adding = leader.jobs.content.repo().blocks().adding();
-    let journal = Arc::new(Mutex::new(leader.restore(&entry).boxed().await));
-    lock(&journal).resume(round_ms);
-    *lock(&entry.journal) = Arc::downgrade(&journal);
-    let coordinator = Coordinator { leader: &leader, entry: &entry, round_ms, journal };
-    let mut record = entry.record.subscribe();
-    let ended = tokio::select! {
-        biased;
-        () = record.wait_for(|record| !record.is_in_round(round_ms)).map(drop) => None,
-        ended = coordinator.work().boxed() => Some(ended),
-    };
-    if let Err(error) = coordinator.end(ended).boxed().await {
-        tracing::warn!(job = entry.id, %error, "the end of a job cannot be recorded yet");
+    let coordinating = entry.coordinating.lock().await;
+    let ended = entry.unless(|record| record.is_removed, coordinate(&leader, &entry, round_ms).boxed()).await;
+    if let Some(Err(error)) = ended {
+        tracing::warn!(job = entry.id, %error, "the state of a job cannot be recorded yet");
         leader.tasks.stop();
     }
+
+    *lock(&entry.waiting) = None;
+    drop(coordinating);
+    leader.job_ended.notify_one();
+}
+
+async fn coordinate(leader: &Leader, entry: &Entry, round_ms: u64) -> Result<(), Error> {
+    let record = entry.record.borrow().clone();
+    let is_retry = round_ms != record.status.created_ms;
+    if is_retry && record.status.state == JobState::Pending {
+        // The leader that cancelled the round before may have died before its tasks ended.
+        leader.cancel_tasks(entry).boxed().await?;
+    }
+    if record.from_scratch {
+        leader.discard_results(entry).boxed().await?;
+    }
+
+    let quota = leader.quota(&entry.terms)?;
+    let holds = Holds::new(quota.as_ref(), &entry.usage.results);
+    let is_cancelled = move |record: &Record| !record.is_in_round(round_ms);
+
+    // Without the journal nothing is saved, so an unread checkpoint stays as it is.
+    let Some(mut journal) = entry.unless(is_cancelled, leader.restore(entry, &holds).boxed()).await else {
+        return Ok(());
+    };
+    journal.resume(round_ms);
+    let journal = Arc::new(Mutex::new(journal));
+    *lock(&entry.journal) = Arc::downgrade(&journal);
+
+    let coordinator = Coordinator { leader, entry, round_ms, journal, quota: quota.as_ref(), holds: &holds };
+    let ended = entry.unless(is_cancelled, coordinator.work().boxed()).await;
+    coordinator.end(ended).boxed().await
 }
 
 impl Coordinator<'_> {
-    /// The owner of the cluster pins of its inputs and its result.
-    fn owner(&self) -> Owner {
-        Owner::Job(self.entry.id.clone())
-    }
-
     async fn work(&self) -> Result<JobOutput, Error> {
-        let Coordinator { leader: Leader { jobs, log, .. }, entry, round_ms, journal } = self;
-        let Spec { mut job, author, reuse } = from_json(log.row::<Specs>(&entry.id)?.unwrap_or_default())?;
-        let owner = self.owner();
+        let Coordinator { leader: Leader { jobs, log, .. }, entry, round_ms, journal, holds, .. } = self;
+        let Spec { mut job, author, reuse, .. } = self.leader.spec(&entry.id)?;
         let inputs = jobs.resolve_inputs(&mut job).await?;
-        let _holds = jobs.content.hold_all(&inputs).await?;
+        let _inputs = jobs.content.hold_all(&inputs).await?;
+
+        // The submitter may go offline once the job leaves `Pending`, so its inputs are copied first.
         if entry.record.borrow().status.state == JobState::Pending {
-            let copy = |cid: Cid| self.leader.keep_input(entry, &owner, cid, author).boxed();
-            try_join_all(inputs.into_iter().map(copy)).await?;
-            let begin = |record: &mut Record| {
-                let is_current = record.is_in_round(*round_ms);
-                (record.status.state, record.has_input) = (JobState::Running, true);
-                is_current
-            };
-            self.leader.update(entry, &begin).await?;
+            self.keep_inputs(&inputs, author).boxed().await?;
         }
+
         let mut plans = job.plan()?;
         plans.iter_mut().zip(reuse).for_each(|(plan, reuse)| plan.reuse = reuse);
         let detached = Some(Detached { id: &entry.id, round_ms: *round_ms, leader: log, journal });
-        let run = Run { jobs, job: &job, plans: &plans, author, progress: &entry.progress, detached };
+        let run = Run { jobs, job: &job, plans: &plans, author, progress: &entry.progress, holds, detached };
         let running = async {
             let ended = run.stages().boxed().await;
             // So that no checkpoint is dropped in the middle of its write.
             (ended, self.leader.writing.lock().await)
         };
-        let output = alongside(running, Some(self.save_regularly().boxed())).await.0?;
+        let mut output = alongside(running, Some(self.save_regularly().boxed())).await.0?;
+
         if output.failed.is_empty() {
-            let result = jobs.resolve(&output.cid).await?;
-            while let Err(error) = self.leader.keep(entry, &owner, result).await {
-                *lock(&entry.waiting) = Some(error.to_string());
-                tokio::time::sleep(PAUSE).await;
-            }
-            // The last checkpoint must not keep the results when users remove their pin.
-            lock(journal).results.clear();
+            self.keep_result(&mut output).boxed().await?;
         }
         Ok(output)
+    }
+
+    async fn keep_inputs(&self, inputs: &[Cid], author: PeerId) -> Result<(), Error> {
+        let Coordinator { leader, entry, .. } = self;
+        let content = &leader.jobs.content;
+        if author != content.repo().keypair().public().to_peer_id() {
+            inputs.iter().for_each(|input| content.hint(input, author));
+        }
+
+        if let Some(quota) = self.quota {
+            self.charge_inputs(quota, inputs).await?;
+        }
+        try_join_all(inputs.iter().map(|input| leader.keep_input(entry, *input, author).boxed())).await?;
+
+        let begin = |record: &mut Record| {
+            let is_current = record.is_in_round(self.round_ms);
+            record.status.state = JobState::Running;
+            record.has_input = true;
+            is_current
+        };
+        leader.update(entry, &begin).await.map(drop)
+    }
+
+    /// Measures the inputs before any member is told to copy them.
+    async fn charge_inputs(&self, quota: &Quota, inputs: &[Cid]) -> Result<(), Error> {
+        let Coordinator { leader: Leader { jobs, .. }, entry, .. } = self;
+        let before = entry.record.borrow().clone();
+        if !before.has_input {
+            entry.usage.inputs.set(0);
+        }
+
+        let charge = quota.total.charge(0);
+        let mut borrowed = Vec::new();
+        for (position, input) in inputs.iter().enumerate() {
+            let is_charged = before.has_input && !before.borrowed.contains(&position);
+            if is_charged || inputs[..position].contains(input) {
+                continue;
+            }
+
+            let pinned = jobs.cluster.pin_status_without_jobs(*input).boxed().await;
+            if matches!(pinned, Ok(Some(status)) if status.complete() > 0) {
+                borrowed.push(position);
+            } else {
+                charge.absorb(fetch_within(quota, &jobs.content, *input).await?);
+            }
+        }
+
+        entry.usage.inputs.absorb(charge);
+        let note = |record: &mut Record| {
+            record.borrowed.clone_from(&borrowed);
+            true
+        };
+        self.leader.update(entry, &note).await.map(drop)
+    }
+
+    async fn keep_result(&self, output: &mut JobOutput) -> Result<(), Error> {
+        let Coordinator { leader, entry, .. } = self;
+        let result = leader.jobs.resolve(&output.cid).await?;
+        let _result = leader.jobs.content.hold(result).await?;
+
+        let Copies { holders, wanted } = loop {
+            match leader.keep(entry, &entry.owner(), result).await {
+                Ok(copies) => break copies,
+                Err(error) => *lock(&entry.waiting) = Some(error.to_string()),
+            }
+            tokio::time::sleep(PAUSE).await;
+        };
+        if holders.len() < wanted {
+            output.notes.push(format!("the result had {} of {wanted} copies when the job ended", holders.len()));
+        }
+        if self.quota.is_some() {
+            entry.usage.results.set(fetch_held(&leader.jobs.content, result).await?);
+        }
+
+        // The last checkpoint must not keep the results when users remove their pin.
+        lock(&self.journal).results.clear();
+        Ok(())
     }
 
     async fn save_regularly(&self) {
@@ -108,25 +194,26 @@ impl Coordinator<'_> {
         }
     }
 
-    async fn save(&self) {
+    /// Returns whether the checkpoint is saved.
+    async fn save(&self) -> bool {
         let journal = lock(&self.journal).clone();
-        if let Err(error) = self.leader.save(self.entry, journal).boxed().await {
-            tracing::warn!(job = self.entry.id, %error, "a job's checkpoint cannot be saved");
-        }
+        let saved = self.leader.save(self.entry, journal).boxed().await;
+        saved
+            .inspect_err(|error| tracing::warn!(job = self.entry.id, %error, "a job's checkpoint cannot be saved"))
+            .is_ok()
     }
 
     /// Records the outcome; a cancelled job has none.
     async fn end(&self, ended: Option<Result<JobOutput, Error>>) -> Result<(), Error> {
-        let Coordinator { leader: Leader { jobs, log, .. }, entry, .. } = self;
-        executor::cancel(&jobs.cluster, log.unfinished_tasks(&entry.id).await?).await;
+        let Coordinator { leader: Leader { log, .. }, entry, .. } = self;
+        self.leader.cancel_tasks(entry).await?;
         lock(&self.journal).cancel_rest(log.now_ms());
-        if !entry.record.borrow().has_input {
-            // Members would keep looking for an input that none has.
-            jobs.cluster.release_pins(&self.owner(), None).boxed().await?;
-        } else {
-            self.save().await;
-        }
+
+        let has_input = entry.record.borrow().has_input;
+        let is_unsaved = has_input && !self.save().await;
+
         let Some(ended) = ended else { return Ok(()) };
+        let expires_ms = self.leader.expiry_from_now(entry)?;
         let end = |record: &mut Record| {
             let (is_current, stages) = (record.is_in_round(self.round_ms), entry.progress.borrow().clone());
             let status = &mut record.status;
@@ -139,6 +226,10 @@ impl Coordinator<'_> {
                 }
                 Err(error) => Some(shortened(&error.to_string(), MAX_TEXT_BYTES)),
             };
+            if is_unsaved && status.error.is_some() {
+                status.notes.push("its latest results could not be copied, and are not kept".into());
+            }
+            status.expires_ms = expires_ms;
             status.end(
                 if status.error.is_some() { JobState::Failed } else { JobState::Completed },
                 stages,

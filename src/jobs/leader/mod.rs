@@ -1,27 +1,37 @@
-//! Detached jobs on the leader, which is their only writer. `requests` answers calls, `coordinator` runs one job, and
-//! `checkpoint` keeps its results in the cluster. A new leader reads the rows and continues; start with [`serve`].
+//! Detached jobs on the leader, which is their only writer. `requests` answers calls, `coordinator` runs one job,
+//! `checkpoint` keeps its results in the cluster, and `reconcile` cleans up after it. A new leader reads the rows of
+//! `record` and continues; start with [`serve`].
 
 mod checkpoint;
 mod coordinator;
+mod reconcile;
+mod record;
 mod requests;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicBool},
     time::Duration,
 };
 
-use futures::{FutureExt, StreamExt};
-use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use futures::{FutureExt, StreamExt, future::BoxFuture};
+use tokio::sync::{Notify, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Error, Job, JobStage, JobStatus, Jobs, from_json, journal::Journal, lock, to_json};
+use self::record::{Archive, Record, Spec, Specs, Terms};
+use super::{
+    Error, JobStage, JobStatus, Jobs, from_json,
+    journal::Journal,
+    lock,
+    quota::{Account, Charge, Quota, Total, Usage},
+    to_json,
+};
 use crate::{
-    base::{Cid, PeerId, Tasks},
+    base::{Tasks, alongside},
     cluster::{
-        job_leader::{JobLeader, JobRow, JobRows},
-        state::rows::{Table, Write},
+        catalog::Owner,
+        job_leader::{JobLeader, JobRows},
+        state::rows::Write,
     },
 };
 
@@ -30,49 +40,12 @@ const MAX_CALLS: usize = 4_096;
 /// The pause after an error of the log.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The part of a job that never changes.
-#[derive(Serialize, Deserialize)]
-struct Spec {
-    job: Job,
-    author: PeerId,
-    /// For each stage; its chunks depend on it.
-    reuse: Vec<Option<bool>>,
-}
-
-struct Specs;
-
-impl Table for Specs {
-    const NAME: &str = "job-specs";
-    /// A [`Spec`] in JSON.
-    type Row = String;
-}
-
-/// The part that changes.
-#[derive(Clone, Serialize, Deserialize)]
-struct Record {
-    status: JobStatus,
-    /// When it was submitted or last retried.
-    round_ms: u64,
-    /// Whether members have copied its input.
-    has_input: bool,
-    /// With its number.
-    checkpoint: Option<(u64, Cid)>,
-}
-
-impl Record {
-    fn write(&self) -> Write {
-        let JobStatus { id, state, cid, .. } = &self.status;
-        JobRows::write(id, Some(&JobRow { state: state.name().into(), cid: cid.clone(), record: to_json(self) }))
-    }
-
-    fn is_in_round(&self, round_ms: u64) -> bool {
-        self.round_ms == round_ms && !self.status.state.has_ended()
-    }
-}
-
 /// A job in the leader's memory.
 struct Entry {
     id: String,
+    terms: Terms,
+    /// Each write of the record stores it.
+    usage: Usage<Charge>,
     /// As in the log.
     record: watch::Sender<Record>,
     progress: watch::Sender<Vec<JobStage>>,
@@ -82,9 +55,28 @@ struct Entry {
     journal: Mutex<std::sync::Weak<Mutex<Journal>>>,
     /// Held by its coordinator: that of a retry waits for the one before.
     coordinating: tokio::sync::Mutex<()>,
+    /// Held while an ended job is cleaned up, retried or removed. Taken before the other locks.
+    changing: tokio::sync::Mutex<()>,
+    /// Whether this leader has compared its tasks and holds with the record since it ended.
+    is_reconciled: AtomicBool,
 }
 
 impl Entry {
+    /// The owner of the cluster pins of its inputs and its result.
+    fn owner(&self) -> Owner {
+        Owner::Job(self.id.clone())
+    }
+
+    /// Awaits `work`, or drops it as soon as `stops` is true of the record.
+    async fn unless<T>(&self, stops: impl Fn(&Record) -> bool, work: BoxFuture<'_, T>) -> Option<T> {
+        let mut record = self.record.subscribe();
+        tokio::select! {
+            biased;
+            () = record.wait_for(stops).map(drop) => None,
+            done = work => Some(done),
+        }
+    }
+
     fn status(&self) -> JobStatus {
         let mut status = self.record.borrow().status.clone();
         if !status.state.has_ended() {
@@ -104,13 +96,23 @@ struct Leader {
     entries: Mutex<BTreeMap<String, Arc<Entry>>>,
     /// Held from reading a row until its change is applied.
     writing: tokio::sync::Mutex<()>,
+    totals: Mutex<BTreeMap<Account, Total>>,
+    /// Wakes [`Leader::reconcile_regularly`].
+    job_ended: Notify,
 }
 
 /// Runs the jobs and answers calls whenever this node leads.
 pub async fn serve(jobs: Jobs) {
     while let Some(log) = jobs.cluster.lead_jobs().await {
-        let (tasks, (entries, writing)) = (jobs.tasks.child(), Default::default());
-        let leader = Arc::new(Leader { jobs: jobs.clone(), log, tasks, entries, writing });
+        let leader = Arc::new(Leader {
+            jobs: jobs.clone(),
+            log,
+            tasks: jobs.tasks.child(),
+            entries: Mutex::default(),
+            writing: Default::default(),
+            totals: Mutex::default(),
+            job_ended: Notify::new(),
+        });
         tokio::select! {
             () = leader.log.ended() => {}
             () = leader.tasks.stopped() => {}
@@ -124,29 +126,62 @@ pub async fn serve(jobs: Jobs) {
 
 impl Leader {
     async fn lead(self: &Arc<Self>) -> Result<(), Error> {
-        for (id, row) in self.log.rows::<JobRows>()? {
-            match from_json(row.record) {
-                Ok(record) => drop(self.add(record)),
+        let mut rows = self.log.rows::<Archive>()?;
+        rows.extend(self.log.rows::<JobRows>()?);
+
+        let mut entries = Vec::new();
+        for (id, row) in rows {
+            match from_json(row.record).and_then(|record| Ok((record, self.spec(&id)?.terms))) {
+                Ok((record, terms)) => entries.push(self.add(record, terms)),
                 Err(error) => tracing::error!(job = id, %error, "a job cannot be read"),
             }
+            tokio::task::coop::consume_budget().await;
         }
+        // Only now do the quotas count all jobs.
+        entries.into_iter().for_each(|entry| self.start(&entry));
+
         let calls = ReceiverStream::new(self.log.accept());
-        calls.for_each_concurrent(MAX_CALLS, |call| self.answer(call)).await;
+        let answering = calls.for_each_concurrent(MAX_CALLS, |call| self.answer(call));
+        alongside(answering, Some(self.reconcile_regularly().boxed())).await;
         Ok(())
     }
 
+    fn spec(&self, id: &str) -> Result<Spec, Error> {
+        from_json(self.log.row::<Specs>(id)?.unwrap_or_default())
+    }
+
+    fn total(&self, account: &Account) -> Total {
+        lock(&self.totals).entry(account.clone()).or_default().clone()
+    }
+
+    /// The quota of a job's submitter, if it has one.
+    fn quota(&self, terms: &Terms) -> Result<Option<Quota>, Error> {
+        let limited = terms.account.clone().zip(self.log.quota_bytes()?);
+        Ok(limited.map(|(account, max_bytes)| Quota { total: self.total(&account), account, max_bytes }))
+    }
+
+    /// When a job that ends now expires.
+    fn expiry_from_now(&self, entry: &Entry) -> Result<Option<u64>, Error> {
+        let retention_ms = self.log.retention_ms()?.filter(|_| entry.terms.expires);
+        Ok(retention_ms.map(|retention_ms| self.log.now_ms() + retention_ms))
+    }
+
     /// Takes in a job that the log has.
-    fn add(self: &Arc<Self>, record: Record) -> Arc<Entry> {
+    fn add(&self, record: Record, terms: Terms) -> Arc<Entry> {
+        let total = terms.account.as_ref().map(|account| self.total(account)).unwrap_or_default();
         let entry = Arc::new(Entry {
             id: record.status.id.clone(),
+            terms,
+            usage: Usage::new(&total, record.usage),
             progress: watch::Sender::new(record.status.stages.clone()),
             record: watch::Sender::new(record),
             waiting: Mutex::default(),
             journal: Mutex::default(),
             coordinating: Default::default(),
+            changing: Default::default(),
+            is_reconciled: AtomicBool::new(false),
         });
         lock(&self.entries).insert(entry.id.clone(), entry.clone());
-        self.start(&entry);
         entry
     }
 
@@ -174,11 +209,13 @@ impl Leader {
         if !change(&mut record) {
             return Ok(false);
         }
+        record.usage = entry.usage.bytes();
+
         // A row has a limited size.
         while to_json(&record).len() > requests::MAX_ROW_BYTES
             && (record.status.failed.pop().is_some() || record.status.notes.pop().is_some())
         {}
-        self.write(vec![record.write()]).await?;
+        self.write(record.writes()).await?;
         entry.record.send_replace(record);
         Ok(true)
     }

@@ -2,24 +2,20 @@
 
 use std::{
     cmp::Reverse,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
 };
 
 use futures::FutureExt;
 use serde_json::{Value, json};
 
-use super::{Entry, Leader, Record, Spec, Specs};
+use super::{Entry, Leader, Record, Spec, Specs, Terms};
 use crate::{
-    base::{Kind, PeerId, Role},
-    cluster::{
-        Certificate,
-        job_leader::{JobCall, JobRows},
-        state::rows::Table,
-    },
+    base::{Kind, Role},
+    cluster::{Certificate, catalog::Owner, job_leader::JobCall, state::rows::Table},
     jobs::{
         Error, Job, JobList, JobStage, JobState, JobStatus, Request, calls::Response, digest, from_json,
-        journal::Journal, lock, reuse, to_json,
+        journal::Journal, lock, quota::Account, reuse, to_json,
     },
 };
 
@@ -28,8 +24,11 @@ pub const MAX_ROW_BYTES: usize = 15 * 1024;
 const MAX_STAGES: usize = 16;
 /// The most jobs that have not ended, in the cluster and of one author.
 const MAX_UNFINISHED: (usize, usize) = (256, 64);
-/// The most jobs that are listed; a new one displaces the one that ended first.
-const MAX_JOBS: usize = 1_000;
+/// The most jobs that are kept, in the cluster and for a submitter with a quota.
+const MAX_JOBS: usize = 20_000;
+const MAX_JOBS_OF_ACCOUNT: usize = 2_000;
+/// The part of a row that is reserved for a job's [`Terms`], in bytes.
+const MAX_TERMS_BYTES: usize = 768;
 /// The largest pages.
 const PAGE_JOBS: usize = 100;
 const PAGE_TASKS: usize = 1_000;
@@ -48,8 +47,8 @@ impl Leader {
         let request: Request = from_json(request)?;
         let wait = Duration::from_millis(request.wait_ms().into());
         Ok(match request {
-            Request::Submit { key, job, .. } => {
-                let entry = self.submit(from.peer, &key, *job).boxed().await?;
+            Request::Submit { key, job, token, .. } => {
+                let entry = self.submit(from, token, &key, *job).boxed().await?;
                 json!(status_when(&entry, wait, |state| state != JobState::Pending).await)
             }
             Request::Status { id, .. } => json!(status_when(&*self.entry(&id)?, wait, JobState::has_ended).await),
@@ -66,7 +65,16 @@ impl Leader {
                 json!({"logs": logs, "next": page.next})
             }
             Request::Cancel { id } => json!(self.cancel(&*self.own_entry(from, &id)?).await?),
-            Request::Retry { id } => json!(self.retry(&self.own_entry(from, &id)?).await?),
+            Request::Retry { id } => json!(self.retry(&self.own_entry(from, &id)?, false).boxed().await?),
+            Request::Restart { id, token } => {
+                let entry = self.entry(&id)?;
+                check_may_discard(from, token, &entry)?;
+                json!(self.retry(&entry, true).boxed().await?)
+            }
+            Request::Remove { id, token } => {
+                self.remove(from, token, &id).boxed().await?;
+                json!({"id": id})
+            }
             Request::LookUp(keys) => json!(reuse::look_up(&self.log, &keys)),
             Request::Remember(tasks) => {
                 let _writing = self.writing.lock().await;
@@ -76,8 +84,8 @@ impl Leader {
     }
 
     fn entry(&self, id: &str) -> Result<Arc<Entry>, Error> {
-        let unknown = || format!("there is no job '{}'; 'ipfs-kit job list' shows the jobs", id.escape_debug());
-        lock(&self.entries).get(id).cloned().ok_or_else(|| Error::refused(Kind::NotFound, unknown()))
+        let entry = lock(&self.entries).get(id).cloned();
+        entry.filter(|entry| !entry.record.borrow().is_gone(self.log.now_ms())).ok_or_else(|| unknown(id))
     }
 
     async fn journal(&self, id: &str, limit: Duration) -> Result<Arc<Mutex<Journal>>, Error> {
@@ -100,11 +108,24 @@ impl Leader {
         Ok(entry)
     }
 
-    async fn submit(self: &Arc<Self>, author: PeerId, key: &str, mut job: Job) -> Result<Arc<Entry>, Error> {
+    async fn submit(
+        self: &Arc<Self>,
+        from: &Certificate,
+        token: Option<String>,
+        key: &str,
+        mut job: Job,
+    ) -> Result<Arc<Entry>, Error> {
+        let author = from.peer;
         let id = data_encoding::BASE32_NOPAD.encode(&digest(&(author, key))[..10]).to_ascii_lowercase();
-        if let Ok(known) = self.entry(&id) {
-            return Ok(known);
+        let known = lock(&self.entries).get(&id).cloned();
+        if let Some(known) = known {
+            let _changing = known.changing.lock().await;
+            if !known.record.borrow().is_gone(self.log.now_ms()) {
+                return Ok(known.clone());
+            }
+            self.delete(&known).boxed().await?;
         }
+
         self.log.check_level().await?;
         if job.parallel == Some(0) {
             return Err(Error::Invalid("a detached job runs in the cluster; leave out --parallel 0".into()));
@@ -127,31 +148,46 @@ impl Leader {
             stages: plans.iter().map(JobStage::pending).collect(),
             ..JobStatus::default()
         };
-        let spec = to_json(&Spec { job, author, reuse: plans.iter().map(|plan| plan.reuse).collect() });
-        if spec.len() > MAX_ROW_BYTES {
+        let terms = Terms { expires: true, account: account(from, token.clone()), token };
+        let reuse = plans.iter().map(|plan| plan.reuse).collect();
+        let spec = to_json(&Spec { job, author, reuse, terms: terms.clone() });
+        if spec.len() > MAX_ROW_BYTES + MAX_TERMS_BYTES {
             return Err(too_large());
         }
-        let record = Record { round_ms: status.created_ms, status, has_input: false, checkpoint: None };
+        let record = Record { round_ms: status.created_ms, status, ..Record::default() };
 
         let _writing = self.writing.lock().await;
-        if let Ok(known) = self.entry(&id) {
-            return Ok(known);
+        if let Some(known) = lock(&self.entries).get(&id) {
+            return Ok(known.clone());
         }
         self.check_capacity(&record.status.author)?;
-        let (mut writes, displaced) = (vec![record.write(), Specs::write(&id, Some(&spec))], self.displaced());
-        if let Some(old) = &displaced {
-            self.release_checkpoints(old).await?;
-            writes.extend([JobRows::write(old, None), Specs::write(old, None)]);
-        }
+        self.check_kept_jobs(&terms)?;
+
+        let mut writes = record.writes();
+        writes.push(Specs::write(&id, Some(&spec)));
         self.write(writes).await?;
-        lock(&self.entries).retain(|id, _| Some(id) != displaced.as_ref());
-        Ok(self.add(record))
+
+        let entry = self.add(record, terms);
+        self.start(&entry);
+        Ok(entry)
     }
 
-    fn displaced(&self) -> Option<String> {
+    /// Refuses a further job at the limits: dropping an older one would release its result before its time.
+    fn check_kept_jobs(&self, terms: &Terms) -> Result<(), Error> {
+        if let Some(quota) = self.quota(terms)? {
+            quota.check()?;
+        }
+
         let entries = lock(&self.entries);
-        let ended = entries.iter().filter_map(|(id, entry)| Some((entry.record.borrow().status.ended_ms?, id)));
-        ended.min().filter(|_| entries.len() >= MAX_JOBS).map(|(_, id)| id.clone())
+        let own = entries.values().filter(|entry| entry.terms.account == terms.account).count();
+        let limit = match &terms.account {
+            Some(account) if own >= MAX_JOBS_OF_ACCOUNT => format!("{MAX_JOBS_OF_ACCOUNT} jobs of {account}"),
+            _ if entries.len() >= MAX_JOBS => format!("{MAX_JOBS} jobs"),
+            _ => return Ok(()),
+        };
+
+        let hint = "remove some with 'ipfs-kit job rm', and consider a shorter jobs.retention";
+        Err(Error::refused(Kind::Busy, format!("the cluster keeps at most {limit}; {hint}")))
     }
 
     fn check_capacity(&self, author: &str) -> Result<(), Error> {
@@ -174,6 +210,8 @@ impl Leader {
         let order = |entry: &Arc<Entry>| Reverse((entry.record.borrow().status.created_ms, entry.id.clone()));
         let after = after.map(|id| self.entry(&id)).transpose()?.as_ref().map(order);
         let mut entries: Vec<_> = lock(&self.entries).values().cloned().collect();
+        let now_ms = self.log.now_ms();
+        entries.retain(|entry| !entry.record.borrow().is_gone(now_ms));
         entries.retain(|entry| {
             Some(order(entry)) > after && state.is_none_or(|state| entry.record.borrow().status.state == state)
         });
@@ -183,11 +221,13 @@ impl Leader {
         Ok(JobList { next: jobs.last().filter(|_| entries.len() > limit).map(|last| last.id.clone()), jobs })
     }
 
-    /// Its coordinator sees the change and cancels the tasks. As with a retry, a repetition changes nothing.
+    /// Records the end; this leader or a later one then cancels the tasks. A repetition changes nothing.
     async fn cancel(&self, entry: &Entry) -> Result<JobStatus, Error> {
+        let expires_ms = self.expiry_from_now(entry)?;
         let cancel = |record: &mut Record| {
             let runs = !record.status.state.has_ended();
             record.status.end(JobState::Cancelled, entry.progress.borrow().clone(), self.log.now_ms());
+            record.status.expires_ms = expires_ms;
             runs
         };
         self.update(entry, &cancel).await?;
@@ -199,13 +239,30 @@ impl Leader {
         }
     }
 
-    async fn retry(self: &Arc<Self>, entry: &Arc<Entry>) -> Result<JobStatus, Error> {
+    async fn retry(self: &Arc<Self>, entry: &Arc<Entry>, from_scratch: bool) -> Result<JobStatus, Error> {
+        let _changing = entry.changing.lock().await;
         let JobStatus { id, state, author, .. } = entry.status();
+        if entry.record.borrow().is_gone(self.log.now_ms()) {
+            return Err(unknown(&id));
+        }
         if state == JobState::Completed {
             return Err(Error::refused(Kind::Conflict, format!("job {id} has completed; nothing is left to retry")));
         }
+        if !state.has_ended() {
+            return if from_scratch { Err(not_ended(&id, state)) } else { Ok(entry.status()) };
+        }
         self.check_capacity(&author)?;
-        let retry = |Record { status, round_ms, .. }: &mut Record| {
+
+        // First, so that no hold of a running job expires. If the retry is not recorded, the expiry is set again.
+        entry.is_reconciled.store(false, Ordering::SeqCst);
+        self.log.set_expiry(self.holds_of(entry)?, None).await?;
+
+        let retry = |record: &mut Record| {
+            record.is_archived = false;
+            record.from_scratch |= from_scratch;
+
+            let Record { status, round_ms, .. } = record;
+            status.expires_ms = None;
             let before = std::mem::take(&mut status.state);
             (status.cid, status.error, status.ended_ms, status.failed, status.notes) = Default::default();
             *round_ms = self.log.now_ms().max(*round_ms + 1);
@@ -216,6 +273,57 @@ impl Leader {
         }
         Ok(entry.status())
     }
+
+    async fn remove(&self, from: &Certificate, token: Option<String>, id: &str) -> Result<(), Error> {
+        let entry = lock(&self.entries).get(id).cloned();
+        let Some(entry) = entry else {
+            // Earlier releases deleted the records beyond 1,000, and kept their results for good.
+            let _writing = self.writing.lock().await;
+            let owner = Owner::Job(id.into());
+            let is_orphan = Owner::parse(&owner.to_string()) == owner && !lock(&self.entries).contains_key(id);
+            let holds = if is_orphan { self.log.holds(&owner)? } else { Vec::new() };
+            if holds.is_empty() || from.role != Role::Master || token.is_some() {
+                return Err(unknown(id));
+            }
+            return Ok(self.log.release(holds).await?);
+        };
+        check_may_discard(from, token, &entry)?;
+
+        let _changing = entry.changing.lock().await;
+        let state = entry.record.borrow().status.state;
+        if !state.has_ended() {
+            return Err(not_ended(id, state));
+        }
+        self.delete(&entry).await
+    }
+}
+
+/// The account of a caller that may not pin.
+fn account(from: &Certificate, token: Option<String>) -> Option<Account> {
+    if from.role == Role::Leecher { Some(Account::Leecher(from.peer)) } else { token.map(Account::Token) }
+}
+
+/// Only its submitter and the masters may discard a job's results.
+fn check_may_discard(from: &Certificate, token: Option<String>, entry: &Entry) -> Result<(), Error> {
+    let author = entry.record.borrow().status.author.clone();
+    let id = &entry.id;
+
+    let why = match &token {
+        None if from.role == Role::Master || author == from.peer.to_string() => return Ok(()),
+        None => format!("job {id} was submitted by {author}; only that node or a master can discard its results"),
+        Some(_) if entry.terms.token == token && entry.terms.account == account(from, token.clone()) => return Ok(()),
+        Some(name) => format!("the token '{name}' did not submit job {id}, so it needs the scope 'write' for this"),
+    };
+    Err(Error::refused(Kind::Denied, why))
+}
+
+fn unknown(id: &str) -> Error {
+    let why = format!("there is no job '{}'; 'ipfs-kit job list' shows the jobs", id.escape_debug());
+    Error::refused(Kind::NotFound, why)
+}
+
+fn not_ended(id: &str, state: JobState) -> Error {
+    Error::refused(Kind::Conflict, format!("job {id} is {}; run 'ipfs-kit job cancel {id}' first", state.name()))
 }
 
 async fn status_when(entry: &Entry, wait: Duration, is_wanted: fn(JobState) -> bool) -> JobStatus {

@@ -86,7 +86,7 @@ impl HasKind for JobError {
 
 fn public(error: Error) -> JobError {
     match error {
-        Error::Invalid(why) => JobError::Invalid(why),
+        Error::Invalid(why) | Error::OverQuota(why) => JobError::Invalid(why),
         Error::Content(error) => error.into(),
         Error::Cluster(error) => (*error).into(),
         Error::Stage { before, error } => JobError::Stage { before, error: Box::new(public(*error)) },

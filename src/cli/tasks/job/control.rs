@@ -1,4 +1,4 @@
-//! `job list`, `status`, `wait`, `logs`, `cancel` and `retry`: follow and control detached jobs.
+//! `job list`, `status`, `wait`, `logs`, `cancel`, `retry` and `rm`: follow and control detached jobs.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -85,7 +85,27 @@ Examples:
     Retry {
         /// Job ID, as 'job run --detach' printed it
         id: String,
+        /// Discard its results so far, and run everything again; for a job whose checkpoint is lost
+        #[arg(long)]
+        from_scratch: bool,
     },
+    /// Remove ended jobs, and release their inputs and results
+    #[command(after_help = json_help::<RmOutput>(
+        "To keep a result, pin it first with 'ipfs-kit cluster pin add CID'.
+
+Examples:
+  ipfs-kit job rm JOB"))]
+    Rm {
+        /// Job IDs, as 'job list' prints them
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+    },
+}
+
+#[derive(Serialize, JsonSchema)]
+struct RmOutput {
+    /// IDs of the removed jobs
+    removed: Vec<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -133,9 +153,33 @@ pub async fn run(command: ControlCommand, context: &Context) -> Result<(), Failu
             }
             Ok(())
         }
-        ControlCommand::Cancel { id } => change(client, context, "/api/v1/jobs/cancel", &id).await,
-        ControlCommand::Retry { id } => change(client, context, "/api/v1/jobs/retry", &id).await,
+        ControlCommand::Cancel { id } => change(client, context, "/api/v1/jobs/cancel", &[("id", &id)]).await,
+        ControlCommand::Retry { id, from_scratch } => {
+            let mut query = vec![("id", id.as_str())];
+            query.extend(from_scratch.then_some(("from_scratch", "true")));
+            change(client, context, "/api/v1/jobs/retry", &query).await
+        }
+        ControlCommand::Rm { ids } => remove(client, context, ids).await,
     }
+}
+
+/// Stops at the first job that cannot be removed, and shows those before it.
+async fn remove(client: &Client, context: &Context, ids: Vec<String>) -> Result<(), Failure> {
+    let mut output = RmOutput { removed: Vec::new() };
+    let mut outcome = Ok(());
+    for id in ids {
+        outcome = client.call_kubo("/api/v1/jobs/rm", &[("id", &id)]).await.map(drop);
+        if outcome.is_err() {
+            break;
+        }
+        output.removed.push(id);
+    }
+
+    if !output.removed.is_empty() {
+        let lines: Vec<_> = output.removed.iter().map(|id| format!("removed job {id}")).collect();
+        context.show(&output, || lines.join("\n"))?;
+    }
+    Ok(outcome?)
 }
 
 fn show(context: &Context, job: &mut JobStatus) -> Result<(), Failure> {
@@ -143,8 +187,13 @@ fn show(context: &Context, job: &mut JobStatus) -> Result<(), Failure> {
     context.show(&*job, || report::status(job))
 }
 
-async fn change(client: &Client, context: &Context, route: &'static str, id: &str) -> Result<(), Failure> {
-    let job: Changed = client.call_kubo(route, &[("id", id)]).await?.json().await?;
+async fn change(
+    client: &Client,
+    context: &Context,
+    route: &'static str,
+    query: &[(&str, &str)],
+) -> Result<(), Failure> {
+    let job: Changed = client.call_kubo(route, query).await?.json().await?;
     context.show(&job, || format!("job {} is {}", job.id, job.state.name()))
 }
 

@@ -69,6 +69,15 @@ fn stage(stage: &JobStage) -> String {
     format!("{name}: {}, {ended} of {tasks} tasks ended{failed}, over {entries} entries{reused}{left}", state.name())
 }
 
+fn kept(job: &JobStatus) -> String {
+    let Some(until) = job.expires_ms.map(time::utc) else { return format!("until 'ipfs-kit job rm {}'", job.id) };
+
+    match &job.cid {
+        Some(cid) => format!("until {until}; 'ipfs-kit cluster pin add {cid}' keeps the result for longer"),
+        None => format!("until {until}"),
+    }
+}
+
 pub fn status(job: &JobStatus) -> String {
     let mut lines = vec![
         ("job", job.id.clone()),
@@ -80,6 +89,7 @@ pub fn status(job: &JobStatus) -> String {
     lines.extend(job.stages.iter().map(|each| ("stage", stage(each))));
     lines.extend(job.failed.iter().map(|task| ("failed", format!("{}: {}", first_entry(task), task.error))));
     lines.extend(job.notes.iter().map(|note| ("note", note.clone())));
+    lines.extend(job.state.has_ended().then(|| ("kept", kept(job))));
     let optional = [("waiting", &job.waiting), ("error", &job.error), ("result", &job.cid)];
     lines.extend(optional.into_iter().filter_map(|(name, text)| Some((name, text.clone()?))));
     lines.iter().map(|(name, text)| format!("{name:<10} {}", printable(text))).collect::<Vec<_>>().join("\n")

@@ -1,0 +1,182 @@
+//! The leader's duty that makes the tasks and holds of ended jobs agree with their records.
+//!
+//! A cancel, a removal and a job's end are each one write of the record. Everything else follows from it here, and can be
+//! repeated, so any later leader finishes it.
+
+use std::{
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
+
+use futures::FutureExt;
+
+use super::{Archive, Entry, Leader, Record, Specs, checkpoint};
+use crate::{
+    base::{Cid, time},
+    cluster::{
+        TaskId,
+        catalog::{Entry as Hold, Owner},
+        job_leader::JobRows,
+        state::rows::Table,
+    },
+    jobs::{Error, executor, lock},
+};
+
+/// How often the records in memory are searched for work.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How often all jobs are compared again: a call of a former leader may have added a hold late.
+const FULL_INTERVAL: Duration = Duration::from_secs(600);
+/// How long an ended job stays in the table from which its last event is read.
+const ARCHIVE_AFTER_MS: u64 = 15_000;
+
+impl Leader {
+    /// Never returns.
+    pub(super) async fn reconcile_regularly(&self) {
+        let mut last_full = time::now();
+
+        loop {
+            if last_full.elapsed() > FULL_INTERVAL {
+                last_full = time::now();
+                lock(&self.entries).values().for_each(|entry| entry.is_reconciled.store(false, SeqCst));
+            }
+            if let Err(error) = self.reconcile_due().boxed().await {
+                tracing::warn!(%error, "ended jobs cannot be cleaned up yet");
+            }
+
+            let _ = tokio::time::timeout(INTERVAL, self.job_ended.notified()).await;
+        }
+    }
+
+    async fn reconcile_due(&self) -> Result<(), Error> {
+        let due = self.due()?;
+        if due.is_empty() {
+            return Ok(());
+        }
+
+        let mut tasks = self.log.unfinished_tasks().await?;
+        for (entry, round_ms) in due {
+            let _changing = entry.changing.lock().await;
+            if entry.record.borrow().round_ms != round_ms {
+                continue;
+            }
+
+            let tasks = tasks.remove(&entry.id).unwrap_or_default();
+            if let Err(error) = self.reconcile(&entry, tasks).boxed().await {
+                tracing::warn!(job = entry.id, %error, "an ended job cannot be cleaned up yet");
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// The ended jobs that need work, each with its round, which a retry would change.
+    fn due(&self) -> Result<Vec<(Arc<Entry>, u64)>, Error> {
+        let now_ms = self.log.now_ms();
+        let has_archive = self.log.has_archive()?;
+
+        let due = |entry: &Arc<Entry>| {
+            let record = entry.record.borrow();
+            let has_work = !entry.is_reconciled.load(SeqCst) || has_archive && is_ready_for_archive(&record, now_ms);
+            // The coordinator of a cancelled job still saves a checkpoint.
+            let is_idle = record.status.state.has_ended() && entry.coordinating.try_lock().is_ok();
+            (record.is_gone(now_ms) || is_idle && has_work).then(|| (entry.clone(), record.round_ms))
+        };
+        Ok(lock(&self.entries).values().filter_map(due).collect())
+    }
+
+    /// Cleans up after an ended job. The caller holds [`Entry::changing`].
+    async fn reconcile(&self, entry: &Arc<Entry>, tasks: Vec<TaskId>) -> Result<(), Error> {
+        let record = entry.record.borrow().clone();
+        let now_ms = self.log.now_ms();
+        if record.is_gone(now_ms) {
+            return self.delete(entry).await;
+        }
+
+        executor::cancel(&self.jobs.cluster, tasks).await;
+
+        let mut holds = self.holds_of(entry)?;
+        let borrowed = self.borrowed_inputs(&record)?;
+        let unneeded = holds.extract_if(.., |hold| !is_needed(&record, &borrowed, hold)).collect();
+        self.log.release(unneeded).await?;
+        if record.status.expires_ms.is_some() {
+            self.log.set_expiry(holds, record.status.expires_ms).await?;
+        }
+        if !record.has_input {
+            entry.usage.inputs.set(0);
+        }
+
+        if self.log.has_archive()? && is_ready_for_archive(&record, now_ms) {
+            self.update(entry, &|record| !std::mem::replace(&mut record.is_archived, true)).await?;
+        }
+        entry.is_reconciled.store(true, SeqCst);
+        Ok(())
+    }
+
+    /// Deletes an ended job with its tasks and holds. The caller holds [`Entry::changing`].
+    pub(super) async fn delete(&self, entry: &Arc<Entry>) -> Result<(), Error> {
+        let id = &entry.id;
+        // After a deletion, a submission with the same key is a new job of the same ID.
+        if !lock(&self.entries).get(id).is_some_and(|listed| Arc::ptr_eq(listed, entry)) {
+            return Ok(());
+        }
+
+        // In the archive, a leader of an earlier release does not see the job either.
+        let mark = |record: &mut Record| {
+            record.is_archived = true;
+            !std::mem::replace(&mut record.is_removed, true)
+        };
+        self.update(entry, &mark).await?;
+
+        // The mark stops its coordinator.
+        let _coordinating = entry.coordinating.lock().await;
+        if !entry.is_reconciled.load(SeqCst) {
+            self.cancel_tasks(entry).await?;
+        }
+        self.log.release(self.holds_of(entry)?).await?;
+
+        let _writing = self.writing.lock().await;
+        self.write(vec![JobRows::write(id, None), Archive::write(id, None), Specs::write(id, None)]).await?;
+        lock(&self.entries).remove(id);
+        entry.usage.clear();
+        Ok(())
+    }
+
+    pub(super) async fn cancel_tasks(&self, entry: &Entry) -> Result<(), Error> {
+        let tasks = self.log.unfinished_tasks().await?.remove(&entry.id);
+        executor::cancel(&self.jobs.cluster, tasks.unwrap_or_default()).await;
+        Ok(())
+    }
+
+    /// The holds of a job's inputs, result and checkpoints.
+    pub(super) fn holds_of(&self, entry: &Entry) -> Result<Vec<Hold>, Error> {
+        let mut holds = self.log.holds(&entry.owner())?;
+        for number in 0..2 {
+            holds.extend(self.log.holds(&checkpoint::owner(&entry.id, number))?);
+        }
+        Ok(holds)
+    }
+
+    fn borrowed_inputs(&self, record: &Record) -> Result<Vec<Cid>, Error> {
+        if record.borrowed.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let mut job = self.spec(&record.status.id)?.job;
+        let inputs = job.inputs();
+        Ok(record.borrowed.iter().filter_map(|position| inputs.get(*position)?.parse().ok()).collect())
+    }
+}
+
+fn is_ready_for_archive(record: &Record, now_ms: u64) -> bool {
+    !record.is_archived && record.status.ended_ms.is_some_and(|ended_ms| ended_ms + ARCHIVE_AFTER_MS < now_ms)
+}
+
+/// Whether an ended job still needs one of its holds.
+fn is_needed(record: &Record, borrowed: &[Cid], hold: &Hold) -> bool {
+    match Owner::parse(&hold.id.owner) {
+        Owner::Checkpoint { .. } => record.checkpoint.is_some_and(|(_, root)| root == hold.cid),
+        _ if record.status.cid == Some(hold.cid.to_string()) => true,
+        // Members would keep looking for an input that none has copied.
+        _ => record.has_input && !borrowed.contains(&hold.cid),
+    }
+}
