@@ -13,7 +13,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::Error;
-use crate::{base::PeerId, config::size};
+use crate::{base::PeerId, config::value::size};
 
 /// The submitter whose jobs share one quota.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -451,6 +451,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     assert_eq!(job("job list", &[])["jobs"][0]["id"], job("job retry", &[&id])["id"]);
     let id = text(&job("job run", &["noop", "--over", &over, "--needs", "gpu", "--detach"]), "id");
     assert_eq!(job("job cancel", &[&id])["state"], "cancelled");
+    assert_eq!(job("job rm", &[&id])["removed"][0], id);
     // It waits for the first worker that runs it.
     let waiting = text(&lonely.json(&["task", "submit", "render"]), "id");
     let explained = printed.run(&["--api-url", &lonely.api], "task explain", &[&waiting]);

@@ -172,6 +172,11 @@ export class IPFSClient {
     }
   }
 
+  /** Removes an ended job, and releases its input and results. */
+  async removeJob(id: string, { signal }: Abortable = {}): Promise<void> {
+    await this.api.call('POST /api/v2/jobs/rm', { query: { id }, signal })
+  }
+
   /** Follows the node's events; the first is a `heartbeat`. After that it reconnects by itself, and `missed` marks a gap. */
   async *events({ topics, after, signal }: EventOptions = {}): AsyncGenerator<Schemas['Event']> {
     let heartbeatMs: number | undefined

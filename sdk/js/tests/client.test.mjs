@@ -126,4 +126,6 @@ test('cluster pins and jobs', async () => {
   assert.ok(!(await daemon.run('cluster', 'pin', 'ls')).includes(cid))
   const job = await client.waitJob((await client.submitJob({ kind: 'word-count', over: cid, chunk: 1 })).id)
   assert.equal(JSON.parse(await client.get(`${job.cid}/a`)).words, 3)
+  await client.removeJob(job.id)
+  await assert.rejects(client.waitJob(job.id), { kind: 'not_found' })
 })

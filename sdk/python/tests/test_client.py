@@ -146,6 +146,8 @@ def test_detached_jobs(client, worker, tmp_path):
     client.retry_job(id)
     assert client.job_status(id)["state"] in ("pending", "running")
     client.cancel_job(id)
+    client.remove_job(id)
+    assert id not in [job["id"] for job in client.jobs()]
 
 
 def test_async(client, master, dead):

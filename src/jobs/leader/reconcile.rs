@@ -12,7 +12,7 @@ use futures::FutureExt;
 
 use super::{Archive, Entry, Leader, Record, Specs, checkpoint};
 use crate::{
-    base::{Cid, time},
+    base::{Cid, cid, time},
     cluster::{
         TaskId,
         catalog::{Entry as Hold, Owner},
@@ -163,7 +163,7 @@ impl Leader {
 
         let mut job = self.spec(&record.status.id)?.job;
         let inputs = job.inputs();
-        Ok(record.borrowed.iter().filter_map(|position| inputs.get(*position)?.parse().ok()).collect())
+        Ok(record.borrowed.iter().filter_map(|position| cid::parse(inputs.get(*position)?).ok()).collect())
     }
 }
 

@@ -73,6 +73,18 @@ fn a_cluster_gateway_serves_its_pins_and_their_blocks_only() {
 }
 
 #[test]
+fn what_only_jobs_hold_is_not_served_as_a_cluster_pin() {
+    let gateway = Gateway::start("serve: cluster");
+    let input = gateway.add(&[("a", "of a job")], &[]);
+    gateway.run(&["cluster", "init"]);
+    gateway.run(&["job", "run", "hash", "--over", &input, "--detach"]);
+    gateway.ipfs(&input, "/a").expect(404, "not among the pins");
+
+    gateway.run(&["cluster", "pin", "add", &input, "--owner", "web"]);
+    eventually("a user's pin is served", || (gateway.ipfs(&input, "/a").status == 200).then_some(()));
+}
+
+#[test]
 fn denied_content_is_gone_in_every_form() {
     let gateway = Gateway::start("");
     let files =

@@ -4,6 +4,8 @@ mod chunks;
 mod detached;
 mod files;
 mod pubsub;
+mod recovery;
+mod retention;
 mod reuse;
 mod world;
 

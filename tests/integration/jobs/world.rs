@@ -82,6 +82,13 @@ impl World {
         self.start(name, Start { join: Some((&master.address(), &token, role)), ..Start::default() })
     }
 
+    /// Creates a token with the scope `tasks`; returns the path of its file.
+    pub fn tasks_token(&self, daemon: &Daemon, name: &str) -> String {
+        let file = format!("{}-{name}", daemon.peer);
+        self.write(&file, text(&daemon.json(&["auth", "create", name, "--scope", "tasks"]), "token"));
+        self.path(&file)
+    }
+
     /// Adds the folder `in`.
     pub fn add(&self, daemon: &Daemon) -> String {
         text(&daemon.json(&["add", "-r", &self.path("in")]), "cid")
@@ -102,4 +109,20 @@ pub fn failed(daemon: &Daemon, args: &[&str]) -> Value {
 pub fn failed_entries(job: &Value) -> Vec<&str> {
     let entries = job["failed"].as_array().unwrap().iter().flat_map(|task| task["entries"].as_array().unwrap());
     entries.map(|name| name.as_str().unwrap()).collect()
+}
+
+/// Submits a detached job; returns its ID.
+pub fn detach(daemon: &Daemon, args: &[&str]) -> String {
+    text(&daemon.json(&[&["job", "run", "--detach"], args].concat()), "id")
+}
+
+/// The cluster's holds for a job, or with an empty ID for all jobs.
+pub fn holds(daemon: &Daemon, id: &str) -> Vec<Value> {
+    daemon.json(&["cluster", "pin", "ls", "--owner", &format!("job:{id}*")])["pins"].as_array().unwrap().clone()
+}
+
+/// Whether a block is gone after a garbage collection.
+pub fn is_collected(daemon: &Daemon, cid: &str) -> bool {
+    daemon.ok(&["repo", "gc"]);
+    !daemon.run(&["block", "stat", "--offline", cid]).status.success()
 }

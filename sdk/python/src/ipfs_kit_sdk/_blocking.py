@@ -142,6 +142,7 @@ class IPFSClient(Base):
     wait_job = _call(AsyncIPFSClient.wait_job)
     cancel_job = _call(AsyncIPFSClient.cancel_job)
     retry_job = _call(AsyncIPFSClient.retry_job)
+    remove_job = _call(AsyncIPFSClient.remove_job)
     jobs = _iterate(AsyncIPFSClient.jobs)
     job_tasks = _iterate(AsyncIPFSClient.job_tasks)
     job_logs = _iterate(AsyncIPFSClient.job_logs)

@@ -99,9 +99,13 @@ class JobCalls:
         """Ends a job and its tasks."""
         return await self._session.call(Request("POST /api/v2/jobs/cancel", {"id": id}))
 
-    async def retry_job(self, id: str) -> Json:
-        """Continues a failed or cancelled job."""
-        return await self._session.call(Request("POST /api/v2/jobs/retry", {"id": id}))
+    async def retry_job(self, id: str, *, from_scratch: bool = False) -> Json:
+        """Continues a failed or cancelled job; `from_scratch` discards its results so far."""
+        return await self._session.call(Request("POST /api/v2/jobs/retry", {"id": id, "from_scratch": from_scratch or None}))
+
+    async def remove_job(self, id: str) -> None:
+        """Removes an ended job, and releases its input and results."""
+        await self._session.call(Request("POST /api/v2/jobs/rm", {"id": id}))
 
     def jobs(self, state: str | None = None) -> AsyncGenerator[Json, None]:
         """The submitted jobs, the newest first."""

@@ -191,7 +191,7 @@ async fn change(
     client: &Client,
     context: &Context,
     route: &'static str,
-    query: &[(&str, &str)],
+    query: &[(&'static str, &str)],
 ) -> Result<(), Failure> {
     let job: Changed = client.call_kubo(route, query).await?.json().await?;
     context.show(&job, || format!("job {} is {}", job.id, job.state.name()))

@@ -1,0 +1,149 @@
+//! What the cluster keeps for detached jobs: for how long, how much, and who removes it.
+
+use serde_json::json;
+
+use super::world::{World, detach, failed, holds, text};
+use crate::common::{Daemon, Start, eventually};
+
+fn set(master: &Daemon, name: &str, value: &str) {
+    master.ok(&["cluster", "config", "set", name, value]);
+}
+
+fn completed(daemon: &Daemon, args: &[&str]) -> String {
+    let id = detach(daemon, args);
+    daemon.ok(&["job", "wait", &id, "--timeout", "60s"]);
+    id
+}
+
+fn refusal(daemon: &Daemon, args: &[&str]) -> String {
+    daemon.fails(&[&["job", "run", "--detach"], args].concat())
+}
+
+#[test]
+fn a_job_and_its_holds_expire_together_and_not_while_it_runs() {
+    let world = World::new();
+    world.write("in/a", "wait here\n");
+    let master = world.master();
+    let id = detach(&master, &["copy", "--over", &world.add(&master)]);
+    assert!(master.fails(&["job", "rm", &id]).contains("job cancel"));
+
+    master.ok(&["job", "cancel", &id]);
+    let job = master.json(&["job", "status", &id]);
+    let days = (job["expires_ms"].as_u64().unwrap() - job["created_ms"].as_u64().unwrap()) / 86_400_000;
+    assert_eq!(days, 30);
+    eventually("input and checkpoint have that date", || {
+        let dated = holds(&master, &id).into_iter().filter(|hold| hold["expires_ms"] == job["expires_ms"]);
+        (dated.count() == 2).then_some(())
+    });
+
+    master.ok(&["job", "retry", &id]);
+    assert!(holds(&master, &id).iter().all(|hold| hold["expires_ms"].is_null()));
+
+    set(&master, "jobs.retention", "1s");
+    world.write("open", "");
+    eventually("the job expires", || holds(&master, &id).is_empty().then_some(()));
+    assert_eq!(master.json(&["job", "list"])["jobs"], json!([]));
+}
+
+#[test]
+fn a_job_is_removed_by_its_submitter_or_a_master() {
+    let world = World::new();
+    world.files("in", 1);
+    let master = world.master();
+    let leecher = world.join(&master, "leecher", "leecher");
+    let input = world.add(&master);
+    let [ann, bob] = ["ann", "bob"].map(|name| world.tasks_token(&master, name));
+    let of_ann = completed(&master, &["hash", "--over", &input, "--api-token-file", &ann]);
+    let [first, second] = ["hash", "copy"].map(|kind| completed(&leecher, &[kind, "--over", &input]));
+
+    let result = text(&master.json(&["job", "status", &first]), "cid");
+    let shown = String::from_utf8(master.ok(&["job", "status", &first])).unwrap();
+    assert!(shown.contains(&format!("cluster pin add {result}")), "{shown}");
+    master.ok(&["cluster", "pin", "add", &result]);
+
+    assert!(leecher.fails(&["job", "rm", &of_ann]).contains("only that node or a master"));
+    assert!(master.fails(&["job", "rm", &of_ann, "--api-token-file", &bob]).contains("did not submit"));
+    let namesake = world.tasks_token(&leecher, "ann");
+    assert!(leecher.fails(&["job", "rm", &of_ann, "--api-token-file", &namesake]).contains("did not submit"));
+
+    // As an earlier release leaves it behind when it deletes a record.
+    let orphan = "abcdefghijklmnop";
+    master.ok(&["cluster", "pin", "add", &input, "--owner", &format!("job:{orphan}")]);
+
+    master.ok(&["job", "rm", &of_ann, "--api-token-file", &ann]);
+    leecher.ok(&["job", "rm", &first]);
+    assert_eq!(master.json(&["job", "rm", &second, orphan])["removed"], json!([second, orphan]));
+    assert!(master.fails(&["job", "rm", &second]).contains("no job"));
+    assert!(holds(&master, "").is_empty());
+    master.ok(&["cluster", "pin", "status", &result]);
+}
+
+#[test]
+fn a_leechers_quota_counts_real_bytes_of_inputs() {
+    let world = World::new();
+    world.write("large", "x".repeat(200_000));
+    let master = world.master();
+    set(&master, "jobs.quota", "100KB");
+    let leecher = world.join(&master, "leecher", "leecher");
+
+    // A folder that declares one byte for its file.
+    let large = text(&leecher.json(&["add", &world.path("large")]), "cid");
+    let folder = json!({"Data": {"/": {"bytes": "CAE"}}, "Links": [{"Hash": {"/": large}, "Name": "a", "Tsize": 1}]});
+    world.write("folder.json", folder.to_string());
+    let stored = leecher.json(&["dag", "put", "--store-codec", "dag-pb", &world.path("folder.json")]);
+    let input = stored["cids"][0].as_str().unwrap().to_owned();
+    assert!(refusal(&leecher, &["hash", "--over", &input]).contains("jobs.quota"));
+    assert!(holds(&master, "").is_empty());
+
+    // An input that the cluster pins anyway costs nothing, and the job does not prolong its life.
+    master.ok(&["cluster", "pin", "add", &input, "--wait"]);
+    let id = completed(&leecher, &["hash", "--over", &input]);
+    eventually("the input is released", || holds(&master, &id).iter().all(|hold| hold["cid"] != input).then_some(()));
+}
+
+#[test]
+fn a_tokens_quota_counts_results_and_outlasts_the_leader() {
+    let world = World::new();
+    world.write("in/a", "x".repeat(40_000));
+    let master = world.master();
+    set(&master, "jobs.quota", "150KB");
+    let input = world.add(&master);
+    let token = world.tasks_token(&master, "ci");
+    let job = ["car-export", "--over", &input, "--api-token-file", &token];
+    let first = completed(&master, &job);
+
+    master.kill();
+    let master = world.start("master", Start::default());
+    let second = detach(&master, &job);
+    assert!(text(&failed(&master, &["job", "wait", &second]), "error").contains("the token 'ci'"));
+    assert!(refusal(&master, &job).contains("jobs.quota"));
+    completed(&master, &["car-export", "--over", &input]);
+
+    master.ok(&["job", "rm", &first]);
+    master.ok(&["job", "retry", &second]);
+    master.ok(&["job", "wait", &second]);
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn an_archived_job_outlasts_the_leader_and_can_be_retried() {
+    let world = World::new();
+    world.files("in", 1);
+    world.write("in/last", "bad file\n");
+    let master = world.master();
+    let input = world.add(&master);
+    let id = detach(&master, &["copy", "--over", &input]);
+    let job = failed(&master, &["job", "wait", &id]);
+
+    // Both are archived before the later one expires.
+    set(&master, "jobs.retention", "20s");
+    let later = completed(&master, &["hash", "--over", &input]);
+    eventually("the later job expires", || holds(&master, &later).is_empty().then_some(()));
+
+    master.kill();
+    let master = world.start("master", Start::default());
+    assert_eq!(master.json(&["job", "list"])["jobs"], json!([job]));
+    world.write("fixed", "");
+    master.ok(&["job", "retry", &id]);
+    assert_eq!(master.json(&["job", "wait", &id])["reused"], 1);
+}
