@@ -6,6 +6,8 @@ use multihash_codetable::MultihashDigest;
 use sha2::Digest;
 use sha3::digest::ExtendableOutput;
 
+use super::id_text::{self, IdText};
+
 /// A CID with a digest of up to 128 bytes (identity CIDs contain their data).
 pub type Cid = ::cid::CidGeneric<128>;
 
@@ -298,11 +300,10 @@ pub fn decode_text(text: &str) -> Result<Cid, String> {
         return Err("it is too short".into());
     }
     let bytes = if ::cid::Version::is_v0_str(text) {
-        multibase::Base::Base58Btc.decode(text)
+        id_text::decode_base58(text)?
     } else {
-        multibase::decode(text).map(|(_, bytes)| bytes)
+        id_text::decode_multibase(text, Cid::MAX_TEXT_BYTES)?.1
     };
-    let bytes = bytes.map_err(|e| e.to_string())?;
     let mut rest = &bytes[..];
     let cid = read(&mut rest)?;
     if rest.is_empty() { Ok(cid) } else { Err("there are bytes left over behind it".into()) }

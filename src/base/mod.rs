@@ -13,6 +13,8 @@ pub mod error;
 pub mod frame;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
+pub(crate) mod heavy;
+pub(crate) mod id_text;
 pub mod ids;
 pub(crate) mod ipns;
 pub(crate) mod latencies;

@@ -9,6 +9,8 @@ use tokio_util::{
     task::TaskTracker,
 };
 
+use super::heavy::Metered;
+
 /// Runs `work` on a thread that may block. It is boxed for the same reason as [`Tasks::spawn`]'s task: tokio's part is
 /// compiled for each type of result only.
 pub(crate) fn spawn_blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> JoinHandle<R> {
@@ -65,8 +67,9 @@ impl Tasks {
                 },
             }
         };
+        let task = Box::pin(task.instrument(tracing::debug_span!("task", name)));
         #[allow(clippy::disallowed_methods)]
-        self.tracker.spawn(task.instrument(tracing::debug_span!("task", name)))
+        self.tracker.spawn(Metered::new(task, Future::poll))
     }
 
     /// Resolves when the group is being stopped.

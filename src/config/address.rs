@@ -8,7 +8,7 @@ use std::{
 use libp2p::multiaddr::Protocol;
 
 use super::ConfigError;
-use crate::base::Multiaddr;
+use crate::base::{Multiaddr, id_text};
 
 fn wrong(text: &str, reason: impl ToString) -> ConfigError {
     ConfigError::Address { text: text.chars().take(200).collect(), reason: reason.to_string() }
@@ -28,7 +28,7 @@ fn host_port(text: &str) -> Result<(String, u16), ConfigError> {
 /// A peer's address: a multiaddress, or HOST:PORT for TCP.
 pub fn peer(text: &str) -> Result<Multiaddr, ConfigError> {
     if text.starts_with('/') {
-        return text.parse().map_err(|e| wrong(text, e));
+        return id_text::decode(text).map_err(|e| wrong(text, e));
     }
     let (host, port) = host_port(text)?;
     let first = match host.parse() {
@@ -85,7 +85,7 @@ pub fn api(text: &str) -> Result<(String, u16), ConfigError> {
         }
         return host_port(bare.split('/').next().unwrap_or(bare));
     }
-    let address: Multiaddr = text.parse().map_err(|e| wrong(text, e))?;
+    let address: Multiaddr = id_text::decode(text).map_err(|e| wrong(text, e))?;
     let (mut host, mut port) = (None, None);
     for part in address.iter() {
         match part {

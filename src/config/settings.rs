@@ -14,7 +14,10 @@ use super::{
     tree::{self, Content, Node, Position},
     value::Value,
 };
-use crate::{base::PeerId, cluster::settings::members::MemberValues};
+use crate::{
+    base::{PeerId, id_text},
+    cluster::settings::members::MemberValues,
+};
 
 pub use super::origin::Origin;
 
@@ -273,7 +276,7 @@ impl Settings {
     pub fn metadata_space(&self, _config: &Config) -> Option<(String, BTreeSet<PeerId>)> {
         let Value::Text(name) = self.get("metadata.space") else { return None };
         let authors = match self.get("metadata.authors") {
-            Value::List(authors) => authors.iter().filter_map(|text| text.parse().ok()).collect(),
+            Value::List(authors) => authors.iter().filter_map(|text| id_text::decode(text).ok()).collect(),
             _ => BTreeSet::new(),
         };
         Some((name, authors))

@@ -19,7 +19,7 @@ use super::{
     prefetch::{BlockPrefetch, Follow},
 };
 use crate::{
-    base::{Block, Cid, Codec, Kind, cid},
+    base::{Block, Cid, Codec, Kind, cid, heavy},
     dag::{self, DagError, ImportParams, dir::DirBuilder, pb::PbNode},
     exchange::{Exchange, Session},
     store::{Blocks, ReaderId, StoreError},
@@ -113,7 +113,7 @@ impl BlockSource {
         self
     }
 
-    /// The block's bytes.
+    /// The block's bytes. The caller may decode them at once: that is announced to [`heavy`].
     pub(crate) async fn get(&self, cid: &Cid) -> Result<Bytes, ContentError> {
         self.get_sized(cid, None).await
     }
@@ -131,16 +131,19 @@ impl BlockSource {
             Err(error) => return Err(error.into()),
         };
         self.count(bytes.len() as u64);
+        heavy::step(dag::decoding_cost(cid, &bytes)).await;
         Ok(bytes)
     }
 
     /// As [`BlockSource::get`], but reads the disk even when the block is cached.
     pub(crate) async fn get_uncached(&self, cid: &Cid) -> Result<Bytes, ContentError> {
         cid::admit(cid)?;
-        match self.blocks.get_anew(cid).await? {
-            Some(bytes) => Ok(bytes),
-            None => self.fetch(cid, None).await,
-        }
+        let bytes = match self.blocks.get_anew(cid).await? {
+            Some(bytes) => bytes,
+            None => self.fetch(cid, None).await?,
+        };
+        heavy::step(dag::decoding_cost(cid, &bytes)).await;
+        Ok(bytes)
     }
 
     /// Reads a block that is not stored from the disk cache, or fetches it. Unless this source is
@@ -165,6 +168,7 @@ impl BlockSource {
         if cid == empty_dir().cid() || self.blocks.has(cid).await? {
             return Ok(());
         }
+        heavy::step(dag::decoding_cost(cid, bytes)).await;
         let block = dag::with_links(Block::verify(*cid, bytes.clone())?, dag::links(cid, bytes).ok())?;
         match self.blocks.put(vec![block]).await {
             Err(StoreError::Limit { .. } | StoreError::Full { .. }) if self.exchange.is_some() => Ok(()),

@@ -5,7 +5,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{Content, ContentError, add::CONCURRENT_PINS};
 use crate::{
-    base::{Block, Cid, Codec, Hash},
+    base::{Block, Cid, Codec, Hash, heavy},
     dag,
     store::PinKind,
 };
@@ -83,6 +83,7 @@ impl Content {
     pub async fn block_remove(&self, cids: &[Cid], force: bool) -> Result<Vec<Result<(), ContentError>>, ContentError> {
         let mut here = Vec::with_capacity(cids.len());
         for cid in cids {
+            heavy::step(0).await;
             here.push(self.repo.blocks().served_size(cid).await.is_some());
             if let Some(cache) = self.repo.blocks().disk_cache() {
                 cache.remove(cid).await;

@@ -15,7 +15,7 @@ use super::{
     prefetch::Follow,
 };
 use crate::{
-    base::{Cid, LinkedBlock, cid},
+    base::{Cid, LinkedBlock, cid, heavy},
     dag::{
         self, DagError,
         car::{self, CarReader, Item, Section},
@@ -116,6 +116,8 @@ impl ExportedBlocks {
                 read => read?,
             };
 
+            // A block that was read ahead is decoded only now.
+            heavy::step(dag::decoding_cost(&cid, &data)).await;
             self.walk.follow(&dag::links(&cid, &data)?)?;
             self.read_ahead();
             return Ok(Some((cid, data)));

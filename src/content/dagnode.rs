@@ -13,7 +13,7 @@ use super::{
     read::find,
 };
 use crate::{
-    base::{Block, Cid, Codec, Hash, LinkedBlock, alongside, time},
+    base::{Block, Cid, Codec, Hash, LinkedBlock, alongside, heavy, time},
     dag::{
         self, DagError, DagPath,
         codec::{self, Ipld},
@@ -47,7 +47,11 @@ impl Content {
     pub async fn dag_get(&self, path: &DagPath, output: Codec) -> Result<Vec<u8>, ContentError> {
         let source = self.source(path.root);
         let Resolved { cid, rest } = resolve_steps(&source, path).await?;
-        let value = codec::decode(Codec::from(cid.codec()), &source.get(&cid).await?)?;
+        let bytes = source.get(&cid).await?;
+
+        // The data of a file is encoded too.
+        heavy::step(bytes.len()).await;
+        let value = codec::decode(Codec::from(cid.codec()), &bytes)?;
         let mut at = &value;
         for segment in &rest {
             at = at.step(segment).ok_or_else(|| no_entry(&cid, segment))?;
@@ -66,8 +70,11 @@ impl Content {
     ) -> Result<Vec<Cid>, ContentError> {
         let (mut new, mut cids) = (Vec::new(), Vec::new());
         for bytes in values {
+            heavy::step(bytes.len()).await;
             let data = codec::encode(store, &codec::decode(input, &bytes)?)?;
             self.check_supplied_size(data.len())?;
+
+            heavy::step(data.len()).await;
             let block = Block::new(store, hash, data)?;
             let links = dag::links(block.cid(), block.data())?;
             cids.push(*block.cid());
@@ -124,6 +131,7 @@ impl Content {
 }
 
 async fn measure(source: &BlockSource, cid: Cid) -> Result<(Cid, u64, Vec<Cid>), ContentError> {
+    heavy::step(0).await;
     let links = source.links(&cid).await?;
     let bytes = match source.blocks.size(&cid).await? {
         Some(size) => u64::from(size),
@@ -171,6 +179,9 @@ pub(super) async fn resolve(source: &BlockSource, path: &DagPath) -> Result<Cid,
 }
 
 async fn resolve_steps(source: &BlockSource, path: &DagPath) -> Result<Resolved, ContentError> {
+    // A request may have many paths that need no block.
+    heavy::step(0).await;
+
     let (mut cid, mut left) = (path.root, path.segments.as_slice());
     'blocks: while let Some(name) = left.first() {
         match Codec::from(cid.codec()) {

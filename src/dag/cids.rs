@@ -3,7 +3,7 @@
 use multibase::Base;
 
 use super::{DagError, codec::names};
-use crate::base::{Cid, CidError, Codec, cid};
+use crate::base::{Cid, CidError, Codec, cid, id_text};
 
 /// Multibases by name, in the order of Kubo's list.
 pub const BASES: &[(&str, Base)] = &[
@@ -58,7 +58,7 @@ impl CidText {
 
     /// Uses the multibase of this CID's text.
     pub fn like(text: &str) -> Self {
-        let base = multibase::decode(text).ok().map(|(base, _)| base);
+        let base = cid::decode_text(text).ok().map(|_| base_of(text));
         // Version 0 has no multibase prefix.
         CidText { base: base.filter(|_| !is_v0(text)) }
     }
@@ -263,7 +263,7 @@ pub fn of_peer(peer: &crate::base::PeerId, base: Base) -> Option<String> {
 /// Parses a PeerId from its own text or from a CID.
 pub fn peer_named(text: &str) -> Option<crate::base::PeerId> {
     let key = || cid::parse(text).ok().filter(|cid| cid.codec() == LIBP2P_KEY);
-    text.parse().ok().or_else(|| crate::base::PeerId::from_bytes(&key()?.hash().to_bytes()).ok())
+    id_text::decode(text).ok().or_else(|| crate::base::PeerId::from_bytes(&key()?.hash().to_bytes()).ok())
 }
 
 #[allow(deprecated)]

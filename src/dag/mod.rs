@@ -12,6 +12,7 @@ mod chunkers;
 pub mod cids;
 pub mod codec;
 mod compat;
+mod cost;
 pub mod dir;
 pub mod edit;
 mod error;
@@ -31,6 +32,7 @@ mod wire;
 #[cfg(test)]
 pub(crate) mod vectors;
 
+pub(crate) use cost::decoding_cost;
 pub use error::DagError;
 pub use params::{Chunking, ImportParams, Layout, MAX_CHUNK_BYTES, SizeEstimation};
 pub use path::DagPath;

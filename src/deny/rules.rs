@@ -10,6 +10,7 @@ use super::Root;
 use crate::base::{
     Cid, Hash,
     cid::{self, MIN_DIGEST_BYTES, Multihash},
+    id_text,
 };
 
 const LIBP2P_KEY: u64 = 0x72;
@@ -169,7 +170,7 @@ fn parse_domain(text: &str) -> Option<String> {
 }
 
 fn base58_multihash(text: &str) -> Option<Multihash> {
-    Multihash::from_bytes(&Base58Btc.decode(text).ok()?).ok()
+    Multihash::from_bytes(&id_text::decode_base58(text).ok()?).ok()
 }
 
 /// The multihash of a CID, or one that is written by itself.

@@ -23,7 +23,7 @@ use super::{
     service::Inner,
 };
 use crate::{
-    base::{Block, BlockError, Cid, Codec, PeerId, time},
+    base::{Block, BlockError, Cid, Codec, PeerId, heavy, time},
     dag,
     net::{Inbound, Stream},
     store::StoreError,
@@ -303,6 +303,7 @@ pub(super) async fn take_blocks(inner: &Arc<Inner>, peer: PeerId, hashed: Vec<Ha
     for (cid, mut new) in wanted {
         if cid != *new.0.cid() {
             // Wanted under another CID with the same multihash, whose codec determines the links.
+            heavy::step(dag::decoding_cost(&cid, new.0.data())).await;
             let Ok(block) = Block::verify(cid, new.0.into_data()) else {
                 inner.fetching().storing.remove(cid.hash());
                 continue;

@@ -11,12 +11,15 @@ use futures::FutureExt;
 
 use super::{HttpError, reply};
 use crate::{
-    base::{Cid, cid},
+    base::{Cid, cid, heavy},
     config::duration,
     dag::{DagPath, cids::CidText},
     names::{ContentPath, Names},
     node::Node,
 };
+
+/// The longest format string. Each of its placeholders multiplies the size of the reply.
+const MAX_FORMAT_BYTES: usize = 256;
 
 /// Kubo's short names of options, which also work over HTTP. A command that uses a letter for another option reads it
 /// itself.
@@ -51,6 +54,8 @@ const SHORT: &[(&str, &str)] = &[
 #[derive(Debug, Clone, Default)]
 pub struct Params {
     pairs: Vec<(String, String)>,
+    /// Apart from the options, so that reading an option does not pass over all of them.
+    args: Vec<String>,
     /// Whether the client accepts trailers.
     pub trailers: bool,
 }
@@ -63,30 +68,62 @@ impl<S: Send + Sync> FromRequestParts<S> for Params {
         let pairs = Query::try_from_uri(&parts.uri).map(|Query(pairs)| pairs).unwrap_or_default();
         // HTTP/1.0 has no trailers.
         let trailers = parts.version >= Version::HTTP_11 && reply::takes_trailers(&parts.headers);
-        Ok(Params { pairs, trailers })
+        Ok(Params::new(pairs, trailers))
     }
 }
 
 impl Params {
+    fn new(mut pairs: Vec<(String, String)>, trailers: bool) -> Params {
+        let args = pairs.extract_if(.., |(name, _)| name == "arg").map(|(_, value)| value).collect();
+        Params { pairs, args, trailers }
+    }
+
     /// The last value of a parameter, by its name or short name.
     pub fn text(&self, name: &str) -> Option<&str> {
+        if name == "arg" {
+            return self.args.last().map(String::as_str);
+        }
         let short = SHORT.iter().find(|(long, _)| *long == name).map(|(_, short)| *short);
         self.pairs.iter().rev().find(|(n, _)| n == name || short == Some(n.as_str())).map(|(_, v)| v.as_str())
     }
 
     /// All `arg` values.
     pub fn args(&self) -> impl Iterator<Item = &str> {
-        self.texts("arg")
+        self.args.iter().map(String::as_str)
     }
 
-    /// All values of a parameter that may repeat.
+    /// All `arg` values, for a reply that outlives its handler.
+    pub(crate) fn into_args(self) -> std::vec::IntoIter<String> {
+        self.args.into_iter()
+    }
+
+    /// Parses all `arg` values, of which a form may have many.
+    pub(crate) async fn parse_args<T, E>(&self, parse: fn(&str) -> Result<T, E>) -> Result<Vec<T>, E> {
+        let mut parsed = Vec::new();
+        for arg in self.args() {
+            heavy::step(arg.len()).await;
+            parsed.push(parse(arg)?);
+        }
+        Ok(parsed)
+    }
+
+    /// A format string, or `default` if it is absent or empty.
+    pub(crate) fn format(&self, name: &str, default: &str) -> Result<String, HttpError> {
+        let format = self.text(name).filter(|text| !text.is_empty()).unwrap_or(default);
+        if format.len() > MAX_FORMAT_BYTES {
+            return Err(HttpError::invalid(format!("the format string is longer than {MAX_FORMAT_BYTES} bytes")));
+        }
+        Ok(format.to_owned())
+    }
+
+    /// All values of an option that may repeat.
     pub(crate) fn texts(&self, name: &'static str) -> impl Iterator<Item = &str> {
         self.pairs.iter().filter(move |(n, _)| n == name).map(|(_, v)| v.as_str())
     }
 
     /// Appends arguments to those of the query.
     pub fn add_args<'a>(&mut self, args: impl Iterator<Item = &'a str>) {
-        self.pairs.extend(args.map(|arg| ("arg".to_owned(), arg.to_owned())));
+        self.args.extend(args.map(str::to_owned));
     }
 
     /// The first `arg`.
@@ -106,11 +143,12 @@ impl Params {
 
     /// Replaces the arguments that are paths below a name by paths below its CID.
     pub(crate) async fn resolved(mut self, node: &Node) -> Result<Params, HttpError> {
-        for at in 0..self.pairs.len() {
-            let (name, value) = &self.pairs[at];
-            if name == "arg" && ContentPath::is_named(value) {
-                let path = self.names(node)?.resolve_path(value).boxed().await?;
-                self.pairs[at].1 = path.to_string();
+        for at in 0..self.args.len() {
+            let arg = &self.args[at];
+            if ContentPath::is_named(arg) {
+                heavy::step(arg.len()).await;
+                let path = self.names(node)?.resolve_path(arg).boxed().await?;
+                self.args[at] = path.to_string();
             }
         }
         Ok(self)
@@ -185,7 +223,7 @@ mod tests {
 
     fn params(pairs: &[(&str, &str)]) -> Params {
         let pairs = pairs.iter().map(|(n, v)| (n.to_string(), v.to_string())).collect();
-        Params { pairs, trailers: false }
+        Params::new(pairs, false)
     }
 
     #[test]

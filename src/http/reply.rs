@@ -14,6 +14,7 @@ use hyper::body::Frame;
 use serde::Serialize;
 
 use super::HttpError;
+use crate::base::heavy;
 
 /// The trailer with the error of a response that failed after its first bytes.
 pub const STREAM_ERROR: HeaderName = HeaderName::from_static("x-stream-error");
@@ -55,7 +56,11 @@ where
     };
     let frames = stream::iter(first).chain(items).then(move |item| async move {
         match item {
-            Ok(bytes) => Ok(Frame::data(bytes)),
+            Ok(bytes) => {
+                // Lines that are always ready would be encoded without a pause.
+                heavy::step(if content == StreamType::Lines { bytes.len() } else { 0 }).await;
+                Ok(Frame::data(bytes))
+            }
             Err(error) => failed(error, trailers).await,
         }
     });

@@ -138,7 +138,7 @@ impl Run<'_> {
     async fn stage(&self, number: usize) -> Result<Outcome, Error> {
         let completed = self.journal(|journal| journal.completed.get(&number).cloned());
         if let Some((before, notes)) = completed.flatten()
-            && let Some(Ok(cid)) = before.cid.as_deref().map(str::parse::<Cid>)
+            && let Some(Ok(cid)) = before.cid.as_deref().map(crate::base::cid::decode_text)
         {
             self.update(number, |stage| *stage = before);
             return Ok(Outcome { cid, failed: Vec::new(), notes });

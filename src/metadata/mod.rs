@@ -34,7 +34,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use tokio::sync::{broadcast, mpsc, oneshot};
 
 use crate::{
-    base::{Cid, spawn_blocking, time},
+    base::{Cid, heavy, time},
     store::{Durability, Repo},
 };
 
@@ -105,7 +105,7 @@ impl Metadata {
         work: impl FnOnce(&Store) -> Result<T, MetadataError> + Send + 'static,
     ) -> Result<T, MetadataError> {
         let inner = self.inner.clone();
-        spawn_blocking(move || work(inner.store()?)).await.map_err(|_| MetadataError::Stopped)?
+        heavy::blocking(move || work(inner.store()?)).await.map_err(|_| MetadataError::Stopped)?
     }
 
     /// As [`Metadata::with`], always on the same thread: the allocator keeps the memory of bulk work once for each thread

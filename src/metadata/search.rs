@@ -10,7 +10,7 @@ use super::{
     store::Store,
     tables,
 };
-use crate::store::Kv;
+use crate::{base::heavy, store::Kv};
 
 /// So few candidates of a segment are read, because a further index would cost more.
 const FEW: usize = if cfg!(test) { 4 } else { 32 };
@@ -45,6 +45,9 @@ impl Store {
             for (stamp, number) in candidates.into_iter().filter(|(stamp, _)| times.contains(&stamp.ms)) {
                 if last.is_some() && rank(stamp) > last {
                     break;
+                }
+                if heavy::is_abandoned() {
+                    return Err(MetadataError::Stopped);
                 }
                 // A record may change while the query runs.
                 let Some(entry) = tables::entry(&*self.kv, number)? else { continue };

@@ -5,7 +5,7 @@ use std::{collections::HashSet, fs, io, path::Path, sync::PoisonError};
 
 use super::{Node, NodeError};
 use crate::{
-    base::{Multiaddr, spawn_blocking},
+    base::{Multiaddr, id_text, spawn_blocking},
     config::ConfigError,
     net::{Connectivity, PUBLIC_BOOTSTRAP, SwarmKey},
     store::write_atomic,
@@ -35,7 +35,7 @@ pub fn read(folder: &Path, mut connectivity: Connectivity) -> Result<Connectivit
         let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
         let parsed = lines.map(|(number, line)| {
             let wrong = |e| ConfigError::File { file: file.clone(), reason: format!("line {}: {e}", number + 1) };
-            line.trim().parse().map_err(wrong)
+            id_text::decode(line.trim()).map_err(wrong)
         });
         connectivity.bootstrap = parsed.collect::<Result<_, _>>()?;
     } else if connectivity.bootstrap.is_empty() && connectivity.profile.is_public() && connectivity.swarm_key.is_none()

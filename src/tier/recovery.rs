@@ -7,7 +7,7 @@ use super::{
     packs::Car,
 };
 use crate::{
-    base::{HasKind, Kind, PeerId, random, spawn_blocking},
+    base::{HasKind, Kind, PeerId, id_text, random, spawn_blocking},
     store::{Pin, StoreError, blocks::Amount},
 };
 
@@ -85,7 +85,7 @@ impl Tiers {
 
 async fn choose_folder(bucket: &Bucket, from: Option<&str>) -> Result<String> {
     let mut all = bucket.list(None).await?;
-    all.retain(|folder| folder.split_once('-').is_some_and(|(peer, _)| peer.parse::<PeerId>().is_ok()));
+    all.retain(|folder| folder.split_once('-').is_some_and(|(peer, _)| id_text::decode::<PeerId>(peer).is_ok()));
     let fits = |folder: &&String| from.map_or(**folder != bucket.folder, |from| folder.starts_with(from));
     let url = &bucket.spec.url;
     match Vec::from_iter(all.iter().filter(fits))[..] {

@@ -8,7 +8,7 @@ use std::{
 
 use super::{ProcessHandler, ProcessLimits, process::Stamp};
 use crate::{
-    base::{PeerId, spawn_blocking},
+    base::{PeerId, id_text, spawn_blocking},
     cluster::model::{
         handlers::{self, ANY_AUTHOR, EACH, SENT_KIND},
         needs::FEATURE,
@@ -123,7 +123,7 @@ impl Programs {
         let authors = loaded.authors.iter().filter_map(|author| match author.as_str() {
             "any" => Some(ANY_AUTHOR.into()),
             "self" => Some(handlers::author_feature(own)),
-            peer => peer.parse().ok().map(handlers::author_feature),
+            peer => id_text::decode(peer).ok().map(handlers::author_feature),
         });
         let slots =
             loaded.handlers.iter().filter_map(|(kind, one)| Some(handlers::slots_entry(kind, one.table().slots?)));

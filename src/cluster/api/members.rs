@@ -4,7 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use tokio::sync::oneshot;
 
-use crate::base::{HasKind, Kind, PeerId, Role};
+use crate::base::{HasKind, Kind, PeerId, Role, id_text};
 use crate::cluster::link::LOG_LIMIT;
 use crate::cluster::local::member_file::{self, NextRole};
 use crate::cluster::membership::{
@@ -168,7 +168,7 @@ impl Cluster {
     pub async fn set_role(&self, member: &str, role: Role) -> Result<Member, ClusterError> {
         let link = self.link()?;
         let side = link.master("change roles")?;
-        let member = match (find(&link, side, member).await, member.parse()) {
+        let member = match (find(&link, side, member).await, id_text::decode(member)) {
             (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
                 if !leechers::answers(&link, peer).await {
                     return Err(refused(Kind::NotFound, format!("{unknown}, and no leecher of that name answers")));

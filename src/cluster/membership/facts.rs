@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures::future::join_all;
 
 use super::{leechers, manage};
-use crate::base::{Kind, NodeId, PeerId, Role, cbor};
+use crate::base::{Kind, NodeId, PeerId, Role, cbor, id_text};
 use crate::cluster::link::{
     LOG_LIMIT, Link, Response, RpcRequest, RpcResponse, member_messages::MembersRequest, payload,
 };
@@ -136,7 +136,7 @@ pub(crate) async fn list(link: &Link) -> Result<BTreeMap<PeerId, Facts>, Cluster
 
 /// The member with this name or peer ID. A leecher's name counts only if no master or worker has it.
 pub(crate) async fn resolve(link: &Link, name: &str) -> Result<PeerId, ClusterError> {
-    if let Ok(peer) = name.parse() {
+    if let Ok(peer) = id_text::decode(name) {
         return Ok(peer);
     }
     let mut named = list(link).await?;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::needs::{FEATURE, NEEDS};
-use crate::base::{Cid, PeerId};
+use crate::base::{Cid, PeerId, id_text};
 
 type Params = BTreeMap<String, String>;
 
@@ -139,7 +139,7 @@ impl Invocation {
             params.insert(NEEDS.into(), own.join(" "));
         }
         let each = params.remove(EACH).map(|shared| shared.split_terminator('/').map(str::to_owned).collect());
-        Invocation { version, each, program: params.remove(PROGRAM).and_then(|cid| cid.parse().ok()) }
+        Invocation { version, each, program: params.remove(PROGRAM).and_then(|cid| id_text::decode(&cid).ok()) }
     }
 }
 

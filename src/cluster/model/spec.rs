@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::base::{Cid, Keypair, PeerId};
+use crate::base::{Cid, Keypair, PeerId, id_text};
 
 use super::{
     Certificate, ClusterId, Needs, SpecError, TaskId,
@@ -70,7 +70,7 @@ impl TaskSpec {
 
     /// The content whose holders should run the task: the parameter [`NEAR`], or else the input.
     pub fn near(&self) -> Option<Cid> {
-        self.params.get(NEAR).and_then(|cid| cid.parse().ok()).or(self.input)
+        self.params.get(NEAR).and_then(|cid| id_text::decode(cid).ok()).or(self.input)
     }
 
     /// When a transient task was created, in milliseconds since 1970; `None` for other tasks. The author of a transient

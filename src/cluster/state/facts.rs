@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{StateError, StateRead, StateReader, rows::Table};
-use crate::base::{PeerId, Role};
+use crate::base::{PeerId, Role, id_text};
 
 /// The longest name, as of a DNS label.
 pub const MAX_NAME: usize = 63;
@@ -36,7 +36,7 @@ impl Facts {
             && text.starts_with(|c: char| c.is_ascii_alphanumeric())
             && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
             && !is_node
-            && text.parse::<PeerId>().is_err()
+            && id_text::decode::<PeerId>(text).is_err()
     }
 }
 
@@ -56,6 +56,6 @@ impl<R: StateRead> StateReader<R> {
     /// All rows; those of former members may be among them.
     pub(crate) fn facts(&self) -> Result<BTreeMap<PeerId, Facts>, StateError> {
         let rows = MemberFacts::decode(&self.rows(&MemberFacts::path(""), "", 2 * super::MAX_MEMBERS as usize)?)?;
-        Ok(rows.into_iter().filter_map(|(peer, facts)| Some((peer.parse().ok()?, facts))).collect())
+        Ok(rows.into_iter().filter_map(|(peer, facts)| Some((id_text::decode(&peer).ok()?, facts))).collect())
     }
 }

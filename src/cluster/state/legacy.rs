@@ -15,7 +15,7 @@ use super::{
     settings::{Document, History, Settings},
     view::StateRead,
 };
-use crate::base::PeerId;
+use crate::base::{PeerId, id_text};
 
 /// A string with its name, and the log index that set it.
 pub type LogValue = (String, String, u64);
@@ -32,7 +32,7 @@ pub fn string_of(path: &str) -> Option<String> {
     match path.split_once('/')? {
         (Tokens::NAME, id) => Some(format!("tokens.{:02x}", u8::from_str_radix(id.get(..2)?, 16).ok()? % 64)),
         (RemovedLeechers::NAME, peer) => {
-            Some(format!("removed.{:x}", peer.parse::<PeerId>().ok()?.to_bytes().pop()? % 16))
+            Some(format!("removed.{:x}", id_text::decode::<PeerId>(peer).ok()?.to_bytes().pop()? % 16))
         }
         (Settings::NAME | History::NAME, _) => Some(Settings::NAME.into()),
         _ => None,

@@ -2,7 +2,7 @@
 
 use super::Key;
 use crate::{
-    base::PeerId,
+    base::{PeerId, id_text},
     config::value::{Shape, list, text, unusable},
 };
 
@@ -30,5 +30,7 @@ pub(super) const KEYS: &[Key] = &[
         "the nodes whose records this one takes and passes on in metadata.space",
     )
     .unset("none")
-    .check(|value| list(value)?.iter().try_for_each(|text| text.parse::<PeerId>().map(drop).map_err(unusable))),
+    .check(|value| {
+        list(value)?.iter().try_for_each(|text| id_text::decode::<PeerId>(text).map(drop).map_err(unusable))
+    }),
 ];

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Key;
 use crate::{
-    base::PeerId,
+    base::{PeerId, id_text},
     cluster::model::{handlers::SENT_KIND, needs::Feature},
     config::{
         handler_tables,
@@ -74,7 +74,7 @@ pub(super) const KEYS: &[Key] = &[
 ];
 
 fn author(text: &str) -> Result<(), String> {
-    let is_valid = matches!(text, "self" | "any") || text.parse::<PeerId>().is_ok();
+    let is_valid = matches!(text, "self" | "any") || id_text::decode::<PeerId>(text).is_ok();
     if is_valid { Ok(()) } else { Err(format!("has '{text}'")) }
 }
 

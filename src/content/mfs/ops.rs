@@ -9,7 +9,7 @@ use super::{
     working_tree::not_a_dir,
 };
 use crate::{
-    base::{Cid, Hash},
+    base::{Cid, Hash, heavy},
     content::ContentError,
     dag::{
         DagPath, ImportParams,
@@ -178,6 +178,7 @@ impl Mfs {
         self.change(true, |mut tx| async move {
             let mut failures = Vec::new();
             for (text, failed) in paths.iter().zip(rehearsed) {
+                heavy::step(text.len()).await;
                 if let Some(failure) = failed.get() {
                     failures.push(failure.clone());
                     continue;

@@ -110,12 +110,7 @@ impl Reader {
 
     /// A block on a path, which the deny lists have seen as a whole.
     async fn pass(&self, cid: &Cid) -> Result<Bytes> {
-        let block = self.blocks.get(cid).await?;
-        // A path through many huge nodes must not keep the thread from other requests.
-        if block.len() > 256 * 1024 {
-            tokio::task::yield_now().await;
-        }
-        Ok(block)
+        Ok(self.blocks.get(cid).await?)
     }
 
     /// The target of a name in a DAG-PB node or its shards.

@@ -26,8 +26,6 @@ pub const PREFIX: &str = "/routing/v1/";
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long an answer without a result may be cached.
 const MISS_TTL: Duration = Duration::from_secs(15);
-/// Longer than any CID. Decoding base58 takes quadratic time.
-const MAX_KEY_BYTES: usize = 512;
 
 const HEADERS: [(HeaderName, &str); 4] = [
     (header::ACCESS_CONTROL_ALLOW_ORIGIN, "*"),
@@ -59,7 +57,6 @@ impl RoutingApi {
     async fn route(&self, request: &Parts, body: Body) -> Result<Response, Refusal> {
         let path = request.uri.path().strip_prefix(PREFIX).unwrap_or_default();
         let (route, key) = path.rsplit_once('/').unwrap_or((path, ""));
-        let key = if key.len() > MAX_KEY_BYTES { "" } else { key };
         let is_read = matches!(request.method, Method::GET | Method::HEAD);
         match route {
             _ if request.method == Method::OPTIONS => Ok(StatusCode::NO_CONTENT.into_response()),

@@ -101,6 +101,7 @@ impl Schemas {
             "security": schemes.chain(route.is_liveness.then(|| json!({}))).collect::<Value>(),
             "responses": self.responses(route, dialect),
             "x-endless": route.is_endless,
+            "x-body-limit": route.body_limit,
         });
         if dialect == Dialect::Pinning {
             crate::http::pinning::document(route, &mut operation, &mut self.replies);

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::{self, ClusterReply, MeReply, MemberReply, StatusReply};
 use crate::{
-    base::{HasKind, Kind, PeerId, Role},
+    base::{HasKind, Kind, PeerId, Role, id_text},
     cluster::state::facts::Facts,
     dag::cids,
     http::HttpError,
@@ -75,7 +75,7 @@ pub struct MemberName {
 
 async fn name_finder(node: &Node) -> Result<impl Fn(&str) -> Option<String> + use<>, HttpError> {
     let facts = node.online()?.cluster.member_facts().await;
-    Ok(move |peer: &str| Some(facts.get(&peer.parse::<PeerId>().ok()?)?.name.clone()))
+    Ok(move |peer: &str| Some(facts.get(&id_text::decode::<PeerId>(peer).ok()?)?.name.clone()))
 }
 
 /// The current state of the cluster.

@@ -9,7 +9,7 @@ use tokio_util::io::ReaderStream;
 
 use super::{Json, member_names::id_of};
 use crate::{
-    base::{HasKind, Kind, Role, random},
+    base::{HasKind, Kind, Role, id_text, random},
     cluster::model::{Member, MemberState},
     http::{
         HttpError,
@@ -119,7 +119,7 @@ pub async fn remove(State(node): State<Node>, Json(request): Json<RemoveRequest>
     let cluster = &node.online()?.cluster;
     let request = RemoveRequest { member: id_of(&node, &request.member).await?, ..request };
     let warning = cluster.removal_warning(Some(&request.member)).await;
-    match (cluster.remove(&request.member, request.force).await, request.member.parse()) {
+    match (cluster.remove(&request.member, request.force).await, id_text::decode(&request.member)) {
         (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
             cluster.remove_leecher(peer, request.force).await?;
             let state = MemberState::Removed.to_string();

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Json;
 use crate::{
-    base::{Cid, Kind, cid, time},
+    base::{Cid, Kind, cid, heavy, time},
     content::EntryKind,
     dag::DagPath,
     http::{HttpError, Route, Scope, params::Params},
@@ -313,6 +313,7 @@ pub async fn query(State(node): State<Node>, params: Params) -> Reply<MetaFound>
     query.limit = params.number("limit")?.unwrap_or(query.limit);
     let found = node.metadata().find(query.clone()).await?;
     let hints = if found.entries.is_empty() { node.metadata().hints(query).await? } else { Vec::new() };
+    heavy::step(size_of_val(found.entries.as_slice())).await;
     Ok(axum::Json(MetaFound { records: all(found.entries), index: found.index, compared: found.compared, hints }))
 }
 

@@ -80,7 +80,8 @@ pub(crate) struct Route {
     pub is_public: bool,
     pub is_audited: bool,
     pub has_secret_args: bool,
-    body_limit: Option<usize>,
+    /// `None` for an upload, which is streamed.
+    pub body_limit: Option<usize>,
     handler: BoxedHandler,
 }
 

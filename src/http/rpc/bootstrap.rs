@@ -1,5 +1,7 @@
 //! `bootstrap`: the peers at which the node begins to look for others.
 
+use std::collections::HashSet;
+
 use axum::{Json, extract::State};
 use libp2p::multiaddr::Protocol;
 use schemars::JsonSchema;
@@ -7,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{form::Args, swarm::peer_in};
 use crate::{
-    base::Multiaddr,
+    base::{Multiaddr, heavy, id_text},
     http::HttpError,
     node::{Node, public_bootstrap_peers},
 };
@@ -38,7 +40,7 @@ pub async fn list(State(node): State<Node>) -> Result<Json<BootstrapReply>, Http
 /// Adds peers; `default` stands for those of the public network.
 pub async fn add(State(node): State<Node>, Args(params): Args) -> Result<Json<BootstrapReply>, HttpError> {
     params.arg("peer")?;
-    let added = parse(params.args())?;
+    let added = params.parse_args(|text| parse(std::iter::once(text))).await?.concat();
     append(&node, added).await
 }
 
@@ -49,7 +51,7 @@ pub(super) fn parse<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<Mult
             added.extend(public_bootstrap_peers());
             continue;
         }
-        let address: Multiaddr = text.parse().map_err(|e| HttpError::invalid(format!("'{text}': {e}")))?;
+        let address: Multiaddr = id_text::decode(text).map_err(|e| HttpError::invalid(format!("'{text}': {e}")))?;
         if !matches!(address.iter().skip(1).last(), Some(Protocol::P2p(_))) {
             let how = "give an address that ends in /p2p/PEER, such as /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...";
             return Err(HttpError::invalid(format!("'{text}' names no peer; {how}")));
@@ -60,6 +62,7 @@ pub(super) fn parse<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<Mult
 }
 
 async fn append(node: &Node, added: Vec<Multiaddr>) -> Result<Json<BootstrapReply>, HttpError> {
+    heavy::step(added.iter().map(Multiaddr::len).sum()).await;
     let reply = reply(&added);
     node.change_bootstrap_peers(|peers| peers.extend(added)).await?;
     Ok(reply)
@@ -76,16 +79,17 @@ pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Json
         return remove_all(State(node)).await;
     }
     params.arg("peer")?;
-    let (now, mut given) = (node.bootstrap_peers()?, Vec::new());
+    let (now, mut given) = (node.bootstrap_peers()?, HashSet::new());
     for text in params.args() {
-        given.push(match text.parse::<Multiaddr>() {
+        heavy::step(text.len()).await;
+        given.insert(match id_text::decode::<Multiaddr>(text) {
             // The settings may list an address without a peer.
             Ok(address) if now.contains(&address) || matches!(address.iter().last(), Some(Protocol::P2p(_))) => address,
             _ => Protocol::P2p(peer_in(text)?).into(),
         });
     }
     let listed = move |peer: &Multiaddr| {
-        given.iter().any(|given| given == peer || peer.iter().last().is_some_and(|id| *given == Multiaddr::from(id)))
+        given.contains(peer) || peer.iter().last().is_some_and(|id| given.contains(&Multiaddr::from(id)))
     };
     // Without a change no file is written, which would replace the profile's defaults.
     if !now.iter().any(&listed) {

@@ -5,7 +5,7 @@ use futures::stream;
 
 use super::form::Args;
 use crate::{
-    base::PeerId,
+    base::{PeerId, id_text},
     dag::{
         cids::{self, BASES, Rewrite},
         codec::names,
@@ -49,21 +49,22 @@ pub(super) fn rows() -> Vec<Route> {
 async fn format(Args(params): Args) -> Result<Response<Body>, HttpError> {
     let text = |name| params.text(name).unwrap_or_default();
     let rewrite = Rewrite::parse(text("v"), text("mc"), text("b"))?;
-    let format = params.text("f").filter(|t| !t.is_empty()).unwrap_or("%s");
+    let format = params.format("f", "%s")?;
     if !format.contains('%') {
         return Err(HttpError::invalid(format!("invalid format string: {format:?}")));
     }
-    all(&params, &rewrite, format).await
+    all(params, rewrite, format).await
 }
 
 async fn base32(Args(params): Args) -> Result<Response<Body>, HttpError> {
-    all(&params, &Rewrite::parse("1", "", "base32")?, "%s").await
+    all(params, Rewrite::parse("1", "", "base32")?, "%s".into()).await
 }
 
-async fn all(params: &Params, rewrite: &Rewrite, format: &str) -> Result<Response<Body>, HttpError> {
+async fn all(params: Params, rewrite: Rewrite, format: String) -> Result<Response<Body>, HttpError> {
     params.arg("cid")?;
-    let lines: Vec<_> = params.args().map(|text| Ok(reply::line(&formatted(text, rewrite, format)))).collect();
-    reply::stream(reply::StreamType::Lines, params.trailers, stream::iter(lines)).await
+    let trailers = params.trailers;
+    let lines = params.into_args().map(move |text| Ok(reply::line(&formatted(&text, &rewrite, &format))));
+    reply::stream(reply::StreamType::Lines, trailers, stream::iter(lines)).await
 }
 
 /// Formats one CID, or returns the error.
@@ -84,7 +85,9 @@ pub fn inspected(text: &str) -> CidInspected {
     let parts = match cids::inspect(text) {
         Ok(parts) => parts,
         Err(error) => {
-            let peer = text.parse::<PeerId>().ok().and_then(|peer| cids::of_peer(&peer, multibase::Base::Base36Lower));
+            let peer = id_text::decode::<PeerId>(text)
+                .ok()
+                .and_then(|peer| cids::of_peer(&peer, multibase::Base::Base36Lower));
             let hint =
                 peer.map(|cid| format!("\nNote: this is a peer id; as a CID it is\n  {cid}")).unwrap_or_default();
             return CidInspected {

@@ -51,7 +51,7 @@ pub(super) fn rows() -> Vec<Route> {
 async fn roots(node: &Node, params: &Params) -> Result<Vec<Cid>, HttpError> {
     params.arg("ipfs-path")?;
     let content = &content(node, params)?;
-    Ok(resolve_all(params, |path| async move { content.resolve(&path).await })?.try_collect().await?)
+    Ok(resolve_all(params, |path| async move { content.resolve(&path).await }).await?.try_collect().await?)
 }
 
 async fn request(node: &Node, params: &Params) -> Result<rest::Json<PinsRequest>, HttpError> {

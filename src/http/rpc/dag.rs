@@ -9,7 +9,7 @@ use super::{
     resolve_all,
 };
 use crate::{
-    base::{Codec, Hash},
+    base::{Codec, Hash, heavy},
     content::{CONCURRENT_PINS, DagStats, ExportOptions},
     dag::{
         cids::CidText,
@@ -179,12 +179,13 @@ async fn stat(State(node): State<Node>, Args(params): Args) -> Result<Response<B
     let progress = params.flag("progress")?.unwrap_or(true);
     params.arg("root")?;
     let content = &content;
-    let roots = resolve_all(&params, |path| async move { content.resolve(&path).await })?.boxed().try_collect().await?;
-    let lines = content.dag_stat(roots).map_err(HttpError::from).try_filter_map(move |stats| {
-        let line = (progress || stats.done).then(|| reply::line(&summary(&stats, text)));
-        futures::future::ready(Ok(line))
+    let roots =
+        resolve_all(&params, |path| async move { content.resolve(&path).await }).await?.boxed().try_collect().await?;
+    let lines = content.dag_stat(roots).map_err(HttpError::from).try_filter_map(move |stats| async move {
+        heavy::step(size_of_val(stats.roots.as_slice())).await;
+        Ok((progress || stats.done).then(|| reply::line(&summary(&stats, text))))
     });
-    reply::stream(reply::StreamType::Lines, params.trailers, lines).await
+    reply::stream(reply::StreamType::Lines, params.trailers, lines.boxed()).await
 }
 
 fn summary(stats: &DagStats, text: CidText) -> StatSummary {

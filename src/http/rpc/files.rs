@@ -9,7 +9,7 @@ use super::{
     form::{self, Args, Form},
 };
 use crate::{
-    base::{Hash, cid, time},
+    base::{Hash, cid, heavy, time},
     content::{
         ContentError, EntryKind,
         mfs::{CpOptions, DirOptions, FilesEntry, FilesPath, FilesStat, Mfs, NodeStyle, WriteOptions},
@@ -327,6 +327,9 @@ async fn mv(State(node): State<Node>, params: Params) -> EmptyReply {
     Ok(files(&node, &params)?.mv_making(&from, &to, parents, flushed(&params)?).await?)
 }
 
+/// The most paths that the error of `files/rm` names.
+const MAX_LISTED_FAILURES: usize = 100;
+
 /// Removes all paths that can be removed, and reports the others.
 async fn rm(State(node): State<Node>, Args(params): Args) -> EmptyReply {
     if !flushed(&params)? {
@@ -336,10 +339,17 @@ async fn rm(State(node): State<Node>, Args(params): Args) -> EmptyReply {
     arg(&params, 0, "path")?;
     let paths: Vec<String> = params.args().map(str::to_owned).collect();
     let (recursive, force) = (flag(&params, &["recursive", "r"], false)?, flag(&params, &["force"], false)?);
-    let failures = files(&node, &params)?.rm(&paths, recursive, force).await?;
+    let mut failures = files(&node, &params)?.rm(&paths, recursive, force).await?;
     if failures.is_empty() {
         return Ok(());
     }
+
+    let unlisted = failures.len().saturating_sub(MAX_LISTED_FAILURES);
+    if unlisted > 0 {
+        failures.truncate(MAX_LISTED_FAILURES);
+        failures.push(format!("and {unlisted} more"));
+    }
+    heavy::step(failures.iter().map(String::len).sum()).await;
     Err(HttpError::new(crate::base::Kind::NotFound, format!("can't remove some files: {}", failures.join("; "))))
 }
 

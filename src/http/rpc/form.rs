@@ -25,10 +25,16 @@ use axum::{
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 
+use crate::base::heavy;
 use crate::http::{HttpError, params::Params};
 
 /// The most bytes before a part begins: the parser buffers them.
 const MAX_PREAMBLE_BYTES: usize = 1 << 20;
+
+/// The most arguments in a form; more than the CIDs that fit the body limit.
+const MAX_ARGS: usize = 400_000;
+/// The longest argument in a form, as in a URL.
+const MAX_ARG_BYTES: usize = 64 * 1024;
 
 /// Controls when the parser may read the next piece of the body.
 #[derive(Default)]
@@ -83,6 +89,7 @@ impl Form {
     /// The next part; skips the rest of the one before.
     pub async fn next_part(&mut self) -> Result<Option<Part<'_>>, HttpError> {
         let Form { parts: Some(parts), gate } = self else { return Ok(None) };
+        heavy::step(0).await;
         let mut next = pin!(parts.next_field());
         gate.passed.store(0, Ordering::Relaxed);
         let mut read = |cx: &mut Context<'_>| match next.as_mut().poll(cx) {
@@ -132,11 +139,29 @@ impl<S: Send + Sync> FromRequest<S> for Args {
         let Ok(mut params) = Params::from_request_parts(&mut head, state).await;
         let mut form = Form::from_request(Request::from_parts(head, body), state).await?;
         if let Some(part) = form.next_part().await? {
-            let text = part.bytes().await?;
-            params.add_args(String::from_utf8_lossy(&text).lines().map(str::trim).filter(|line| !line.is_empty()));
+            add_lines(&mut params, &part.bytes().await?)?;
         }
         Ok(Args(params))
     }
+}
+
+/// Appends the lines of a file to the arguments.
+fn add_lines(params: &mut Params, file: &[u8]) -> Result<(), HttpError> {
+    let text = String::from_utf8_lossy(file);
+    for (index, line) in text.lines().enumerate() {
+        if index == MAX_ARGS {
+            return Err(HttpError::usage(format!("more than {MAX_ARGS} arguments; split them over several requests")));
+        }
+        if line.len() > MAX_ARG_BYTES {
+            return Err(HttpError::usage(format!("argument {} is longer than {MAX_ARG_BYTES} bytes", index + 1)));
+        }
+
+        let arg = line.trim();
+        if !arg.is_empty() {
+            params.add_args(std::iter::once(arg));
+        }
+    }
+    Ok(())
 }
 
 /// A part of a form.
@@ -161,15 +186,19 @@ impl<'a> Part<'a> {
         self.try_next().await.map_err(form_error)
     }
 
-    /// All bytes, within the body limit of the request.
+    /// All bytes, within the body limit of the request. The caller may decode them at once.
     pub async fn bytes(mut self) -> Result<Bytes, HttpError> {
         let first = self.chunk().await?.unwrap_or_default();
-        let Some(second) = self.chunk().await? else { return Ok(first) };
+        let Some(second) = self.chunk().await? else {
+            heavy::step(first.len()).await;
+            return Ok(first);
+        };
         let mut out = Vec::from(first);
         out.extend_from_slice(&second);
         while let Some(piece) = self.chunk().await? {
             out.extend_from_slice(&piece);
         }
+        heavy::step(out.len()).await;
         Ok(out.into())
     }
 

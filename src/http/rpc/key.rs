@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::form::{Args, Form};
 use crate::{
-    base::PeerId,
+    base::{PeerId, id_text},
     dag::cids,
     http::{HttpError, Route, Scope, params::Params},
     names::KeyInfo,
@@ -146,9 +146,13 @@ async fn sign(State(node): State<Node>, params: Params, mut form: Form) -> Resul
     Ok(Json(KeySignReply { key: text.key(key), signature: multibase::encode(Base::Base64Url, signature) }))
 }
 
+/// The longest text of a signature: that of an RSA key of 8,192 bits, in base2.
+const MAX_SIGNATURE_BYTES: usize = 8193;
+
 async fn verify(State(node): State<Node>, params: Params, mut form: Form) -> Result<Json<KeyVerifyReply>, HttpError> {
     let (text, key) = (IdText::of(&params)?, chosen(&params));
-    let (_, signature) = multibase::decode(params.text("signature").unwrap_or_default().trim())
+    let signature = params.text("signature").unwrap_or_default().trim();
+    let (_, signature) = id_text::decode_multibase(signature, MAX_SIGNATURE_BYTES)
         .map_err(|_| HttpError::invalid("the signature is no multibase text; give it as 'key sign' has printed it"))?;
     let message = form.file("data").await?;
     let (key, signature_valid) = node.names().keys(move |keys| keys.verify(&key, &message, &signature)).await?;

@@ -5,6 +5,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{content, form::Args};
 use crate::{
+    base::heavy,
     content::{Content, LsEntry, LsOptions},
     dag::{DagPath, cids::CidText},
     http::{
@@ -29,6 +30,7 @@ pub async fn ls(State(node): State<Node>, Args(params): Args) -> Result<Response
     params.arg("ipfs-path")?;
     let mut paths = Vec::new();
     for arg in params.args() {
+        heavy::step(arg.len()).await;
         paths.push((arg.to_owned(), params.names(&node)?.resolve_path(arg).await?));
     }
     if params.flag("stream")?.unwrap_or(false) {
@@ -44,6 +46,7 @@ pub async fn ls(State(node): State<Node>, Args(params): Args) -> Result<Response
         let links = sorted_links(&content, path, options, text, &mut remaining).await?;
         objects.push(LsObject { hash, links });
     }
+    heavy::step((objects.len() + MAX_SORTED - remaining) * size_of::<LsLink>()).await;
     Ok(Json(LsReply { objects }).into_response())
 }
 
@@ -64,8 +67,10 @@ async fn sorted_links(
         let full =
             || HttpError::invalid(format!("over {MAX_SORTED} entries are not listed at once; ask with stream=true"));
         *remaining = remaining.checked_sub(1).ok_or_else(full)?;
+        heavy::step(entry.name.len()).await;
         links.push(LsLink::new(entry, text));
     }
+    heavy::step(size_of_val(links.as_slice())).await;
     links.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(links)
 }

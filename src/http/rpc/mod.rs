@@ -103,10 +103,10 @@ pub(super) fn content(node: &Node, params: &Params) -> Result<Content, HttpError
 const CONCURRENT_PATHS: usize = 32;
 
 /// Runs `resolve` for the arguments, which are paths, some at a time; the results keep their order.
-fn resolve_all<T, F: Future<Output = Result<T, ContentError>>>(
+async fn resolve_all<T, F: Future<Output = Result<T, ContentError>>>(
     params: &Params,
     resolve: impl FnMut(DagPath) -> F,
 ) -> Result<impl Stream<Item = Result<T, ContentError>>, HttpError> {
-    let paths = params.args().map(DagPath::parse).collect::<Result<Vec<_>, _>>()?;
+    let paths = params.parse_args(DagPath::parse).await?;
     Ok(stream::iter(paths).map(resolve).buffered(CONCURRENT_PATHS))
 }

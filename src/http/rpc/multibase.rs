@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::form::Form;
 use crate::{
-    base::spawn_blocking,
+    base::{heavy, id_text},
     dag::cids,
     http::{
         HttpError, Route, Scope,
@@ -52,19 +52,21 @@ fn decoded(file: &[u8]) -> Result<Vec<u8>, HttpError> {
     if let [0, data @ ..] = file {
         return Ok(data.to_vec());
     }
-    let failed = |error: ::multibase::Error| HttpError::invalid(format!("failed to decode multibase: {error}"));
+    let failed = |error: String| HttpError::invalid(format!("failed to decode multibase: {error}"));
     let text = encoding_rs::UTF_8.decode(file).0.replace(['\r', '\n'], "");
     let text = text.trim();
+    let base = Base::from_code(text.chars().next().unwrap_or(' ')).map_err(|error| failed(error.to_string()))?;
     // A byte takes fewer than two digits in base36 and base58.
-    check_size(Base::from_code(text.chars().next().unwrap_or(' ')).map_err(failed)?, text.len() / 2)?;
-    Ok(::multibase::decode(text).map_err(failed)?.1)
+    check_size(base, text.len() / 2)?;
+    Ok(id_text::decode_multibase(text, MAX_BODY_BYTES).map_err(failed)?.1)
 }
 
 type Conversion = fn(Base, &[u8]) -> Result<Vec<u8>, HttpError>;
 
 async fn convert(params: &Params, file: Bytes, conversion: Conversion) -> Result<Response, HttpError> {
     let base = cids::base_named(params.text("b").filter(|name| !name.is_empty()).unwrap_or("base64url"))?;
-    let converted = spawn_blocking(move || conversion(base, &file)).await.map_err(|_| HttpError::stopping())??;
+    heavy::step(file.len().saturating_pow(2)).await;
+    let converted = conversion(base, &file)?;
     reply::stream(StreamType::Bytes, params.trailers, reply::once(converted.into())).await
 }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::form::Args;
 use crate::{
+    base::heavy,
     config::address,
     http::{
         HttpError,
@@ -37,7 +38,7 @@ pub struct PeeringReply {
 
 async fn lines(peers: Vec<crate::base::PeerId>, trailers: bool) -> Result<Response<Body>, HttpError> {
     let line = |peer: crate::base::PeerId| PeeringLine { id: peer.to_string(), status: "success".into() };
-    let lines = peers.into_iter().map(|peer| Ok(reply::line(&line(peer)))).collect::<Vec<_>>();
+    let lines = peers.into_iter().map(move |peer| Ok(reply::line(&line(peer))));
     reply::stream(StreamType::Lines, trailers, stream::iter(lines)).await
 }
 
@@ -45,7 +46,8 @@ async fn lines(peers: Vec<crate::base::PeerId>, trailers: bool) -> Result<Respon
 pub async fn add(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
     let discovery = node.online()?.net.discovery();
     params.arg("address")?;
-    let addresses = params.args().map(address::with_peer).collect::<Result<Vec<_>, _>>()?;
+    let addresses = params.parse_args(address::with_peer).await?;
+    heavy::step(addresses.iter().map(|address| address.len()).sum()).await;
     let peers = addresses.iter().map(|address| discovery.add_peering(address)).collect::<Result<Vec<_>, _>>()?;
     lines(peers, params.trailers).await
 }
@@ -64,8 +66,9 @@ pub async fn list(State(node): State<Node>) -> Result<Json<PeeringReply>, HttpEr
 pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
     let discovery = node.online()?.net.discovery();
     params.arg("ID")?;
-    let peers = params.args().map(super::swarm::peer_in).collect::<Result<Vec<_>, _>>()?;
+    let peers = params.parse_args(super::swarm::peer_in).await?;
     for peer in &peers {
+        heavy::step(0).await;
         // As in Kubo, one that is not in the list is no error.
         let _ = discovery.remove_peering(peer);
     }

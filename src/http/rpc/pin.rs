@@ -12,7 +12,7 @@ use futures::{Stream, StreamExt, TryStreamExt, stream};
 
 use super::{content, form::Args};
 use crate::{
-    base::{Cid, Kind},
+    base::{Cid, Kind, heavy},
     content::{Content, ContentError, PinEntry, PinFilter, PinProgress, PinType},
     dag::{DagPath, cids::CidText},
     http::{
@@ -35,13 +35,9 @@ const CONCURRENT_PINS: usize = 64;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The path arguments; at least one is required.
-fn paths(params: &Params) -> Result<Vec<DagPath>, HttpError> {
+async fn paths(params: &Params) -> Result<Vec<DagPath>, HttpError> {
     params.arg("ipfs-path")?;
-    paths_if_any(params)
-}
-
-fn paths_if_any(params: &Params) -> Result<Vec<DagPath>, HttpError> {
-    Ok(params.args().map(DagPath::parse).collect::<Result<_, _>>()?)
+    Ok(params.parse_args(DagPath::parse).await?)
 }
 
 async fn roots(content: &Content, paths: Vec<DagPath>) -> Result<Vec<Cid>, HttpError> {
@@ -62,7 +58,7 @@ pub async fn add(State(node): State<Node>, Args(params): Args) -> Result<Respons
     let kind = if params.flag("recursive")?.unwrap_or(true) { PinKind::Recursive } else { PinKind::Direct };
     let (name, with_progress) = (name(&params)?, params.flag("progress")?.unwrap_or(false));
     let text = params.cid_text()?;
-    let paths = paths(&params)?;
+    let paths = paths(&params).await?;
     let progress = PinProgress::default();
     let counted = progress.clone();
     let pinning = async move {
@@ -116,7 +112,7 @@ pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Json
     let content = content(&node, &params)?.offline();
     let kind = if params.flag("recursive")?.unwrap_or(true) { None } else { Some(PinKind::Direct) };
     let text = params.cid_text()?;
-    let roots = roots(&content, paths(&params)?).await?;
+    let roots = roots(&content, paths(&params).await?).await?;
     let explain = params.flag("explain")?.unwrap_or(false);
     match content.unpin_all(roots.clone(), kind).await {
         Err(ContentError::NotPinned { hint, .. }) if hint.contains(NOT_PINNED) && !explain => {
@@ -124,6 +120,7 @@ pub async fn remove(State(node): State<Node>, Args(params): Args) -> Result<Json
         }
         done => done?,
     }
+    heavy::step(size_of_val(roots.as_slice())).await;
     Ok(Json(PinsReply { pins: roots.iter().map(|cid| text.of(cid)).collect() }))
 }
 
@@ -153,7 +150,7 @@ pub async fn verify(State(node): State<Node>, Args(params): Args) -> Result<Resp
         return Err(HttpError::invalid("the --verbose and --quiet options can not be used at the same time"));
     }
     let text = params.cid_text()?;
-    let roots = roots(&content, paths_if_any(&params)?).await?;
+    let roots = roots(&content, params.parse_args(DagPath::parse).await?).await?;
     let checks = if roots.is_empty() { content.check_pins().boxed() } else { content.check_dags(roots).boxed() };
     let lines = checks.map_err(HttpError::from).try_filter_map(move |check| {
         let bad = check.bad.into_iter().filter(|_| !quiet);
@@ -188,7 +185,7 @@ pub async fn list(State(node): State<Node>, Args(params): Args) -> Result<Respon
     let names = params.flag("names")?.unwrap_or(false) || wanted.is_some();
     let text = params.cid_text()?;
     let found = if params.args().next().is_some() {
-        let roots = roots(&content, paths(&params)?).await?;
+        let roots = roots(&content, paths(&params).await?).await?;
         let how = content.pinned_as(&roots, filter).await?;
         let asked = how.into_iter().zip(params.args());
         let missing = |path: &str| HttpError::new(Kind::NotFound, format!("path '{path}' is not pinned"));
@@ -213,6 +210,7 @@ pub async fn list(State(node): State<Node>, Args(params): Args) -> Result<Respon
     let mut keys = BTreeMap::new();
     let mut found = found;
     while let Some(PinLine { cid, name, kind }) = found.try_next().await? {
+        heavy::step(0).await;
         keys.insert(cid, TypeReply { kind, name });
         if keys.len() > LIST_LIMIT {
             return Err(HttpError::new(Kind::Busy, "over a million pins; ask again with stream=true"));

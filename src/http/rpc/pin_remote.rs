@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    base::id_text,
     http::{HttpError, Route, Scope, params::Params, pinning::query, reply},
     node::Node,
     pinning::{
@@ -124,7 +125,7 @@ async fn add(State(node): State<Node>, params: Params) -> Result<Json<RemotePin>
     let status = remote.add(&pin).await?;
     if let Ok(online) = node.online() {
         // The operator chose the service, so its public addresses are dialled in any profile.
-        let delegates = status.delegates.iter().take(MAX_ADDRS).filter_map(|text| text.parse().ok()).collect();
+        let delegates = status.delegates.iter().take(MAX_ADDRS).filter_map(|text| id_text::decode(text).ok()).collect();
         online.net.peers().connect_all_public(delegates).await;
     }
     Ok(Json(if waits { remote.wait(status).await? } else { status }.into()))

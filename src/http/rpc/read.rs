@@ -31,7 +31,7 @@ pub async fn cat(State(node): State<Node>, Args(params): Args) -> Result<Respons
     };
     let (mut skip, limit) = (number("offset")?.unwrap_or(0), number("length")?);
     params.arg("ipfs-path")?;
-    let mut files = resolve_all(&params, |path| content.open(path))?.boxed();
+    let mut files = resolve_all(&params, |path| content.open(path)).await?.boxed();
     let (mut parts, mut total) = (Vec::new(), 0u64);
     loop {
         let remaining = limit.map_or(u64::MAX, |limit| limit - total);

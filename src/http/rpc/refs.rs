@@ -41,7 +41,7 @@ async fn refs(State(node): State<Node>, Args(params): Args) -> Result<Response<B
     let params = params.resolved(&node).await?;
     let content = content(&node, &params)?;
     let text = params.cid_text()?;
-    let mut format = params.text("format").filter(|t| !t.is_empty()).unwrap_or("<dst>").to_owned();
+    let mut format = params.format("format", "<dst>")?;
     if params.flag("edges")?.unwrap_or(false) {
         if format != "<dst>" {
             return Err(HttpError::invalid("using format argument with edges is not allowed"));
@@ -57,7 +57,7 @@ async fn refs(State(node): State<Node>, Args(params): Args) -> Result<Response<B
     let options = RefsOptions { unique, max_depth, names: format.contains("<linkname>") };
     params.arg("ipfs-path")?;
     let content = &content;
-    let resolved = resolve_all(&params, |path| async move { Ok(content.resolve_path(&path).await?.cid) })?;
+    let resolved = resolve_all(&params, |path| async move { Ok(content.resolve_path(&path).await?.cid) }).await?;
     let roots = resolved.boxed().try_collect().await?;
     let lines = content.refs(roots, options).map(move |found| {
         Ok(reply::line(&match found {

@@ -6,7 +6,7 @@ use futures::{StreamExt, stream};
 
 use super::form::{Args, Form};
 use crate::{
-    base::{Kind, cid},
+    base::{Kind, cid, heavy},
     content::RefsOptions,
     dag::cids,
     http::{
@@ -56,6 +56,7 @@ pub async fn provide(State(node): State<Node>, Args(params): Args) -> Result<Res
     let online = node.online()?;
     let mut cids = Vec::new();
     for text in params.args() {
+        heavy::step(text.len()).await;
         let cid = cid::parse(text)?;
         if !node.repo().blocks().has(&cid).await? {
             let why = format!("the block {cid} is not in the repo, so this node cannot provide it");

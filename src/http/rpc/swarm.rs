@@ -12,7 +12,7 @@ use super::form::Args;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::{
-    base::{Kind, Multiaddr, PeerId},
+    base::{Kind, Multiaddr, PeerId, heavy},
     config::address,
     dag::cids,
     http::{
@@ -114,9 +114,11 @@ pub async fn disconnect(State(node): State<Node>, Args(params): Args) -> Result<
     let mut strings = Vec::new();
     let mut named = Vec::new();
     for text in params.args() {
+        heavy::step(text.len()).await;
         named.push(peer_in(&crate::http::rest::member_names::id_of(&node, text).await?)?);
     }
     for peer in named {
+        heavy::step(0).await;
         if !peers.is_connected(&peer) {
             // Kubo's words.
             strings.push(format!("disconnect {peer} failure: conn not found"));
@@ -201,15 +203,15 @@ pub async fn filters(State(node): State<Node>) -> Result<Json<Strings>, HttpErro
     Ok(Json(Strings { strings: filters.iter().map(ToString::to_string).collect() }))
 }
 
-fn filters_named(params: &Params) -> Result<Vec<AddressFilter>, HttpError> {
+async fn filters_named(params: &Params) -> Result<Vec<AddressFilter>, HttpError> {
     params.arg("address")?;
-    params.args().map(|text| text.parse().map_err(|reason: String| HttpError::invalid(reason))).collect()
+    params.parse_args(str::parse::<AddressFilter>).await.map_err(HttpError::invalid)
 }
 
 /// Adds address filters, until the daemon stops.
 pub async fn add_filters(State(node): State<Node>, Args(params): Args) -> Result<Json<Strings>, HttpError> {
     let peers = node.online()?.net.peers();
-    let filters = filters_named(&params)?;
+    let filters = filters_named(&params).await?;
     if !filters.iter().all(|filter| peers.add_filter(filter.clone())) {
         return Err(HttpError::new(Kind::Busy, "there are too many address filters; remove some"));
     }
@@ -220,7 +222,7 @@ pub async fn add_filters(State(node): State<Node>, Args(params): Args) -> Result
 pub async fn remove_filters(State(node): State<Node>, Args(params): Args) -> Result<Json<Strings>, HttpError> {
     let peers = node.online()?.net.peers();
     let all = ["all", "*"].contains(&params.arg("address")?);
-    let mut filters = if all { peers.filters() } else { filters_named(&params)? };
+    let mut filters = if all { peers.filters() } else { filters_named(&params).await? };
     filters.retain(|filter| peers.remove_filter(filter));
     Ok(Json(Strings { strings: filters.iter().map(ToString::to_string).collect() }))
 }

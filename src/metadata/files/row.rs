@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::{columns::Columns, escape, notes::Notes};
 use crate::{
-    base::{Cid, PeerId, cid},
+    base::{Cid, PeerId, cid, id_text},
     metadata::{
         Property, Record,
         names::{PROPERTY, Part},
@@ -83,7 +83,7 @@ pub struct Row {
 
 /// Whether a row with this author and time comes from an export.
 pub fn is_exported(author: Option<&str>, time: Option<&str>) -> bool {
-    author.is_some_and(|author| author.parse::<PeerId>().is_ok())
+    author.is_some_and(|author| id_text::decode::<PeerId>(author).is_ok())
         && time.is_some_and(|time| time.parse::<jiff::Timestamp>().is_ok())
 }
 

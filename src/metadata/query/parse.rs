@@ -11,7 +11,7 @@ use unicode_normalization::UnicodeNormalization;
 
 use super::{Condition, Field, MetadataError, Number, Operator, as_v1, words};
 use crate::{
-    base::{PeerId, cid},
+    base::{PeerId, cid, id_text},
     metadata::names::{PROPERTY, Part},
 };
 
@@ -301,7 +301,9 @@ fn fields(name: &str, value: &str) -> Vec<Field> {
     let field = match Part::named(name).or_else(|| Part::aliased(name)) {
         _ if name == "text" => Field::Text,
         // An import stores a person in one of the last two.
-        Some(Part::Author) if value.parse::<PeerId>().is_err() => return vec![Field::Author, Field::Creator, property],
+        Some(Part::Author) if id_text::decode::<PeerId>(value).is_err() => {
+            return vec![Field::Author, Field::Creator, property];
+        }
         Some(Part::Author) => Field::Author,
         Some(Part::Cid) => Field::Cid,
         Some(Part::Name) => Field::Name,

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 use super::{Condition, Field, Number, Operator, words};
 use crate::{
-    base::{Cid, PeerId},
+    base::{Cid, PeerId, id_text},
     metadata::record::Entry,
 };
 
@@ -202,8 +202,8 @@ fn compare(field: &Field, operator: Operator, text: &str, number: Option<Number>
         Some(Scan::between(number_term(kind, name, least), &number_term(kind, name, most), about.into(), least < most))
     };
     Some(match (field, operator) {
-        (Field::Cid, Operator::Equal) => exact(hash_term(Kind::Cid, cid_hash(&text.parse().ok()?)), "cid"),
-        (Field::Author, Operator::Equal) => match text.parse() {
+        (Field::Cid, Operator::Equal) => exact(hash_term(Kind::Cid, cid_hash(&id_text::decode(text).ok()?)), "cid"),
+        (Field::Author, Operator::Equal) => match id_text::decode(text) {
             Ok(author) => exact(author_term(&author), "author"),
             // No record has this term.
             Err(_) => exact(hash_term(Kind::Author, [0; 8]), "author"),

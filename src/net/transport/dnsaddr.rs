@@ -24,7 +24,7 @@ use libp2p::{
 };
 
 use super::{Connections, names::system_settings};
-use crate::base::{Multiaddr, PeerId};
+use crate::base::{Multiaddr, PeerId, id_text};
 
 /// The most DNS lookups for one address; records may name other records, also in a circle.
 const MAX_LOOKUPS: usize = 16;
@@ -108,7 +108,7 @@ async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
 fn address_in(record: &RData) -> Option<Multiaddr> {
     let RData::TXT(text) = record else { return None };
     // A record of more than 255 bytes comes in parts.
-    str::from_utf8(&text.txt_data.concat()).ok()?.strip_prefix("dnsaddr=")?.parse().ok()
+    id_text::decode(str::from_utf8(&text.txt_data.concat()).ok()?.strip_prefix("dnsaddr=")?).ok()
 }
 
 impl Transport for Dnsaddr {

@@ -7,7 +7,10 @@ use std::{
 
 use libp2p::multiaddr::Protocol;
 
-use crate::{base::Multiaddr, net::address};
+use crate::{
+    base::{Multiaddr, id_text},
+    net::address,
+};
 
 /// The most filters.
 const MAX_FILTERS: usize = 10_000;
@@ -56,7 +59,7 @@ impl std::str::FromStr for AddressFilter {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let filter = text.parse().ok().and_then(AddressFilter::new);
+        let filter = id_text::decode(text).ok().and_then(AddressFilter::new);
         filter.ok_or_else(|| format!("'{text}' is no address filter: write it as /ip4/10.0.0.0/ipcidr/8"))
     }
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DiagnosisError, failed, invalid};
 use crate::{
-    base::{Kind, PeerId, spawn_blocking, time},
+    base::{Kind, PeerId, id_text, spawn_blocking, time},
     cluster::ClusterError,
     net::PeerEvent,
     node::{Node, NodeError, Online},
@@ -110,7 +110,7 @@ impl Node {
                 Ok("all members try their failed copies again".into())
             }
             "storage" => Err(invalid("the storage restarts only with the daemon; 'ipfs-kit repo verify' checks it")),
-            _ => match name.parse() {
+            _ => match id_text::decode(name) {
                 Ok(peer) => reconnect(online, peer).await,
                 Err(_) => {
                     Err(invalid(format!("there is no backend '{name:.80}'; 'ipfs-kit backend health' lists them")))

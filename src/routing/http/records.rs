@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::Failure;
 use crate::{
-    base::{Multiaddr, PeerId},
+    base::{Multiaddr, PeerId, id_text},
     dag::cids,
 };
 
@@ -55,7 +55,7 @@ impl PeerRecord {
         let addrs = fields.addrs.iter().flatten().filter(|text| (1..=MAX_TEXT_BYTES).contains(&text.len()));
         Some(PeerRecord {
             peer: cids::peer_named(&fields.id).filter(|peer| !super::is_endpoint(peer))?,
-            addrs: addrs.filter_map(|text| text.parse().ok()).take(MAX_ADDRESSES).collect(),
+            addrs: addrs.filter_map(|text| id_text::decode(text).ok()).take(MAX_ADDRESSES).collect(),
             protocols: fields.protocols.into_iter().flatten().chain(fields.protocol).collect(),
         })
     }

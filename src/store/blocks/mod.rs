@@ -14,7 +14,7 @@ use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::{CacheStat, Fault, StoreError, files::Lock};
-use crate::base::{Cid, Codec};
+use crate::base::{Cid, Codec, heavy};
 
 mod archive;
 mod checkpoint;
@@ -324,6 +324,7 @@ impl Blocks {
         let found = self.inner.core.read(&cid.hash().to_bytes(), false).await?;
         let found =
             found.filter(|(record, at)| record.cid.codec() == cid.codec() && !(at.is_stub() && self.is_broken(cid)));
+        heavy::step(found.as_ref().map_or(0, |(record, _)| record.meta.len())).await;
         Ok(found.and_then(|(record, _)| record::meta_links(&record.meta)))
     }
 

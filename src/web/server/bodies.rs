@@ -14,7 +14,10 @@ use hyper::{
 };
 
 use super::activity::{Activity, InFlight, Stall};
-use crate::web::{Body, Response};
+use crate::{
+    base::heavy::Metered,
+    web::{Body, Response},
+};
 
 /// A request's body. It waits for the client while it has no frame.
 pub(super) struct Received {
@@ -57,7 +60,7 @@ impl HttpBody for Received {
 
 /// A response's body. It waits for the client from each frame until it is asked for the next.
 pub(super) struct Sent {
-    body: Body,
+    body: Metered<Body, Option<Result<Frame<Bytes>, axum::Error>>>,
     stall: Option<Stall>,
     request: InFlight,
     /// An HTTP/1.0 stream ends with the connection, so only a reset tells the client that it is incomplete.
@@ -69,7 +72,12 @@ impl Sent {
         let ends_by_close = version <= Version::HTTP_10
             && response.body().size_hint().exact().is_none()
             && !response.headers().contains_key(CONTENT_LENGTH);
-        response.map(|body| Sent { body, stall: Some(Stall::begin(&request.0)), request, ends_by_close })
+        response.map(|body| Sent {
+            body: Metered::new(body, Body::poll_frame),
+            stall: Some(Stall::begin(&request.0)),
+            request,
+            ends_by_close,
+        })
     }
 }
 
@@ -79,12 +87,12 @@ impl HttpBody for Sent {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         self.stall = None;
-        let frame = Pin::new(&mut self.body).poll_frame(cx);
+        let frame = Pin::new(&mut self.body).poll(cx);
         self.stall = frame.is_ready().then(|| Stall::begin(&self.request.0));
         if self.ends_by_close {
             let whole = match &frame {
                 Poll::Ready(None) => true,
-                Poll::Ready(Some(Ok(frame))) => frame.is_data() && self.body.is_end_stream(),
+                Poll::Ready(Some(Ok(frame))) => frame.is_data() && self.is_end_stream(),
                 _ => false,
             };
             self.request.0.reset_on_close.store(!whole, Relaxed);
@@ -93,10 +101,10 @@ impl HttpBody for Sent {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.body.get().is_some_and(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        self.body.get().map(Body::size_hint).unwrap_or_default()
     }
 }

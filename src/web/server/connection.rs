@@ -32,7 +32,7 @@ use super::{
     table::Slot,
 };
 use crate::{
-    base::{Tasks, time},
+    base::{Tasks, heavy::Metered, time},
     web::{Request, Response},
 };
 
@@ -147,7 +147,7 @@ impl Served {
             let connection = Connection { remote: self.activity.remote, tls: self.protocol.options.tls.is_some() };
             (self.handler)(request.map(|body| Received::wrap(body, &self.activity)), connection)
         };
-        response.map(move |mut response| {
+        Metered::new(response, Future::poll).map(move |mut response| {
             if !is_http2 && self.draining.is_cancelled() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::totals::totals;
 use crate::{
-    base::PeerId,
+    base::{PeerId, id_text},
     cli::{
         Context, Failure, Need, json_help,
         output::progress::{Progress, ProgressArg},
@@ -74,7 +74,8 @@ pub async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
         return Err(Failure::new(super::KEYS_STAY));
     }
     let id = node.client().id().await?.id;
-    let peer: PeerId = id.parse().map_err(|_| ClientError::Malformed { reason: format!("its id is {id:?}") })?;
+    let peer: PeerId =
+        id_text::decode(&id).map_err(|_| ClientError::Malformed { reason: format!("its id is {id:?}") })?;
     let progress = Progress::new(context, args.progress, "exported", 1);
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     let writer = ExportWriter::begin(&args.dir).map_err(ClientError::from)?;

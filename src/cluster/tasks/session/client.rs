@@ -12,7 +12,7 @@ use super::{
     runner::{Runner, STALL_LIMIT},
     server,
 };
-use crate::base::{HasKind, Kind, PeerId, backoff::Backoff, frame, random};
+use crate::base::{HasKind, Kind, PeerId, backoff::Backoff, frame, id_text, random};
 use crate::cluster::link::{
     Link, RpcRequest,
     elections::Elections,
@@ -276,7 +276,7 @@ fn hint_leader(worker: &Worker, spec: &TaskSpec) {
     if spec.params.get(IN_JOB).is_some_and(|job| !job.is_empty())
         && let Some(leader) = worker.link.leader()
     {
-        let program = spec.params.get(PROGRAM).and_then(|cid| cid.parse().ok());
+        let program = spec.params.get(PROGRAM).and_then(|cid| id_text::decode(cid).ok());
         spec.input.into_iter().chain(program).for_each(|cid| worker.data.hint(cid, leader));
     }
 }
