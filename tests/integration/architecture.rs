@@ -186,6 +186,28 @@ fn only_the_command_line_prints() {
     check(wrong);
 }
 
+/// A `parse()` whose type is inferred escapes this check; `limits` finds those that a route reaches.
+#[test]
+fn ids_are_decoded_within_a_limit() {
+    let id = r"([[:word:]]+::)*(Cid|PeerId|Multiaddr)";
+    let unlimited = [
+        format!(r"parse::<{id}>"),
+        format!(r"{id}::from_str"),
+        format!(r": ([[:word:]]+<)?{id}>? =.*(\.parse\(\)|str::parse)"),
+        r"multibase::decode|Base(10|36|58)[[:word:]]*\.decode\(".to_owned(),
+    ];
+    let unlimited = regex::Regex::new(&unlimited.join("|")).unwrap();
+    let exempt = ["src/base/id_text.rs", "tests.rs", "vectors.rs", "fuzz.rs"];
+
+    let mut wrong = Vec::new();
+    for file in sources().iter().filter(|file| !exempt.iter().any(|end| file.path.ends_with(end))) {
+        for (number, _) in file.product.lines().enumerate().filter(|(_, line)| unlimited.is_match(line)) {
+            wrong.push(format!("{}:{}: decodes text of any length; use base::id_text", file.path, number + 1));
+        }
+    }
+    check(wrong);
+}
+
 #[test]
 fn the_import_parser_handles_all_forms() {
     let code = "use crate::net::Peers;\nuse crate::{base::{Cid, Block}, store, dag::pb};\nlet x = crate::cluster::model::Token;\npub(crate) fn f() {}\n";

@@ -27,6 +27,7 @@ mod joins;
 mod journey;
 mod json;
 mod kubo_routes;
+mod limits;
 mod linearizable;
 mod links;
 mod metadata;
