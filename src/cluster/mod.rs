@@ -19,6 +19,7 @@ mod membership;
 pub mod model;
 mod pins;
 pub mod raft;
+mod registry;
 mod service;
 pub mod settings;
 pub mod state;
@@ -57,7 +58,7 @@ pub(crate) use api::{
     founding::Enrolment,
 };
 pub(crate) use api::{catalog, holds};
-pub(crate) use api::{changes, job_leader};
+pub(crate) use api::{changes, job_leader, versions};
 pub use compat::{plan, replication, rpc, session};
 pub use error::ClusterError;
 pub(crate) use founding::{FoundingOptions, read_secrets};

@@ -99,6 +99,11 @@ impl Metadata {
         Metadata { inner: Arc::new(Inner { repo, store, opening, thread: OnceLock::new(), new, requests }) }
     }
 
+    /// False until the first use in this repo. Asking does not open the store.
+    pub(crate) fn exists(&self) -> bool {
+        self.inner.store.get().is_some() || self.inner.repo.dir().join(FILE).with_extension("redb").exists()
+    }
+
     /// Runs `work` on the store, on a thread that may block.
     async fn with<T: Send + 'static>(
         &self,

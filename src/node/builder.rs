@@ -254,6 +254,9 @@ impl NodeBuilder {
         };
         let node = Node { inner: Arc::new(inner) };
         node.tiering().start(node.inner.storage.subscribe(), node.events().ok().cloned(), node.tasks());
+        if !self.offline {
+            node.tasks().spawn("datasets and models", node.registry().clone().keep_up());
+        }
         if let Some(join) = join
             && let Err(error) = node.join(&join).await
         {

@@ -1,24 +1,22 @@
 //! A node's datasets and models, and the plugins of its daemon.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use super::Node;
 use crate::{plugins::Plugins, registry::Registry};
 
 #[derive(Default)]
 pub(super) struct Extensions {
-    registry_writes: tokio::sync::Mutex<()>,
+    registry: OnceLock<Arc<Registry>>,
     plugins: OnceLock<Plugins>,
 }
 
 impl Node {
-    pub(crate) fn registry(&self) -> Registry<'_> {
-        Registry {
-            content: self.content(),
-            metadata: self.metadata(),
-            cluster: self.online().ok().map(|online| &online.cluster),
-            writing: &self.inner.extensions.registry_writes,
-        }
+    pub(crate) fn registry(&self) -> &Arc<Registry> {
+        self.inner.extensions.registry.get_or_init(|| {
+            let cluster = self.online().ok().map(|online| online.cluster.clone());
+            Arc::new(Registry::new(self.content().clone(), self.metadata().clone(), cluster))
+        })
     }
 
     /// Set by the daemon once its API has an address.

@@ -5,6 +5,7 @@ use crate::{
     cluster::ClusterError,
     content::ContentError,
     metadata::MetadataError,
+    store::StoreError,
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -13,16 +14,24 @@ pub enum RegistryError {
     Invalid(String),
     #[error("{0}")]
     NotFound(String),
-    #[error(
-        "several members pushed {name}@{number} at the same time; push again, or write one of these after the @: {ids}"
-    )]
+    #[error("several nodes gave the number {name}@{number}; push again, or write one of these after the @: {ids}")]
     Ambiguous { name: String, number: u32, ids: String },
     #[error("a leecher only reads datasets and models; change them on a master or a worker")]
     Leecher,
     #[error("this repo is a member of a cluster, which it reaches only through its daemon; start 'ipfs-kit daemon'")]
     NoDaemon,
-    #[error("there are {0} or more versions and moves of aliases; search them with 'ipfs-kit meta query'")]
-    TooMany(usize),
+    #[error("{name}@{number} has the alias '{alias}'; move the alias first, or pass `--force`")]
+    HasAlias { name: String, number: u32, alias: String },
+    #[error("versions can be removed once all masters of the cluster are upgraded")]
+    Upgrading,
+    #[error("{0} uploads wait for their push; try again in a minute")]
+    TooManyUploads(usize),
+    #[error("the table of datasets and models cannot be read: {0}")]
+    Damaged(String),
+    #[error("the node is stopping")]
+    Stopped,
+    #[error(transparent)]
+    Store(#[from] StoreError),
     #[error(transparent)]
     Cid(#[from] CidError),
     #[error(transparent)]
@@ -33,14 +42,29 @@ pub enum RegistryError {
     Cluster(#[from] ClusterError),
 }
 
+impl RegistryError {
+    /// Adds the warning of a stale read: the missing version may exist by now.
+    pub(super) fn noting(self, staleness: Option<&str>) -> Self {
+        match (self, staleness) {
+            (RegistryError::NotFound(what), Some(warning)) => RegistryError::NotFound(format!("{what} ({warning})")),
+            (error, _) => error,
+        }
+    }
+}
+
 impl HasKind for RegistryError {
     fn kind(&self) -> Kind {
         match self {
-            RegistryError::Invalid(_) | RegistryError::TooMany(_) | RegistryError::Cid(_) => Kind::Invalid,
+            RegistryError::Invalid(_) | RegistryError::Cid(_) => Kind::Invalid,
             RegistryError::NotFound(_) => Kind::NotFound,
-            RegistryError::Ambiguous { .. } => Kind::Conflict,
+            RegistryError::Ambiguous { .. } | RegistryError::HasAlias { .. } | RegistryError::Upgrading => {
+                Kind::Conflict
+            }
+            RegistryError::TooManyUploads(_) => Kind::Busy,
+            RegistryError::Damaged(_) => Kind::Corrupt,
+            RegistryError::Store(error) => error.kind(),
             RegistryError::Leecher => Kind::Denied,
-            RegistryError::NoDaemon => Kind::Offline,
+            RegistryError::NoDaemon | RegistryError::Stopped => Kind::Offline,
             RegistryError::Content(error) => error.kind(),
             RegistryError::Metadata(error) => error.kind(),
             RegistryError::Cluster(error) => error.kind(),

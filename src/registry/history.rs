@@ -1,98 +1,171 @@
-//! Sans-IO: the versions and aliases of one name. The same records give the same history, in whatever order they came.
+//! Sans-IO: the versions and aliases of one name, and the rows that change them. The order of its rows does not matter.
 
-use std::collections::BTreeMap;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, HashSet},
+};
 
 use super::{
-    Collection, RegistryError, Result,
-    records::{self, Move, Version},
+    Collection, Move, RegistryError, Result, Version,
     reference::Selector,
+    rows::{Item, Origin, Row, StoredRow, VersionRow},
 };
-use crate::{
-    base::Cid,
-    metadata::{Entry, Record},
-};
+use crate::base::{Cid, PeerId};
 
-pub struct History {
+/// Who makes a change, and when.
+#[derive(Clone, Copy)]
+pub(super) struct Author {
+    pub peer: PeerId,
+    pub now_ms: u64,
+}
+
+pub(super) struct History {
     collection: Collection,
     name: String,
     /// The newest first.
-    pub versions: Vec<Version>,
+    pub versions: Vec<VersionRow>,
     /// The newest first.
     pub moves: Vec<Move>,
-    latest: Option<Record>,
+    /// The id that each alias points to.
+    aliases: BTreeMap<String, String>,
+    /// The numbers of removed versions by their ids.
+    removed: BTreeMap<String, u32>,
+    /// The versions that are known to have no hold.
+    unheld: HashSet<Cid>,
 }
 
 impl History {
-    pub(super) fn new(collection: Collection, name: &str, entries: &[Entry]) -> History {
-        // Queries ignore case.
-        let is_named =
-            |entry: &&Entry| entry.record.as_ref().is_some_and(|record| record.name.as_deref() == Some(name));
-        let mut entries: Vec<&Entry> = entries.iter().filter(is_named).collect();
-        entries.sort_by_key(|entry| (entry.stamp, entry.author, entry.cid));
-        entries.dedup();
-
-        let mut moves: Vec<Move> = entries.iter().copied().filter_map(Move::read).collect();
-        moves.sort_by_key(|moved| moved.sequence);
-        let aliases: BTreeMap<&String, &Option<String>> = moves.iter().map(|moved| (&moved.alias, &moved.id)).collect();
-
-        // Of members that pushed the same manifest, the first is its author.
-        let mut found = BTreeMap::new();
-        for entry in entries {
-            let Some(mut version) = Version::read(entry) else { continue };
-            let own = aliases.iter().filter(|(_, id)| id.as_ref() == Some(&version.id));
-            version.aliases = own.map(|(alias, _)| String::clone(alias)).collect();
-            found.entry((version.version, entry.cid)).or_insert((version, entry));
+    pub fn new(collection: Collection, name: &str, rows: Vec<StoredRow>) -> History {
+        let mut versions = Vec::new();
+        let mut moves = Vec::new();
+        let mut removed = BTreeMap::new();
+        let mut unheld = HashSet::new();
+        for StoredRow { row, origin } in rows {
+            match row.item {
+                Item::Version(version) => {
+                    if !version.is_held && matches!(origin, Origin::Lone | Origin::Cluster(_)) {
+                        unheld.insert(version.id);
+                    }
+                    versions.push(*version);
+                }
+                Item::Removed { id, number } => {
+                    removed.insert(id.to_string(), number);
+                }
+                Item::Move(moved) => moves.push(moved),
+            }
         }
-        let latest = found.values().next_back().and_then(|(_, entry)| entry.record.clone());
-        let versions = found.into_values().rev().map(|(version, _)| version).collect();
-        moves.reverse();
-        History { collection, name: name.into(), versions, moves, latest }
+
+        versions.sort_by_key(|version| Reverse((version.number, version.id)));
+        moves.sort_by_cached_key(|one| Reverse((one.sequence, one.created_ms, one.alias.clone(), one.id.clone())));
+
+        let mut aliases = BTreeMap::new();
+        for moved in moves.iter().rev() {
+            match &moved.id {
+                Some(id) => aliases.insert(moved.alias.clone(), id.clone()),
+                None => aliases.remove(&moved.alias),
+            };
+        }
+        History { collection, name: name.into(), versions, moves, aliases, removed, unheld }
     }
 
-    pub(super) fn require_versions(&self) -> Result<&Version> {
+    pub fn require_versions(&self) -> Result<&VersionRow> {
         let History { collection, name, .. } = self;
         let absent = || format!("there is no {collection} '{name}'; 'ipfs-kit {collection} ls' lists them");
         self.versions.first().ok_or_else(|| RegistryError::NotFound(absent()))
     }
 
-    pub(super) fn select(&self, selector: &Selector) -> Result<&Version> {
-        let History { collection, name, .. } = self;
-        let highest = self.require_versions()?.version;
-        let is_selected = |version: &&Version| match selector {
-            Selector::Latest => version.version == highest,
-            Selector::Number(number) => version.version == *number,
-            Selector::Alias(alias) => version.aliases.contains(alias),
-            Selector::Id(id) => version.id == *id,
+    pub fn select(&self, selector: &Selector) -> Result<&VersionRow> {
+        let highest = self.require_versions()?.number;
+        let is_selected = |version: &&VersionRow| match selector {
+            Selector::Latest => version.number == highest,
+            Selector::Number(number) => version.number == *number,
+            Selector::Alias(alias) => self.aliases.get(alias) == Some(&version.id.to_string()),
+            Selector::Id(id) => version.id.to_string() == *id,
         };
+
         match Vec::from_iter(self.versions.iter().filter(is_selected)).as_slice() {
             [one] => Ok(*one),
-            [] => {
-                let what = if matches!(selector, Selector::Alias(_)) { "alias" } else { "version" };
-                Err(RegistryError::NotFound(format!(
-                    "'{name}' has no such {what}; see 'ipfs-kit {collection} log {name}'"
-                )))
-            }
+            [] => Err(self.not_found(selector)),
             several => {
-                let ids = Vec::from_iter(several.iter().map(|version| version.id.as_str())).join(", ");
-                Err(RegistryError::Ambiguous { name: name.clone(), number: several[0].version, ids })
+                let ids = Vec::from_iter(several.iter().map(|version| version.id.to_string())).join(", ");
+                Err(RegistryError::Ambiguous { name: self.name.clone(), number: several[0].number, ids })
             }
         }
     }
 
-    /// The next number; that of the latest version if `record` repeats it.
-    pub(super) fn number_for(&self, record: &Record) -> u32 {
-        let highest = self.versions.first().map_or(0, |latest| latest.version);
-        let mut repeated = record.clone();
-        records::set_number(&mut repeated, highest);
-        let repeats = self.latest == Some(repeated) && self.select(&Selector::Latest).is_ok();
-        if repeats { highest } else { highest.saturating_add(1) }
+    fn not_found(&self, selector: &Selector) -> RegistryError {
+        let History { collection, name, .. } = self;
+        let removed = match selector {
+            Selector::Number(number) => self.removed.values().find(|removed| *removed == number),
+            Selector::Id(id) => self.removed.get(id),
+            Selector::Latest | Selector::Alias(_) => None,
+        };
+        let problem = match (removed, selector) {
+            (Some(number), _) => format!("{name}@{number} was removed"),
+            (None, Selector::Alias(_)) => format!("'{name}' has no such alias"),
+            (None, _) => format!("'{name}' has no such version"),
+        };
+        RegistryError::NotFound(format!("{problem}; see 'ipfs-kit {collection} log {name}'"))
     }
 
-    /// The record that points `alias` to `id`, unless it does so already.
-    pub(super) fn moved(&self, alias: &str, id: Option<&str>) -> Option<(Cid, Option<Record>)> {
-        let current = self.moves.iter().find(|moved| moved.alias == alias).and_then(|moved| moved.id.as_deref());
+    pub fn aliases_of(&self, version: &VersionRow) -> Vec<String> {
+        let id = version.id.to_string();
+        self.aliases.iter().filter(|(_, target)| **target == id).map(|(alias, _)| alias.clone()).collect()
+    }
+
+    /// A version as users see it, still without the names of its sources.
+    pub fn describe(&self, row: &VersionRow) -> Version {
+        let mut version = Version::new(self.collection, &self.name, row, self.aliases_of(row));
+        if self.unheld.contains(&row.id) {
+            version.warnings.push(format!(
+                "{} was migrated or imported without its files; push them again, or remove the version",
+                version.reference
+            ));
+        }
+        version
+    }
+
+    pub fn next_number(&self) -> Result<u32> {
+        let numbers = self.versions.iter().map(|version| version.number).chain(self.removed.values().copied());
+        self.successor(numbers.max())
+    }
+
+    /// The row that points `alias` to `id`, unless it does so already.
+    pub fn move_alias(&self, alias: &str, id: Option<Cid>, author: Author) -> Result<Option<Row>> {
+        let id = id.map(|id| id.to_string());
+        if self.aliases.get(alias) == id.as_ref() {
+            return Ok(None);
+        }
+
         // Not by time: a member whose clock is behind must be able to move it too.
-        let sequence = self.moves.first().map_or(1, |last| last.sequence.saturating_add(1));
-        (current != id).then(|| records::of_move(self.collection, &self.name, alias, id, sequence))
+        let sequence = self.successor(self.moves.first().map(|last| last.sequence))?;
+        let moved =
+            Move { alias: alias.into(), id, sequence, author: author.peer.to_string(), created_ms: author.now_ms };
+        Ok(Some(self.row(Item::Move(moved))))
+    }
+
+    /// The rows that remove versions, each after its aliases.
+    pub fn remove(&self, versions: &[&VersionRow], force: bool, author: Author) -> Result<Vec<Row>> {
+        let mut rows = Vec::new();
+        for version in versions {
+            for alias in self.aliases_of(version) {
+                if !force {
+                    return Err(RegistryError::HasAlias { name: self.name.clone(), number: version.number, alias });
+                }
+                rows.extend(self.move_alias(&alias, None, author)?);
+            }
+            rows.push(self.row(Item::Removed { id: version.id, number: version.number }));
+        }
+        Ok(rows)
+    }
+
+    pub fn row(&self, item: Item) -> Row {
+        Row { collection: self.collection, name: self.name.clone(), item }
+    }
+
+    fn successor(&self, last: Option<u32>) -> Result<u32> {
+        let exhausted =
+            || RegistryError::Invalid(format!("'{}' has used all its numbers; use another name", self.name));
+        last.unwrap_or(0).checked_add(1).ok_or_else(exhausted)
     }
 }

@@ -1,85 +1,85 @@
 //! Datasets and models: named, numbered versions of content, with aliases, metrics and lineage.
 //!
-//! A version is a pinned manifest that links to its content, and a metadata record about that manifest; a move of an
-//! alias is a record too (`records`). Members share them as all records, and `history` reads them. Invariants: a record is
-//! written only after its pins; a version never changes; a number that two members gave at once resolves to an error, never
-//! to either version. Start with [`Registry::push`].
+//! Versions, removals and moves of aliases are `rows`. Each node has them in its `table`; in a cluster that is a copy of
+//! a Raft table (`sync`). Metadata records are derived from the rows for search (`upkeep`).
+//! Invariants: a version is committed with its hold and never changes; a number is never given twice; a number that
+//! migrated versions share resolves to an error, never to either version. Start with [`Registry::push`].
 
+mod diff;
 mod error;
 mod history;
+mod migration;
+mod push;
 mod records;
 mod reference;
+mod rows;
+mod sync;
+mod table;
+mod transfer;
+mod upkeep;
+mod version;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::{Mutex, atomic::AtomicBool},
+    time::Duration,
+};
 
-use tokio::sync::Mutex;
+use tokio::sync::OnceCell;
 
 pub use self::{
+    diff::{Diff, ValueChange},
     error::RegistryError,
-    history::History,
-    records::{Draft, Move, Version},
     reference::{Collection, Reference, check_alias, check_name},
+    transfer::{export, import},
+    version::{Draft, List, Log, Move, Version},
+};
+use self::{
+    history::{Author, History},
+    reference::Selector,
+    rows::{Origin, Row, Scope, StoredRow, VersionRow},
+    sync::Authority,
+    table::Table,
 };
 use crate::{
-    base::{Cid, Codec, Hash, cid},
+    base::{Role, time},
     cluster::Cluster,
     content::Content,
-    metadata::{Entry, Metadata, Query, query::MAX_LIMIT},
-    store::PinKind,
+    metadata::Metadata,
 };
 
-/// How long other members get to report records that gossip has not brought yet.
-const SYNC_LIMIT: Duration = Duration::from_secs(3);
-/// Most records that one request reads.
-const MAX_RECORDS: usize = 100_000;
+/// How long a read waits for the leader before it answers from this node's copy.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Result<T, E = RegistryError> = std::result::Result<T, E>;
 
 /// The datasets and models that a node knows.
-pub struct Registry<'a> {
-    pub content: &'a Content,
-    pub metadata: &'a Metadata,
-    pub cluster: Option<&'a Cluster>,
-    /// Held from reading a history to appending to it.
-    pub writing: &'a Mutex<()>,
+pub struct Registry {
+    content: Content,
+    metadata: Metadata,
+    /// `None` without a daemon.
+    cluster: Option<Cluster>,
+    table: Table,
+    migrated: OnceCell<()>,
+    uploads: Mutex<Vec<push::Upload>>,
+    /// Set at the start of each change, which may be interrupted.
+    needs_upkeep: AtomicBool,
 }
 
-impl Registry<'_> {
-    /// Makes `root` the next version, unless the latest one equals it in everything.
-    pub async fn push(&self, collection: Collection, root: Cid, draft: &Draft) -> Result<Version> {
-        let cluster = self.cluster_to_write()?;
-        let name = &draft.name;
-        let mut record = draft.record(collection, root)?;
-        for source in &draft.sources {
-            record.derived_from.push(self.source(source).await?);
-        }
-        let _adding = self.content.repo().blocks().adding();
-        Box::pin(self.content.fetch(&root)).await?;
-        record.size = self.content.node_stat(&root.into()).await?.cumulative_size;
+/// A warning if a read could not reach the leader.
+type Staleness = Option<String>;
 
-        let _writing = self.writing.lock().await;
-        self.sync().await;
-        let history = self.read(collection, name).await?;
-        let number = history.number_for(&record);
-        records::set_number(&mut record, number);
-        record.check()?;
-        let manifest = vec![records::manifest(&record, root)];
-        let id =
-            Box::pin(self.content.dag_put(manifest, Codec::DagJson, Codec::DagCbor, Hash::Sha2_256, false)).await?[0];
-        Box::pin(self.content.pin(&id, PinKind::Recursive, Some(format!("{collection}:{name}@{number}")))).await?;
-        let is_new = !history.versions.iter().any(|version| version.id == id.to_string());
-        // Pinning again would reset a number of copies that was chosen since.
-        if let Some(cluster) = cluster
-            && (is_new || cluster.pin_status(id).await?.is_none())
-        {
-            cluster.pin_add(vec![id]).await?;
+impl Registry {
+    pub fn new(content: Content, metadata: Metadata, cluster: Option<Cluster>) -> Registry {
+        Registry {
+            table: Table::new(content.repo()),
+            content,
+            metadata,
+            cluster,
+            migrated: OnceCell::new(),
+            uploads: Mutex::default(),
+            needs_upkeep: AtomicBool::new(false),
         }
-        let mut new = Vec::from_iter(is_new.then_some((id, Some(record))));
-        new.extend(draft.aliases.iter().filter_map(|alias| history.moved(alias, Some(&id.to_string()))));
-        if !new.is_empty() {
-            self.metadata.put(new).await?;
-        }
-        self.get(collection, &Reference::of_id(name, id)).await
     }
 
     /// Points an alias to a version; with `remove` to none. Returns the version that gets or loses it.
@@ -91,110 +91,166 @@ impl Registry<'_> {
         remove: bool,
     ) -> Result<Version> {
         check_alias(alias)?;
-        self.cluster_to_write()?;
-        let _writing = self.writing.lock().await;
-        self.sync().await;
-        let history = self.read(collection, &reference.name).await?;
-        let selector = if remove { &reference::Selector::Alias(alias.into()) } else { &reference.selector };
-        let id = &history.select(selector)?.id;
-        if let Some(record) = history.moved(alias, (!remove).then_some(id.as_str())) {
-            self.metadata.put(vec![record]).await?;
-        }
-        self.get(collection, &Reference::of_id(&reference.name, cid::parse(id)?)).await
+        self.check_may_write()?;
+        let selector = if remove { Selector::Alias(alias.into()) } else { reference.selector.clone() };
+
+        let mut tagged = selector.clone();
+        let mut plan = |history: &History, _: Authority<'_>| -> Result<Vec<Row>> {
+            let id = history.select(&selector)?.id;
+            tagged = Selector::Id(id.to_string());
+            Ok(Vec::from_iter(history.move_alias(alias, (!remove).then_some(id), self.author())?))
+        };
+        let history = Box::pin(self.change(collection, &reference.name, &mut plan)).await?;
+        self.describe(&history, history.select(&tagged)?)
+    }
+
+    /// Removes a version, or `all` of its name, and releases their holds. Only `force` removes one that has an alias.
+    pub async fn remove(
+        &self,
+        collection: Collection,
+        reference: &Reference,
+        all: bool,
+        force: bool,
+    ) -> Result<Vec<Version>> {
+        self.check_may_write()?;
+
+        // Chosen once: after a conflict, `latest` or an alias may mean a version that the user has never seen.
+        let mut ids = HashSet::new();
+        let mut removed = Vec::new();
+        let mut plan = |history: &History, authority: Authority<'_>| {
+            if matches!(authority, Authority::Upgrading(_)) {
+                return Err(RegistryError::Upgrading);
+            }
+            if ids.is_empty() {
+                history.require_versions()?;
+                let chosen =
+                    if all { history.versions.iter().collect() } else { vec![history.select(&reference.selector)?] };
+                for version in chosen {
+                    ids.insert(version.id);
+                    removed.push(Version { warnings: Vec::new(), ..self.describe(history, version)? });
+                }
+            }
+
+            let remaining: Vec<_> = history.versions.iter().rev().filter(|version| ids.contains(&version.id)).collect();
+            history.remove(&remaining, force, self.author())
+        };
+        Box::pin(self.change(collection, &reference.name, &mut plan)).await?;
+        Ok(removed)
     }
 
     pub async fn get(&self, collection: Collection, reference: &Reference) -> Result<Version> {
-        let mut version = self.read_with(collection, reference).await?.select(&reference.selector)?.clone();
-        self.name_sources(&mut version).await?;
+        let (history, staleness) = self.read(collection, reference).await?;
+        let row = history.select(&reference.selector).map_err(|error| error.noting(staleness.as_deref()))?;
+
+        let mut version = self.describe(&history, row)?;
+        version.stale = staleness.is_some();
+        version.warnings.extend(staleness);
         Ok(version)
     }
 
-    pub async fn log(&self, collection: Collection, name: &str) -> Result<History> {
-        let mut history = self.read_with(collection, &Reference::latest(name)?).await?;
-        history.require_versions()?;
-        for version in &mut history.versions {
-            self.name_sources(version).await?;
+    pub async fn log(&self, collection: Collection, name: &str) -> Result<Log> {
+        let (history, staleness) = self.read(collection, &Reference::latest(name)?).await?;
+        history.require_versions().map_err(|error| error.noting(staleness.as_deref()))?;
+
+        let stale = staleness.is_some();
+        let mut versions = Vec::new();
+        for row in &history.versions {
+            versions.push(Version { stale, ..self.describe(&history, row)? });
         }
-        Ok(history)
+        Ok(Log { versions, moves: history.moves, stale, warnings: Vec::from_iter(staleness) })
     }
 
     /// The latest version of each name, in the order of the names.
-    pub async fn list(&self, collection: Collection) -> Result<Vec<Version>> {
-        let mut by_name = BTreeMap::<String, Vec<Entry>>::new();
-        for entry in self.entries(collection, "").await? {
-            let name = entry.record.as_ref().and_then(|record| record.name.clone());
-            by_name.entry(name.unwrap_or_default()).or_default().push(entry);
-        }
-        let mut latest = Vec::new();
-        for (name, entries) in by_name {
-            latest.extend(History::new(collection, &name, &entries).versions.into_iter().next());
-        }
-        for version in &mut latest {
-            self.name_sources(version).await?;
-        }
-        Ok(latest)
-    }
+    pub async fn list(&self, collection: Collection) -> Result<List> {
+        let scope = Scope::Collection(collection);
+        let staleness = self.refresh(scope).await?;
 
-    /// The cluster that keeps copies. Fails where a change would not reach the other members.
-    fn cluster_to_write(&self) -> Result<Option<&Cluster>> {
-        match (Cluster::role_on_disk(self.content.repo().dir())?, self.cluster) {
-            (None, _) => Ok(None),
-            (Some(crate::base::Role::Leecher), _) => Err(RegistryError::Leecher),
-            (Some(_), None) => Err(RegistryError::NoDaemon),
-            (Some(_), cluster) => Ok(cluster),
+        let mut by_name = BTreeMap::<String, Vec<StoredRow>>::new();
+        for stored in self.visible_rows(scope).await? {
+            by_name.entry(stored.row.name.clone()).or_default().push(stored);
         }
-    }
 
-    /// The CID of a source: the id of `dataset:REFERENCE` or `model:REFERENCE`, or the text itself.
-    async fn source(&self, text: &str) -> Result<Cid> {
-        let wrong =
-            || RegistryError::Invalid(format!("{text:?} is no source; write dataset:NAME, model:NAME@3 or a CID"));
-        let Some((collection, reference)) = text.split_once(':') else { return cid::parse(text).map_err(|_| wrong()) };
-        let version = self.get(collection.parse().map_err(|_| wrong())?, &reference.parse()?).await?;
-        Ok(cid::parse(&version.id)?)
-    }
-
-    async fn name_sources(&self, version: &mut Version) -> Result<()> {
-        for source in &mut version.sources {
-            let entries = self.metadata.get(cid::parse(&source.cid)?).await?;
-            source.reference = entries.iter().find_map(Version::read).map(|found| found.reference);
-        }
-        Ok(())
-    }
-
-    /// The history of a name, after asking other members if it lacks the version.
-    async fn read_with(&self, collection: Collection, reference: &Reference) -> Result<History> {
-        let history = self.read(collection, &reference.name).await?;
-        if history.select(&reference.selector).is_ok() {
-            return Ok(history);
-        }
-        self.sync().await;
-        self.read(collection, &reference.name).await
-    }
-
-    async fn read(&self, collection: Collection, name: &str) -> Result<History> {
-        Ok(History::new(collection, name, &self.entries(collection, &format!("name=\"{name}\"")).await?))
-    }
-
-    /// The matching records of a collection. Pages overlap by a millisecond, so some may be there twice.
-    async fn entries(&self, collection: Collection, condition: &str) -> Result<Vec<Entry>> {
-        let (mut entries, mut until_ms) = (Vec::<Entry>::new(), None);
-        while entries.len() < MAX_RECORDS {
-            let page = if until_ms.is_some() { "time<=0s" } else { "" };
-            let text = format!("{condition} type={}* {page}", records::media_type(collection));
-            let query = Query { limit: MAX_LIMIT, ..Query::parse(&text, until_ms.unwrap_or_default())? };
-            let found = self.metadata.find(query).await?.entries;
-            until_ms = found.get(MAX_LIMIT - 1).map(|oldest| oldest.stamp.ms);
-            entries.extend(found);
-            if until_ms.is_none() {
-                return Ok(entries);
+        let stale = staleness.is_some();
+        let mut versions = Vec::new();
+        for (name, rows) in by_name {
+            let history = History::new(collection, &name, rows);
+            if let Some(latest) = history.versions.first() {
+                versions.push(Version { stale, ..self.describe(&history, latest)? });
             }
         }
-        Err(RegistryError::TooMany(MAX_RECORDS))
+        Ok(List { versions, stale, warnings: Vec::from_iter(staleness) })
     }
 
-    async fn sync(&self) {
-        // A node that is alone or cut off works with the records that it has.
-        let _ = tokio::time::timeout(SYNC_LIMIT, self.metadata.sync()).await;
+    async fn read(&self, collection: Collection, reference: &Reference) -> Result<(History, Staleness)> {
+        let scope = Scope::Name(collection, &reference.name);
+        let staleness = self.refresh(scope).await?;
+        let history = self.history(collection, &reference.name).await?;
+        if staleness.is_some() || history.select(&reference.selector).is_ok() {
+            return Ok((history, staleness));
+        }
+
+        // A member of an earlier release may have pushed it a moment ago.
+        self.sync_records().await;
+        let staleness = self.refresh(scope).await?;
+        Ok((self.history(collection, &reference.name).await?, staleness))
+    }
+
+    /// Makes the table current for a read, as far as that is possible.
+    async fn refresh(&self, scope: Scope<'_>) -> Result<Staleness> {
+        if self.role()?.is_none() {
+            return self.sync(scope).await.map(|_| None);
+        }
+        self.migrate_once().await?;
+
+        let reason = match tokio::time::timeout(READ_TIMEOUT, self.sync(scope)).await {
+            Ok(Ok(Authority::Lone | Authority::Leader(_))) => return Ok(None),
+            Ok(Ok(Authority::Upgrading(_))) => {
+                // The leader has no table yet, so the newest records are all that can be known.
+                self.sync_records().await;
+                let writer = self.table.writer().await;
+                return self.migrate(&writer, scope).await.map(|()| None);
+            }
+            Ok(Err(error @ (RegistryError::NoDaemon | RegistryError::Cluster(_)))) => error.to_string(),
+            Ok(Err(error)) => return Err(error),
+            Err(_) => format!("the cluster's leader did not answer within {}s", READ_TIMEOUT.as_secs()),
+        };
+        Ok(Some(format!("this answer may be stale: {reason}")))
+    }
+
+    async fn history(&self, collection: Collection, name: &str) -> Result<History> {
+        Ok(History::new(collection, name, self.visible_rows(Scope::Name(collection, name)).await?))
+    }
+
+    async fn visible_rows(&self, scope: Scope<'_>) -> Result<Vec<StoredRow>> {
+        let mut rows = self.table.rows(scope).await?;
+        if self.role()?.is_some() {
+            rows.retain(|stored| stored.origin != Origin::Foreign);
+        }
+        Ok(rows)
+    }
+
+    fn describe(&self, history: &History, row: &VersionRow) -> Result<Version> {
+        let mut version = history.describe(row);
+        for source in &mut version.sources {
+            source.reference = self.table.reference_of(&source.cid)?;
+        }
+        Ok(version)
+    }
+
+    /// From the disk, because a member is one also without its daemon, and while it changes its role.
+    fn role(&self) -> Result<Option<Role>> {
+        Ok(Cluster::role_on_disk(self.content.repo().dir())?)
+    }
+
+    fn check_may_write(&self) -> Result<()> {
+        match self.role()? {
+            Some(Role::Leecher) => Err(RegistryError::Leecher),
+            Some(_) if self.cluster.is_none() => Err(RegistryError::NoDaemon),
+            _ => Ok(()),
+        }
+    }
+
+    fn author(&self) -> Author {
+        Author { peer: self.content.repo().peer_id(), now_ms: time::unix_ms() }
     }
 }

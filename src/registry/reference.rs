@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{RegistryError, Result};
-use crate::base::{Cid, cid};
+use crate::base::cid;
 
 const MAX_NAME_BYTES: usize = 128;
 /// Shorter than an id.
@@ -62,10 +62,6 @@ pub(super) enum Selector {
 impl Reference {
     pub(super) fn latest(name: &str) -> Result<Self> {
         Ok(Reference { name: check_name(name)?, selector: Selector::Latest })
-    }
-
-    pub(super) fn of_id(name: &str, id: Cid) -> Self {
-        Reference { name: name.into(), selector: Selector::Id(id.to_string()) }
     }
 
     /// Also takes the form `model:NAME@3` that replies have.

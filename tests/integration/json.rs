@@ -220,6 +220,9 @@ fn versions_and_plugins(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         run(&format!("{kind} ls"), &[]);
         run(&format!("{kind} log"), &["net"]);
         run(&format!("{kind} pull"), &["net", "-o", at(kind).to_str().unwrap()]);
+        run(&format!("{kind} push"), &["net", &write(&at("weights"), "2"), "--metric", "a=1", "--param", "b=2"]);
+        run(&format!("{kind} diff"), &["net@1", "net"]);
+        run(&format!("{kind} rm"), &["net@1", "--force"]);
     }
     run("plugin call", &["Greeter.greet"]);
     run("plugin list", &[]);

@@ -1,13 +1,18 @@
 //! `dataset` and `model`: the same commands for two collections of named versions.
 
-use std::path::{Path, PathBuf};
+use std::{
+    ffi::OsStr,
+    fmt::Display,
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
+};
 
 use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
-    base::time,
+    base::{spawn_blocking, time},
     cli::{
         Context, Failure, Need, json_help,
         node::daemon::Stop,
@@ -18,15 +23,18 @@ use crate::{
         },
         reach,
     },
-    content::WalkOptions,
+    content::{WalkEvent, WalkOptions, Walker},
     http::{
         Client,
         client::AddOptions,
-        rest::registry::{RegistryList, RegistryLog, RegistryPush, RegistryTag},
+        rest::registry::{RegistryPush, RegistryRemoval, RegistryRemoved, RegistryTag},
     },
     names::ContentPath,
-    registry::{Collection, Draft, Version, check_alias, check_name},
+    registry::{Collection, Diff, Draft, List, Log, ValueChange, Version, check_alias, check_name},
 };
+
+/// The most hidden files that a warning names.
+const MAX_NAMED: usize = 5;
 
 #[derive(Args, Debug)]
 #[command(after_help = "A version is NAME (the latest), NAME@NUMBER, NAME@ALIAS or NAME@ID.
@@ -58,12 +66,12 @@ enum Command {
         progress: ProgressArg,
     },
     /// List the latest version of each name
-    #[command(alias = "list", after_help = json_help::<RegistryList>("Examples:
+    #[command(alias = "list", after_help = json_help::<List>("Examples:
   ipfs-kit dataset ls
   ipfs-kit model ls"))]
     Ls,
     /// Show the versions of a name, with metrics, sources and the moves of aliases
-    #[command(after_help = json_help::<RegistryLog>("Examples:
+    #[command(after_help = json_help::<Log>("Examples:
   ipfs-kit dataset log pets
   ipfs-kit model log classifier"))]
     Log {
@@ -84,6 +92,33 @@ enum Command {
         /// Remove the alias from the version that has it
         #[arg(long)]
         remove: bool,
+    },
+    /// Show the files, metrics and parameters in which two versions differ
+    #[command(after_help = json_help::<Diff>("Examples:
+  ipfs-kit dataset diff pets@1 pets
+  ipfs-kit model diff classifier@production classifier"))]
+    Diff {
+        /// The first version
+        from: String,
+        /// The second version
+        to: String,
+    },
+    /// Remove versions and release their files
+    #[command(alias = "remove", after_help = json_help::<RegistryRemoved>("Their numbers are not given again.
+
+Examples:
+  ipfs-kit dataset rm pets@1
+  ipfs-kit model rm classifier --all --force"))]
+    Rm {
+        /// The version; with --all the name alone
+        #[arg(value_name = "NAME[@VERSION]")]
+        reference: String,
+        /// Remove every version of the name
+        #[arg(long)]
+        all: bool,
+        /// Also remove versions that have aliases, and those aliases
+        #[arg(long)]
+        force: bool,
     },
 }
 
@@ -117,6 +152,9 @@ struct PushArgs {
     /// Include files whose names begin with a dot
     #[arg(short = 'H', long)]
     hidden: bool,
+    /// Return before the cluster has copies of the files
+    #[arg(long)]
+    no_wait: bool,
     #[command(flatten)]
     progress: ProgressArg,
 }
@@ -131,6 +169,8 @@ struct Pulled {
     path: String,
     /// Their size in bytes
     size: u64,
+    /// Whether the leader could not be asked, so that the reference may mean another version by now
+    stale: bool,
 }
 
 fn pair(text: &str) -> Result<(String, String), &'static str> {
@@ -154,36 +194,86 @@ async fn call(kind: Collection, command: Command, client: &Client, context: &Con
     match command {
         Command::Push(args) => {
             let version = push(kind, *args, client, context).await?;
+            warn(context, &version.warnings);
             context.show(&version, || line(&version))
         }
         Command::Pull { reference, output, progress } => {
             let query = [("kind", kind.name()), ("arg", reference.as_str())];
-            let version = client.get_json("/api/v1/registry/version", &query).await?;
+            let version: Version = client.get_json("/api/v1/registry/version", &query).await?;
+            warn(context, &version.warnings);
             let pulled = pull(version, output, Progress::new(context, progress, "written", 1), client).await?;
             context.show(&pulled, || format!("{}: {}, {}", pulled.path, pulled.reference, bytes(pulled.size)))
         }
         Command::Ls => {
-            let list: RegistryList = client.get_json("/api/v1/registry", &[("kind", kind.name())]).await?;
+            let list: List = client.get_json("/api/v1/registry", &[("kind", kind.name())]).await?;
+            warn(context, &list.warnings);
             context.show(&list, || Vec::from_iter(list.versions.iter().map(line)).join("\n"))
         }
         Command::Log { name } => {
             let query = [("kind", kind.name()), ("arg", name.as_str())];
-            let log: RegistryLog = client.get_json("/api/v1/registry/log", &query).await?;
+            let log: Log = client.get_json("/api/v1/registry/log", &query).await?;
+            warn(context, &log.warnings);
             context.show(&log, || log_text(&log))
         }
         Command::Tag { reference, alias, remove } => {
             let request = RegistryTag { kind, reference, alias, remove };
             let version: Version = client.post_json("/api/v1/registry/tag", &request).await?;
+            warn(context, &version.warnings);
             context.show(&version, || line(&version))
+        }
+        Command::Diff { from, to } => {
+            let query = [("kind", kind.name()), ("from", from.as_str()), ("to", to.as_str())];
+            let client = client.clone().with_timeout(context.timeout_or(None));
+            let diff: Diff = client.get_json("/api/v1/registry/diff", &query).await?;
+            warn(context, &diff.warnings);
+            context.show(&diff, || diff_text(&diff))
+        }
+        Command::Rm { reference, all, force } => {
+            let request = RegistryRemoval { kind, reference, all, force };
+            let reply: RegistryRemoved = client.post_json("/api/v1/registry/rm", &request).await?;
+            let lines = Vec::from_iter(reply.removed.iter().map(|version| format!("removed {}", version.reference)));
+            context.show(&reply, || lines.join("\n"))
         }
     }
 }
 
+fn warn(context: &Context, warnings: &[String]) {
+    for warning in warnings {
+        context.note(&format!("warning: {}", printable(warning)));
+    }
+}
+
+/// A warning that names the hidden files and folders below `root`, if it has any. The upload reports errors.
+fn hidden_files_warning(root: &Path) -> Option<String> {
+    let mut walker = Walker::new(root, b".", WalkOptions { recursive: true, dereference: true, ..Default::default() });
+    let mut hidden = Vec::new();
+    while let Ok(Some(event)) = walker.step() {
+        let WalkEvent::Dir(name, _) = event else { continue };
+        let folder: PathBuf = Path::new(OsStr::from_bytes(&name)).components().skip(1).collect();
+        let names = root.join(&folder).read_dir().into_iter().flatten().flatten().map(|entry| entry.file_name());
+        hidden.extend(names.filter(|name| name.as_bytes().starts_with(b".")).map(|name| folder.join(name)));
+    }
+
+    hidden.sort();
+    let mut named = Vec::from_iter(hidden.iter().take(MAX_NAMED).map(|path| path.display().to_string())).join(", ");
+    if hidden.len() > MAX_NAMED {
+        named += &format!(" and {} more", hidden.len() - MAX_NAMED);
+    }
+    (!hidden.is_empty()).then(|| format!("left out hidden files: {named}; pass `--hidden` to include them"))
+}
+
 async fn push(kind: Collection, args: PushArgs, client: &Client, context: &Context) -> Result<Version, Failure> {
     let client = client.clone().with_timeout(context.timeout_or(None)).without_cid_base();
+    let mut left_out = None;
     let content = match args.path.to_str().filter(|text| !args.path.exists() && ContentPath::parse(text).is_ok()) {
         Some(stored) => stored.to_owned(),
         None => {
+            if !args.hidden {
+                let root = args.path.clone();
+                left_out = spawn_blocking(move || hidden_files_warning(&root)).await.map_err(|_| Failure::Stopped)?;
+            }
+
+            let client = client.clone().for_push();
             let walk = WalkOptions { recursive: true, hidden: args.hidden, dereference: true, ..Default::default() };
             // A folder around a file keeps its name.
             let wrap = args.path.is_file();
@@ -202,7 +292,11 @@ async fn push(kind: Collection, args: PushArgs, client: &Client, context: &Conte
         sources: args.from,
         aliases: args.alias.into_iter().collect(),
     };
-    Ok(client.post_json("/api/v1/registry/push", &RegistryPush { kind, content, version }).await?)
+
+    let request = RegistryPush { kind, content, version, no_wait: args.no_wait };
+    let mut version: Version = client.post_json("/api/v1/registry/push", &request).await?;
+    version.warnings.extend(left_out);
+    Ok(version)
 }
 
 async fn pull(
@@ -225,7 +319,7 @@ async fn pull(
         written = progress.while_counting(getting, std::future::ready(version.size)) => written?,
         () = stop.wait() => return Err(Failure::Stopped),
     };
-    Ok(Pulled { reference: version.reference, cid: version.cid, path, size: written.bytes })
+    Ok(Pulled { reference: version.reference, cid: version.cid, path, size: written.bytes, stale: version.stale })
 }
 
 fn is_free(path: &Path) -> bool {
@@ -239,7 +333,7 @@ fn line(found: &Version) -> String {
     format!("{name}@{version}  {cid}  {size}  {time}{aliases}")
 }
 
-fn log_text(log: &RegistryLog) -> String {
+fn log_text(log: &Log) -> String {
     let mut lines = Vec::new();
     for version in &log.versions {
         lines.push(line(version));
@@ -249,11 +343,42 @@ fn log_text(log: &RegistryLog) -> String {
         lines.extend(version.params.iter().map(|(name, value)| format!("  param   {name}={value}")));
         let sources = version.sources.iter().map(|source| source.reference.as_ref().unwrap_or(&source.cid));
         lines.extend(sources.map(|source| format!("  from    {source}")));
+        lines.extend(version.warnings.iter().map(|warning| format!("  warning {warning}")));
     }
     for moved in &log.moves {
         let version = log.versions.iter().find(|version| Some(&version.id) == moved.id.as_ref());
-        let target = version.map_or("removed".into(), |version| format!("-> {}", version.version));
+        let target = match (version, &moved.id) {
+            (Some(version), _) => format!("-> {}", version.version),
+            (None, Some(_)) => "-> a removed version".into(),
+            (None, None) => "removed".into(),
+        };
         lines.push(format!("{}  {} {target}", time::utc(moved.created_ms), moved.alias));
     }
     Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
+}
+
+fn diff_text(diff: &Diff) -> String {
+    let mut lines = Vec::new();
+    for file in &diff.files {
+        let sizes =
+            ValueChange { name: file.path.clone(), from: file.from_size.map(bytes), to: file.to_size.map(bytes) };
+        lines.push(change_line("file", &sizes));
+    }
+    lines.extend(diff.metrics.iter().map(|change| change_line("metric", change)));
+    lines.extend(diff.params.iter().map(|change| change_line("param", change)));
+
+    if lines.is_empty() {
+        return format!("{} and {} have the same files, metrics and parameters", diff.from, diff.to);
+    }
+    Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
+}
+
+fn change_line<T: Display>(what: &str, change: &ValueChange<T>) -> String {
+    let sign = match (&change.from, &change.to) {
+        (None, _) => '+',
+        (_, None) => '-',
+        _ => '~',
+    };
+    let values = Vec::from_iter(change.from.iter().chain(&change.to).map(T::to_string));
+    format!("{sign} {what:<6}  {}  {}", change.name, values.join(" -> "))
 }

@@ -17,3 +17,4 @@ mod recovery;
 mod settings;
 mod tasks;
 mod tokens;
+pub mod versions;

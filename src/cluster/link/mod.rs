@@ -11,6 +11,7 @@ pub mod member_messages;
 mod own_addresses;
 pub mod pin_messages;
 pub mod pipeline;
+pub mod registry_messages;
 pub mod rpc;
 pub mod server;
 pub mod session;

@@ -10,6 +10,7 @@ use tokio::time::timeout_at;
 use super::catalog_messages::{CatalogRequest, CatalogResponse};
 use super::hold_messages::{self, HoldsRequest, HoldsResponse};
 use super::pin_messages::{CopiesRequest, CopiesResponse, HeldGroups, PinStatus, PinsPage, ReplicaReport};
+use super::registry_messages::{RegistryPage, RegistryRequest};
 use super::worker_messages::{WorkerRequest, WorkerResponse};
 use crate::base::{Cid, Multiaddr, NodeId, PeerId, Role, cbor, frame, time};
 use crate::cluster::local::member_values::MemberValues;
@@ -233,6 +234,8 @@ pub enum RpcRequest {
     Elected(PeerId),
     /// About the copies of many pins.
     Copies(CopiesRequest),
+    /// To the leader: about datasets and models.
+    Registry(RegistryRequest),
     /// About the handlers and inputs that members have.
     Worker(WorkerRequest),
     /// To the leader: a page of the rows of typed tables.
@@ -253,6 +256,7 @@ impl RpcRequest {
         match self {
             RpcRequest::Join(_) | RpcRequest::Hello { .. } => &[PROTOCOL_1_1, PROTOCOL],
             RpcRequest::Members(_) => &[PROTOCOL_1_3],
+            RpcRequest::Registry(_) => &[PROTOCOL_1_4],
             RpcRequest::Worker(_) => &[PROTOCOL_1_3],
             RpcRequest::Jobs { .. } => &[PROTOCOL_1_3],
             RpcRequest::Submit(_) | RpcRequest::Task(_) | RpcRequest::Outcome { .. } => &[PROTOCOL],
@@ -296,6 +300,7 @@ impl RpcRequest {
             RpcRequest::Tasks { .. } => "tasks",
             RpcRequest::Cancel(_) => "cancel",
             RpcRequest::Jobs { .. } => "jobs",
+            RpcRequest::Registry(_) => "registry",
             RpcRequest::Explain(_) => "explain",
             RpcRequest::Worker(_) => "worker",
             RpcRequest::TaskChange { .. } => "task_change",
@@ -324,6 +329,7 @@ impl RpcRequest {
                     | RpcRequest::Level
                     | RpcRequest::Members(_)
                     | RpcRequest::Waits(_)
+                    | RpcRequest::Registry(_)
                     | RpcRequest::Explain(_)
                     | RpcRequest::Worker(_)
                     | RpcRequest::ChangePins { .. }
@@ -490,6 +496,8 @@ pub enum RpcResponse {
     Catalog(Box<CatalogResponse>),
     /// Answers [`RpcRequest::Holds`].
     Holds(Box<HoldsResponse>),
+    /// Answers a read of [`RpcRequest::Registry`].
+    Registry(RegistryPage),
     /// Answers [`RpcRequest::Worker`].
     Worker(WorkerResponse),
     /// Answers [`RpcRequest::Rows`].

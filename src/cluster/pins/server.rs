@@ -88,8 +88,13 @@ pub(super) fn id_within_limit(tracker: &PinTracker, id: [u8; 16], add: bool) -> 
 /// Takes a master that forwards changes of pins for the origin of their content.
 pub fn note_forwarded(tracker: &PinTracker, from: PeerId, requests: &[Request]) {
     if requests.iter().any(|request| matches!(request.command, Command::PinBatch { .. } | Command::Catalog(_))) {
-        tracker.progress.origins().adding(from, tracker.raft.applied());
+        note_origin(tracker, from);
     }
+}
+
+/// Has the holders of the next pins ask this member first.
+pub fn note_origin(tracker: &PinTracker, from: PeerId) {
+    tracker.progress.origins().adding(from, tracker.raft.applied());
 }
 
 /// Logs changes in the order of their keys, in which the table takes them fastest.

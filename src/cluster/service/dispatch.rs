@@ -8,6 +8,7 @@ use crate::cluster::health::{Monitor, status::status};
 use crate::cluster::link::{
     Handler, LOG_LIMIT, Response, RpcRequest, RpcResponse,
     pin_messages::{CopiesRequest, CopiesResponse},
+    registry_messages::RegistryRequest,
     rpc::JoinRequest,
     server::MAX_WAIT_MS,
     tables, unexpected,
@@ -17,6 +18,7 @@ use crate::cluster::membership::{admission, facts, introduction, manage};
 use crate::cluster::model::{Certificate, ClusterError, refused, storage};
 use crate::cluster::pins;
 use crate::cluster::raft::ProposeError;
+use crate::cluster::registry;
 use crate::cluster::settings::members;
 use crate::cluster::state::{Reply, Request};
 use crate::cluster::tasks::{inquiry, server as tasks};
@@ -173,6 +175,12 @@ impl Services {
             _ if raft.read_barrier().await.is_err() => Ok(link.redirect()),
             RpcRequest::Settings => Ok(RpcResponse::Settings(raft.state().strings().map_err(storage)?)),
             RpcRequest::Rows { prefix, from } => tables::answer(raft.state(), &prefix, &from).map_err(storage),
+            RpcRequest::Registry(request) => {
+                if matches!(&request, RegistryRequest::Append(append) if !append.hold.is_empty()) {
+                    pins::server::note_origin(pins, from.peer);
+                }
+                registry::answer(link, raft, from, request).boxed().await
+            }
             RpcRequest::CopiesElsewhere(node) => pins::server::check_copies_elsewhere(pins, node),
             RpcRequest::Jobs { request, .. } => self.jobs.answer(from, request).await.map(RpcResponse::Jobs),
             RpcRequest::Copies(CopiesRequest::List { state, leaving, after }) => {

@@ -103,6 +103,7 @@ impl EntryContext<'_, '_> {
             Command::Catalog(change) => self.change_catalog(change),
             Command::RaiseLevel { level, admission } => self.raise_level(*level, *admission),
             Command::Return { attempts } => self.end_attempts(attempts, "its worker was stopped").map(|()| self.done()),
+            Command::Registry(append) => self.append_to_registry(append),
             Command::Supersede { pins } => self.supersede(pins),
             Command::Prune { authors, results } => self.prune(authors, *results),
             // `apply` refuses the whole entry before its first request runs.

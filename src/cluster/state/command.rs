@@ -259,6 +259,8 @@ pub enum Command {
     },
     /// Changes the catalog of pins, and their records with it; from feature level 5 on.
     Catalog(Box<super::catalog::Change>),
+    /// Adds rows about datasets and models, and changes their holds with them; from feature level 6 on.
+    Registry(Box<super::registry::Append>),
     /// A command of a newer version. The leader refuses to log it; a node that reads one from the log stops, because
     /// its state would diverge.
     #[serde(skip)]

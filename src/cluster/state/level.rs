@@ -28,6 +28,7 @@ impl Command {
     /// The lowest feature level at which the command may be logged.
     pub(crate) fn level(&self) -> u32 {
         match self {
+            Command::Registry(_) => HOLDS_LEVEL,
             Command::Return { .. } | Command::Supersede { .. } => RETURN_LEVEL,
             Command::Prune { .. } => PRUNE_LEVEL,
             Command::Write { .. } => ROWS_LEVEL,

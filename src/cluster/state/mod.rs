@@ -19,6 +19,7 @@ mod pins;
 mod pruning;
 pub mod reader;
 pub mod records;
+pub(crate) mod registry;
 pub(crate) mod rows;
 pub mod settings;
 pub mod tables;

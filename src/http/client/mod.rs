@@ -139,6 +139,12 @@ impl Client {
         self
     }
 
+    /// The same client, whose uploads the node keeps until they are pushed as versions.
+    pub(crate) fn for_push(mut self) -> Self {
+        self.every.push(("for-push", true.to_string()));
+        self
+    }
+
     /// Reverts [`Client::with_cid_base`].
     pub(crate) fn without_cid_base(mut self) -> Self {
         self.every.retain(|(name, _)| *name != "cid-base");

@@ -267,6 +267,7 @@ async fn store(node: &Node, request: MetaRecords) -> Result<Vec<Entry>, HttpErro
         complete(node, cid, &mut record).await;
         records.push((cid, Some(record)));
     }
+    node.registry().shield_from(&mut records).await?;
     Ok(node.metadata().put(records).await?)
 }
 
@@ -291,6 +292,7 @@ pub async fn remove(State(node): State<Node>, Json(request): Json<MetaRemoval>) 
         }
         removed.push((cid, None));
     }
+    node.registry().shield_from(&mut removed).await?;
     node.metadata().put(removed).await?;
     Ok(axum::Json(request))
 }

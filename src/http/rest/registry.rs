@@ -9,7 +9,7 @@ use crate::{
     content::EntryKind,
     http::{HttpError, Route, Scope, params::Params},
     node::Node,
-    registry::{Collection, Draft, History, Move, Reference, Version},
+    registry::{Collection, Diff, Draft, List, Log, Reference, Version},
 };
 
 pub(super) fn rows() -> Vec<Route> {
@@ -21,8 +21,12 @@ pub(super) fn rows() -> Vec<Route> {
         of_kind(Route::get("/api/v1/registry/log", Scope::Read, "List the versions and aliases of a name", log))
             .arg("The name"),
         Route::post("/api/v1/registry/push", Scope::Write, "Make content the next version of a name", push)
-            .note("Fetches and pins it. A push that equals the latest version replies with that version."),
+            .note("Fetches and holds it, and waits for its copies. A push that equals the latest version replies with that version."),
         Route::post("/api/v1/registry/tag", Scope::Write, "Move or remove an alias", tag),
+        Route::post("/api/v1/registry/rm", Scope::Write, "Remove versions and release their files", remove),
+        of_kind(Route::get("/api/v1/registry/diff", Scope::Read, "Compare two versions", diff))
+            .text("from", "The first version").required()
+            .text("to", "The second version").required(),
     ]
 }
 
@@ -34,6 +38,9 @@ pub(crate) struct RegistryPush {
     /// CID or path of its folder or file
     pub content: String,
     pub version: Draft,
+    /// Commit the version before the cluster has its copies
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_wait: bool,
 }
 
 /// A change of an alias.
@@ -48,18 +55,25 @@ pub(crate) struct RegistryTag {
     pub remove: bool,
 }
 
+/// Versions to remove.
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct RegistryList {
-    /// The latest version of each name
-    pub versions: Vec<Version>,
+#[serde(deny_unknown_fields)]
+pub(crate) struct RegistryRemoval {
+    pub kind: Collection,
+    /// `NAME@VERSION`; with `all` the name alone
+    pub reference: String,
+    /// Remove every version of the name
+    #[serde(default)]
+    pub all: bool,
+    /// Also remove versions that have aliases, and those aliases
+    #[serde(default)]
+    pub force: bool,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
-pub(crate) struct RegistryLog {
-    /// The versions, the newest first
-    pub versions: Vec<Version>,
-    /// The changes of aliases, the newest first
-    pub moves: Vec<Move>,
+pub(crate) struct RegistryRemoved {
+    /// The versions as they were, the newest first
+    pub removed: Vec<Version>,
 }
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
@@ -68,8 +82,8 @@ fn kind(params: &Params) -> Result<Collection, HttpError> {
     Ok(params.text("kind").unwrap_or_default().parse()?)
 }
 
-async fn list(State(node): State<Node>, params: Params) -> Reply<RegistryList> {
-    Ok(axum::Json(RegistryList { versions: node.registry().list(kind(&params)?).await? }))
+async fn list(State(node): State<Node>, params: Params) -> Reply<List> {
+    Ok(axum::Json(node.registry().list(kind(&params)?).await?))
 }
 
 async fn get(State(node): State<Node>, params: Params) -> Reply<Version> {
@@ -77,9 +91,15 @@ async fn get(State(node): State<Node>, params: Params) -> Reply<Version> {
     Ok(axum::Json(node.registry().get(kind, &Reference::parse_in(kind, params.arg("name")?)?).await?))
 }
 
-async fn log(State(node): State<Node>, params: Params) -> Reply<RegistryLog> {
-    let History { versions, moves, .. } = node.registry().log(kind(&params)?, params.arg("name")?).await?;
-    Ok(axum::Json(RegistryLog { versions, moves }))
+async fn log(State(node): State<Node>, params: Params) -> Reply<Log> {
+    Ok(axum::Json(node.registry().log(kind(&params)?, params.arg("name")?).await?))
+}
+
+async fn diff(State(node): State<Node>, params: Params) -> Reply<Diff> {
+    let kind = kind(&params)?;
+    let from = Reference::parse_in(kind, params.text("from").unwrap_or_default())?;
+    let to = Reference::parse_in(kind, params.text("to").unwrap_or_default())?;
+    Ok(axum::Json(Box::pin(node.registry().diff(kind, &from, &to)).await?))
 }
 
 async fn push(State(node): State<Node>, Json(request): Json<RegistryPush>) -> Reply<Version> {
@@ -88,10 +108,20 @@ async fn push(State(node): State<Node>, Json(request): Json<RegistryPush>) -> Re
     if !matches!(root.kind, EntryKind::File | EntryKind::Directory) {
         return Err(HttpError::invalid(format!("{} is neither a file nor a folder", root.cid)));
     }
-    Ok(axum::Json(Box::pin(node.registry().push(request.kind, root.cid, &request.version)).await?))
+    Ok(axum::Json(Box::pin(node.registry().push(request.kind, root.cid, &request.version, !request.no_wait)).await?))
 }
 
 async fn tag(State(node): State<Node>, Json(request): Json<RegistryTag>) -> Reply<Version> {
     let reference = Reference::parse_in(request.kind, &request.reference)?;
     Ok(axum::Json(node.registry().tag(request.kind, &reference, &request.alias, request.remove).await?))
+}
+
+async fn remove(State(node): State<Node>, Json(request): Json<RegistryRemoval>) -> Reply<RegistryRemoved> {
+    let reference = Reference::parse_in(request.kind, &request.reference)?;
+    if request.reference.contains('@') == request.all {
+        return Err(HttpError::invalid("name one version, as in NAME@3, or pass the name alone with `--all`"));
+    }
+
+    let removed = node.registry().remove(request.kind, &reference, request.all, request.force).await?;
+    Ok(axum::Json(RegistryRemoved { removed }))
 }

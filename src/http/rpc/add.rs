@@ -55,6 +55,7 @@ pub async fn add(
     let silent = params.flag("silent")?.unwrap_or(false);
     let (wrapped, text) = (options.wrap, params.cid_text()?);
     let to_files = to_files(&params, &options)?;
+    let pusher = params.flag("for-push")?.unwrap_or(false).then(|| node.clone());
     // `roots-only` is not in Kubo: it omits the events of files below the roots.
     options.news = match (params.flag("roots-only")?.unwrap_or(false), progress) {
         (true, _) => AddEventFilter::Roots,
@@ -76,7 +77,7 @@ pub async fn add(
         (Backlog::new(node.repo().clone(), client), backlog::may_respond_early(version, &headers));
     let lines = reply::json_lines(lines).boxed();
     let adding = async move {
-        let (added, kept) = tokio::join!(run(content, options, form, to_files), backlog.fill(lines, early));
+        let (added, kept) = tokio::join!(run(content, options, form, to_files, pusher), backlog.fill(lines, early));
         kept?;
         backlog.drain().await?;
         added
@@ -112,9 +113,10 @@ async fn run(
     options: AddOptions,
     mut form: Form,
     to_files: Option<FilesPath>,
+    pusher: Option<Node>,
 ) -> Result<(), HttpError> {
-    // Protects blocks from garbage collection until the files tree refers to them.
-    let _adding = to_files.is_some().then(|| content.repo().blocks().adding());
+    // Protects blocks from garbage collection until the files tree or a push holds them.
+    let _adding = (to_files.is_some() || pusher.is_some()).then(|| content.repo().blocks().adding());
     let mut tree = content.add_tree(options.clone())?;
     let (mut any, mut named) = (false, options.wrap);
     while let Some(part) = form.next_part().await? {
@@ -158,6 +160,11 @@ async fn run(
     }
     if named {
         let roots = tree.finish().await?;
+        if let Some(node) = pusher {
+            for root in &roots {
+                node.registry().expect_push(root.cid, node.tasks()).await?;
+            }
+        }
         if let Some(to) = to_files {
             copy_to_files(&content, &roots, &to).await?;
         }

@@ -1,5 +1,8 @@
 //! Datasets and models: versions, aliases, lineage, and their way to other members.
 
+mod agreement;
+mod upgrade;
+
 use std::{fs, path::Path};
 
 use serde_json::{Value, json};
@@ -23,6 +26,30 @@ fn pulled_note(daemon: &Daemon, reference: &str) -> String {
 
 fn alone(parent: &Path, name: &str) -> Daemon {
     Daemon::start(&parent.join(name), &Start::default())
+}
+
+/// Starts a worker of the built binary, or of another `program`.
+fn join(parent: &Path, name: &str, master: &Daemon, program: &str) -> Daemon {
+    let token = master.json(&["cluster", "token", "create", "--role", "worker"]);
+    let address = master.address();
+    let join = Some((address.as_str(), token["token"].as_str().unwrap(), "worker"));
+    let worker = Daemon::start(&parent.join(name), &Start { join, program, ..Start::default() });
+
+    master.status_when("the worker is alive", |status| {
+        status["members"].as_array().unwrap().iter().any(|one| one["peer"] == *worker.peer && one["state"] == "alive")
+    });
+    worker
+}
+
+/// Whether a node has a version's note after a garbage collection.
+fn note_is_stored(daemon: &Daemon, version: &Value) -> bool {
+    daemon.ok(&["repo", "gc"]);
+    daemon.run(&["cat", "--offline", &format!("{}/note", version["cid"].as_str().unwrap())]).status.success()
+}
+
+fn references(daemon: &Daemon, name: &str) -> Vec<Value> {
+    let log = daemon.json(&["model", "log", name]);
+    log["versions"].as_array().unwrap().iter().map(|version| version["reference"].clone()).collect()
 }
 
 #[test]
@@ -91,17 +118,47 @@ fn other_members_continue_a_history_and_keep_its_files() {
 }
 
 #[test]
-fn a_number_that_two_nodes_gave_is_never_guessed() {
+fn diff_lists_files_metrics_and_parameters() {
     let folder = tempfile::tempdir().unwrap();
-    let (here, there, one) = (alone(folder.path(), "a"), alone(folder.path(), "b"), files(folder.path(), "one"));
-    let mine = here.json(&["model", "push", "net", &one]);
-    there.ok(&["model", "push", "net", &files(folder.path(), "two")]);
-    let records = folder.path().join("records.jsonl");
-    fs::write(&records, there.ok(&["meta", "export"])).unwrap();
-    here.ok(&["meta", "import", records.to_str().unwrap()]);
-    let id = mine["id"].as_str().unwrap();
-    assert!(["net", "net@1"].iter().all(|name| here.fails(&["model", "pull", name]).contains(id)));
-    assert_eq!(pulled_note(&here, &format!("net@{id}")), "one");
+    let daemon = alone(folder.path(), "repo");
+    let one = files(folder.path(), "one");
+    fs::write(format!("{one}/part"), "a file").unwrap();
+    daemon.ok(&["model", "push", "net", &one, "--metric", "loss=2", "--metric", "same=1", "--param", "old=x"]);
+
+    let three = files(folder.path(), "three");
+    fs::create_dir(format!("{three}/part")).unwrap();
+    fs::write(format!("{three}/part/empty"), "").unwrap();
+    daemon.ok(&["model", "push", "net", &three, "--metric", "loss=0.5", "--metric", "same=1"]);
+
+    let diff = daemon.json(&["model", "diff", "net@1", "net"]);
+    let expected = json!([
+        {"path": "note", "from_size": 3, "to_size": 5},
+        {"path": "part", "from_size": 6, "to_size": null},
+        {"path": "part/empty", "from_size": null, "to_size": 0},
+    ]);
+    assert_eq!(diff["files"], expected);
+    assert_eq!(diff["metrics"], json!([{"name": "loss", "from": 2.0, "to": 0.5}]));
+    assert_eq!(diff["params"], json!([{"name": "old", "from": "x", "to": null}]));
+    assert_eq!(daemon.json(&["model", "diff", "net@2", "net"])["files"], json!([]));
+}
+
+#[test]
+fn a_push_names_the_files_that_it_leaves_out() {
+    let folder = tempfile::tempdir().unwrap();
+    let daemon = alone(folder.path(), "repo");
+    let one = files(folder.path(), "one");
+    fs::write(format!("{one}/deep/.zarray"), "{}").unwrap();
+
+    let said = daemon.run(&["dataset", "push", "grid", &one]).stderr;
+    assert!(String::from_utf8_lossy(&said).contains("left out hidden files: deep/.zarray;"));
+    assert_eq!(daemon.json(&["dataset", "push", "grid", &one, "--hidden"])["warnings"], json!([]));
+}
+
+#[test]
+fn a_lone_node_gives_no_number_twice() {
+    let folder = tempfile::tempdir().unwrap();
+    let here = alone(folder.path(), "repo");
+    let one = files(folder.path(), "one");
 
     let mut numbers = std::thread::scope(|scope| {
         let pushes = ["a", "b", "c", "d"].map(|message| {
@@ -112,7 +169,7 @@ fn a_number_that_two_nodes_gave_is_never_guessed() {
         pushes.map(|push| push.join().unwrap()["version"].as_u64().unwrap())
     });
     numbers.sort();
-    assert_eq!(numbers, [2, 3, 4, 5], "one node gives no number twice");
+    assert_eq!(numbers, [1, 2, 3, 4]);
 }
 
 #[test]

@@ -1,0 +1,24 @@
+//! Sans-IO: calls about the table of datasets and models.
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::state::registry::{Append, NumberedRow, Position};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum RegistryRequest {
+    /// The rows that follow this one.
+    Read(Position),
+    Append(Box<Append>),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum RegistryPage {
+    Rows {
+        rows: Vec<NumberedRow>,
+        is_last: bool,
+    },
+    /// The table lacks the caller's position: the cluster was restored from a backup.
+    Diverged,
+    /// The cluster has no such table until all its masters are upgraded.
+    Upgrading,
+}

@@ -1,0 +1,51 @@
+//! The leader's answers to calls about the table of datasets and models.
+
+use std::time::Duration;
+
+use super::{
+    link::{
+        LOG_LIMIT, Link, Response, RpcResponse,
+        registry_messages::{RegistryPage, RegistryRequest},
+    },
+    model::{Certificate, ClusterError, refused, storage},
+    raft::Raft,
+    state::{Command, HOLDS_LEVEL, registry::Position},
+};
+use crate::base::{Kind, Role};
+
+/// The most rows in one response.
+const PAGE: usize = 200;
+const LEVEL_WAIT: Duration = Duration::from_millis(2_500);
+
+/// The caller has passed a read barrier.
+pub async fn answer(link: &Link, raft: &Raft, from: &Certificate, request: RegistryRequest) -> Response {
+    match request {
+        RegistryRequest::Read(after) => read(link, raft, after).await.map(RpcResponse::Registry),
+        RegistryRequest::Append(_) if from.role == Role::Leecher => {
+            Err(refused(Kind::Denied, "a leecher only reads datasets and models"))
+        }
+        RegistryRequest::Append(append) => {
+            link.propose_as(append.id, Command::Registry(append), LOG_LIMIT).await?;
+            Ok(RpcResponse::Done)
+        }
+    }
+}
+
+async fn read(link: &Link, raft: &Raft, after: Position) -> Result<RegistryPage, ClusterError> {
+    let state = raft.state();
+
+    // An only master, such as a founder, raises the feature level moments after its start.
+    if link.masters().len() == 1 {
+        let mut status = raft.watch();
+        let raised = status.wait_for(|_| state.level().is_ok_and(|level| level >= HOLDS_LEVEL));
+        let _ = tokio::time::timeout(LEVEL_WAIT, raised).await;
+    }
+    if state.level().map_err(storage)? < HOLDS_LEVEL {
+        return Ok(RegistryPage::Upgrading);
+    }
+
+    Ok(match state.registry_rows(after, PAGE).map_err(storage)? {
+        Some(rows) => RegistryPage::Rows { is_last: rows.len() < PAGE, rows },
+        None => RegistryPage::Diverged,
+    })
+}

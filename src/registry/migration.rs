@@ -1,0 +1,107 @@
+//! Reads the metadata records in which earlier releases store versions and aliases. Members of those releases may write
+//! more at any time, so this is repeated. It only adds rows: no record changes a version or undoes its removal.
+
+use std::{collections::HashSet, time::Duration};
+
+use futures::future::BoxFuture;
+
+use super::{
+    Registry, Result, records,
+    rows::{Item, Origin, Scope, StoredRow},
+    table::Writer,
+};
+use crate::{
+    base::Cid,
+    metadata::{Entry, Query, Record, query::MAX_LIMIT},
+    store::PinKind,
+};
+
+/// How long other members get to report records that gossip has not brought yet.
+const RECORD_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Registry {
+    /// Keeps the records that a user is about to write or remove from changing any version.
+    pub async fn shield_from(&self, records: &mut [(Cid, Option<Record>)]) -> Result<()> {
+        self.migrate_once().await?;
+        records.iter_mut().filter_map(|(_, record)| record.as_mut()).for_each(records::mark_search_only);
+        Ok(())
+    }
+
+    /// Waits until the records that the node had at its start are migrated.
+    pub(super) async fn migrate_once(&self) -> Result<()> {
+        let migrating = || async {
+            let writer = self.table.writer().await;
+            self.migrate(&writer, Scope::All).await
+        };
+        self.migrated.get_or_try_init(migrating).await.copied()
+    }
+
+    pub(super) fn migrate<'a>(&'a self, writer: &'a Writer, scope: Scope<'a>) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let repo = self.content.repo();
+            let is_lone = self.role()?.is_none();
+            let mut entries = self.find_records(scope).await?;
+            // Of members that pushed the same manifest, the first is its author.
+            entries.sort_by_key(|entry| (entry.stamp, entry.author));
+
+            let mut seen = HashSet::new();
+            let mut rows = Vec::new();
+            for entry in entries {
+                let origin = match is_lone {
+                    // Nodes that share a space have no leader, and know each other's versions by the records alone.
+                    true if entry.author != repo.peer_id() => Origin::Foreign,
+                    _ if records::is_search_only(&entry) => continue,
+                    true => Origin::Lone,
+                    false => Origin::Unsent,
+                };
+                let Some(mut row) = records::read(&entry) else { continue };
+                if self.table.row(&row.key())?.is_some() || !seen.insert(row.key()) {
+                    continue;
+                }
+
+                let owner = row.local_owner();
+                if let Item::Version(version) = &mut row.item
+                    && repo.pins().get(&version.id)?.is_some_and(|pin| pin.kind == PinKind::Recursive)
+                {
+                    repo.pins().hold_for(&owner, &version.id).await?;
+                    version.is_held = true;
+                }
+                rows.push(StoredRow { row, origin });
+            }
+            writer.put(&rows).await
+        })
+    }
+
+    /// Pages overlap by a millisecond, so some records may be there twice.
+    async fn find_records(&self, scope: Scope<'_>) -> Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        if !self.metadata.exists() {
+            return Ok(entries);
+        }
+
+        let condition = match scope {
+            Scope::All => format!("type={}*", records::MEDIA_TYPES),
+            Scope::Collection(collection) => format!("type={}*", records::media_type(collection)),
+            Scope::Name(collection, name) => format!("name=\"{name}\" type={}*", records::media_type(collection)),
+        };
+        let mut until_ms = None::<u64>;
+        loop {
+            let page = if until_ms.is_some() { "time<=0s" } else { "" };
+            let query = Query::parse(&format!("{condition} {page}"), until_ms.unwrap_or_default())?;
+            let found = self.metadata.find(Query { limit: MAX_LIMIT, ..query }).await?.entries;
+
+            let oldest_ms = found.get(MAX_LIMIT - 1).map(|oldest| oldest.stamp.ms);
+            entries.extend(found);
+            // A millisecond may fill a page. The query for one name still finds the rest.
+            until_ms = if oldest_ms == until_ms { oldest_ms.and_then(|ms| ms.checked_sub(1)) } else { oldest_ms };
+            if until_ms.is_none() {
+                return Ok(entries);
+            }
+        }
+    }
+
+    /// Asks other nodes for their newest records. A node that is alone or cut off works with those that it has.
+    pub(super) async fn sync_records(&self) {
+        let _ = tokio::time::timeout(RECORD_SYNC_TIMEOUT, self.metadata.sync()).await;
+    }
+}

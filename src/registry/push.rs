@@ -1,0 +1,252 @@
+//! A push: holds the content, waits for its copies, then commits the number and the aliases together.
+
+use std::{sync::PoisonError, time::Duration};
+
+use tokio::sync::oneshot;
+
+use super::{
+    Collection, Draft, Registry, RegistryError, Result, Version,
+    history::History,
+    records,
+    reference::Selector,
+    rows::{Item, Scope, VersionRow},
+    sync::Authority,
+};
+use crate::{
+    base::{Cid, Codec, HasKind, Hash, Kind, Tasks, cid, random, time},
+    cluster::{
+        Cluster, ClusterError,
+        catalog::{Change, Entry, EntryId, Owner},
+    },
+    metadata::Record,
+};
+
+/// The life of the cluster's hold for a push that is not committed yet. So long an interrupted push leaves it behind.
+const LEASE: Duration = Duration::from_secs(60);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
+/// How long an upload waits for its push.
+const UPLOAD_LEASE: Duration = Duration::from_secs(60);
+const MAX_UPLOADS: usize = 4_096;
+
+/// A root that is kept for a push until this is dropped, or [`UPLOAD_LEASE`] has passed.
+pub(super) struct Upload {
+    root: Cid,
+    release: oneshot::Sender<()>,
+}
+
+/// A version that has everything but its number.
+struct Candidate<'a> {
+    collection: Collection,
+    draft: &'a Draft,
+    id: Cid,
+    content: Cid,
+    /// `None` if the push repeats the existing version `id`.
+    record: Option<Record>,
+}
+
+impl Registry {
+    /// Keeps an uploaded root from garbage collection until it is pushed.
+    pub async fn expect_push(&self, root: Cid, tasks: &Tasks) -> Result<()> {
+        let hold = self.content.hold(root).await?;
+        let (release, released) = oneshot::channel();
+
+        let mut uploads = self.uploads.lock().unwrap_or_else(PoisonError::into_inner);
+        uploads.retain(|upload| !upload.release.is_closed());
+        if uploads.len() >= MAX_UPLOADS {
+            return Err(RegistryError::TooManyUploads(MAX_UPLOADS));
+        }
+        uploads.push(Upload { root, release });
+
+        tasks.spawn("upload for a push", async move {
+            let _ = tokio::time::timeout(UPLOAD_LEASE, released).await;
+            drop(hold);
+        });
+        Ok(())
+    }
+
+    fn release_upload(&self, root: Cid) {
+        let mut uploads = self.uploads.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(at) = uploads.iter().position(|upload| upload.root == root && !upload.release.is_closed()) {
+            uploads.remove(at);
+        }
+    }
+
+    /// Makes `root` the next version, unless the latest one equals it in everything.
+    pub async fn push(&self, collection: Collection, root: Cid, draft: &Draft, wait: bool) -> Result<Version> {
+        let _content = self.content.hold(root).await?;
+        self.release_upload(root);
+        self.check_may_write()?;
+
+        let mut record = draft.record(collection, root)?;
+        for source in &draft.sources {
+            record.derived_from.push(self.source(source).await?);
+        }
+        Box::pin(self.content.fetch(&root)).await?;
+        record.size = self.content.node_stat(&root.into()).await?.cumulative_size;
+        record.check()?;
+
+        let authority = self.sync(Scope::Name(collection, &draft.name)).await?;
+        let cluster = match authority {
+            Authority::Lone => None,
+            Authority::Leader(cluster) | Authority::Upgrading(cluster) => Some(cluster),
+        };
+        let repeated = self.repeated_version(collection, &draft.name, &record, cluster).await?;
+
+        let adding = self.content.repo().blocks().adding();
+        let id = match repeated {
+            Some(id) => id,
+            None => self.store_manifest(&record, root).await?,
+        };
+        let _manifest = self.content.hold(id).await?;
+        drop(adding);
+
+        let candidate =
+            Candidate { collection, draft, id, content: root, record: repeated.is_none().then_some(record) };
+        match cluster {
+            None => self.commit_version(&candidate).await,
+            Some(cluster) => Box::pin(self.copy_and_commit(cluster, authority, &candidate, wait)).await,
+        }
+    }
+
+    /// The id of the latest version, if `record` equals it and it is not lost.
+    async fn repeated_version(
+        &self,
+        collection: Collection,
+        name: &str,
+        record: &Record,
+        cluster: Option<&Cluster>,
+    ) -> Result<Option<Cid>> {
+        let history = self.history(collection, name).await?;
+        let latest = history.select(&Selector::Latest).ok();
+        let Some(latest) = latest.filter(|latest| latest.record == *record) else { return Ok(None) };
+
+        if let Some(cluster) = cluster {
+            match Box::pin(cluster.pin_status(latest.id)).await? {
+                Some(status) if status.complete() > 0 => return Ok(Some(latest.id)),
+                Some(_) => {}
+                None => return Ok(None),
+            }
+        }
+        Ok((latest.is_held && self.content.has_all_blocks(&latest.id).await?).then_some(latest.id))
+    }
+
+    async fn store_manifest(&self, record: &Record, root: Cid) -> Result<Cid> {
+        let manifest = vec![records::manifest(record, root, random::bytes())];
+        let storing = self.content.dag_put(manifest, Codec::DagJson, Codec::DagCbor, Hash::Sha2_256, false);
+        Ok(Box::pin(storing).await?[0])
+    }
+
+    async fn copy_and_commit(
+        &self,
+        cluster: &Cluster,
+        authority: Authority<'_>,
+        candidate: &Candidate<'_>,
+        wait: bool,
+    ) -> Result<Version> {
+        let id = candidate.id;
+        let owner = Owner::Versions(format!("{}:{}", candidate.collection, candidate.draft.name)).to_string();
+        // It has a key of its own, so that a late renewal cannot give the version's hold an expiry.
+        let lease = Entry { id: EntryId::new(&owner, format!("push/{id}")), ..Entry::new(&owner, id) };
+
+        let is_leased = match (renew(cluster, &lease).await, authority) {
+            (Ok(()), _) => true,
+            // The masters are of a release that has no owners of pins.
+            (Err(ClusterError::Outdated { .. }), Authority::Upgrading(_)) => false,
+            (Err(error), Authority::Upgrading(_)) if error.kind() == Kind::Conflict => false,
+            (Err(error), _) => return Err(error.into()),
+        };
+
+        let committing = async {
+            let lack = if wait && is_leased {
+                let status = cluster.wait_for_copies(id).await?;
+                let is_lacking = status.complete() < status.target as usize;
+                is_lacking.then(|| format!("has only {} of {} copies", status.complete(), status.target))
+            } else {
+                Some("may have no copies yet, so keep this node running".to_owned())
+            };
+
+            let mut version = self.commit_version(candidate).await?;
+            if let Some(lack) = lack {
+                version.warnings.push(format!("{} {lack}; see 'ipfs-kit cluster pin status {id}'", version.reference));
+            }
+            Ok::<_, RegistryError>(version)
+        };
+        let committed = tokio::select! {
+            committed = committing => committed,
+            error = keep_renewing(cluster, &lease), if is_leased => return Err(error.into()),
+        };
+
+        if is_leased && let Err(error) = cluster.change_catalog(Change::Remove(vec![lease.id])).await {
+            tracing::debug!(%error, "the lease of a push is left to expire");
+        }
+        committed
+    }
+
+    async fn commit_version(&self, candidate: &Candidate<'_>) -> Result<Version> {
+        let selector = Selector::Id(candidate.id.to_string());
+        let mut is_upgrading = false;
+
+        let mut plan = |history: &History, authority: Authority<'_>| {
+            let author = self.author();
+            is_upgrading = matches!(authority, Authority::Upgrading(_));
+
+            let mut rows = Vec::new();
+            match (history.select(&selector), &candidate.record) {
+                (Ok(_), _) => {}
+                (Err(removed), None) => return Err(removed),
+                (Err(_), Some(record)) => rows.push(history.row(Item::Version(Box::new(VersionRow {
+                    id: candidate.id,
+                    number: history.next_number()?,
+                    content: candidate.content,
+                    record: record.clone(),
+                    author: author.peer,
+                    created_ms: author.now_ms,
+                    is_held: true,
+                    has_old_pins: is_upgrading,
+                })))),
+            }
+            for alias in &candidate.draft.aliases {
+                rows.extend(history.move_alias(alias, Some(candidate.id), author)?);
+            }
+            Ok(rows)
+        };
+        let history = Box::pin(self.change(candidate.collection, &candidate.draft.name, &mut plan)).await?;
+
+        let mut version = self.describe(&history, history.select(&selector)?)?;
+        if is_upgrading {
+            version.warnings.push("until all masters are upgraded, another member may give the same number".into());
+        }
+        Ok(version)
+    }
+
+    /// The CID of a source: the id of `dataset:REFERENCE` or `model:REFERENCE`, or the text itself.
+    async fn source(&self, text: &str) -> Result<Cid> {
+        let wrong =
+            || RegistryError::Invalid(format!("{text:?} is no source; write dataset:NAME, model:NAME@3 or a CID"));
+        let Some((collection, reference)) = text.split_once(':') else { return cid::parse(text).map_err(|_| wrong()) };
+
+        let version = self.get(collection.parse().map_err(|_| wrong())?, &reference.parse()?).await?;
+        if version.stale {
+            return Err(ClusterError::NoLeader { reason: format!("the source {text} cannot be looked up") }.into());
+        }
+        Ok(cid::parse(&version.id)?)
+    }
+}
+
+async fn renew(cluster: &Cluster, lease: &Entry) -> Result<(), ClusterError> {
+    let entry = Entry { expires_ms: Some(cluster.time_in(LEASE)), ..lease.clone() };
+    Box::pin(cluster.put_entries(vec![entry], None)).await
+}
+
+/// Ends when the lease has expired all the same.
+async fn keep_renewing(cluster: &Cluster, lease: &Entry) -> ClusterError {
+    let mut renewed = time::now();
+    loop {
+        tokio::time::sleep(RENEWAL_INTERVAL).await;
+        match renew(cluster, lease).await {
+            Ok(()) => renewed = time::now(),
+            Err(error) if renewed.elapsed() >= LEASE => return error,
+            Err(error) => tracing::debug!(%error, "the lease of a push is renewed later"),
+        }
+    }
+}

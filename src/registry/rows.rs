@@ -1,0 +1,127 @@
+//! Sans-IO: the rows of the registry, as they are on disk, in the Raft log and in an export.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Collection, Move, RegistryError, Result};
+use crate::{
+    base::{Cid, PeerId, cbor},
+    metadata::Record,
+    store::pins::{Owner, OwnerKind},
+};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Row {
+    pub collection: Collection,
+    pub name: String,
+    pub item: Item,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Item {
+    Version(Box<VersionRow>),
+    /// Replaces a version for good, so that neither its number nor its id returns.
+    Removed {
+        id: Cid,
+        number: u32,
+    },
+    Move(Move),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct VersionRow {
+    /// The CID of the manifest, which is the root of the version's hold.
+    pub id: Cid,
+    pub number: u32,
+    pub content: Cid,
+    /// Message, size, metrics, parameters and sources.
+    pub record: Record,
+    pub author: PeerId,
+    pub created_ms: u64,
+    /// False for a version that was migrated or imported without its files.
+    pub is_held: bool,
+    /// Whether it also has the user's pins by which earlier releases kept a version.
+    pub has_old_pins: bool,
+}
+
+/// How a node's row relates to the cluster's table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Origin {
+    /// Written outside a cluster. It becomes `Unsent` or `Foreign` when the node is in one.
+    Lone,
+    /// The cluster has yet to get it.
+    Unsent,
+    /// A copy of the cluster's row with this number.
+    Cluster(u64),
+    /// From a former cluster or a shared space. It counts only outside a cluster.
+    Foreign,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct StoredRow {
+    pub row: Row,
+    pub origin: Origin,
+}
+
+/// The part of the registry that an operation reads.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Scope<'a> {
+    All,
+    Collection(Collection),
+    Name(Collection, &'a str),
+}
+
+impl Scope<'_> {
+    /// The start of its rows' keys.
+    pub fn prefix(self) -> String {
+        match self {
+            Scope::All => String::new(),
+            Scope::Collection(collection) => format!("{collection}:"),
+            Scope::Name(collection, name) => format!("{collection}:{name}@"),
+        }
+    }
+}
+
+impl Row {
+    /// As `model:NAME`.
+    pub fn full_name(&self) -> String {
+        format!("{}:{}", self.collection, self.name)
+    }
+
+    /// As `model:NAME@3`.
+    pub fn reference(&self, number: u32) -> String {
+        format!("{}@{number}", self.full_name())
+    }
+
+    /// The same on every node. A removal has the key of its version.
+    pub fn key(&self) -> String {
+        let name = self.full_name();
+        match &self.item {
+            Item::Version(version) => format!("{name}@{}", version.id),
+            Item::Removed { id, .. } => format!("{name}@{id}"),
+            Item::Move(Move { sequence, alias, id, .. }) => {
+                format!("{name}@{sequence:010} {alias} {}", id.as_deref().unwrap_or_default())
+            }
+        }
+    }
+
+    /// The owner of a node's own hold of this version.
+    pub fn local_owner(&self) -> Owner {
+        Owner::new(OwnerKind::Version, self.key())
+    }
+
+    pub fn version(&self) -> Option<&VersionRow> {
+        match &self.item {
+            Item::Version(version) => Some(version),
+            _ => None,
+        }
+    }
+
+    /// Whether it has the files of a version that `known`, a row with the same key, only describes.
+    pub fn completes(&self, known: &Row) -> bool {
+        self.version().zip(known.version()).is_some_and(|(new, known)| new.is_held && !known.is_held)
+    }
+}
+
+pub(super) fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    cbor::from_slice(bytes, bytes.len()).map_err(|error| RegistryError::Damaged(error.to_string()))
+}

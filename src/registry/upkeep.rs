@@ -1,0 +1,200 @@
+//! What follows from the rows on each node: its own holds, and the metadata records for search. Every step compares
+//! the wanted state with the actual one, so a daemon completes whatever an interrupted command has left.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+
+use super::{
+    Registry, RegistryError, Result, records,
+    rows::{Item, Origin, Row, Scope, StoredRow},
+    sync::Authority,
+    table::Cursor,
+};
+use crate::{
+    base::{Cid, HasKind, Kind, Role, spawn_blocking, time},
+    metadata::{MetadataError, Record},
+    store::pins::OwnerKind,
+};
+
+const MIN_PAUSE: Duration = Duration::from_secs(2);
+/// A pause is this many times as long as the work before it, so a large registry takes little of a core.
+const PAUSE_FACTOR: u32 = 20;
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// A member also asks the leader whenever metadata records arrive, which most changes bring.
+const POLL_INTERVAL: Duration = Duration::from_secs(15);
+/// The time that a row's author gets to publish its record, before the leader does; in milliseconds.
+const AUTHOR_GRACE_MS: u64 = 60_000;
+
+/// While these stay the same, finished upkeep need not be repeated.
+#[derive(PartialEq)]
+struct Inputs {
+    records: Option<[u8; 32]>,
+    cursor: Option<Cursor>,
+    role: Option<Role>,
+    leads: bool,
+}
+
+impl Registry {
+    /// Runs until the node stops.
+    pub async fn keep_up(self: Arc<Self>) {
+        let mut finished = None;
+        let mut polled = time::now();
+
+        loop {
+            let began = time::now();
+            let polls = polled.elapsed() >= POLL_INTERVAL;
+            if polls {
+                polled = began;
+            }
+
+            let pause = match self.upkeep_step(&mut finished, polls).await {
+                Ok(()) => (began.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE),
+                Err(error @ RegistryError::Cluster(_)) if error.kind() != Kind::Corrupt => {
+                    tracing::debug!(%error, "datasets and models are synchronised later");
+                    MIN_PAUSE
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "datasets and models cannot be kept up to date");
+                    MAX_PAUSE
+                }
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    async fn upkeep_step(&self, finished: &mut Option<Inputs>, polls: bool) -> Result<()> {
+        self.migrate_once().await?;
+        if polls {
+            let writer = self.table.writer().await;
+            self.follow(&writer).await?;
+        }
+
+        let inputs = Inputs {
+            records: if self.metadata.exists() { Some(self.metadata.totals().await?.digest) } else { None },
+            cursor: self.table.cursor()?,
+            role: self.cluster.as_ref().and_then(|cluster| cluster.membership()).map(|member| member.role),
+            leads: self.leads(),
+        };
+        if !self.needs_upkeep.swap(false, Ordering::Relaxed) && finished.as_ref() == Some(&inputs) {
+            return Ok(());
+        }
+
+        *finished = None;
+        let is_upgrading = matches!(self.sync(Scope::All).await?, Authority::Upgrading(_));
+        if self.tidy(Scope::All).await? && !is_upgrading {
+            *finished = Some(inputs);
+        }
+        Ok(())
+    }
+
+    /// False if something has to wait.
+    pub(super) fn tidy<'a>(&'a self, scope: Scope<'a>) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let role = self.role()?;
+            let mut is_finished = true;
+
+            for stored in self.table.rows(scope).await? {
+                if let Item::Removed { id, number } = stored.row.item {
+                    self.remove_leftovers(&stored.row, id, number).await?;
+                } else if role != Some(Role::Leecher) && stored.origin != Origin::Foreign {
+                    is_finished &= self.publish(&stored, role.is_none() || self.leads()).await?;
+                }
+            }
+            Ok(self.release_holds(scope).await? && is_finished)
+        })
+    }
+
+    /// Removes this node's record of a removed version, and the pin that a push of an earlier release has made.
+    async fn remove_leftovers(&self, row: &Row, id: Cid, number: u32) -> Result<()> {
+        let repo = self.content.repo();
+        if repo.pins().get(&id)?.is_some_and(|pin| pin.name == Some(row.reference(number))) {
+            repo.pins().remove(&id, None).await?;
+        }
+
+        let entries = self.metadata.get(id).await?;
+        if entries.iter().any(|entry| entry.author == repo.peer_id() && records::read(entry).is_some()) {
+            self.metadata.put(vec![(id, None)]).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes a row's record if it is missing. False if its author still has time to do that.
+    async fn publish(&self, stored: &StoredRow, stands_in: bool) -> Result<bool> {
+        let me = self.content.repo().peer_id();
+        let (is_author, created_ms, (cid, mut record)) = match &stored.row.item {
+            Item::Version(version) => (version.author == me, version.created_ms, records::of_version(version)),
+            Item::Move(moved) => {
+                (moved.author == me.to_string(), moved.created_ms, records::of_move(&stored.row, moved))
+            }
+            Item::Removed { .. } => return Ok(true),
+        };
+        if !is_author && !stands_in {
+            return Ok(true);
+        }
+
+        let entries = self.metadata.get(cid).await?;
+        if entries.iter().filter_map(|entry| entry.record.as_ref()).any(|found| records::covers(found, &record)) {
+            return Ok(true);
+        }
+        if !is_author && time::unix_ms().abs_diff(created_ms) < AUTHOR_GRACE_MS {
+            return Ok(false);
+        }
+
+        // During an upgrade, other members learn of a row by its record.
+        if stored.origin != Origin::Unsent {
+            records::mark_search_only(&mut record);
+        }
+        let own: Option<Record> = entries.into_iter().find(|entry| entry.author == me).and_then(|entry| entry.record);
+        match self.metadata.put(vec![(cid, Some(records::merged(own.unwrap_or_default(), record)))]).await {
+            Ok(_) => {}
+            Err(error @ MetadataError::Invalid { .. }) => tracing::warn!(%error, "queries do not find a version"),
+            Err(error) => return Err(error.into()),
+        }
+        Ok(true)
+    }
+
+    /// Releases this node's holds that have no version, or whose version has its copies in the cluster.
+    /// False if some wait for copies.
+    async fn release_holds(&self, scope: Scope<'_>) -> Result<bool> {
+        let pins = self.content.repo().pins();
+        let listed = pins.clone();
+        let listing = spawn_blocking(move || listed.holds_of(OwnerKind::Version));
+        let mut holds = listing.await.map_err(|_| RegistryError::Stopped)??;
+        holds.retain(|hold| hold.owner.name.starts_with(&scope.prefix()));
+
+        let mut is_finished = true;
+        for hold in holds {
+            // A push has the writer from its hold to its row.
+            let writer = self.table.writer().await;
+            let mut stored = self.table.row(&hold.owner.name)?;
+            if stored.is_none() {
+                // The leader may have committed a push whose answer was lost.
+                self.follow(&writer).await?;
+                stored = self.table.row(&hold.owner.name)?;
+            }
+
+            match stored.filter(|stored| stored.row.version().is_some()).map(|stored| stored.origin) {
+                Some(Origin::Lone | Origin::Unsent | Origin::Foreign) => {}
+                Some(Origin::Cluster(_)) if !self.has_copies(hold.root).await? => is_finished = false,
+                Some(Origin::Cluster(_)) | None => pins.release_for(&hold.owner).await?,
+            }
+        }
+        Ok(is_finished)
+    }
+
+    async fn has_copies(&self, id: Cid) -> Result<bool> {
+        let Some(cluster) = &self.cluster else { return Ok(false) };
+        let Some(status) = Box::pin(cluster.pin_status(id)).await? else { return Ok(false) };
+
+        // A cluster may have fewer members than the target.
+        Ok(status.complete() >= status.replicas.len().min(status.target as usize).max(1))
+    }
+
+    fn leads(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| cluster.state_as_leader().is_some())
+    }
+}

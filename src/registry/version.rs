@@ -1,0 +1,185 @@
+//! Sans-IO: versions and moves of aliases, as users describe and see them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Collection, RegistryError, Result, check_alias, check_name,
+    records::{media_type, text},
+    rows::VersionRow,
+};
+use crate::{
+    base::Cid,
+    metadata::{Property, Record},
+};
+
+/// Most metrics and parameters together, most sources, and most aliases of a push.
+const MAX_ITEMS: usize = 60;
+
+/// The description of a new version.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "RegistryDraft")]
+pub struct Draft {
+    /// Name of the dataset or model
+    pub name: String,
+    /// What has changed
+    pub message: Option<String>,
+    /// Measured numbers by name
+    #[serde(default)]
+    pub metrics: BTreeMap<String, f64>,
+    /// Settings that it was made with, by name
+    #[serde(default)]
+    pub params: BTreeMap<String, String>,
+    /// What it was made from: `dataset:NAME[@VERSION]`, `model:NAME[@VERSION]` or CIDs
+    #[serde(default)]
+    pub sources: Vec<String>,
+    /// Aliases to move to it
+    #[serde(default)]
+    pub aliases: BTreeSet<String>,
+}
+
+/// A version of a dataset or a model.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "RegistryVersion")]
+pub struct Version {
+    /// Name of the dataset or model
+    pub name: String,
+    /// Its number, from 1
+    pub version: u32,
+    /// Kind, name and number, as `model:NAME@3`
+    pub reference: String,
+    /// CID of its manifest, which is held; `NAME@ID` always means this version
+    pub id: String,
+    /// CID of its files
+    pub cid: String,
+    /// Bytes of its blocks
+    pub size: Option<u64>,
+    /// What has changed
+    pub message: Option<String>,
+    /// The aliases that point to it
+    pub aliases: Vec<String>,
+    /// Measured numbers by name
+    #[schemars(with = "serde_json::Value")]
+    pub metrics: BTreeMap<String, f64>,
+    /// Settings that it was made with, as texts by name
+    #[schemars(with = "serde_json::Value")]
+    pub params: BTreeMap<String, String>,
+    /// What it was made from
+    pub sources: Vec<Source>,
+    /// Peer ID of the node that pushed it
+    pub author: String,
+    /// When, in milliseconds since 1970
+    pub created_ms: u64,
+    /// Whether the leader could not be asked, so that later changes may be missing
+    #[serde(default)]
+    pub stale: bool,
+    /// What to tell the user, such as that copies are lacking
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "RegistrySource")]
+pub struct Source {
+    /// The id of a version that it was made from, or another CID
+    pub cid: String,
+    /// That version, as `dataset:NAME@3`
+    pub reference: Option<String>,
+}
+
+/// A change of an alias.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "RegistryMove")]
+pub struct Move {
+    /// The alias that was moved
+    pub alias: String,
+    /// The id of its new version; null if it was removed
+    pub id: Option<String>,
+    /// One more than that of the previous move; the highest counts
+    pub sequence: u32,
+    /// Peer ID of the node that moved it
+    pub author: String,
+    /// When, in milliseconds since 1970
+    pub created_ms: u64,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "RegistryList")]
+pub struct List {
+    /// The latest version of each name
+    pub versions: Vec<Version>,
+    /// Whether the leader could not be asked, so that later changes may be missing
+    #[serde(default)]
+    pub stale: bool,
+    /// What to tell the user
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "RegistryLog")]
+pub struct Log {
+    /// The versions, the newest first
+    pub versions: Vec<Version>,
+    /// The changes of aliases, the newest first
+    pub moves: Vec<Move>,
+    /// Whether the leader could not be asked, so that later changes may be missing
+    #[serde(default)]
+    pub stale: bool,
+    /// What to tell the user
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+impl Draft {
+    /// Its record, still without number, size and sources.
+    pub(super) fn record(&self, collection: Collection, root: Cid) -> Result<Record> {
+        if (self.metrics.len() + self.params.len()).max(self.sources.len()).max(self.aliases.len()) > MAX_ITEMS {
+            let what = "metrics and parameters together, as many sources, and as many aliases";
+            return Err(RegistryError::Invalid(format!("a push has at most {MAX_ITEMS} {what}")));
+        }
+        self.aliases.iter().try_for_each(|alias| check_alias(alias).map(drop))?;
+        let metrics = self.metrics.iter().map(|(name, value)| (format!("metrics.{name}"), value.to_string()));
+        let params = self.params.iter().map(|(name, value)| (format!("params.{name}"), value.clone()));
+        let texts = metrics.chain(params).chain([("content".to_owned(), root.to_string())]);
+        Ok(Record {
+            name: Some(check_name(&self.name)?),
+            description: self.message.clone(),
+            media_type: Some(media_type(collection)),
+            properties: texts.map(|(name, text)| (name, Property::Text(text))).collect(),
+            ..Record::default()
+        })
+    }
+}
+
+impl Version {
+    pub(super) fn new(collection: Collection, name: &str, row: &VersionRow, aliases: Vec<String>) -> Version {
+        let record = &row.record;
+        let below = |prefix: &'static str| {
+            let properties = record.properties.iter();
+            properties.filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), text(value))))
+        };
+        let finite = |value: String| value.parse::<f64>().ok().filter(|value| value.is_finite());
+
+        Version {
+            name: name.into(),
+            version: row.number,
+            reference: format!("{collection}:{name}@{}", row.number),
+            id: row.id.to_string(),
+            cid: row.content.to_string(),
+            size: record.size,
+            message: record.description.clone(),
+            aliases,
+            metrics: below("metrics.").filter_map(|(name, value)| Some((name, finite(value)?))).collect(),
+            params: below("params.").collect(),
+            sources: record.derived_from.iter().map(|cid| Source { cid: cid.to_string(), reference: None }).collect(),
+            author: row.author.to_string(),
+            created_ms: row.created_ms,
+            stale: false,
+            warnings: Vec::new(),
+        }
+    }
+}
