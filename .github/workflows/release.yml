@@ -9,6 +9,9 @@ permissions:
   contents: read
 
 jobs:
+  check:
+    uses: ./.github/workflows/check.yml
+
   build:
     strategy:
       matrix:
@@ -47,7 +50,7 @@ jobs:
           path: packages/*.*
 
   publish:
-    needs: build
+    needs: [check, build]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

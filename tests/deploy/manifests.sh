@@ -37,7 +37,7 @@ dry_run() {
 export -f dry_run
 
 check "every alert rule passes its promtool test" every_alert_is_tested
-check "actionlint accepts the release workflow" actionlint "$ROOT/.github/workflows/release.yml"
+check "actionlint accepts the workflows" actionlint "$ROOT"/.github/workflows/*.yml
 check "the chart has the binary's version" grep -Fx "appVersion: $("$IPFS_KIT_BIN" --version | cut -d' ' -f2)" "$CHART/Chart.yaml"
 check "helm lint accepts the chart" helm lint --strict "$CHART" --set image.repository=registry.example/ipfs-kit
 check "kube-apiserver accepts it, with restricted pod security" isolated dry_run
