@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::common::{Daemon, FORM, Start, binary, form, http, http_bytes};
+use crate::released::{RELEASES, fixture};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -22,7 +23,10 @@ struct Released {
     every_command: Vec<String>,
     /// Words and flags by command.
     commands: Lists,
-    /// Parameters by request; those of a POST below `/api/v1` are in its JSON body.
+    /// The command that each second name stands for.
+    #[serde(default)]
+    aliases: BTreeMap<String, String>,
+    /// Parameters by request; those of a POST below `/api/v1` or `/api/v2` are in its JSON body.
     routes: Lists,
     /// `KEY: TYPES` by command.
     json: Lists,
@@ -31,16 +35,26 @@ struct Released {
 }
 
 fn released() -> Released {
-    let read = |text| serde_json::from_str::<Released>(text).unwrap();
-    let mut all = read(include_str!("../fixtures/released/7db4378-interface.json"));
-    let added = read(include_str!("../fixtures/released/da14d0b-interface.json"));
-    for (lists, added) in
-        [(&mut all.commands, added.commands), (&mut all.routes, added.routes), (&mut all.json, added.json)]
-    {
-        added.into_iter().for_each(|(name, items)| lists.entry(name).or_default().extend(items));
+    let [mut all, later @ ..] = RELEASES.map(|release| {
+        let text = std::fs::read(fixture(&format!("{release}-interface.json"))).unwrap();
+        serde_json::from_slice::<Released>(&text).unwrap()
+    });
+
+    for added in later {
+        for (lists, added) in
+            [(&mut all.commands, added.commands), (&mut all.routes, added.routes), (&mut all.json, added.json)]
+        {
+            added.into_iter().for_each(|(name, items)| lists.entry(name).or_default().extend(items));
+        }
+        all.every_command.extend(added.every_command);
+        all.aliases.extend(added.aliases);
+        all.settings.extend(added.settings);
     }
-    all.settings.extend(added.settings);
     all
+}
+
+fn takes_json(route: &str) -> bool {
+    route.starts_with("POST /api/v1") || route.starts_with("POST /api/v2")
 }
 
 /// What is wrong with a command line, which is read up to `--help` and does nothing.
@@ -79,6 +93,15 @@ fn commands_take_the_flags_they_took() {
 }
 
 #[test]
+fn aliases_lead_to_the_same_commands() {
+    for (alias, command) in released().aliases {
+        let out = binary().args(alias.split(' ')).arg("--help").output().unwrap();
+        let help = String::from_utf8_lossy(&out.stdout);
+        assert!(help.contains(&format!("Usage: ipfs-kit {command}")), "`{alias}` is no longer `{command}`: {out:?}");
+    }
+}
+
+#[test]
 fn routes_answer_and_read_the_parameters_they_read() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = Daemon::start(&folder.path().join("repo"), &Start { namespace: "interface", ..Start::default() });
@@ -93,7 +116,7 @@ fn routes_answer_and_read_the_parameters_they_read() {
 
     let ask = |route: &str, parameter: &str| {
         let request = route.replace("{dir}", dir).replace("{absent}", ABSENT);
-        if request.starts_with("POST /api/v1") {
+        if takes_json(route) {
             let body = json!({ parameter: [&nonsense] }).to_string();
             return http(&daemon, &request, &[("Content-Type", "application/json")], body);
         }
@@ -112,7 +135,7 @@ fn routes_answer_and_read_the_parameters_they_read() {
         }
         for parameter in parameters {
             let (with, _, text) = ask(route, parameter);
-            let read = match route.starts_with("POST /api/v1") {
+            let read = match takes_json(route) {
                 true => text != plain && !text.contains("unknown field"),
                 false => with != status || text.contains("nonsense") && !plain.contains("nonsense"),
             };

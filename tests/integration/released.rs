@@ -4,12 +4,14 @@
 //! release; `COMMIT.json` has its output for them. Masters of two builds in one cluster need the old binary, which
 //! `tests/rigs/released.sh` builds.
 
+mod upgrade;
+
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     net::TcpListener,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, Output},
 };
 
 use crate::common::{Daemon, Start, binary, eventually, http, loudly, with_role};
@@ -20,12 +22,12 @@ use ipfs_kit::{
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-const RELEASES: [&str; 2] = ["7db4378", "da14d0b"];
+pub const RELEASES: [&str; 3] = ["7db4378", "da14d0b", "761b6a5"];
 
 /// The ports in the members' stored addresses.
 const PORTS: [(&str, u16); 4] = [("m1", 24101), ("m2", 24102), ("m3", 24103), ("w1", 24104)];
 
-fn fixture(name: &str) -> PathBuf {
+pub fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/released").join(name)
 }
 
@@ -91,6 +93,24 @@ fn says(answer: &Value, expected: &Value) -> bool {
         }
         _ => answer == expected,
     }
+}
+
+/// Repeats a command until its JSON contains everything expected: members report copies and exchange records later.
+fn eventually_says(what: &str, expected: &Value, run: impl Fn() -> Output) -> Value {
+    let mut previous = None;
+    eventually(&format!("{what} says {expected}"), || {
+        let out = run();
+        let answer: Value = serde_json::from_slice(&out.stdout).unwrap_or_default();
+        if out.status.success() && says(&answer, expected) {
+            return Some(answer);
+        }
+
+        if previous.as_ref() != Some(&out) {
+            println!("{what} still says {answer} {}", String::from_utf8_lossy(&out.stderr));
+            previous = Some(out);
+        }
+        None
+    })
 }
 
 fn index(status: &Value, key: &str) -> u64 {
@@ -172,31 +192,63 @@ fn open_cluster(release: &str) {
     // Each key is a member's name and a command.
     for (asked, expected) in answers.as_object().into_iter().flatten() {
         let words: Vec<&str> = asked.split(' ').collect();
-        let answer = daemons[PORTS.iter().position(|(name, _)| *name == words[0]).unwrap()].json(&words[1..]);
-        assert!(says(&answer, expected), "{asked}: {answer} is not {expected}");
+        let daemon = &daemons[PORTS.iter().position(|(name, _)| *name == words[0]).unwrap()];
+        let args = [&words[1..], &["--format", "json"]].concat();
+        eventually_says(&format!("{release}: {asked}"), expected, || daemon.run(&args));
     }
     for pin in answers["m1 cluster pin ls"]["pins"].as_array().into_iter().flatten() {
-        outlasts_an_owner(first, pin["cid"].as_str().unwrap());
+        outlasts_an_owner(first, pin);
+        // The export fails if a block is lost.
+        first.ok(&["dag", "export", pin["cid"].as_str().unwrap()]);
+    }
+    if let Some(log) = answers.get("m1 dataset log weather") {
+        dataset_continues(worker, log);
+    }
+    if let Some(listed) = answers.get("w1 key list") {
+        name_moves(worker, &listed["keys"][1], expected["counted"]["result"].as_str().unwrap());
     }
     for daemon in daemons {
         daemon.stop();
     }
 }
 
-/// A pin from before there were owners has its copies, and is the same after an owner has come and gone.
-fn outlasts_an_owner(master: &Daemon, cid: &str) {
+/// A released pin has its copies, and is the same after another owner has come and gone.
+fn outlasts_an_owner(master: &Daemon, released: &Value) {
+    let cid = released["cid"].as_str().unwrap();
     let pinned = || {
         eventually("it has its copies", || {
-            master.json(&["cluster", "pin", "ls", "--state", "pinned"])["pins"].get(0).cloned()
+            let listed = master.json(&["cluster", "pin", "ls", "--state", "pinned"]);
+            listed["pins"].as_array()?.iter().find(|pin| pin["cid"] == cid).cloned()
         })
     };
+
+    // Each is null for a release that did not have it.
+    let details = json!({"name": released["name"], "expires_ms": released["expires_ms"], "owner": released["owner"]});
     let before = pinned();
-    assert!(says(&before, &json!({"cid": cid, "name": null, "expires_ms": null, "owner": null})), "{before}");
+    assert!(says(&before, &details), "{before}");
+
     for command in ["add", "rm"] {
         master.json(&["cluster", "pin", command, cid, "--owner", "job"]);
     }
     let after = pinned();
-    assert!(["cid", "created_ms", "target", "owner"].iter().all(|key| before[key] == after[key]), "{after}");
+    assert!(says(&after, &details), "{after}");
+    assert!(["created_ms", "target", "labels"].iter().all(|key| before[key] == after[key]), "{before} became {after}");
+}
+
+/// A released alias leads to the files of its version, and the next push gets the next number.
+fn dataset_continues(member: &Daemon, log: &Value) {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().to_str().unwrap();
+    member.ok(&["dataset", "pull", "weather@checked", "-o", path]);
+
+    let pushed = member.json(&["dataset", "push", "weather", path]);
+    assert!(says(&pushed, &json!({"version": 3, "cid": log["versions"][1]["cid"]})), "{pushed}");
+}
+
+/// A released key signs a record that replaces the released one.
+fn name_moves(member: &Daemon, key: &Value, cid: &str) {
+    member.ok(&["name", "publish", "--key", key["name"].as_str().unwrap(), cid]);
+    assert_eq!(member.json(&["name", "resolve", key["id"].as_str().unwrap()])["path"], format!("/ipfs/{cid}"));
 }
 
 /// A cluster of both builds; `IPFS_KIT_RELEASED` names the old binary.
@@ -291,7 +343,7 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
     }
     // The first release has level 0, and does not say so.
     let old_level = masters[0].2.json(&["cluster", "status"])["feature_level"].as_u64().unwrap_or(0);
-    assert!(old_level < FEATURE_LEVEL.into());
+    assert!(old_level <= FEATURE_LEVEL.into());
     assert_eq!(masters[1].2.json(&["cluster", "status"])["feature_level"], old_level);
     // Masters of both builds store an identical state.
     for (.., daemon) in &mut masters {
@@ -305,7 +357,9 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
         *daemon = mixed.start(name, *old, None);
     }
     for at in [0, 2] {
-        masters[at].2.status_when("all vote", |s| s["leader"].is_string() && voters(3)(s) && !raised(s));
+        masters[at].2.status_when("all vote", |s| {
+            s["leader"].is_string() && voters(3)(s) && s["feature_level"].as_u64().unwrap_or(0) == old_level
+        });
         work(&masters[1].2);
         stop(&mut masters[at].2);
         masters[at] = (masters[at].0, false, mixed.start(masters[at].0, false, None));
@@ -315,6 +369,10 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
     }
     work(&old_worker);
     work(&new_worker);
+    // A release of today's feature level may still be a master.
+    if old_level == u64::from(FEATURE_LEVEL) {
+        return;
+    }
     // Now the old build is rejected, as a new master and on an upgraded repo.
     let said = mixed.try_start("late", true, Some((&masters[0].2, "master"))).err().expect("it was let in");
     assert!(said.contains(&format!("feature level {FEATURE_LEVEL}")) && said.contains("upgrade it"), "{said}");

@@ -1,0 +1,260 @@
+//! A cluster of a release is upgraded member by member, masters first. Users store pins, dataset versions and detached
+//! jobs through members of both builds, and after each step every member must show all of them.
+
+use std::{fs, process::Output};
+
+use serde_json::{Value, json};
+
+use super::{Mixed, eventually_says, raised, says, stop, voters};
+use crate::common::{Daemon, Start, binary_path, loudly, program, with_role};
+
+/// The first feature level with all that this test stores.
+const FIRST_LEVEL: u64 = 5;
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// A daemon, and the command line of its build.
+struct Member {
+    name: &'static str,
+    program: String,
+    daemon: Daemon,
+}
+
+impl Member {
+    fn released(mixed: &Mixed, name: &'static str, join: Option<(&Daemon, &str)>) -> Member {
+        Member { name, program: mixed.released.clone(), daemon: mixed.start(name, true, join) }
+    }
+
+    /// Restarts it as today's build, with its name as a label that tasks can need.
+    fn upgrade(&mut self, mixed: &Mixed) {
+        println!("upgrading {}", self.name);
+        stop(&mut self.daemon);
+
+        let swarm = mixed.swarm.borrow()[self.name].clone();
+        let env = vec![("IPFS_KIT_TASKS_LABELS", self.name)];
+        let start = Start { namespace: "mixed", swarm: &swarm, env, ..Start::default() };
+        self.daemon = Daemon::start(&self.daemon.repo, &start);
+        self.program = binary_path();
+        self.wait_for_all();
+    }
+
+    fn wait_for_all(&self) {
+        self.daemon.status_when("all are alive and one leads", |status| {
+            let workers = with_role(status, "worker").iter().filter(|worker| worker["state"] == "alive").count();
+            status["leader"].is_string() && voters(3)(status) && workers == 2
+        });
+    }
+
+    fn lead(&self) {
+        if self.json("cluster status")["leader"] != self.daemon.peer.as_str() {
+            self.ok(&format!("cluster transfer-leader {}", self.daemon.peer));
+        }
+        self.daemon.status_when("it leads", |status| status["leader"] == self.daemon.peer.as_str());
+    }
+
+    /// Runs a command in the folder that has the repos.
+    fn run(&self, command: &str) -> Output {
+        program(&self.program)
+            .current_dir(self.daemon.repo.parent().unwrap())
+            .args(["--api-url", &self.daemon.api, "--format", "json"])
+            .args(command.split(' '))
+            .output()
+            .unwrap()
+    }
+
+    fn ok(&self, command: &str) -> Vec<u8> {
+        let out = self.run(command);
+        assert!(out.status.success(), "{}: {command}: {}", self.name, String::from_utf8_lossy(&out.stderr));
+        out.stdout
+    }
+
+    fn json(&self, command: &str) -> Value {
+        serde_json::from_slice(&self.ok(command)).unwrap()
+    }
+
+    fn shows(&self, command: &str, expected: &Value) -> Value {
+        eventually_says(&format!("{}: {command}", self.name), expected, || self.run(command))
+    }
+}
+
+fn text<'a>(object: &'a Value, key: &str) -> &'a str {
+    object[key].as_str().unwrap()
+}
+
+fn only(object: &Value, keys: &[&str]) -> Value {
+    keys.iter().map(|key| (*key, object[key].clone())).collect()
+}
+
+/// Everything that the cluster has acknowledged.
+#[derive(Default)]
+struct Stored {
+    /// In the order of their names.
+    pins: Vec<Value>,
+    /// The newest first.
+    versions: Vec<Value>,
+    jobs: Vec<Value>,
+    /// Paths, and the bytes that they lead to.
+    files: Vec<(String, Vec<u8>)>,
+}
+
+impl Stored {
+    fn write_through(&mut self, member: &Member) {
+        let round = self.versions.len() + 1;
+        println!("round {round}, through {}", member.name);
+
+        let permanent = self.add(member, &format!("permanent-{round}"));
+        self.pin(member, &permanent, None, 3, None);
+        let brief = self.add(member, &format!("brief-{round}"));
+        self.pin(member, &brief, Some("app"), 1, Some(2));
+        let shared = self.add(member, &format!("shared-{round}"));
+        self.pin(member, &shared, Some("app"), 2, None);
+        self.pin(member, &shared, Some("cache"), 2, Some(30));
+
+        self.push(member, round);
+
+        // Inputs differ in length, so that no job keeps the result of another.
+        let input = self.add(member, &format!("job-input-{}", "x".repeat(round)));
+        let job = member.json(&format!("job run word-count --over {input} --chunk 1 --detach"));
+        self.finish(member, text(&job, "id"));
+    }
+
+    /// Adds a folder whose file `note` has its name. It is not pinned, so that only the cluster keeps it.
+    fn add(&mut self, member: &Member, name: &str) -> String {
+        let folder = member.daemon.repo.with_file_name(name);
+        fs::create_dir(&folder).unwrap();
+        fs::write(folder.join("note"), name).unwrap();
+
+        let cid = text(&member.json(&format!("add -r --pin=false {name}")), "cid").to_owned();
+        self.files.push((format!("{cid}/note"), name.into()));
+        cid
+    }
+
+    fn pin(&mut self, member: &Member, cid: &str, owner: Option<&str>, copies: u8, days: Option<u64>) {
+        let name = format!("kept/{:03}", self.pins.len());
+        let mut command = format!("cluster pin add {cid} --name {name} --label team=a --copies {copies}");
+        command.extend(owner.map(|owner| format!(" --owner {owner}")));
+        command.extend(days.map(|days| format!(" --expire-in {days}d")));
+        member.ok(&command);
+
+        let mut pin = json!({"cid": cid, "name": name, "labels": {"team": "a"}, "owner": owner, "target": copies});
+        let listed = member.shows(&format!("cluster pin ls --name {name}"), &json!({"pins": [pin]}));
+        let created_ms = listed["pins"][0]["created_ms"].as_u64().unwrap();
+        let expires_ms = listed["pins"][0]["expires_ms"].as_u64();
+        assert_eq!(expires_ms.map(|end| (end - created_ms + DAY_MS / 2) / DAY_MS), days, "{listed}");
+
+        pin["created_ms"] = json!(created_ms);
+        pin["expires_ms"] = json!(expires_ms);
+        pin["state"] = json!("pinned");
+        self.pins.push(pin);
+    }
+
+    /// The alias `first` stays with the first version, and `best` moves to each later one.
+    fn push(&mut self, member: &Member, number: usize) {
+        let cid = self.add(member, &format!("version-{number}"));
+        let alias = if number == 1 { "first" } else { "best" };
+        let pushed = member.json(&format!("dataset push weather {cid} --alias {alias} -m daily --metric rain=0.5"));
+        assert!(says(&pushed, &json!({"version": number, "cid": cid, "aliases": [alias]})), "{pushed}");
+
+        if number > 2 {
+            self.versions[0]["aliases"] = json!([]);
+        }
+        let keys = ["version", "id", "cid", "aliases", "message", "metrics", "author", "created_ms"];
+        self.versions.insert(0, only(&pushed, &keys));
+    }
+
+    fn finish(&mut self, member: &Member, id: &str) {
+        let job = member.shows(&format!("job status {id}"), &json!({"state": "completed"}));
+        let path = format!("{}/note", text(&job, "cid"));
+        let counted = member.ok(&format!("cat {path}"));
+        assert_eq!(serde_json::from_slice::<Value>(&counted).unwrap()["words"], 1);
+
+        self.files.push((path, counted));
+        self.jobs.push(only(&job, &["id", "state", "author", "over", "cid", "created_ms", "ended_ms"]));
+    }
+
+    fn check(&self, members: &[Member]) {
+        for member in members {
+            member.shows("cluster pin ls --name kept/*", &json!({"pins": self.pins}));
+            member.shows("dataset log weather", &json!({"versions": self.versions}));
+            for job in &self.jobs {
+                member.shows(&format!("job status {}", text(job, "id")), job);
+            }
+        }
+    }
+
+    fn read_through(&self, member: &Member) {
+        for (path, bytes) in &self.files {
+            assert_eq!(&member.ok(&format!("cat {path}")), bytes, "{path}");
+        }
+
+        for (alias, number) in [("first", 1), ("best", self.versions.len())] {
+            let folder = format!("{alias}-of-{}", member.name);
+            member.ok(&format!("dataset pull weather@{alias} -o {folder}"));
+            let note = fs::read_to_string(member.daemon.repo.with_file_name(folder).join("note")).unwrap();
+            assert_eq!(note, format!("version-{number}"));
+        }
+    }
+}
+
+#[test]
+fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
+    let Some(mixed) = Mixed::new() else { return };
+    if !program(&mixed.released).args(["dataset", "--help"]).output().unwrap().status.success() {
+        return loudly("SKIPPED: this release has no named pins, datasets or detached jobs");
+    }
+
+    let mut members = vec![Member::released(&mixed, "m1", None)];
+    members[0].ok("cluster init");
+    for (name, role) in [("m2", "master"), ("m3", "master"), ("w1", "worker"), ("w2", "worker")] {
+        let member = Member::released(&mixed, name, Some((&members[0].daemon, role)));
+        members.push(member);
+    }
+    let [m1, m2, m3, w1, w2] = [0, 1, 2, 3, 4];
+    members[m1].wait_for_all();
+    let has_features = |status: &Value| status["feature_level"].as_u64() >= Some(FIRST_LEVEL);
+    let old_level = members[m1].daemon.status_when("it has the release's level", has_features)["feature_level"].take();
+
+    // This job waits through the whole upgrade, for the label of the last member.
+    let mut stored = Stored::default();
+    let input = stored.add(&members[w1], "waiting");
+    let waiting = members[w1].json(&format!("job run word-count --over {input} --chunk 1 --needs w2 --detach"));
+    let mut step = |members: &[Member], writers: &[usize]| {
+        for writer in writers {
+            if !stored.versions.is_empty() {
+                stored.check(members);
+            }
+            stored.write_through(&members[*writer]);
+        }
+        stored.check(members);
+    };
+    step(&members, &[w1]);
+
+    // A new member writes under an old leader, then an old member under a new leader.
+    members[m1].upgrade(&mixed);
+    members[m3].lead();
+    step(&members, &[m1]);
+
+    members[m2].upgrade(&mixed);
+    members[m2].lead();
+    step(&members, &[m3]);
+    assert_eq!(members[m2].json("cluster status")["feature_level"], old_level);
+
+    // Old workers still read and write after the masters have migrated their state.
+    members[m3].upgrade(&mixed);
+    members[m3].daemon.status_when("the feature level rises", raised);
+    step(&members, &[w1]);
+
+    members[w1].upgrade(&mixed);
+    step(&members, &[w1, w2]);
+    members[w2].shows(&format!("job status {}", text(&waiting, "id")), &json!({"ended_ms": null}));
+
+    members[w2].upgrade(&mixed);
+    step(&members, &[w2]);
+    stored.finish(&members[w2], text(&waiting, "id"));
+
+    for member in &members {
+        member.ok("repo gc");
+    }
+    stored.check(&members);
+    stored.read_through(&members[m1]);
+}
