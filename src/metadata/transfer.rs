@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use super::{
-    Entry, FILE, Metadata, MetadataError,
+    Entry, Metadata, MetadataError,
     signature::{self, Verifier},
     store::{MAX_CREDENTIAL_BYTES, Store},
     tables::{ENTRIES, decode},
@@ -43,7 +43,7 @@ impl Metadata {
         certificate: Option<Vec<u8>>,
     ) -> Result<Option<(RecordPage, Vec<u8>)>, MetadataError> {
         // Opening would create the file, and an export has to work on a full disk.
-        if matches!(self.inner.repo.dir().join(FILE).with_extension("redb").try_exists(), Ok(false)) {
+        if !self.exists() {
             return Ok(None);
         }
 

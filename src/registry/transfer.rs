@@ -1,9 +1,9 @@
 //! The registry's part of `repo export` and `repo import`.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, sync::atomic::Ordering};
 
 use super::{
-    Result, check_alias, check_name,
+    Registry, Result, check_alias, check_name,
     rows::{Item, Origin, Row, Scope, StoredRow, decode},
     table::Table,
 };
@@ -27,14 +27,16 @@ pub async fn export(repo: &Repo) -> Result<Vec<u8>> {
     Ok(if rows.is_empty() { Vec::new() } else { cbor::to_vec(&rows) })
 }
 
-/// Adds an export to a repo that has its blocks and no running daemon. It removes no version, and moves no alias
+/// Adds an export to a repo that has its blocks. It removes no version, and moves no alias
 /// that the repo has moved on its own.
-pub async fn import(content: &Content, exported: &[u8]) -> Result<Imported> {
+pub async fn import(registry: &Registry, exported: &[u8]) -> Result<Imported> {
     let rows: Vec<Row> = if exported.is_empty() { Vec::new() } else { decode(exported)? };
     rows.iter().try_for_each(check)?;
 
-    let table = Table::new(content.repo());
+    let Registry { content, table, .. } = registry;
     let writer = table.writer().await;
+    registry.needs_upkeep.store(true, Ordering::Relaxed);
+
     let keys: HashSet<String> = rows.iter().map(Row::key).collect();
     let mut own = table.rows(Scope::All).await?;
     own.retain(|stored| !keys.contains(&stored.row.key()));

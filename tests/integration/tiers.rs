@@ -123,21 +123,18 @@ fn the_files_tree_takes_its_blocks_out_of_the_cache() {
     let data = [1, 2, 3, 4].map(|seed| content(seed, 600));
     let cids = data.each_ref().map(|data| add(&source, data, &[]));
     let copy = |node: &Daemon, cid: &str| node.ok(&["files", "cp", &format!("/ipfs/{cid}"), &format!("/{cid}")]);
-    let is_stored = |cid: &str| {
-        let stored = String::from_utf8(reader.ok(&["refs", "local"])).unwrap();
-        String::from_utf8(source.ok(&["refs", cid])).unwrap().lines().all(|leaf| stored.contains(leaf))
-    };
+    let stored_files = || stat(&reader, "disk", "bytes") / (600 * 1024);
 
     copy(&source, &cids[0]);
     let root = String::from_utf8(source.ok(&["files", "stat", "--hash", "/"])).unwrap();
     cat(&reader, &format!("{}/{}", root.trim(), cids[0]));
-    assert!(!is_stored(&cids[0]));
+    assert_eq!(stored_files(), 0);
     reader.ok(&["files", "chroot", "--confirm", root.trim()]);
-    assert!(is_stored(&cids[0]));
+    assert_eq!(stored_files(), 1);
 
     cat(&reader, &cids[1]);
     copy(&reader, &cids[1]);
-    assert!(is_stored(&cids[1]));
+    assert_eq!(stored_files(), 2);
 
     // These two are read after their copy.
     copy(&reader, &cids[2]);

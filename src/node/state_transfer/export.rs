@@ -8,7 +8,7 @@ use crate::{
     cluster::Cluster,
     content::{ContentError, Sender, channel_stream, stream_closed},
     node::Node,
-    pinning,
+    pinning, registry,
     store::PinKind,
 };
 
@@ -32,8 +32,9 @@ impl Exporter {
         // A damaged table must not prevent the rescue of everything else.
         let parts = [
             ("the holds", self.holds().await),
-            ("the metadata records", self.records().await),
             ("the datasets and models", self.registry().await),
+            // After the registry, which would take records without rows for the versions of other nodes.
+            ("the metadata records", self.records().await),
             ("the pin requests", self.requests().await),
             ("the IPNS names", self.names().await),
         ];
@@ -81,10 +82,11 @@ impl Exporter {
     }
 
     async fn registry(&self) -> Result<(), PartError> {
-        // The registry is in the metadata records.
-        let exported: Vec<u8> = Vec::new();
-        for piece in exported.chunks(REGISTRY_PIECE_BYTES) {
-            self.send(Item::Registry(Bytes::copy_from_slice(piece))).await?;
+        let exported = registry::export(self.node.repo()).await?;
+        let mut pieces = exported.chunks(REGISTRY_PIECE_BYTES);
+        while let Some(piece) = pieces.next() {
+            let is_last = pieces.len() == 0;
+            self.send(Item::Registry { piece: Bytes::copy_from_slice(piece), is_last }).await?;
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ use crate::{
         stream_closed,
     },
     node::Node,
-    pinning,
+    pinning, registry,
     store::{
         PinKind,
         pins::{Owner, OwnerKind},
@@ -59,7 +59,8 @@ impl Node {
     ) -> BoxStream<'static, Result<ImportLine, ContentError>> {
         let node = self.clone();
         channel_stream(64, move |sender| {
-            Importer { node, sender, state: ImportedState::default(), skipped: 0 }.run(export, files)
+            Importer { node, sender, state: ImportedState::default(), skipped: 0, registry_pieces: Vec::new() }
+                .run(export, files)
         })
     }
 }
@@ -69,6 +70,7 @@ struct Importer {
     sender: Sender<ImportLine>,
     state: ImportedState,
     skipped: u64,
+    registry_pieces: Vec<u8>,
 }
 
 impl Importer {
@@ -120,27 +122,12 @@ impl Importer {
         };
 
         let mut reader = StateReader::new(file);
-        let mut registry = Vec::new();
         while let Some(item) = reader.next().await? {
-            if let Item::Registry(piece) = &item {
-                if registry.len() + piece.len() > MAX_REGISTRY_BYTES {
-                    return Err(format!("its datasets and models take more than {MAX_REGISTRY_BYTES} bytes").into());
-                }
-                registry.extend_from_slice(piece);
-                continue;
-            }
-
             let counts = self.state.counts.with(&item);
             match self.import_item(item).await {
                 Ok(()) => self.state.counts = counts,
                 Err(error) => self.skip("state", STATE_FILE.into(), error.to_string()).await?,
             }
-        }
-
-        if !registry.is_empty()
-            && let Err(error) = self.import_registry(&registry).await
-        {
-            self.skip("state", "of datasets and models".into(), error.to_string()).await?;
         }
         Ok(())
     }
@@ -148,6 +135,7 @@ impl Importer {
     async fn import_item(&mut self, item: Item) -> Result<(), PartError> {
         let node = &self.node;
         match item {
+            Item::Registry { piece, is_last } => self.import_registry(&piece, is_last).await?,
             Item::Records(page) => node.metadata().import_page(page).await?,
             Item::Requests(entries) => pinning::import_requests(node.content(), node.pinning().ok(), entries).await?,
             Item::Name(name) => {
@@ -162,7 +150,7 @@ impl Importer {
                 }
             }
             Item::Failed(reason) => return Err(reason.into()),
-            Item::Registry(_) | Item::Omitted(_) | Item::End => {}
+            Item::Omitted(_) | Item::End => {}
         }
         Ok(())
     }
@@ -181,8 +169,24 @@ impl Importer {
         }
     }
 
-    async fn import_registry(&mut self, exported: &[u8]) -> Result<(), PartError> {
-        Err(format!("this build cannot read these {} bytes", exported.len()).into())
+    async fn import_registry(&mut self, piece: &[u8], is_last: bool) -> Result<(), PartError> {
+        if self.registry_pieces.len() > MAX_REGISTRY_BYTES {
+            return Err(format!("its datasets and models take more than {MAX_REGISTRY_BYTES} bytes").into());
+        }
+        self.registry_pieces.extend_from_slice(piece);
+        if !is_last {
+            return Ok(());
+        }
+
+        let exported = std::mem::take(&mut self.registry_pieces);
+        let imported = registry::import(self.node.registry(), &exported).await?;
+        if imported.without_files > 0 {
+            self.state.warnings.push(format!(
+                "the files of {} of {} versions are not in this export; import those of the other members too",
+                imported.without_files, imported.versions
+            ));
+        }
+        Ok(())
     }
 
     /// Pins the stand-ins whose roots nothing keeps, and returns their number.

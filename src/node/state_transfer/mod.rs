@@ -26,7 +26,10 @@ use crate::{base::Cid, cluster::catalog::Entry, metadata::RecordPage, names::Exp
 enum Item {
     Records(RecordPage),
     /// A piece of the registry's own export.
-    Registry(Bytes),
+    Registry {
+        piece: Bytes,
+        is_last: bool,
+    },
     Requests(Vec<Entry>),
     Name(ExportedName),
     Holds(Vec<ExportedHold>),
@@ -64,7 +67,7 @@ impl StateCounts {
         let mut counts = self.clone();
         match item {
             Item::Records(page) => counts.records += page.records(),
-            Item::Registry(_) => counts.registry = true,
+            Item::Registry { is_last, .. } => counts.registry = *is_last,
             Item::Requests(entries) => counts.pin_requests += entries.len() as u64,
             Item::Name(_) => counts.names += 1,
             Item::Holds(_) | Item::Omitted(_) | Item::Failed(_) | Item::End => {}

@@ -12,10 +12,8 @@ pub(crate) enum OwnerKind {
     Pin,
     /// A lone node's requests of the Pinning Service API, by their CID.
     Request,
-    /// A version of a dataset or model on a lone node.
+    /// A version of a dataset or model: on a lone node, or on its pusher until the cluster has its copies.
     Version,
-    /// A version that this member has pushed to its cluster.
-    Push,
     /// The output of an attempt that the cluster has not accepted yet, by task and fence.
     Attempt,
     /// The accepted output of a task, by task and fence.
@@ -34,10 +32,9 @@ pub(crate) enum OwnerKind {
 
 impl OwnerKind {
     /// The kinds that have a [`prefix`](OwnerKind::prefix).
-    const PREFIXED: [OwnerKind; 7] = [
+    const PREFIXED: &[OwnerKind] = &[
         OwnerKind::Request,
         OwnerKind::Version,
-        OwnerKind::Push,
         OwnerKind::Attempt,
         OwnerKind::TaskResult,
         OwnerKind::LocalResult,
@@ -50,7 +47,6 @@ impl OwnerKind {
             OwnerKind::Request => "pinning:",
             // Users of the library may have stored plainer prefixes, such as `version:`.
             OwnerKind::Version => "registry-version:",
-            OwnerKind::Push => "registry-push:",
             OwnerKind::Attempt => "task:",
             OwnerKind::TaskResult => "cluster:",
             OwnerKind::LocalResult => "here:",
@@ -65,7 +61,6 @@ impl OwnerKind {
             OwnerKind::Pin => "pin",
             OwnerKind::Request => "pinning_request",
             OwnerKind::Version => "version",
-            OwnerKind::Push => "pushed_version",
             OwnerKind::Attempt => "task_attempt",
             OwnerKind::TaskResult => "task_result",
             OwnerKind::LocalResult => "local_task_result",
@@ -88,7 +83,7 @@ impl OwnerKind {
 
     /// Whether an export has the owner too. An import turns the other promises into pins.
     pub(crate) fn is_exported(self) -> bool {
-        matches!(self, OwnerKind::Request | OwnerKind::Version | OwnerKind::Push | OwnerKind::Library)
+        matches!(self, OwnerKind::Request | OwnerKind::Version | OwnerKind::Library)
     }
 
     /// Whether such a hold ends with the work that made it.
@@ -118,7 +113,8 @@ impl Owner {
     /// The reverse of [`Owner::key`].
     pub(crate) fn from_key(key: &str) -> Owner {
         OwnerKind::PREFIXED
-            .into_iter()
+            .iter()
+            .copied()
             .find_map(|kind| Some(Owner::new(kind, key.strip_prefix(kind.prefix())?)))
             .unwrap_or_else(|| Owner::new(OwnerKind::Library, key))
     }
@@ -189,7 +185,6 @@ mod tests {
             ("cluster:a:1", OwnerKind::TaskResult),
             ("here:a", OwnerKind::LocalResult),
             ("registry-version:model:a@1", OwnerKind::Version),
-            ("registry-push:model:a@1", OwnerKind::Push),
             ("version:1", OwnerKind::Library),
             ("pin", OwnerKind::Library),
         ] {

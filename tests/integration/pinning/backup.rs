@@ -143,6 +143,7 @@ fn damaged_state_is_reported_and_its_content_is_kept() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run slow runs it"]
 fn a_cluster_comes_back_after_all_its_machines_are_lost() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
@@ -171,7 +172,7 @@ fn a_cluster_comes_back_after_all_its_machines_are_lost() {
     ok("new-worker", "repo import worker.export");
     run(&master, &format!("cluster remove {lost_worker}"));
 
-    until("all pins have their copies", || listed(&master, "--state replicated") == listed(&master, ""));
+    until("all pins have their copies", || listed(&master, "--state pinned") == listed(&master, ""));
     for node in [&master, &worker] {
         for cid in own_pins(node).lines() {
             node.ok(&["pin", "rm", cid]);
