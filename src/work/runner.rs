@@ -462,6 +462,11 @@ impl DataPlane for TaskRunner {
     fn roots_above(&self, cid: Cid) -> BoxFuture<'static, Option<Vec<Cid>>> {
         let content = self.content.clone();
         Box::pin(async move {
+            // Most members can answer without a walk.
+            if !content.repo().blocks().has(&cid).await.ok()? {
+                return Some(Vec::new());
+            }
+
             let mut holds = content.holds_above(cid).await.ok()?;
             holds.retain(|hold| matches!(hold.owner.kind, OwnerKind::ClusterCopy | OwnerKind::TaskResult));
             Some(holds.into_iter().map(|hold| hold.root).collect())
