@@ -107,19 +107,13 @@ pub(super) async fn statuses(
             Entry::Vacant(new) => new.insert(holders_of(tracker, Group::of(&id))?),
         };
         let mut status = by_reports(holders, copies, &id, &pin);
+        for (id, former) in &former {
+            add_former_copies(&mut status, status_of(tracker, id, former)?);
+        }
         for (at, holder) in holders.iter().enumerate().filter(|(at, _)| status.replicas[*at].state == "copying") {
             let (positions, pins) = open.entry(holder.peer).or_default();
             positions.push((out.len(), at, holder.report.as_ref().is_some_and(|report| report.open < FEW as u64)));
             pins.push((id, pin.index.max(holder.since)));
-        }
-        // While its numbers change, the former holders may have the only copies.
-        for (id, former) in &former {
-            for copy in status_of(tracker, id, former)?.replicas {
-                if copy.state == "pinned" && status.replicas.iter().all(|listed| listed.node != copy.node) {
-                    let reason = Some("until the copies for the pin's new numbers are complete".into());
-                    status.replicas.push(ReplicaStatus { reason, ..copy });
-                }
-            }
         }
         out.push((pin, status));
     }
@@ -136,6 +130,20 @@ pub(super) async fn statuses(
         }
     }
     Ok(out)
+}
+
+/// While a pin's numbers change, the copies for its former numbers count too. They may be the only ones.
+fn add_former_copies(status: &mut PinStatus, former: PinStatus) {
+    for copy in former.replicas.into_iter().filter(|copy| copy.state == "pinned") {
+        match status.replicas.iter_mut().find(|listed| listed.node == copy.node) {
+            Some(listed) if listed.state == "copying" => *listed = copy,
+            Some(_) => {}
+            None => {
+                let reason = Some("until the copies for the pin's new numbers are complete".into());
+                status.replicas.push(ReplicaStatus { reason, ..copy });
+            }
+        }
+    }
 }
 
 /// A holder's states of these pins; none if it does not answer, or runs an earlier release.
