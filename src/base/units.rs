@@ -1,4 +1,4 @@
-//! Sans-IO: parses sizes and durations.
+//! Sans-IO: parses sizes and durations, and prints sizes.
 
 use std::time::Duration;
 
@@ -30,6 +30,23 @@ pub fn read_size(text: &str) -> Option<u64> {
     let number: f64 = number.parse().ok()?;
     let bytes = number * unit as f64;
     (bytes < u64::MAX as f64).then_some(bytes.round() as u64)
+}
+
+/// A number of bytes with a unit, such as `1.2 MiB`.
+pub fn format_size(n: u64) -> String {
+    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
+    match n {
+        1 => return "1 byte".into(),
+        0..1024 => return format!("{n} bytes"),
+        _ => {}
+    }
+    let mut value = n as f64 / 1024.0;
+    let mut unit = 0;
+    while value >= 1024.0 && unit + 1 < UNITS.len() {
+        value /= 1024.0;
+        unit += 1;
+    }
+    format!("{value:.1} {}", UNITS[unit])
 }
 
 /// Parses `500ms`, `1.5s`, `7d`, Go's `1m30s`, or a bare number of seconds.

@@ -32,7 +32,7 @@ use std::{
     path::Path,
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -58,7 +58,7 @@ pub(crate) use api::{
     founding::Enrolment,
 };
 pub(crate) use api::{catalog, holds};
-pub(crate) use api::{changes, job_leader, versions};
+pub(crate) use api::{changes, job_leader, space, versions};
 pub use compat::{plan, replication, rpc, session};
 pub use error::ClusterError;
 pub(crate) use founding::{FoundingOptions, read_secrets};
@@ -96,6 +96,8 @@ struct Inner {
     founds_itself: AtomicBool,
     role: watch::Sender<Option<Role>>,
     published: Mutex<Published>,
+    /// Until when new pins are not measured, in milliseconds since boot.
+    measures_paused_until: AtomicU64,
 }
 
 #[derive(Default)]
@@ -145,6 +147,7 @@ impl Cluster {
                 founds_itself: AtomicBool::new(false),
                 role: watch::Sender::new(None),
                 published: Mutex::default(),
+                measures_paused_until: AtomicU64::new(0),
             }),
         };
         if let Some(file) = member_file::load(cluster.inner.parts.repo.dir())? {

@@ -1,4 +1,4 @@
-//! The settings of a node's copies: its zone, and the scrub.
+//! The settings of a node's copies: its zone, the scrub, and reclaiming.
 
 use std::time::Duration;
 
@@ -10,11 +10,18 @@ pub(crate) struct PinOptions {
     /// Bytes a second; 0 turns the scrub off.
     pub scrub_rate: u64,
     pub scrub_interval: Duration,
+    /// The grace time of released blocks.
+    pub reclaim_after: Duration,
 }
 
 impl Default for PinOptions {
     fn default() -> Self {
-        PinOptions { zone: None, scrub_rate: 8 << 20, scrub_interval: Duration::from_secs(7 * 24 * 3_600) }
+        PinOptions {
+            zone: None,
+            scrub_rate: 8 << 20,
+            scrub_interval: Duration::from_secs(7 * 24 * 3_600),
+            reclaim_after: Duration::from_secs(3_600),
+        }
     }
 }
 
@@ -25,6 +32,7 @@ impl Settings {
             zone: if let Value::Text(zone) = self.get("node.zone") { Some(zone) } else { None },
             scrub_rate: number("storage.scrub_rate"),
             scrub_interval: Duration::from_millis(number("storage.scrub_interval")),
+            reclaim_after: Duration::from_millis(number("storage.reclaim_after")),
         }
     }
 }

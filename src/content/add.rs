@@ -230,6 +230,8 @@ impl Content {
         }
         if options.pin {
             self.repo.pins().add(root, PinKind::Recursive, options.pin_name.clone()).await?;
+        } else if options.hold.is_none() {
+            self.list_added(&[*root]).await?;
         }
         self.announce(root).await;
         Ok(())

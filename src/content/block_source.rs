@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -22,7 +22,10 @@ use crate::{
     base::{Block, Cid, Codec, Kind, cid, heavy},
     dag::{self, DagError, ImportParams, dir::DirBuilder, pb::PbNode},
     exchange::{Exchange, Session},
-    store::{Blocks, ReaderId, StoreError},
+    store::{
+        Blocks, ReaderId, StoreError,
+        pins::{Pins, RootList, RootState},
+    },
 };
 
 /// How long peers may take to replace a block that is damaged in the archive.
@@ -52,6 +55,14 @@ pub(crate) struct BlockSource {
     fetched: Option<Arc<(AtomicU64, u64)>>,
     /// Set if fetched blocks go to the disk cache in place of the store.
     reader: Option<ReaderId>,
+    listing: Option<Arc<Listing>>,
+}
+
+/// Where the root is listed once a block of it is fetched into the store.
+struct Listing {
+    pins: Pins,
+    list: RootList,
+    is_done: AtomicBool,
 }
 
 impl BlockSource {
@@ -63,7 +74,36 @@ impl BlockSource {
         request: Option<Arc<str>>,
     ) -> Self {
         let (session, throttle, prefetch, fetched) = Default::default();
-        BlockSource { blocks, exchange, session, root, timeout, request, throttle, prefetch, fetched, reader: None }
+        BlockSource {
+            blocks,
+            exchange,
+            session,
+            root,
+            timeout,
+            request,
+            throttle,
+            prefetch,
+            fetched,
+            reader: None,
+            listing: None,
+        }
+    }
+
+    /// The same source, which lists its root when it first stores a block.
+    pub(super) fn listing_in(self, pins: &Pins, list: Option<RootList>) -> Self {
+        let listing = list.map(|list| Arc::new(Listing { pins: pins.clone(), list, is_done: AtomicBool::new(false) }));
+        BlockSource { listing, ..self }
+    }
+
+    async fn list_root(&self) {
+        if let Some(listing) = &self.listing
+            && self.reader.is_none()
+            && self.root != Cid::default()
+            && !listing.is_done.swap(true, Ordering::Relaxed)
+            && let Err(error) = Box::pin(listing.pins.list_root(listing.list, self.root, RootState::Normal)).await
+        {
+            tracing::warn!(%error, "the roots of fetched content cannot be listed");
+        }
     }
 
     /// The same source for a caller that only passes the bytes on, and relies on no block being stored.
@@ -125,7 +165,7 @@ impl BlockSource {
             Ok(None) if self.blocks.disk_cache().is_some() => Box::pin(self.get_by_cache(cid, declared)).await?,
             Ok(None) => self.fetch(cid, declared).await?,
             Err(damage @ StoreError::Tier { kind: Kind::Corrupt, .. }) => {
-                let hasty = BlockSource { timeout: self.timeout.min(REPAIR_TIMEOUT), ..self.clone() };
+                let hasty = BlockSource { timeout: self.timeout.min(REPAIR_TIMEOUT), listing: None, ..self.clone() };
                 Box::pin(hasty.fetch(cid, declared)).await.map_err(|_| damage)?
             }
             Err(error) => return Err(error.into()),
@@ -170,6 +210,7 @@ impl BlockSource {
         }
         heavy::step(dag::decoding_cost(cid, bytes)).await;
         let block = dag::with_links(Block::verify(*cid, bytes.clone())?, dag::links(cid, bytes).ok())?;
+        self.list_root().await;
         match self.blocks.put(vec![block]).await {
             Err(StoreError::Limit { .. } | StoreError::Full { .. }) if self.exchange.is_some() => Ok(()),
             stored => Ok(stored?),
@@ -202,6 +243,7 @@ impl BlockSource {
             Some(throttle) => Box::pin(throttle.run(declared, fetch)).await?,
             None => fetch.await?,
         };
+        self.list_root().await;
         if let Some(&(ref fetched, limit)) = self.fetched.as_deref() {
             let count = fetched.fetch_add(bytes.len() as u64, Ordering::Relaxed) + bytes.len() as u64;
             if count > limit {

@@ -65,6 +65,9 @@ impl Content {
     /// Makes stored blocks durable, pins them if requested, and announces them.
     pub(crate) async fn commit_blocks(&self, cids: &[Cid], pin: bool) -> Result<(), ContentError> {
         self.repo.blocks().sync().await?;
+        if !pin {
+            self.list_added(cids).await?;
+        }
         let commit = |cid: Cid| async move {
             if pin {
                 self.pin(&cid, PinKind::Recursive, None).await?;

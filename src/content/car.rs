@@ -190,6 +190,7 @@ impl CarImport {
     /// from garbage collection until they are pinned.
     pub async fn finish(self) -> Result<(Vec<Cid>, AddGuard), ContentError> {
         self.content.repo.blocks().sync().await?;
+        self.content.list_added(&self.roots).await?;
         Ok((self.roots, self.adding))
     }
 }

@@ -49,6 +49,7 @@ impl Content {
             }
         };
         self.repo.blocks().put(blocks).await?;
+        self.without_syncs().list_added(&[root.0]).await?;
         Ok(root)
     }
 }

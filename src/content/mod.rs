@@ -14,11 +14,13 @@ mod car;
 mod car_tests;
 mod cid_set;
 mod compat;
+mod copier;
 mod dag_walk;
 mod dagnode;
 mod directory;
 mod entry_sorter;
 mod error;
+mod estimate;
 mod extract;
 #[cfg(test)]
 mod extract_tests;
@@ -41,6 +43,7 @@ mod pins;
 #[cfg(test)]
 mod pins_tests;
 mod prefetch;
+mod purpose;
 mod read;
 mod refs;
 pub mod repo_transfer;
@@ -65,8 +68,10 @@ pub(crate) use block_source::{Sender, channel_stream, stream_closed};
 pub use blocks::BlockFormat;
 pub use car::{CarImport, ExportOptions, ImportStats};
 pub(crate) use cid_set::CidSet;
+pub(crate) use copier::{Copier, CopyFailure};
 pub use dagnode::{DagStat, DagStats, Resolved};
 pub use error::ContentError;
+pub(crate) use estimate::Counted;
 pub use extract::{extract, extract_tar};
 pub use fs_walk::{WalkEvent, WalkOptions, Walker, root_of};
 pub use ignore_rules::IgnoreRules;
@@ -79,6 +84,7 @@ pub use options::{
 };
 pub use pins::PinProgress;
 pub(crate) use prefetch::PrefetchBudget;
+pub(crate) use purpose::Purpose;
 pub use refs::{Reference, RefsOptions};
 pub use stat::NodeStat;
 pub use tar::TarMetadata;
@@ -111,6 +117,7 @@ pub struct Content {
     throttle: Option<Arc<Throttle>>,
     /// Whether blocks are synced that get no pin and no hold.
     syncs: bool,
+    purpose: Purpose,
     files: Arc<mfs::TreeState>,
     collection_lock: gc::CollectionLock,
     sweep_lock: gc::SweepLock,
@@ -131,6 +138,7 @@ impl Content {
             request,
             throttle: None,
             syncs: true,
+            purpose: Purpose::User,
             files,
             collection_lock,
             sweep_lock,
@@ -190,6 +198,7 @@ impl Content {
             self.request.clone(),
         )
         .with_throttle(self.throttle.clone())
+        .listing_in(self.repo.pins(), self.purpose.list_of_fetched())
     }
 
     /// Adds a file, a symbolic link or, when `recursive`, a folder of the local file system. Syncs and pins once at the

@@ -104,11 +104,13 @@ impl Content {
         if let Some(cid) = cid {
             let blocks = self.repo.blocks();
             let outcome = match repair {
-                Repair::Heal(limit) => match self.with_timeout(limit).block_get(&cid).await {
-                    Ok(_) if blocks.has(&cid).await? => Ok(", healed"),
-                    Ok(_) => Err(", failed to heal (it was fetched and could not be stored)".to_owned()),
-                    Err(error) => Err(format!(", failed to heal ({error})")),
-                },
+                Repair::Heal(limit) => {
+                    match self.for_purpose(super::Purpose::Repair).with_timeout(limit).block_get(&cid).await {
+                        Ok(_) if blocks.has(&cid).await? => Ok(", healed"),
+                        Ok(_) => Err(", failed to heal (it was fetched and could not be stored)".to_owned()),
+                        Err(error) => Err(format!(", failed to heal ({error})")),
+                    }
+                }
                 Repair::Drop => Ok(""),
                 Repair::Nothing => Err(String::new()),
             };

@@ -45,7 +45,7 @@ pub use self::{
 use crate::{
     base::{Cid, Tasks, random},
     cluster::{Cluster, TaskId},
-    content::{AddOptions, Content, ContentError, EntryKind},
+    content::{AddOptions, Content, ContentError, EntryKind, Purpose},
     dag::{DagPath, ImportParams, read::DirEntry},
     names::{ContentPath, Names},
     net::Net,
@@ -84,7 +84,8 @@ impl Jobs {
     ) -> Self {
         let (stopping, stages) = Default::default();
         let jobs = Jobs { content, names, cluster, runner, import, tasks: tasks.clone(), stopping, stages };
-        tasks.spawn("detached jobs", Box::pin(leader::serve(jobs.clone())));
+        let detached = Jobs { content: jobs.content.for_purpose(Purpose::Job), ..jobs.clone() };
+        tasks.spawn("detached jobs", Box::pin(leader::serve(detached)));
         tasks.spawn("jobs over pubsub", Box::pin(topics::serve(jobs.cluster.clone(), net)));
         jobs
     }

@@ -82,7 +82,8 @@ impl Pinning {
             Some(name) => self.names.local().fresh().get(name).await.ok().map(|record| record.bytes().clone()),
             None => None,
         };
-        Ok(Target { cid: self.content.resolve_path(&resolved.path).await?.cid, record, ttl: resolved.ttl })
+        let content = self.content.for_purpose(crate::content::Purpose::Cluster);
+        Ok(Target { cid: content.resolve_path(&resolved.path).await?.cid, record, ttl: resolved.ttl })
     }
 
     /// The IPNS name of a path, or the one that its DNSLink points to.

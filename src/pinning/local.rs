@@ -17,7 +17,7 @@ use crate::{
         catalog::{Catalog, Change, Entry, Progress, RequestPage, RequestQuery, Writer},
         state::{KvTables, Overlay, Row, StateError, StateRead, tables},
     },
-    content::{Content, PinProgress},
+    content::{Content, Copier, CopyFailure, PinProgress, Purpose},
     net::Net,
     store::{
         Batch, Durability,
@@ -48,6 +48,7 @@ impl StateRead for Rows {
 
 pub(super) struct LocalRequests {
     content: Content,
+    copier: Copier,
     net: Net,
     cluster: Cluster,
     rows: Rows,
@@ -60,7 +61,8 @@ pub(super) struct LocalRequests {
 impl LocalRequests {
     pub fn new(content: Content, net: Net, cluster: Cluster) -> Self {
         let (rows, (writing, holding, changed)) = (Rows(KvTables(content.repo().state().clone())), Default::default());
-        LocalRequests { content: content.with_timeout(BLOCK_LIMIT), net, cluster, rows, writing, holding, changed }
+        let content = content.for_purpose(Purpose::Cluster).with_timeout(BLOCK_LIMIT);
+        LocalRequests { copier: Copier::new(&content), content, net, cluster, rows, writing, holding, changed }
     }
 
     pub fn catalog(&self) -> Catalog<'_> {
@@ -99,7 +101,8 @@ impl LocalRequests {
         let origins = entry.request.iter().flat_map(|request| request.origins.clone()).collect();
         self.net.peers().connect_all(origins).await.into_iter().for_each(|peer| self.content.hint(&entry.cid, peer));
         let (repo, fetched) = (self.content.repo(), PinProgress::default());
-        let _until_held = (self.content.hold(entry.cid).await?, repo.blocks().adding());
+        let _until_held = self.content.hold(entry.cid).await?;
+        let quota = std::future::ready(self.catalog().allowance(entry)?);
         let unwanted = async {
             while self.catalog().get(&entry.id)?.is_some() && fetched.bytes() <= self.catalog().allowance(entry)? {
                 tokio::time::sleep(CHECK).await;
@@ -107,15 +110,21 @@ impl LocalRequests {
             Ok::<_, PinningError>(())
         };
         let (is_complete, error) = tokio::select! {
-            result = self.content.fetch_counted(&entry.cid, &fetched) => (result.is_ok(), result.err().map(|e| e.to_string())),
+            result = self.copier.fetch(entry.cid, quota, &fetched) => (result.is_ok(), result.err()),
             result = unwanted => result.map(|()| (false, None))?,
         };
         let _holding = self.holding.read().await;
         if is_complete && self.catalog().keeps(&entry.cid)? {
             repo.pins().hold_for(&Owner::new(OwnerKind::Request, entry.cid), &entry.cid).await?;
+            repo.pins().unlist_copy(entry.cid)?;
             self.content.announce_later(&entry.cid).await;
         }
-        Ok(Progress { is_complete, bytes: fetched.bytes(), error })
+
+        let bytes = match error {
+            Some(CopyFailure::OverQuota { bytes }) => bytes,
+            _ => fetched.bytes(),
+        };
+        Ok(Progress { is_complete, bytes, error: error.map(|error| error.to_string()) })
     }
 
     /// Ends the hold on a root unless a request keeps it, or the cluster that took the request has yet to copy it.
@@ -132,7 +141,8 @@ impl LocalRequests {
         let _releasing = self.holding.write().await;
         let is_unused = !self.catalog().keeps(&root)?;
         if is_unused {
-            self.content.repo().pins().release_for(&Owner::new(OwnerKind::Request, root)).await?;
+            self.content.repo().pins().release_and_reclaim(&Owner::new(OwnerKind::Request, root)).await?;
+            self.content.repo().blocks().end_generation();
         }
         Ok(is_unused)
     }

@@ -1,5 +1,5 @@
 //! Looks after pins while a node runs: requests of the Pinning Service API, followed names, updates that wait for their
-//! copies, the scrub; and [`remote`], the client of other pinning services.
+//! copies, the scrub, reclaiming; and [`remote`], the client of other pinning services.
 //!
 //! The HTTP API calls it. Invariants: a request is durable before it is acknowledged; content that an update or a
 //! replacement supersedes stays until its successor is stored. Start with `requests.rs`, which uses the cluster's catalog
@@ -9,6 +9,7 @@ mod duties;
 mod error;
 mod follow;
 mod local;
+mod reclaimer;
 pub mod remote;
 mod requests;
 mod schedule;
@@ -44,6 +45,8 @@ impl Pinning {
         tasks: &Tasks,
     ) -> Arc<Pinning> {
         tasks.spawn("scrub", scrub::Scrub::new(content.clone(), &net, &options).run());
+        let reclaimer = reclaimer::Reclaimer::new(content.clone(), cluster.clone(), options.reclaim_after);
+        tasks.spawn("reclaiming", reclaimer.run());
         tasks.spawn("zone and capacity", duties::publish_site(cluster.clone(), options.zone));
         let local = LocalRequests::new(content.clone(), net.clone(), cluster.clone());
         let pinning = Arc::new(Pinning { content, names, net, cluster, local });

@@ -14,8 +14,8 @@ use std::{
 };
 
 use futures::{
-    FutureExt,
-    future::{OptionFuture, join_all},
+    FutureExt, TryStreamExt,
+    future::{OptionFuture, join_all, ready},
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -24,23 +24,24 @@ use super::{Registry, TaskContext, TaskResult, WorkError, process, suspension::S
 use crate::{
     base::{Cid, Codec, PeerId, alongside, time},
     cluster::{
-        Assignment, BoxFuture, ClusterId, CopyError, DataPlane, Fence, Outcome, SUSPENDED, TaskId, TaskOutcome,
-        TaskOutput, TaskSpec,
+        Assignment, BoxFuture, ClusterError, ClusterId, CopyError, DataPlane, Fence, Outcome, SUSPENDED, TaskId,
+        TaskOutcome, TaskOutput, TaskSpec,
         model::{
             handlers::{BYTES, HandlerInfo, Invocation},
             needs::{FEATURE, Feature, Needs},
             spec::{BULK, IN_JOB, NEAR},
+            storage,
         },
         settings::ClusterKey,
     },
     config::cluster_keys,
-    content::{CONCURRENT_PINS, Content, ContentError, PrefetchBudget, Throttle},
+    content::{
+        CONCURRENT_PINS, Content, ContentError, Copier, CopyFailure, Counted, PinProgress, PrefetchBudget, Purpose,
+        Throttle,
+    },
     dag::pb::PbNode,
-    store::pins::{Owner, OwnerKind},
+    store::pins::{HoldGuard, Owner, OwnerKind},
 };
-
-/// Pins of more than one block that are copied at once; each wants many blocks.
-const COPIED_DAGS: usize = 8;
 
 /// Runs task attempts on this node's content. Cheap to clone.
 #[derive(Clone)]
@@ -53,13 +54,15 @@ pub struct TaskRunner {
     labels: Arc<[Feature]>,
     /// The bandwidth limit for copies of the cluster's pins.
     copies: Arc<Throttle>,
-    /// A permit for each of the [`COPIED_DAGS`].
-    copied_dags: Arc<Semaphore>,
+    copier: Arc<Copier>,
     /// Slots of tasks that run without a cluster.
     here: Arc<Semaphore>,
     /// For the inputs of attempts that wait for a slot.
     prefetches: PrefetchBudget,
 }
+
+/// The cluster in the spec of a task that runs without one.
+const NO_CLUSTER: ClusterId = ClusterId([0; 32]);
 
 fn boot_ms() -> u64 {
     time::since_boot().as_millis() as u64
@@ -80,6 +83,7 @@ impl TaskRunner {
     pub fn new(content: Content, registry: Registry, capacity: u32) -> Self {
         let (registry, copies, capacity) = (Arc::new(registry), Arc::new(Throttle::unlimited()), capacity.max(1));
         let here = Arc::new(Semaphore::new(capacity as usize));
+        let copier = Arc::new(Copier::new(&content.with_throttle(copies.clone())));
         TaskRunner {
             content,
             registry,
@@ -87,7 +91,7 @@ impl TaskRunner {
             suspensions: Arc::default(),
             labels: Arc::default(),
             copies,
-            copied_dags: Arc::new(Semaphore::new(COPIED_DAGS)),
+            copier,
             here,
             prefetches: PrefetchBudget::default(),
         }
@@ -113,7 +117,7 @@ impl TaskRunner {
         input: Option<Cid>,
         params: BTreeMap<String, String>,
     ) -> Result<TaskResult, WorkError> {
-        let (author, cluster) = (self.peer(), ClusterId([0; 32]));
+        let (author, cluster) = (self.peer(), NO_CLUSTER);
         let (needs, program) = (Needs::of(&params).unwrap_or_default(), self.registry.program(&kind));
         let cores = needs.amounts().find(|(name, _)| *name == "cores").map_or(1, |(_, cores)| cores);
         let slots = cores.clamp(1, self.capacity.into()) as u32;
@@ -183,12 +187,14 @@ impl TaskRunner {
         spec.params.retain(|name, _| ![NEAR, BULK, BYTES].contains(&name.as_str()));
         // These protect from garbage collection: the blocks that it adds or fetches, and its input.
         let adding = Arc::new(Mutex::new(Some(self.content.repo().blocks().adding())));
-        let _input = self.content.hold_all(spec.input.as_slice()).await?;
+        let content = self.content_for(&spec);
+        let read: Vec<Cid> = spec.input.into_iter().chain(invocation.program).collect();
+        let _read = content.hold_all(&read).await?;
         // The handler's threads must also stop when this future is dropped, as at the end of a membership.
         let cancel = cancel.child_token();
         let dropped = cancel.clone().drop_guard();
         let context = TaskContext {
-            content: self.content.clone(),
+            content: content.clone(),
             task,
             fence,
             kind: spec.kind.clone(),
@@ -217,12 +223,12 @@ impl TaskRunner {
         self.check_version(&spec.kind, &invocation).await?;
         if let Some(cid) = &result.cid {
             let repo = self.content.repo();
-            let _until_stored = self.content.hold(*cid).await?;
+            let _until_stored = content.hold(*cid).await?;
             // `TaskContext::output` may have done this.
             if !repo.pins().is_held(owner, cid).map_err(ContentError::from)? {
                 if repo.blocks().disk_cache().is_some() {
                     // The result may link to blocks that the handler has only read.
-                    Box::pin(self.content.fetch(cid)).await?;
+                    Box::pin(content.fetch(cid)).await?;
                 }
                 repo.blocks().sync().await.map_err(ContentError::from)?;
                 repo.pins().hold_for(owner, cid).await.map_err(ContentError::from)?;
@@ -233,6 +239,23 @@ impl TaskRunner {
             }
         }
         Ok(result)
+    }
+
+    /// What a task fetches is reclaimed, unless it runs for this node's own user.
+    fn content_for(&self, spec: &TaskSpec) -> Content {
+        self.content.for_purpose(if spec.cluster == NO_CLUSTER { Purpose::User } else { Purpose::Cluster })
+    }
+
+    /// Makes this member's copy of a cluster pin.
+    async fn copy(&self, owner: Owner, root: Cid, quota: BoxFuture<'static, u64>) -> Result<(), CopyFailure> {
+        let pins = self.content.repo().pins();
+        let _until_stored = self.content.for_purpose(Purpose::Cluster).hold(root).await?;
+        self.copier.fetch(root, quota, &PinProgress::default()).await?;
+
+        pins.hold_for(&owner, &root).await.map_err(ContentError::from)?;
+        pins.unlist_copy(root).map_err(ContentError::from)?;
+        self.content.announce_later(&root).await;
+        Ok(())
     }
 
     /// The author may have content without announcing it, as a part of a folder. That of a detached job may be gone.
@@ -275,7 +298,14 @@ impl TaskRunner {
     }
 
     async fn release(&self, owner: &Owner) {
-        if let Err(error) = self.content.repo().pins().release_for(owner).await {
+        let repo = self.content.repo();
+        let released = match owner.kind {
+            OwnerKind::LocalResult => repo.pins().release_for(owner).await,
+            _ => repo.pins().release_and_reclaim(owner).await,
+        };
+        repo.blocks().end_generation();
+
+        if let Err(error) = released {
             tracing::warn!(%owner, %error, "a hold of the cluster could not be released");
         }
     }
@@ -360,7 +390,7 @@ impl DataPlane for TaskRunner {
         let is_read = |_: &Cid| self.registry.get(&spec.kind).is_ok_and(|handler| handler.reads_whole_input());
         let Some(input) = spec.input.filter(is_read) else { return Box::pin(async {}) };
         self.hint_author(&input, spec);
-        let (content, budget) = (self.content.clone(), self.prefetches.clone());
+        let (content, budget) = (self.content_for(spec), self.prefetches.clone());
         Box::pin(async move {
             if let Err(error) = content.prefetch(input, &budget).await {
                 tracing::debug!(%input, %error, "a task's input is not prefetched; its attempt fetches it");
@@ -400,17 +430,47 @@ impl DataPlane for TaskRunner {
     }
 
     fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), CopyError>> {
-        let failed = |error: ContentError| CopyError { full: error.is_full(), reason: error.to_string() };
-        let (content, dags) = (self.content.with_throttle(self.copies.clone()), self.copied_dags.clone());
+        self.keep_within(owner, cid, Box::pin(ready(u64::MAX)))
+    }
+
+    fn keep_within(
+        &self,
+        owner: String,
+        cid: Cid,
+        quota: BoxFuture<'static, u64>,
+    ) -> BoxFuture<'static, Result<(), CopyError>> {
+        let runner = self.clone();
         Box::pin(async move {
-            // Until the hold is written.
-            let _adding = content.repo().blocks().adding();
-            let has_links = content.has_links(&cid).await.map_err(failed)?;
-            let _permit = if has_links { dags.acquire().await.ok() } else { None };
-            content.keep(&Owner::from_key(&owner), cid).await.map_err(failed)?;
-            content.announce_later(&cid).await;
-            Ok(())
+            let copied = runner.copy(Owner::from_key(&owner), cid, quota).await;
+            copied.map_err(|failure| CopyError { full: failure.is_full(), reason: failure.to_string() })
         })
+    }
+
+    fn size_over_quota(&self, cid: Cid) -> Option<u64> {
+        self.copier.size_over_quota(&cid)
+    }
+
+    fn declared_size(&self, cid: Cid) -> BoxFuture<'static, Option<u64>> {
+        let content = self.content.for_purpose(Purpose::Cluster);
+        Box::pin(async move { content.declared_size(cid).await.ok() })
+    }
+
+    fn size_above(&self, cid: Cid, limit: u64) -> BoxFuture<'static, Option<u64>> {
+        let content = self.content.for_purpose(Purpose::Cluster);
+        Box::pin(async move {
+            let _held = content.hold(cid).await.ok()?;
+            content.size_above(cid, limit, Counted::All).await.ok()?
+        })
+    }
+
+    fn guard(&self, roots: Vec<Cid>) -> BoxFuture<'static, Result<Vec<HoldGuard>, ClusterError>> {
+        let content = self.content.clone();
+        Box::pin(async move { content.hold_all(&roots).await.map_err(storage) })
+    }
+
+    fn collect_garbage(&self) -> BoxFuture<'static, Result<u64, ClusterError>> {
+        let counting = self.content.collect().try_fold(0, |count, _| ready(Ok(count + 1)));
+        Box::pin(async move { counting.await.map_err(storage) })
     }
 
     fn member_keys(&self) -> &'static [ClusterKey] {

@@ -547,6 +547,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let added = text(&worker.json(&["cluster-add", &write(&at("flat"), "flat")]), "cid");
     assert_eq!(worker.json(&["cluster-status", &added])["cid"], added.as_str());
     run(worker, "cluster pin recover", &[]);
+    run(master, "cluster gc", &[]);
     run(worker, "why", &[&cid]);
     run(leecher, "cluster usage", &[]);
     run(worker, "cluster pin import", &[&write(&at("pinset"), format!(r#"{{"cid": "{added}", "name": "flat"}}"#))]);

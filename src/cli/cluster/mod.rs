@@ -1,5 +1,6 @@
 //! `cluster`: creates a cluster, shows its state, makes tokens and changes its members.
 
+mod gc;
 mod members;
 pub mod names;
 pub mod pins;
@@ -35,7 +36,10 @@ use crate::{
             AlertsReply, ClusterReply, ClusterResources, InitRequest, ListedToken, MemberReply, MemberResourcesReply,
             TokenReply, TokenRequest, TokensReply,
         },
-        rest::member_names::{Named, NamedStatus},
+        rest::{
+            cluster_gc::ClusterGcReply,
+            member_names::{Named, NamedStatus},
+        },
     },
 };
 
@@ -114,6 +118,13 @@ Examples:
         #[command(subcommand)]
         command: ClusterPinCommand,
     },
+    /// Collect garbage on all masters and workers; needs a master's daemon
+    #[command(after_help = json_help::<ClusterGcReply>("Runs 'repo gc' on each, so it also removes what users have added or fetched there without a pin.
+Exits with 1 if it fails on a member.
+
+Examples:
+  ipfs-kit cluster gc"))]
+    Gc,
     /// Show and change settings of the whole cluster
     #[command(after_help = "Examples:
   ipfs-kit cluster config show")]
@@ -219,6 +230,7 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
                 )
             })
         }
+        ClusterCommand::Gc => gc::run(client, context).await,
         ClusterCommand::Status { check } => status::run(check, client, context).await,
         ClusterCommand::Usage => usage::run(client, context).await,
         ClusterCommand::Peers => {

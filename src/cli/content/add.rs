@@ -134,7 +134,7 @@ pub struct StoreOptions {
     /// Name of the pins
     #[arg(long, value_name = "NAME")]
     pub pin_name: Option<String>,
-    /// Pin it in this node's cluster too, whose members copy it; --copies implies it
+    /// Pin it in this node's cluster too, or only there with --no-pin; --copies implies it
     #[arg(long, conflicts_with = "only_hash")]
     pub cluster: bool,
     #[command(flatten)]

@@ -338,19 +338,7 @@ pub async fn copy(reply: &mut Reply, mut progress: impl FnMut(u64)) -> Result<()
 
 /// A number of bytes with a unit, such as `1.2 MiB`.
 pub fn bytes(n: u64) -> String {
-    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
-    match n {
-        1 => return "1 byte".into(),
-        0..1024 => return format!("{n} bytes"),
-        _ => {}
-    }
-    let mut value = n as f64 / 1024.0;
-    let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    format!("{value:.1} {}", UNITS[unit])
+    crate::base::units::format_size(n)
 }
 
 /// The filter in `RUST_LOG`, unless that is unset, empty or invalid.

@@ -107,7 +107,12 @@ impl Cluster {
     pub(crate) async fn change_catalog(&self, change: Change) -> Result<(), ClusterError> {
         // The log keeps a limited number of ids, and this change names the state that it applies to.
         let id = if matches!(change, Change::Settle { .. }) { NO_ID } else { random::bytes() };
-        self.ask_catalog(CatalogRequest::Change { change, id }).await.map(drop)
+
+        let roots = super::space::given_roots(&change);
+        Box::pin(self.check_sizes(&roots)).await?;
+
+        let proposal = async move { self.ask_catalog(CatalogRequest::Change { change, id }).await.map(drop) };
+        self.giving(&roots, Box::pin(proposal)).await
     }
 
     pub(crate) async fn entry(&self, id: EntryId) -> Result<Option<Entry>, ClusterError> {

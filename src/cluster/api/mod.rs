@@ -15,6 +15,7 @@ mod pins;
 mod probes;
 mod recovery;
 mod settings;
+pub mod space;
 mod tasks;
 mod tokens;
 pub mod versions;

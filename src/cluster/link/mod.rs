@@ -15,6 +15,7 @@ pub mod registry_messages;
 pub mod rpc;
 pub mod server;
 pub mod session;
+pub mod space_messages;
 pub mod tables;
 pub mod worker_messages;
 

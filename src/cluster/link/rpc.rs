@@ -11,6 +11,7 @@ use super::catalog_messages::{CatalogRequest, CatalogResponse};
 use super::hold_messages::{self, HoldsRequest, HoldsResponse};
 use super::pin_messages::{CopiesRequest, CopiesResponse, HeldGroups, PinStatus, PinsPage, ReplicaReport};
 use super::registry_messages::{RegistryPage, RegistryRequest};
+use super::space_messages::{SpaceRequest, SpaceResponse};
 use super::worker_messages::{WorkerRequest, WorkerResponse};
 use crate::base::{Cid, Multiaddr, NodeId, PeerId, Role, cbor, frame, time};
 use crate::cluster::local::member_values::MemberValues;
@@ -149,6 +150,8 @@ pub enum RpcRequest {
     PinStatus(Cid),
     /// To the leader: all members try failed copies again.
     RetryPins,
+    /// About the disk space of members.
+    Space(SpaceRequest),
     /// About the names, labels and owners of pins.
     Catalog(Box<CatalogRequest>),
     /// About what keeps a root, and the space that it takes.
@@ -257,6 +260,7 @@ impl RpcRequest {
             RpcRequest::Join(_) | RpcRequest::Hello { .. } => &[PROTOCOL_1_1, PROTOCOL],
             RpcRequest::Members(_) => &[PROTOCOL_1_3],
             RpcRequest::Registry(_) => &[PROTOCOL_1_4],
+            RpcRequest::Space(_) => &[PROTOCOL_1_4],
             RpcRequest::Worker(_) => &[PROTOCOL_1_3],
             RpcRequest::Jobs { .. } => &[PROTOCOL_1_3],
             RpcRequest::Submit(_) | RpcRequest::Task(_) | RpcRequest::Outcome { .. } => &[PROTOCOL],
@@ -290,6 +294,7 @@ impl RpcRequest {
             RpcRequest::Replicas { .. } => "replicas",
             RpcRequest::PinStatus(_) => "pin_status",
             RpcRequest::RetryPins => "retry_pins",
+            RpcRequest::Space(_) => "space",
             RpcRequest::Catalog(_) => "catalog",
             RpcRequest::Holds(_) => "holds",
             RpcRequest::CopiesElsewhere(_) => "copies_elsewhere",
@@ -335,6 +340,7 @@ impl RpcRequest {
                     | RpcRequest::ChangePins { .. }
                     | RpcRequest::Pins { .. }
                     | RpcRequest::PinStatus(_)
+                    | RpcRequest::Space(_)
                     | RpcRequest::Catalog(_)
                     | RpcRequest::Holds(_)
                     | RpcRequest::Copies(_)
@@ -492,6 +498,8 @@ pub enum RpcResponse {
     },
     /// Answers [`RpcRequest::Copies`].
     Copies(CopiesResponse),
+    /// Answers [`RpcRequest::Space`].
+    Space(SpaceResponse),
     /// Answers [`RpcRequest::Catalog`].
     Catalog(Box<CatalogResponse>),
     /// Answers [`RpcRequest::Holds`].

@@ -7,10 +7,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::base::{Cid, PeerId};
 use crate::cluster::model::{
-    Fence, Outcome, TaskId, TaskSpec, handlers::HandlerInfo, reports::TaskOutput, setting::ClusterKey, timing::Timing,
+    ClusterError, Fence, Outcome, TaskId, TaskSpec, handlers::HandlerInfo, reports::TaskOutput, setting::ClusterKey,
+    timing::Timing,
 };
 use crate::net::Net;
-use crate::store::Repo;
+use crate::store::{Repo, pins::TemporaryPin};
 
 /// Options of [`Cluster::start`](crate::cluster::Cluster::start).
 #[derive(Clone)]
@@ -128,6 +129,47 @@ pub trait DataPlane: Send + Sync + 'static {
     fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), CopyError>> {
         let _ = (owner, cid);
         Box::pin(async { Err(CopyError { reason: "this node stores no content".into(), full: false }) })
+    }
+
+    /// As [`DataPlane::keep`], but refuses a DAG of more bytes than `quota` returns.
+    #[doc(hidden)]
+    fn keep_within(
+        &self,
+        owner: String,
+        cid: Cid,
+        _quota: BoxFuture<'static, u64>,
+    ) -> BoxFuture<'static, Result<(), CopyError>> {
+        self.keep(owner, cid)
+    }
+
+    /// The least size of a DAG that was refused for its quota.
+    #[doc(hidden)]
+    fn size_over_quota(&self, _cid: Cid) -> Option<u64> {
+        None
+    }
+
+    /// The size that the root of a DAG declares. Fetches the root.
+    #[doc(hidden)]
+    fn declared_size(&self, _cid: Cid) -> BoxFuture<'static, Option<u64>> {
+        Box::pin(async { None })
+    }
+
+    /// A size above `limit` that a DAG has at least; `None` if it may be smaller.
+    #[doc(hidden)]
+    fn size_above(&self, _cid: Cid, _limit: u64) -> BoxFuture<'static, Option<u64>> {
+        Box::pin(async { None })
+    }
+
+    /// Keeps the stored blocks of these DAGs, also from a garbage collection that is running.
+    #[doc(hidden)]
+    fn guard(&self, _roots: Vec<Cid>) -> BoxFuture<'static, Result<Vec<TemporaryPin>, ClusterError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Collects garbage, and returns the number of removed blocks.
+    #[doc(hidden)]
+    fn collect_garbage(&self) -> BoxFuture<'static, Result<u64, ClusterError>> {
+        Box::pin(async { Ok(0) })
     }
 
     /// Names a member that probably has `cid`, before [`DataPlane::keep`] is called for it.

@@ -37,7 +37,8 @@ pub async fn answer(
                 member.data.hint(cid, peer);
             }
             let unreadable = || refused(Kind::Corrupt, format!("the blocks of {cid} cannot be read"));
-            CatalogResponse::Measure(member.data.stored_bytes(cid).await.ok_or_else(unreadable)?)
+            let stored = member.data.stored_bytes(cid).await.ok_or_else(unreadable)?;
+            CatalogResponse::Measure(stored.max(member.data.size_over_quota(cid).unwrap_or(0)))
         }
         (_, None) => return Ok(member.link.redirect()),
         (CatalogRequest::Change { change, id }, Some(tracker)) => tracker.change(from, change, id).await?,

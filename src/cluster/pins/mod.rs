@@ -6,6 +6,7 @@
 //! [`leader`] decides the next holders of the [`groups`], and [`status`] and [`census`] tell which pins lack copies.
 //! [`superseded`] moves pins between pools, and [`server`] answers the calls of members. [`catalog`] and [`listing`] serve
 //! names, labels and owners; [`sites`] has the zones and capacities, and [`holds`] answers `why` and `cluster usage`.
+//! [`space`] tells what members may reclaim.
 
 mod audit;
 pub mod catalog;
@@ -23,6 +24,7 @@ mod replicas;
 pub mod replicator;
 pub mod server;
 mod sites;
+pub mod space;
 pub mod status;
 pub mod superseded;
 

@@ -180,6 +180,16 @@ impl Progress {
         out
     }
 
+    /// The pins that some member lists as missing or failed.
+    pub(super) fn open_pins(&self, now_ms: u64) -> BTreeSet<PinId> {
+        let mut open = BTreeSet::new();
+        for (_, report) in lock(&self.reports).values().filter(|(at, _)| now_ms.saturating_sub(*at) < VALID_MS) {
+            open.extend(report.missing.iter().copied());
+            open.extend(report.failed.iter().map(|(pin, _)| *pin));
+        }
+        open
+    }
+
     /// The members that have no space for a copy.
     pub fn full(&self, now_ms: u64) -> BTreeSet<NodeId> {
         let reports = lock(&self.reports);

@@ -40,6 +40,8 @@ pub struct Replicas {
     pub groups: BTreeMap<Group, u64>,
     missing: BTreeMap<PinId, Missing>,
     pub(super) queue: CopyQueue,
+    /// Whether a copy has failed for lack of space since copies were last dropped.
+    lacked_space: bool,
     pub retries: u64,
     pub log: u64,
     /// See [`ReplicaReport::orphans`]. After a switch of roles they may be the only copies.
@@ -63,6 +65,8 @@ impl Replicas {
         for pin in changed {
             if let Some(missing) = self.missing.get_mut(pin) {
                 missing.version = version;
+                // The caller who pinned it again waits for the new attempt.
+                missing.error.take_if(|error| error.full);
                 self.queue.push(*pin, version);
             }
         }
@@ -72,6 +76,13 @@ impl Replicas {
     pub fn release(&mut self, group: Group) {
         self.groups.remove(&group);
         self.missing_in(group).iter().for_each(|pin| self.remove(pin));
+    }
+
+    /// Ends the pauses of failed copies if one lacked space, which dropped copies have made.
+    pub fn retry_full(&mut self) {
+        if std::mem::take(&mut self.lacked_space) {
+            self.queue.retry_now();
+        }
     }
 
     /// How many pins are missing.
@@ -176,6 +187,7 @@ impl Replicas {
         }
         let retry_ms = result.and_then(Result::err).map(|CopyError { reason, full }| {
             missing.failures += 1;
+            self.lacked_space |= full;
             missing.error = Some(CopyError { reason: shortened(reason), full });
             let pause = RETRY.0 * 2u32.saturating_pow(missing.failures.min(10) - 1);
             now_ms + pause.min(RETRY.1).mul_f64(1.0 + jitter / 4.0).as_millis() as u64

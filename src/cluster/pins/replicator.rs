@@ -12,7 +12,7 @@ use futures::{
     stream::FuturesUnordered,
 };
 
-use super::{Replicator, audit, probe, replicas::Root};
+use super::{Replicator, audit, probe, replicas::Root, space};
 use crate::base::{Cid, alongside, random, time};
 use crate::cluster::link::{
     RpcRequest, RpcResponse,
@@ -105,7 +105,9 @@ impl Copies {
             if let Some(source) = source {
                 member.data.hint(cid, source);
             }
-            let (copy, abort) = abortable(member.data.keep(owner(&pin), cid));
+            let link = member.link.clone();
+            let quota = Box::pin(async move { space::quota(&link, pin).await });
+            let (copy, abort) = abortable(member.data.keep_within(owner(&pin), cid, quota));
             self.aborts.insert(pin, abort);
             self.running.push(Box::pin(copy.map(move |result| (pin, result.ok()))));
         }
@@ -235,6 +237,7 @@ fn ask(member: &Arc<Replicator>) -> BoxFuture<'static, Result<HeldGroups, Cluste
 
 /// Takes in the groups that this member has to hold. Far from the leader that takes seconds, so the copies continue.
 async fn follow(member: &Arc<Replicator>, copies: &mut Copies, held: HeldGroups) -> Result<(), ClusterError> {
+    copies.during(space::adopt_log(&member.link, held.log)).await?;
     member.data.set_copy_rate(held.copy_rate);
     let replicas = || lock(&member.replicas);
     if std::mem::replace(&mut replicas().retries, held.retries) != held.retries {
@@ -288,6 +291,7 @@ async fn follow(member: &Arc<Replicator>, copies: &mut Copies, held: HeldGroups)
 async fn drop_copies(member: &Replicator, pins: &mut Vec<PinId>) {
     for part in std::mem::take(pins).chunks(PARALLEL_DROPS) {
         join_all(part.iter().map(|pin| member.data.drop_copy(owner(pin)))).await;
+        lock(&member.replicas).retry_full();
     }
 }
 

@@ -82,6 +82,10 @@ impl Services {
             RpcRequest::Copies(CopiesRequest::States(pins)) => {
                 Ok(RpcResponse::Copies(CopiesResponse::States(lock(&self.replicator.replicas).states(&pins))))
             }
+            RpcRequest::Space(request) => {
+                let tracker = self.master.as_ref().map(|master| &*master.pins);
+                pins::space::answer(&self.replicator, tracker, from, request).boxed().await
+            }
             RpcRequest::Elected(leader) => {
                 from.require(Role::Master)?;
                 link.note_election(from.peer, leader);

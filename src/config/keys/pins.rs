@@ -1,4 +1,4 @@
-//! Sans-IO: the settings of the scrub and of a member's zone.
+//! Sans-IO: the settings of reclaiming, of the scrub and of a member's zone.
 
 use super::{HOUR_MS, Key, SECOND_MS};
 use crate::config::{
@@ -7,6 +7,13 @@ use crate::config::{
 };
 
 pub(super) const KEYS: &[Key] = &[
+    Key::new(
+        "storage.reclaim_after",
+        "IPFS_KIT_STORAGE_RECLAIM_AFTER",
+        Shape::Time { min_ms: SECOND_MS, max_ms: 365 * 24 * HOUR_MS, zero: false },
+        "how long blocks stay that the cluster or a pin request has released, unless their space is needed",
+    )
+    .default(|| Value::Time(PinOptions::default().reclaim_after)),
     Key::new(
         "storage.scrub_rate",
         "IPFS_KIT_STORAGE_SCRUB_RATE",

@@ -4,6 +4,7 @@
 //! [`crate::store::blocks::Adding`], from its first block until they are pinned. Start with [`Content::collect`].
 
 mod cold;
+mod reclaim;
 #[cfg(test)]
 mod tests;
 
@@ -319,6 +320,9 @@ impl CollectionRun {
             }
         })?;
         tracing::info!(removed, disk_bytes = compacted.removed_bytes, "garbage was collected");
+        if let Err(error) = self.runtime.block_on(self.content.prune_lists()) {
+            tracing::warn!(%error, "the roots of removed content stay listed");
+        }
         let Some(archive) = blocks.archive() else { return Ok(()) };
         if pins_lack_blocks {
             tracing::warn!(

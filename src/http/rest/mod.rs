@@ -5,6 +5,7 @@ pub(crate) mod auth;
 mod by_get;
 pub mod cluster;
 pub mod cluster_config;
+pub(crate) mod cluster_gc;
 pub mod cluster_pins;
 pub mod content;
 pub(crate) mod diagnostics;

@@ -53,6 +53,8 @@ pub(super) struct UnreachableBlock {
     pub location: Location,
     pub hash: Vec<u8>,
     pub cid: Cid,
+    /// The codec under which it was stored or named.
+    codec: u64,
 }
 
 /// Collects the CIDs of blocks that a job removed.
@@ -413,6 +415,45 @@ impl Collection {
         Ok((self.read_at_locations(&locations)?.into_iter().map(|block| block.cid).collect(), chosen))
     }
 
+    /// The `wanted` ones of the unmarked blocks that may have links, young ones too.
+    pub(crate) fn unmarked_branches(&self, wanted: impl Fn(&Cid) -> bool) -> Result<Vec<Cid>, StoreError> {
+        let mut found = Vec::new();
+
+        // Compaction may move blocks between the look at the index and the read, but not this often.
+        for shard in 0..=u8::MAX {
+            for _ in 0..8 {
+                let locations = self.unmarked_in(shard);
+                let blocks = self.read_at_locations(&locations)?;
+                let is_complete = blocks.len() == locations.len();
+
+                let branches = blocks.into_iter().filter(|block| block.codec != Codec::Raw.code());
+                found.extend(branches.map(|block| Cid::new_v1(block.codec, *block.cid.hash())).filter(&wanted));
+                if is_complete {
+                    break;
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// The locations of a shard's unmarked blocks in file order, without the leaves of CIDv0.
+    fn unmarked_in(&self, shard: u8) -> Vec<u64> {
+        let index = self.core.index();
+        let unmarked = index.shard(shard).filter(|(_, at, marks)| !marks::is_marked(*marks) && at.meta_len != BARE_V0);
+
+        let mut locations: Vec<_> =
+            unmarked.map(|(_, at, _)| (u64::from(at.segment) << 32) | u64::from(at.offset)).collect();
+        locations.sort_unstable();
+        locations
+    }
+
+    /// Whether only its youth protects a stored block.
+    pub(crate) fn is_only_young(&self, cid: &Cid) -> bool {
+        let index = self.core.index();
+        let found = index.mark(&index.key(&cid.hash().to_bytes()), |old| old);
+        found.is_some_and(|(_, marks)| !marks::is_marked(marks) && self.young.contains(marks))
+    }
+
     fn read_at_locations(&self, locations: &[u64]) -> Result<Vec<UnreachableBlock>, StoreError> {
         let mut dead = Vec::with_capacity(locations.len());
         let mut at = 0;
@@ -439,7 +480,7 @@ impl Collection {
                         let hash = cid.hash().to_bytes();
                         let key = index.key(&hash);
                         let location = index.unreachable_at(&key, self.young)?;
-                        Some(UnreachableBlock { key, location, hash, cid: raw(cid) })
+                        Some(UnreachableBlock { key, location, hash, cid: raw(cid), codec: cid.codec() })
                     };
                     cids.iter().filter_map(dead).collect()
                 };
@@ -493,6 +534,7 @@ impl Collection {
                 location: Location { segment, offset, meta_len, data_len },
                 hash,
                 cid: raw(&cid),
+                codec: cid.codec(),
             });
         }
         Ok(())

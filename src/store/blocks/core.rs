@@ -15,10 +15,10 @@ use std::{
 use bytes::Bytes;
 use lru::LruCache;
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
-use tokio::sync::{Notify, broadcast};
+use tokio::sync::{Notify, broadcast, mpsc};
 
 use super::{
-    Damage, NewBlock,
+    Damage, NewBlock, SpaceRequest,
     index::{Index, SegmentInfo, Unreadable},
     locations::{BlockKey, Location},
     marks::Generations,
@@ -83,6 +83,8 @@ pub(super) struct Core {
     pub removed: AtomicU64,
     pub watermark: AtomicU64,
     pub crossed: Notify,
+    /// Where a put asks for space before it is refused.
+    pub reclaimer: OnceLock<mpsc::Sender<SpaceRequest>>,
     /// Bytes that the put which exceeded the watermark would have led to.
     pub demand: AtomicU64,
     /// The store is closing: work that can wait for the next start is skipped.
@@ -145,6 +147,7 @@ impl Core {
             removed: AtomicU64::new(0),
             watermark: AtomicU64::new(u64::MAX),
             crossed: Notify::new(),
+            reclaimer: OnceLock::new(),
             demand: AtomicU64::new(0),
             closing: AtomicBool::new(false),
             generations: Mutex::default(),

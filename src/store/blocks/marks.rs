@@ -19,6 +19,10 @@ const GENERATION_IDS: u64 = (1 << (u8::BITS - GENERATION_SHIFT)) - 1;
 const RESERVED_IDS: u64 = 8;
 /// Fewer new blocks than this do not start a generation.
 const MIN_BLOCKS: u64 = 1024;
+/// A generation also ends with this part of the storage limit, so that the put which finds the store full protects no more.
+const GENERATIONS_PER_LIMIT: u64 = 12;
+/// So many generations after a collection may end because content was released.
+const EARLY_IDS: u64 = 6;
 
 /// Marks of a block that is put or claimed in the generation `now`.
 pub(super) fn touched(marks: u8, now: GenerationId) -> u8 {
@@ -99,6 +103,10 @@ pub(super) struct Generations {
     /// Blocks touched since then: in earlier generations, and in the current one.
     before: u64,
     touched: u64,
+    /// The bytes that were put in the current generation.
+    bytes: u64,
+    /// Whether the next addition starts a generation, however few blocks this one has.
+    has_ended: bool,
 }
 
 impl Generations {
@@ -117,14 +125,26 @@ impl Generations {
         self.current()
     }
 
+    /// Counts the bytes of new blocks.
+    pub(super) fn grow(&mut self, bytes: u64, limit: Option<u64>) {
+        self.bytes += bytes;
+        self.has_ended |= limit.is_some_and(|limit| self.bytes >= limit / GENERATIONS_PER_LIMIT);
+    }
+
+    pub(super) fn end_early(&mut self) {
+        self.has_ended |= self.touched > 0 && self.now - self.first < EARLY_IDS;
+    }
+
     /// Starts an addition; returns its generation for [`Generations::leave`]. A new generation starts, so that earlier
     /// blocks are not protected, unless fewer than a third of the blocks since the last collection are in the current
     /// one: ids are few. None starts during a collection, which has fixed the young ones.
     pub(super) fn enter(&mut self, collecting: bool) -> u64 {
-        let many = self.touched >= MIN_BLOCKS.max(self.before / 2);
+        let many = self.has_ended || self.touched >= MIN_BLOCKS.max(self.before / 2);
         if many && !collecting && self.now + 1 - self.first < GENERATION_IDS - RESERVED_IDS {
             self.now += 1;
             self.before += mem::take(&mut self.touched);
+            self.bytes = 0;
+            self.has_ended = false;
         }
         *self.adding.entry(self.now).or_default() += 1;
         self.now
@@ -148,6 +168,8 @@ impl Generations {
             self.now += 1;
         }
         (self.first, self.before, self.touched) = (oldest(self), 0, 0);
+        self.bytes = 0;
+        self.has_ended = false;
         YoungGenerations((self.first..=self.now).fold(0, |names, generation| names | (1 << Self::id_of(generation).0)))
     }
 }

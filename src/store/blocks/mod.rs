@@ -31,6 +31,7 @@ mod parts;
 mod record;
 mod scan;
 mod scrub;
+mod space;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -43,6 +44,7 @@ mod writer;
 
 pub(crate) use self::{
     archive::{Amount, Archive, ArchivedBlock, PackOffset},
+    space::SpaceRequest,
     tiering::Relief,
 };
 pub use self::{
@@ -224,8 +226,10 @@ impl Blocks {
         let blocks = self.inner.core.filter_missing(blocks);
         let more = blocks.iter().map(|keyed| disk_size(&keyed.new)).sum();
         if self.inner.core.admit(more).is_err() {
+            self.request_space(more).await;
             self.wait_for_space(more).await?;
         }
+        self.inner.core.generations().grow(more, self.limit());
         Ok(blocks)
     }
 

@@ -22,8 +22,10 @@ use crate::{
 const READ_SLOTS: usize = 1 << 20;
 /// A read counts for so long.
 const WARM_SECONDS: u32 = 24 * 3600;
-/// With an archive, the limit holds at least so many segments: space is freed a segment at a time.
+/// The limit holds at least so many segments: space is freed a segment at a time.
 const MIN_SEGMENTS: u64 = 16;
+/// Without an archive, a small limit makes segments no smaller than this.
+const MIN_SEGMENT_BYTES: u64 = 4 << 20;
 /// How long a put waits for the next [`Relief`].
 const SPACE_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -89,8 +91,8 @@ impl Tiering {
 impl Core {
     /// The size at which a new segment is started.
     pub(super) fn segment_limit(&self) -> u64 {
-        let share = if self.tiering.has_archive() { self.limit.load(Relaxed) / MIN_SEGMENTS } else { u64::MAX };
-        self.segment_bytes.min(share)
+        let share = self.limit.load(Relaxed) / MIN_SEGMENTS;
+        self.segment_bytes.min(if self.tiering.has_archive() { share } else { share.max(MIN_SEGMENT_BYTES) })
     }
 }
 

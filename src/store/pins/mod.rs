@@ -2,6 +2,7 @@
 
 mod events;
 mod group_commit;
+mod lists;
 mod owner;
 mod temporary;
 #[cfg(test)]
@@ -12,6 +13,7 @@ use std::{ops::Bound, sync::Arc};
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::lists::{ListedRoot, RootList, RootState};
 pub use self::temporary::TemporaryPin;
 pub(crate) use self::{
     events::PinEvent,
@@ -70,12 +72,18 @@ pub struct Pins {
     state: Arc<dyn Kv>,
     group: Arc<GroupCommit>,
     under_way: Arc<TemporaryPins>,
+    lists: Arc<lists::Lists>,
 }
 
 impl Pins {
     /// The pins stored in `state`.
     pub fn new(state: Arc<dyn Kv>) -> Self {
-        Pins { group: Arc::new(GroupCommit::new(Arc::clone(&state))), state, under_way: Arc::default() }
+        Pins {
+            group: Arc::new(GroupCommit::new(Arc::clone(&state))),
+            state,
+            under_way: Arc::default(),
+            lists: Arc::default(),
+        }
     }
 
     /// Pins `cid`; false if nothing changed. A recursive pin replaces a direct one, but not the reverse. Pinning again
@@ -127,7 +135,10 @@ impl Pins {
                         return Ok(Some(*cid));
                     }
                 }
-                cids.iter().for_each(|cid| tx.delete(PINS, cid.to_bytes()));
+                for cid in cids {
+                    tx.delete(PINS, cid.to_bytes());
+                    lists::list_unpinned(tx, cid);
+                }
                 Ok(None)
             })
             .await
@@ -153,6 +164,7 @@ impl Pins {
             tx.put(PINS, to.to_bytes(), cbor::to_vec(&PinRecord { kind: PinKind::Recursive, name: old.name }));
             if unpin {
                 tx.delete(PINS, from.to_bytes());
+                lists::list_unpinned(tx, from);
             }
             Ok(())
         })

@@ -22,6 +22,8 @@ pub(crate) enum OwnerKind {
     LocalResult,
     /// This member's copy of a cluster pin, by the pin's id.
     ClusterCopy,
+    /// Content that this member has given to the cluster, until the pin has its copies.
+    Upload,
     /// The files tree.
     Files,
     /// A running operation. Its hold is a guard in memory.
@@ -39,6 +41,7 @@ impl OwnerKind {
         OwnerKind::TaskResult,
         OwnerKind::LocalResult,
         OwnerKind::ClusterCopy,
+        OwnerKind::Upload,
     ];
 
     /// The start of the stored keys of this kind.
@@ -51,6 +54,7 @@ impl OwnerKind {
             OwnerKind::TaskResult => "cluster:",
             OwnerKind::LocalResult => "here:",
             OwnerKind::ClusterCopy => "pin:",
+            OwnerKind::Upload => "cluster-upload:",
             OwnerKind::Pin | OwnerKind::Files | OwnerKind::Operation | OwnerKind::Library => "",
         }
     }
@@ -65,6 +69,7 @@ impl OwnerKind {
             OwnerKind::TaskResult => "task_result",
             OwnerKind::LocalResult => "local_task_result",
             OwnerKind::ClusterCopy => "cluster_copy",
+            OwnerKind::Upload => "upload",
             OwnerKind::Files => "files_tree",
             OwnerKind::Operation => "running_operation",
             OwnerKind::Library => "library_owner",
@@ -73,7 +78,7 @@ impl OwnerKind {
 
     /// Whether all blocks are stored before such a hold is made, so that a missing one is a loss.
     pub(crate) fn is_complete(self) -> bool {
-        !matches!(self, OwnerKind::Files | OwnerKind::Operation)
+        !matches!(self, OwnerKind::Upload | OwnerKind::Files | OwnerKind::Operation)
     }
 
     /// Whether the node has promised to keep the whole DAG. Exports, tiers and `pin verify` cover these holds.

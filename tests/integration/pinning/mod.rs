@@ -7,6 +7,7 @@ mod holds;
 mod import;
 mod remote;
 mod service;
+mod space;
 
 use std::{io::Write, path::Path};
 

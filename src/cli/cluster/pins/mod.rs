@@ -31,8 +31,8 @@ use crate::{
     },
 };
 
-/// Longest wait of one request for copies, in milliseconds.
-const WAIT_MS: u64 = 20_000;
+/// Longest wait of one request for copies, in milliseconds. The leader chooses substitutes for full members within it.
+const WAIT_MS: u64 = 2_500;
 const CIDS_PER_REQUEST: usize = 500;
 /// Pins whose status is asked at once; each answer takes two round trips to the leader.
 const CONCURRENT_STATUS: usize = 32;
@@ -238,16 +238,39 @@ async fn find(client: &Client, cid: &str) -> Result<ReplicasReply, ClientError> 
 async fn replicated(client: &Client, context: &Context, cid: &str, began: Instant) -> Result<ReplicasReply, Failure> {
     // Each request has the time limit too.
     let wait_ms = context.timeout().map_or(WAIT_MS, |limit| WAIT_MS.min(limit.as_millis() as u64 / 2));
+    let mut full_before = None;
     loop {
         let left = context.timeout_or(None).map(|limit| limit.saturating_sub(began.elapsed()));
         let status = status(client, cid, left.map_or(wait_ms, |left| wait_ms.min(left.as_millis() as u64))).await?;
         if status.replicated {
             return Ok(status);
         }
+
+        let full = full_holders(&status);
+        if full.is_some() && full == full_before {
+            let advice = "the pin stays until `ipfs-kit cluster pin rm`";
+            return Err(Failure::new(format!("too few members have space for {cid}; {advice}.\n{}", text(&status))));
+        }
+        full_before = full;
+
         if let Some(limit) = context.timeout_or(None).filter(|limit| began.elapsed() >= *limit) {
             return Err(Failure::new(format!("too few copies after {limit:?}; the pin stays.\n{}", text(&status))));
         }
     }
+}
+
+/// The number of holders that lack the space for a pin, if no other holder can still copy it.
+fn full_holders(status: &ReplicasReply) -> Option<usize> {
+    let mut full = 0;
+    for copy in &status.copies {
+        match (copy.state.as_str(), &copy.reason) {
+            // The reason is all that a status has, and members of every release name the setting in it.
+            ("failed", Some(reason)) if reason.contains("storage.max") => full += 1,
+            ("pinned", _) | ("away", None) => {}
+            _ => return None,
+        }
+    }
+    (full > 0).then_some(full)
 }
 
 async fn cids_of(client: &Client, context: &Context, arguments: Vec<String>) -> Result<Vec<String>, ClientError> {

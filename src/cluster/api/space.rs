@@ -1,0 +1,204 @@
+//! The disk space of members: refuses pins that fit nowhere, holds uploads until they are copied, and collects garbage.
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use futures::{StreamExt, future::BoxFuture, stream};
+use tokio::time::timeout;
+
+use crate::base::{Cid, Codec, Kind, PeerId, Role, units::format_size};
+use crate::cluster::link::{
+    Link, RpcRequest, RpcResponse, payload,
+    space_messages::{SpaceRequest, SpaceResponse},
+    unexpected,
+};
+use crate::cluster::local::boot_ms;
+use crate::cluster::model::{refused, storage};
+use crate::cluster::pins::space;
+use crate::cluster::state::catalog::{Change, Entry, Owner};
+use crate::cluster::{Cluster, ClusterError};
+use crate::store::pins::RootList;
+
+pub(crate) use crate::cluster::link::space_messages::{Collected, Verdict, Verdicts};
+
+/// A call with more roots is not measured. Its holders refuse what does not fit.
+const MAX_MEASURED_ROOTS: usize = 4;
+/// The wait for a root block. After it has passed in vain, no root is measured for [`MEASURE_PAUSE_MS`].
+const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
+const MEASURE_PAUSE_MS: u64 = 60_000;
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const COLLECT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
+/// The pause between two checks that a collecting member still answers.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
+const CONCURRENT_CALLS: usize = 32;
+
+impl Cluster {
+    /// Awaits the `proposal` that pins `roots`. What this member stores of them is held from before it until the pins
+    /// have their copies.
+    pub(super) async fn giving(
+        &self,
+        roots: &[Cid],
+        proposal: BoxFuture<'_, Result<(), ClusterError>>,
+    ) -> Result<(), ClusterError> {
+        let link = self.link()?;
+        let mut stored = Vec::new();
+        for root in roots {
+            if root.hash().code() != 0 && link.repo.blocks().has(root).await.map_err(storage)? {
+                stored.push(*root);
+            }
+        }
+        if stored.is_empty() || link.role == Role::Leecher {
+            return proposal.await;
+        }
+
+        let _guards = self.data().guard(stored.clone()).await?;
+        let uploads = link.repo.pins().hold_uploads(&stored).await.map_err(storage)?;
+        proposal.await?;
+
+        if let Err(error) = link.repo.pins().confirm_uploads(&uploads).await {
+            tracing::warn!(%error, "uploads stay held until the leader confirms their pins");
+        }
+        Ok(())
+    }
+
+    /// Refuses a root that is known to be larger than every member.
+    pub(crate) async fn check_sizes(&self, roots: &[Cid]) -> Result<(), ClusterError> {
+        let link = self.link()?;
+        let Some(own) = link.repo.blocks().capacity() else { return Ok(()) };
+        if roots.len() > MAX_MEASURED_ROOTS || link.role == Role::Leecher {
+            return Ok(());
+        }
+
+        let paused_until = &self.inner.measures_paused_until;
+        for root in roots {
+            if root.codec() == Codec::Raw.code() || boot_ms() < paused_until.load(Ordering::Relaxed) {
+                continue;
+            }
+            let Ok(declared) = timeout(ROOT_TIMEOUT, self.data().declared_size(*root)).await else {
+                paused_until.store(boot_ms() + MEASURE_PAUSE_MS, Ordering::Relaxed);
+                continue;
+            };
+
+            if let Some(declared) = declared.filter(|declared| *declared > own)
+                && let Ok(Some(refusal)) = timeout(MEASURE_TIMEOUT, Box::pin(self.too_large(*root, declared))).await
+            {
+                return Err(refusal);
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` also if a member does not tell its capacity.
+    async fn too_large(&self, root: Cid, declared: u64) -> Option<ClusterError> {
+        let link = &*self.link().ok()?;
+        let members = self.status().await.ok()?.members;
+        let calls = stream::iter(members).map(|member| call(link, member.peer, SpaceRequest::Capacity, CALL_TIMEOUT));
+
+        let mut answers = calls.buffer_unordered(CONCURRENT_CALLS);
+        let mut largest = link.repo.blocks().capacity()?;
+        while let Some(answer) = answers.next().await {
+            match answer {
+                Ok(SpaceResponse::Limit(Some(capacity))) if capacity < declared => largest = largest.max(capacity),
+                _ => return None,
+            }
+        }
+
+        let size = self.data().size_above(root, largest).await?;
+        let message = format!(
+            "{root} is too large for this cluster: it has at least {}, and the largest member stores {}. \
+             Raise `storage.max`, or pin its parts",
+            format_size(size),
+            format_size(largest)
+        );
+        Some(refused(Kind::Conflict, message))
+    }
+
+    /// Whether the cluster can do without this node's blocks of `roots`. Outside a cluster all are unpinned.
+    pub(crate) async fn verdicts(&self, roots: Vec<Cid>) -> Result<Verdicts, ClusterError> {
+        if self.adopt_absence().await? {
+            return Ok(Verdicts { each: vec![Verdict::Unpinned; roots.len()], ..Verdicts::default() });
+        }
+        space::verdicts(&*self.link()?, roots).await
+    }
+
+    /// Ends the holds of the uploads whose pins are copied or removed. Returns whether others are being copied.
+    pub(crate) async fn settle_uploads(&self) -> Result<bool, ClusterError> {
+        let pins = self.inner.parts.repo.pins();
+        if pins.is_list_empty(RootList::Uploads).map_err(storage)? {
+            return Ok(false);
+        }
+
+        if self.adopt_absence().await? {
+            let uploads = pins.listed(RootList::Uploads).await.map_err(storage)?;
+            return pins.release_uploads(uploads).await.map(|()| false).map_err(storage);
+        }
+        space::settle_uploads(&*self.link()?).await
+    }
+
+    /// Whether this node is in no cluster. If so, what it has from a former one is never reclaimed.
+    async fn adopt_absence(&self) -> Result<bool, ClusterError> {
+        let repo = &self.inner.parts.repo;
+        if self.link().is_ok() || Cluster::role_on_disk(repo.dir())?.is_some() {
+            return Ok(false);
+        }
+        repo.pins().adopt_history(None, false).await.map_err(storage)?;
+        Ok(true)
+    }
+
+    /// Collects garbage on all masters and workers; on masters only.
+    pub(crate) async fn collect_garbage(&self) -> Result<Vec<(PeerId, Result<Collected, ClusterError>)>, ClusterError> {
+        let link = &*self.link()?;
+        link.master("collect garbage on all members")?;
+        link.catch_up(CALL_TIMEOUT).await?;
+
+        let members = self.status().await?.members;
+        let calls =
+            stream::iter(members).map(|member| async move { (member.peer, collect_on(link, member.peer).await) });
+        Ok(calls.buffered(CONCURRENT_CALLS).collect().await)
+    }
+}
+
+/// The roots that a change gives to the cluster. Jobs and pin requests give none: their authors, who may be leechers and
+/// tenants, must not make reclaimable what users have stored on this member.
+pub(super) fn given_roots(change: &Change) -> Vec<Cid> {
+    let is_given = |entry: &&Entry| !matches!(Owner::parse(&entry.id.owner), Owner::Job(_) | Owner::Checkpoint { .. });
+    match change {
+        Change::Put { entries, .. } => entries.iter().filter(is_given).map(|entry| entry.cid).collect(),
+        Change::Update { to, .. } => vec![*to],
+        _ => Vec::new(),
+    }
+}
+
+/// A collection may take hours, so other calls tell whether the member is still there.
+async fn collect_on(link: &Link, peer: PeerId) -> Result<Collected, ClusterError> {
+    let silence = async {
+        loop {
+            tokio::time::sleep(PING_INTERVAL).await;
+            if let Err(error) = call(link, peer, SpaceRequest::Capacity, CALL_TIMEOUT).await {
+                return error;
+            }
+        }
+    };
+
+    tokio::select! {
+        error = silence => Err(error),
+        answer = call(link, peer, SpaceRequest::Collect, COLLECT_TIMEOUT) => match answer? {
+            SpaceResponse::Collected(collected) => Ok(collected),
+            _ => Err(unexpected(peer)),
+        },
+    }
+}
+
+async fn call(
+    link: &Link,
+    peer: PeerId,
+    request: SpaceRequest,
+    limit: Duration,
+) -> Result<SpaceResponse, ClusterError> {
+    let response: RpcResponse = match request {
+        _ if peer != link.peer => link.call_member(peer, RpcRequest::Space(request), limit).await?,
+        SpaceRequest::Capacity => return Ok(SpaceResponse::Limit(link.repo.blocks().capacity())),
+        _ => link.call_any_master(RpcRequest::Space(request), limit).await?,
+    };
+    payload!(link, Space, response)
+}

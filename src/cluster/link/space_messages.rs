@@ -1,0 +1,68 @@
+//! Sans-IO: messages about the disk space of members.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::Cid;
+use crate::cluster::state::PinId;
+
+/// The most roots of one [`SpaceRequest::Verdicts`], and of [`Verdicts::uncopied`].
+pub const MAX_ROOTS: usize = 1_000;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SpaceRequest {
+    /// To the leader: whether the cluster can do without the caller's blocks of these roots.
+    Verdicts(Vec<Cid>),
+    /// To the leader: the size up to which a pin is within the quota of one of its owners.
+    Quota(PinId),
+    /// To any member: the most bytes that it can store.
+    Capacity,
+    /// From a master: collects garbage.
+    Collect,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SpaceResponse {
+    Verdicts(Verdicts),
+    /// A quota or a capacity in bytes; `None` if there is no limit.
+    Limit(Option<u64>),
+    Collected(Collected),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// The log has no pin of the root.
+    Unpinned,
+    /// The pin has its target of copies, or the caller holds one.
+    Copied,
+    /// The pin lacks copies that members are making.
+    Copying,
+    /// The pin lacks copies, and no member is making one.
+    Lacking,
+}
+
+impl Verdict {
+    pub fn is_dispensable(self) -> bool {
+        matches!(self, Verdict::Unpinned | Verdict::Copied)
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Verdicts {
+    /// The id of the log that was read.
+    pub log: u64,
+    /// In the order of the roots.
+    pub each: Vec<Verdict>,
+    /// Pins without any complete copy. They may be parts of the roots.
+    pub uncopied: Vec<Cid>,
+}
+
+/// The result of a member's garbage collection.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Collected {
+    pub removed_blocks: u64,
+    pub freed_bytes: u64,
+    pub used_bytes: u64,
+}

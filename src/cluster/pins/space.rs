@@ -1,0 +1,193 @@
+//! Which blocks the cluster can do without: the leader's verdicts, and a member's questions. Start with [`verdicts`].
+
+use std::time::Duration;
+
+use super::{PinTracker, Replicator, status::status_of};
+use crate::base::{Cid, Kind, PeerId, Role};
+use crate::cluster::link::{
+    Link, REQUEST_TIMEOUT, Response, RpcRequest, RpcResponse,
+    space_messages::{Collected, MAX_ROOTS, SpaceRequest, SpaceResponse, Verdict, Verdicts},
+    unexpected,
+};
+use crate::cluster::local::boot_ms;
+use crate::cluster::model::{Certificate, ClusterError, refused, storage};
+use crate::cluster::settings;
+use crate::cluster::state::{PinId, StateError, catalog::RequestState};
+use crate::store::pins::{RootList, RootState};
+
+/// Puts may be waiting for the verdicts.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A proposal whose caller got no answer may still reach the log within this time, in milliseconds.
+const PROPOSAL_LIFETIME_MS: u64 = 120_000;
+/// A root with more entries has no quota before it is copied.
+const MAX_QUOTA_ENTRIES: usize = 1_000;
+/// The id of a log that was never restored.
+const FIRST_LOG: u64 = 1;
+
+pub async fn answer(
+    member: &Replicator,
+    tracker: Option<&PinTracker>,
+    from: &Certificate,
+    request: SpaceRequest,
+) -> Response {
+    let response = match (request, tracker.filter(|tracker| tracker.leads())) {
+        (SpaceRequest::Capacity, _) => SpaceResponse::Limit(member.link.repo.blocks().capacity()),
+        (SpaceRequest::Collect, _) => {
+            from.require(Role::Master)?;
+            SpaceResponse::Collected(collect(member).await?)
+        }
+        (_, None) => return Ok(member.link.redirect()),
+        (SpaceRequest::Quota(pin), Some(leader)) => SpaceResponse::Limit(leader.quota(&pin).map_err(storage)?),
+        // Members delete what is unpinned, so the state must have every acknowledged pin.
+        (_, Some(leader)) if leader.raft.read_barrier().await.is_err() => return Ok(member.link.redirect()),
+        (SpaceRequest::Verdicts(roots), Some(leader)) => SpaceResponse::Verdicts(leader.verdicts(from.peer, &roots)?),
+    };
+    Ok(RpcResponse::Space(response))
+}
+
+impl PinTracker {
+    fn verdicts(&self, caller: PeerId, roots: &[Cid]) -> Result<Verdicts, ClusterError> {
+        if roots.len() > MAX_ROOTS {
+            return Err(refused(Kind::Invalid, format!("a call may ask about {MAX_ROOTS} roots")));
+        }
+        let state = self.raft.state();
+        let each = roots.iter().map(|root| self.verdict(caller, root)).collect::<Result<_, _>>()?;
+
+        let mut uncopied = Vec::new();
+        for id in self.progress.open_pins(boot_ms()).into_iter().take(MAX_ROOTS) {
+            if let Some(pin) = state.pin(&id).map_err(storage)?
+                && status_of(self, &id, &pin)?.complete() == 0
+            {
+                uncopied.push(pin.cid);
+            }
+        }
+        Ok(Verdicts { log: state.log_id().map_err(storage)?, each, uncopied })
+    }
+
+    fn verdict(&self, caller: PeerId, root: &Cid) -> Result<Verdict, ClusterError> {
+        let state = self.raft.state();
+        let mut record = state.records_of(root).map_err(storage)?.pop();
+
+        // The result of a task.
+        if record.is_none()
+            && let Some(id) = state.pin_ids_of(root).map_err(storage)?.pop()
+        {
+            record = state.pin(&id).map_err(storage)?.map(|pin| (id, pin));
+        }
+        let Some((id, pin)) = record else { return Ok(Verdict::Unpinned) };
+
+        if pin.task.is_some() && !settings::copy_results(state).map_err(storage)? {
+            let is_held = pin.holders.iter().any(|worker| !self.members.is_silent(*worker));
+            return Ok(if is_held { Verdict::Copied } else { Verdict::Lacking });
+        }
+
+        let status = status_of(self, &id, &pin)?;
+        let is_holder = status.replicas.iter().any(|copy| copy.peer == caller && copy.state == "pinned");
+        Ok(if is_holder || status.complete() >= status.target.max(1) as usize {
+            Verdict::Copied
+        } else if status.replicas.is_empty() || status.replicas.iter().any(|copy| copy.state == "copying") {
+            Verdict::Copying
+        } else {
+            Verdict::Lacking
+        })
+    }
+
+    /// The largest allowance of the requests that wait for a pin; `None` if anything else keeps it.
+    fn quota(&self, id: &PinId) -> Result<Option<u64>, StateError> {
+        let state = self.raft.state();
+        // The request may have failed by the measure of another holder.
+        let Some(pin) = state.pin(id)? else { return Ok(Some(0)) };
+
+        let entries = state.catalog().keeping(&pin.cid, MAX_QUOTA_ENTRIES)?;
+        if pin.task.is_some() || entries.len() == MAX_QUOTA_ENTRIES {
+            return Ok(None);
+        }
+
+        let mut largest = None;
+        for entry in entries {
+            if entry.cid != pin.cid || !entry.is_request_in(RequestState::Pinning) {
+                return Ok(None);
+            }
+            largest = largest.max(Some(state.catalog().allowance(&entry)?));
+        }
+        Ok(largest)
+    }
+}
+
+/// The size up to which a pin may be copied. Without an answer there is no limit: the leader measures requests too.
+pub(super) async fn quota(link: &Link, pin: PinId) -> u64 {
+    match link.wait_for_leader(RpcRequest::Space(SpaceRequest::Quota(pin)), REQUEST_TIMEOUT).await {
+        Ok(RpcResponse::Space(SpaceResponse::Limit(Some(bytes)))) => bytes,
+        _ => u64::MAX,
+    }
+}
+
+/// Records the log that this member follows, before it acts on the absence of a pin. The first releases name none.
+pub(super) async fn adopt_log(link: &Link, log: u64) -> Result<(), ClusterError> {
+    if log == 0 {
+        return Ok(());
+    }
+    let history = format!("{}/{log}", link.cluster);
+    link.repo.pins().adopt_history(Some(history), log != FIRST_LOG).await.map_err(storage)
+}
+
+/// Asks the leader about any number of roots.
+pub async fn verdicts(link: &Link, roots: Vec<Cid>) -> Result<Verdicts, ClusterError> {
+    let mut all = Verdicts::default();
+
+    loop {
+        let rest = &roots[all.each.len()..];
+        let asked = &rest[..rest.len().min(MAX_ROOTS)];
+        let request = RpcRequest::Space(SpaceRequest::Verdicts(asked.to_vec()));
+        let page = match link.wait_for_leader(request, VERDICT_TIMEOUT).await? {
+            RpcResponse::Space(SpaceResponse::Verdicts(page)) if page.each.len() == asked.len() => page,
+            _ => return Err(unexpected(link.peer)),
+        };
+
+        adopt_log(link, page.log).await?;
+        all.each.extend(page.each);
+        if all.each.len() == roots.len() {
+            return Ok(Verdicts { each: all.each, ..page });
+        }
+    }
+}
+
+/// Ends the holds of the uploads whose pins are copied or removed. Returns whether others are being copied.
+pub async fn settle_uploads(link: &Link) -> Result<bool, ClusterError> {
+    let pins = link.repo.pins();
+    if pins.is_list_empty(RootList::Uploads).map_err(storage)? {
+        return Ok(false);
+    }
+
+    let uploads = pins.listed(RootList::Uploads).await.map_err(storage)?;
+    let verdicts = verdicts(link, uploads.iter().map(|upload| upload.root).collect()).await?.each;
+    let is_copying = verdicts.contains(&Verdict::Copying);
+
+    let mut logged = Vec::new();
+    let mut ended = Vec::new();
+    for (upload, verdict) in uploads.into_iter().zip(verdicts) {
+        match upload.state {
+            RootState::Proposed if upload.age_ms() < PROPOSAL_LIFETIME_MS => {}
+            RootState::Proposed if verdict != Verdict::Unpinned => logged.push(upload),
+            _ if verdict.is_dispensable() => ended.push(upload),
+            _ => {}
+        }
+    }
+
+    pins.confirm_uploads(&logged).await.map_err(storage)?;
+    pins.release_uploads(ended).await.map_err(storage)?;
+    Ok(is_copying)
+}
+
+async fn collect(member: &Replicator) -> Result<Collected, ClusterError> {
+    if let Err(error) = settle_uploads(&member.link).await {
+        tracing::debug!(%error, "uploads stay held during this collection");
+    }
+
+    let blocks = member.link.repo.blocks();
+    let before = blocks.stat().disk_bytes;
+    let removed_blocks = member.data.collect_garbage().await?;
+
+    let used_bytes = blocks.stat().disk_bytes;
+    Ok(Collected { removed_blocks, freed_bytes: before.saturating_sub(used_bytes), used_bytes })
+}

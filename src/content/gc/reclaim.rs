@@ -1,0 +1,207 @@
+//! Reclaiming: a collection that removes only blocks below released roots. Start with [`Content::reclaim`].
+//!
+//! Beside the holds it marks users' own roots, inherited roots, the released roots that are not due, and everything that
+//! any other stored block links to.
+
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use tokio::{runtime::Handle, sync::oneshot};
+
+use super::{HELD, MarkWalk, Marked, NEAR_LIMIT_PERCENT};
+use crate::{
+    base::{Cid, Codec, spawn_blocking},
+    content::{
+        CidSet, Content, ContentError,
+        block_source::stream_closed,
+        links::{StoredBlocks, is_invalid_block},
+    },
+    store::{
+        blocks::{Collection, Marker, TIDY_PERCENT},
+        pins::{ListedRoot, RootList, RootState},
+    },
+};
+
+/// An operation that blocks sweeps may itself be waiting for space.
+const SWEEP_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The least share of garbage for which a segment is compacted when a put would fail otherwise, in percent.
+const FULL_PERCENT: u8 = 1;
+
+#[derive(Default)]
+pub(crate) struct Reclaimed {
+    pub blocks: usize,
+    /// Whether [`Content::reclaim_packs`] should follow. Not while held blocks are missing, which a pack may have.
+    pub frees_packs: bool,
+}
+
+impl Content {
+    /// Removes the blocks that only the `due` released roots reach, except those below `needed`.
+    pub(crate) async fn reclaim(&self, due: Vec<ListedRoot>, needed: Vec<Cid>) -> Result<Reclaimed, ContentError> {
+        let lock = Arc::clone(&self.collection_lock).lock_owned().await;
+        let (caller, _waiting) = oneshot::channel();
+        let run = ReclaimRun { content: self.offline(), runtime: Handle::current(), caller };
+
+        let reclaiming = spawn_blocking(move || {
+            let _lock = lock;
+            run.all(due, needed)
+        });
+        reclaiming.await.map_err(ContentError::joined)?
+    }
+
+    /// Returns the disk space of removed blocks, with more effort while fewer than `wanted` bytes are free.
+    pub(crate) async fn compact_for(&self, wanted: u64) -> Result<(), ContentError> {
+        let blocks = self.repo.blocks();
+        blocks.compact(TIDY_PERCENT).await?;
+
+        let reserve = blocks.capacity().map_or(0, |capacity| capacity / 5);
+        if blocks.free_bytes() < wanted.max(reserve) {
+            blocks.compact(NEAR_LIMIT_PERCENT).await?;
+        }
+        if blocks.free_bytes() < wanted {
+            blocks.compact(FULL_PERCENT).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the space of removed blocks in the archive.
+    pub(crate) async fn reclaim_packs(&self) -> Result<(), ContentError> {
+        let Some(archive) = self.repo.blocks().archive() else { return Ok(()) };
+        let _lock = self.collection_lock.lock().await;
+        Ok(archive.reclaim().await?)
+    }
+
+    /// Unlists the roots whose blocks are gone.
+    pub(super) async fn prune_lists(&self) -> Result<(), ContentError> {
+        for list in [RootList::Own, RootList::Released, RootList::Inherited] {
+            let mut gone = Vec::new();
+            for row in self.repo.pins().listed(list).await? {
+                let is_inline_leaf = row.root.hash().code() == 0 && row.root.codec() == Codec::Raw.code();
+                if is_inline_leaf || !self.repo.blocks().has(&row.root).await? {
+                    gone.push(row);
+                }
+            }
+            self.repo.pins().unlist(list, &gone).await?;
+        }
+        Ok(())
+    }
+}
+
+struct ReclaimRun {
+    content: Content,
+    runtime: Handle,
+    /// Closed when the caller drops its future.
+    caller: oneshot::Sender<()>,
+}
+
+impl ReclaimRun {
+    fn all(&self, due: Vec<ListedRoot>, needed: Vec<Cid>) -> Result<Reclaimed, ContentError> {
+        let repo = &self.content.repo;
+        let archived = repo.blocks().archived().blocks;
+        let mut collection = repo.blocks().collect()?;
+
+        let walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
+        let mut holds_lack_blocks = false;
+        let on_marked =
+            |marker: &Marker, marked| holds_lack_blocks |= matches!(marked, Marked::All(HELD)) && marker.lacks_leaves;
+        walk.roots(&self.content, || self.check_cancelled(), on_marked)?;
+
+        // After the holds, so that a root that is released in between is in one of the two.
+        let due = self.mark_listed(&mut collection, due)?;
+        self.mark(&mut collection, needed)?;
+
+        let (kept, unkept): (Vec<_>, Vec<_>) = due.into_iter().partition(|row| collection.marker().keeps(&row.root));
+        let candidates = self.runtime.block_on(self.unmarked_below(&mut collection, &unkept))?;
+        let removed = if candidates.is_empty() { 0 } else { self.sweep(&mut collection, candidates)? };
+        drop(collection);
+
+        // A kept root stays listed, as its keeper may be brief. A leftover has become a part of other content.
+        let under_way = repo.pins().roots_under_way();
+        let is_adopted = |row: &ListedRoot| row.state == RootState::Leftover && !under_way.contains(&row.root);
+        let adopted: Vec<_> = kept.into_iter().filter(is_adopted).collect();
+
+        self.runtime.block_on(async {
+            // Otherwise a crash could bring back blocks that no row leads to.
+            repo.blocks().sync().await?;
+            repo.pins().unlist(RootList::Released, &adopted).await?;
+            self.content.prune_lists().await
+        })?;
+        Ok(Reclaimed { blocks: removed, frees_packs: !holds_lack_blocks && repo.blocks().archived().blocks < archived })
+    }
+
+    /// Marks all listed roots except those of the `due` rows that are unchanged, and returns these.
+    fn mark_listed(&self, collection: &mut Collection, due: Vec<ListedRoot>) -> Result<Vec<ListedRoot>, ContentError> {
+        let listed = |list| self.runtime.block_on(self.content.repo.pins().listed(list));
+        let due: HashMap<Cid, ListedRoot> = due.into_iter().map(|row| (row.root, row)).collect();
+
+        // Own roots come first: a hand-over moves its root from there to the released ones.
+        let mut kept = listed(RootList::Own)?;
+        let (unchanged, others): (Vec<_>, Vec<_>) =
+            listed(RootList::Released)?.into_iter().partition(|row| due.get(&row.root) == Some(row));
+        kept.extend(others);
+        kept.extend(listed(RootList::Inherited)?);
+
+        self.mark(collection, kept.into_iter().map(|row| row.root))?;
+        Ok(unchanged)
+    }
+
+    /// Marks what is stored of these DAGs.
+    fn mark(&self, collection: &mut Collection, roots: impl IntoIterator<Item = Cid>) -> Result<(), ContentError> {
+        let mut walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
+        walk.strict = false;
+
+        for root in roots {
+            walk.marker.keep(&root);
+            walk.mark_reachable(|| self.check_cancelled())?;
+        }
+        Ok(())
+    }
+
+    /// The stored blocks of these DAGs that are not marked, each after a block that links to it.
+    async fn unmarked_below(&self, collection: &mut Collection, rows: &[ListedRoot]) -> Result<Vec<Cid>, ContentError> {
+        let mut found = Vec::new();
+        let mut walk = StoredBlocks::new(&self.content).ignoring(is_invalid_block);
+        rows.iter().for_each(|row| walk.add_root(row.root));
+
+        while let Some(block) = walk.next().await? {
+            self.check_cancelled()?;
+            let is_stored = block.size.is_some() && block.cid.hash().code() != 0;
+            if is_stored && !collection.marker().keeps(&block.cid) {
+                found.push(block.cid);
+            }
+        }
+        Ok(found)
+    }
+
+    fn sweep(&self, collection: &mut Collection, mut candidates: Vec<Cid>) -> Result<usize, ContentError> {
+        // Unlisted content, such as that of earlier releases, keeps the blocks that it shares.
+        let by_hash = |cid: &Cid| Cid::new_v1(Codec::Raw.code(), *cid.hash());
+        let mut released = CidSet::default();
+        for cid in &candidates {
+            released.insert(&by_hash(cid));
+        }
+        let others = collection.unmarked_branches(|cid| !released.contains(&by_hash(cid)))?;
+        self.mark(collection, others)?;
+
+        // A running addition protects young blocks, but not the blocks that lead to them.
+        let pins = self.content.repo.pins();
+        self.runtime.block_on(async {
+            for cid in candidates.iter().filter(|cid| collection.is_only_young(cid)) {
+                if !pins.is_listed(RootList::Released, cid)? {
+                    pins.list_root(RootList::Released, *cid, RootState::Leftover).await?;
+                }
+            }
+            pins.save_lists().await
+        })?;
+
+        let locking = async { tokio::time::timeout(SWEEP_LOCK_TIMEOUT, self.content.sweep_lock.write()).await };
+        let Ok(_exclusive) = self.runtime.block_on(locking) else { return Ok(0) };
+        self.check_cancelled()?;
+
+        // From the leaves up, so that after a crash the listed roots lead to the rest.
+        candidates.reverse();
+        Ok(collection.remove_these(&candidates)?.len())
+    }
+
+    fn check_cancelled(&self) -> Result<(), ContentError> {
+        if self.caller.is_closed() { Err(stream_closed(())) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,61 @@
+//! `/api/v1/cluster/gc`: garbage collection on all members.
+
+use axum::extract::State;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    http::{HttpError, Route, Scope},
+    node::Node,
+};
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ClusterGcReply {
+    /// The masters and workers that have collected garbage
+    pub members: Vec<CollectedMember>,
+    /// Those that have not
+    pub failed: Vec<UncollectedMember>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct CollectedMember {
+    /// Peer ID of the member
+    pub peer: String,
+    /// Number of blocks that were removed
+    pub removed_blocks: u64,
+    /// Bytes by which its block files have shrunk
+    pub freed_bytes: u64,
+    /// Bytes that its block files take now
+    pub used_bytes: u64,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct UncollectedMember {
+    /// Peer ID of the member
+    pub peer: String,
+    /// Why it has not collected garbage
+    pub error: String,
+}
+
+pub(super) fn row() -> Route {
+    Route::post("/api/v1/cluster/gc", Scope::Admin, "Collect garbage on all masters and workers", collect)
+        .note("On masters only. The status is 200 also if `failed` lists members.")
+}
+
+async fn collect(State(node): State<Node>) -> Result<axum::Json<ClusterGcReply>, HttpError> {
+    let mut reply = ClusterGcReply { members: Vec::new(), failed: Vec::new() };
+
+    for (peer, result) in node.online()?.cluster.collect_garbage().await? {
+        let peer = peer.to_string();
+        match result {
+            Ok(collected) => reply.members.push(CollectedMember {
+                peer,
+                removed_blocks: collected.removed_blocks,
+                freed_bytes: collected.freed_bytes,
+                used_bytes: collected.used_bytes,
+            }),
+            Err(error) => reply.failed.push(UncollectedMember { peer, error: error.to_string() }),
+        }
+    }
+    Ok(axum::Json(reply))
+}

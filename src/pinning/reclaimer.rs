@@ -1,0 +1,215 @@
+//! Decides when released blocks are reclaimed: after their grace time, or when a put needs their space. The leader is
+//! asked about each root first. Start with [`Reclaimer::run`].
+
+use std::{
+    collections::HashSet,
+    time::{Duration, Instant},
+};
+
+use tokio::sync::mpsc;
+
+use super::PinningError;
+use crate::{
+    base::{Cid, time},
+    cluster::{Cluster, space::Verdict},
+    content::Content,
+    store::{
+        blocks::SpaceRequest,
+        pins::{ListedRoot, Pins, RootList, RootState},
+    },
+};
+
+const TICK: Duration = Duration::from_secs(1);
+/// A pause is at least so many times as long as the work before it, which may walk all holds.
+const PAUSE_FACTOR: u32 = 10;
+const ROUNDS_PER_GRACE: u32 = 4;
+/// How long a put waits for the copies of uploads, whose space it would get, and the pause between two looks at them.
+const COPIES_TIMEOUT: Duration = Duration::from_secs(5);
+const COPIES_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_REQUESTS: usize = 256;
+
+pub(super) struct Reclaimer {
+    content: Content,
+    cluster: Cluster,
+    grace: Duration,
+    requests: mpsc::Receiver<SpaceRequest>,
+    next_round: Instant,
+    /// After a request that could not be met: the count of releases, and until when a further attempt is useless.
+    exhausted: Option<(u64, Instant)>,
+    /// The log against which the inherited roots were checked.
+    checked_history: Option<String>,
+    /// Whether archived blocks were removed whose packs have not been looked at.
+    has_archived_garbage: bool,
+}
+
+impl Reclaimer {
+    pub fn new(content: Content, cluster: Cluster, grace: Duration) -> Self {
+        Reclaimer {
+            requests: content.repo().blocks().space_requests(),
+            content,
+            cluster,
+            grace,
+            next_round: time::now(),
+            exhausted: None,
+            checked_history: None,
+            has_archived_garbage: false,
+        }
+    }
+
+    pub async fn run(mut self) {
+        let mut next_tick = time::timer_now();
+        let mut waiting: Vec<SpaceRequest> = Vec::new();
+
+        loop {
+            let result = tokio::select! {
+                1.. = self.requests.recv_many(&mut waiting, MAX_REQUESTS) => {
+                    let wanted = waiting.iter().map(|request| request.bytes).fold(0, u64::saturating_add);
+                    self.make_space(wanted.max(1)).await
+                }
+                () = tokio::time::sleep_until(next_tick) => {
+                    let result = self.tick().await;
+                    next_tick = time::timer_now() + TICK;
+                    result
+                }
+            };
+
+            waiting.clear();
+            if let Err(error) = result {
+                tracing::debug!(%error, "released blocks are reclaimed later");
+            }
+        }
+    }
+
+    fn pins(&self) -> &Pins {
+        self.content.repo().pins()
+    }
+
+    async fn tick(&mut self) -> Result<(), PinningError> {
+        if self.pins().has_unsaved_lists() {
+            self.pins().save_lists().await?;
+        }
+        self.cluster.settle_uploads().await?;
+
+        if self.checked_history != self.pins().history()? {
+            self.check_inherited().await?;
+        }
+        if time::now() < self.next_round {
+            return Ok(());
+        }
+
+        self.check_inherited().await?;
+        let took = self.reclaim(self.grace).await?;
+        self.next_round = time::now() + (self.grace / ROUNDS_PER_GRACE).max(took * PAUSE_FACTOR);
+
+        if std::mem::take(&mut self.has_archived_garbage) {
+            self.content.reclaim_packs().await?;
+        }
+        Ok(())
+    }
+
+    /// Tries to free `wanted` bytes. On a node that is simply full, puts fail without a wait.
+    async fn make_space(&mut self, wanted: u64) -> Result<(), PinningError> {
+        let began = time::now();
+        let releases = self.pins().releases();
+        let is_useless = self.exhausted.is_some_and(|(seen, until)| seen == releases && began < until);
+        if is_useless || self.fits(wanted) {
+            return Ok(());
+        }
+
+        let result = self.reclaim_until_it_fits(wanted).await;
+        let retry_at = time::now() + TICK.max(began.elapsed() * 2);
+        self.exhausted = (!self.fits(wanted)).then_some((releases, retry_at));
+        result
+    }
+
+    async fn reclaim_until_it_fits(&mut self, wanted: u64) -> Result<(), PinningError> {
+        let began = time::now();
+        // The archive frees space for what remains.
+        let has_archive = self.content.repo().blocks().has_archive();
+        let mut tried = None;
+
+        loop {
+            let is_copying = self.cluster.settle_uploads().await?;
+            let releases = self.pins().releases();
+            if tried.replace(releases) != Some(releases) {
+                self.reclaim(Duration::ZERO).await?;
+                if has_archive {
+                    return Ok(());
+                }
+                self.content.compact_for(wanted).await?;
+            }
+
+            if self.fits(wanted) || !is_copying || began.elapsed() >= COPIES_TIMEOUT {
+                return Ok(());
+            }
+            tokio::time::sleep(COPIES_INTERVAL).await;
+        }
+    }
+
+    fn fits(&self, bytes: u64) -> bool {
+        self.content.repo().blocks().free_bytes() >= bytes
+    }
+
+    /// Reclaims the roots that were released at least `grace` ago, as far as the cluster can do without them. Returns
+    /// how long the collection took.
+    async fn reclaim(&mut self, grace: Duration) -> Result<Duration, PinningError> {
+        let mut leftovers = HashSet::new();
+        let mut rows = Vec::new();
+        for row in self.pins().listed(RootList::Released).await? {
+            if row.state == RootState::Leftover {
+                leftovers.insert(row.root);
+            }
+            if Duration::from_millis(row.age_ms()) >= grace && self.pins().get(&row.root)?.is_none() {
+                rows.push(row);
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        if rows.is_empty() {
+            return Ok(Duration::ZERO);
+        }
+
+        let mut verdicts = self.cluster.verdicts(roots(&rows)).await?;
+        verdicts.uncopied.retain(|root| !leftovers.contains(root));
+        let due: Vec<ListedRoot> = std::iter::zip(rows, verdicts.each)
+            .filter_map(|(row, verdict)| (verdict.is_dispensable() || row.state == RootState::Leftover).then_some(row))
+            .collect();
+        if due.is_empty() {
+            return Ok(Duration::ZERO);
+        }
+
+        let began = time::now();
+        let reclaimed = self.content.reclaim(due, verdicts.uncopied).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "released blocks cannot be reclaimed");
+            Default::default()
+        });
+        let took = began.elapsed();
+
+        if reclaimed.blocks > 0 {
+            self.has_archived_garbage |= reclaimed.frees_packs;
+            self.content.compact_for(0).await?;
+            tracing::info!(blocks = reclaimed.blocks, "released blocks were reclaimed");
+        }
+        Ok(took)
+    }
+
+    /// Unlists the inherited roots that the current log pins: if they are unpinned later, that is intended.
+    async fn check_inherited(&mut self) -> Result<(), PinningError> {
+        let history = self.pins().history()?;
+        let rows = self.pins().listed(RootList::Inherited).await?;
+
+        if !rows.is_empty() {
+            let verdicts = self.cluster.verdicts(roots(&rows)).await?;
+            let pinned: Vec<ListedRoot> = std::iter::zip(rows, verdicts.each)
+                .filter_map(|(row, verdict)| (verdict != Verdict::Unpinned).then_some(row))
+                .collect();
+            self.pins().unlist(RootList::Inherited, &pinned).await?;
+        }
+
+        self.checked_history = history;
+        Ok(())
+    }
+}
+
+fn roots(rows: &[ListedRoot]) -> Vec<Cid> {
+    rows.iter().map(|row| row.root).collect()
+}

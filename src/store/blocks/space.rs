@@ -1,0 +1,62 @@
+//! The space within the storage limit, and the requests by which puts ask for released blocks to be reclaimed.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::sync::{mpsc, oneshot};
+
+use super::Blocks;
+
+/// Requests that may be queued; further puts wait.
+const MAX_REQUESTS: usize = 256;
+/// A put waits this long for the reclaimer, which may itself wait for a garbage collection.
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A request for free space. Dropping it lets the caller continue.
+pub(crate) struct SpaceRequest {
+    pub bytes: u64,
+    _done: oneshot::Sender<()>,
+}
+
+impl Blocks {
+    /// The most bytes that this store can have; `None` without a limit, and with an archive.
+    pub(crate) fn capacity(&self) -> Option<u64> {
+        self.limit().filter(|_| !self.has_archive())
+    }
+
+    /// The bytes that the storage limit leaves now.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        self.limit().unwrap_or(u64::MAX).saturating_sub(self.inner.core.index().disk_bytes())
+    }
+
+    /// Keeps later additions from protecting the blocks that are stored now, if a generation can be spared for it.
+    pub(crate) fn end_generation(&self) {
+        self.inner.core.generations().end_early();
+    }
+
+    /// Makes the first caller the reclaimer.
+    pub(crate) fn space_requests(&self) -> mpsc::Receiver<SpaceRequest> {
+        let (sender, receiver) = mpsc::channel(MAX_REQUESTS);
+        self.inner.core.reclaimer.get_or_init(|| sender);
+        receiver
+    }
+
+    pub(crate) fn has_reclaimer(&self) -> bool {
+        self.inner.core.reclaimer.get().is_some()
+    }
+
+    /// Waits while the reclaimer, if there is one, tries to free `bytes`.
+    pub(crate) fn request_space(&self, bytes: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Some(reclaimer) = self.inner.core.reclaimer.get() else { return };
+            let (_done, answered) = oneshot::channel();
+
+            let asking = async {
+                if reclaimer.send(SpaceRequest { bytes, _done }).await.is_ok() {
+                    let _ = answered.await;
+                }
+            };
+            let _ = tokio::time::timeout(RECLAIM_TIMEOUT, asking).await;
+        })
+    }
+}

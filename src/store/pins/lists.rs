@@ -1,0 +1,353 @@
+//! Lists of roots that tell the cluster's garbage from users' unpinned content. They steer reclaiming, and keep nothing
+//! from garbage collection. Start with [`RootList`].
+
+use std::{
+    collections::HashMap,
+    mem,
+    ops::Bound,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{HOLDS, Owner, OwnerKind, Pins, damaged, group_commit::Transaction, hold_key, read_cid};
+use crate::{
+    base::{Cid, Codec, cbor, random, spawn_blocking, time},
+    store::StoreError,
+};
+
+/// The most rows of one commit, and the most that wait for one.
+const BATCH_ROWS: usize = 4_096;
+const MAX_ROW_BYTES: usize = 1_024;
+/// The table and the key of the name of the cluster's log.
+const HISTORY: (&str, &[u8]) = ("root_lists", b"history");
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum RootList {
+    /// Users added, fetched or unpinned these. Nothing below them is reclaimed.
+    Own,
+    /// The cluster brought these or was given them. Their blocks are reclaimed once no hold keeps them.
+    Released,
+    /// These came under another log, so the masters may have forgotten their pins. Nothing below them is reclaimed.
+    Inherited,
+    /// Each of these has a hold of [`OwnerKind::Upload`].
+    Uploads,
+}
+
+impl RootList {
+    fn table(self) -> &'static str {
+        match self {
+            RootList::Own => "own_roots",
+            RootList::Released => "released_roots",
+            RootList::Inherited => "inherited_roots",
+            RootList::Uploads => "uploads",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum RootState {
+    Normal,
+    /// An upload whose pin the cluster has not acknowledged yet.
+    Proposed,
+    /// Released blocks that are no copy of a pin, such as the part of a DAG that did not fit.
+    Leftover,
+}
+
+/// A row of a list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ListedRoot {
+    pub root: Cid,
+    pub state: RootState,
+    pub since_ms: u64,
+    /// Random, so that a decision about a row does not apply to a later row of the same root.
+    stamp: u64,
+}
+
+impl ListedRoot {
+    fn new(root: Cid, state: RootState) -> Self {
+        ListedRoot { root, state, since_ms: time::unix_ms(), stamp: random::u64() }
+    }
+
+    /// In milliseconds; 0 after the clock was set back.
+    pub(crate) fn age_ms(&self) -> u64 {
+        time::unix_ms().saturating_sub(self.since_ms)
+    }
+}
+
+/// Changes that wait for the next commit of the lists; `None` removes a row.
+type PendingRows = HashMap<(RootList, Cid), Option<ListedRoot>>;
+
+#[derive(Default)]
+pub(super) struct Lists {
+    pending: Mutex<PendingRows>,
+    releases: AtomicU64,
+}
+
+impl Lists {
+    fn pending(&self) -> MutexGuard<'_, PendingRows> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Pins {
+    /// Lists a stored root. Durable after [`Pins::save_lists`], which a daemon calls every second.
+    pub(crate) async fn list_root(&self, list: RootList, root: Cid, state: RootState) -> Result<(), StoreError> {
+        self.lists.pending().insert((list, root), Some(ListedRoot::new(root, state)));
+        if state == RootState::Leftover {
+            self.lists.releases.fetch_add(1, Ordering::Relaxed);
+        }
+
+        let is_full = self.lists.pending().len() >= BATCH_ROWS;
+        if is_full { self.save_lists().await } else { Ok(()) }
+    }
+
+    /// Unlists a root that the cluster now holds here. Its release lists it again.
+    pub(crate) fn unlist_copy(&self, root: Cid) -> Result<(), StoreError> {
+        // The row of a pinned upload tells `unpin` that it was given to the cluster.
+        if self.get(&root)?.is_none() {
+            self.lists.pending().insert((RootList::Released, root), None);
+        }
+        self.lists.pending().insert((RootList::Inherited, root), None);
+        Ok(())
+    }
+
+    pub(crate) fn has_unsaved_lists(&self) -> bool {
+        !self.lists.pending().is_empty()
+    }
+
+    pub(crate) async fn save_lists(&self) -> Result<(), StoreError> {
+        self.change_lists(|_| Ok(())).await
+    }
+
+    /// A number that rises whenever more blocks may have become reclaimable.
+    pub(crate) fn releases(&self) -> u64 {
+        self.lists.releases.load(Ordering::Relaxed)
+    }
+
+    /// Whether a list has no saved row.
+    pub(crate) fn is_list_empty(&self, list: RootList) -> Result<bool, StoreError> {
+        Ok(self.state.scan(list.table(), Bound::Unbounded, Bound::Unbounded, 1)?.is_empty())
+    }
+
+    /// Whether a list has a saved row of `root`.
+    pub(crate) fn is_listed(&self, list: RootList, root: &Cid) -> Result<bool, StoreError> {
+        Ok(self.state.get(list.table(), &root.to_bytes())?.is_some())
+    }
+
+    /// Whether this node follows a cluster, or has released anything since its start.
+    pub(crate) fn may_reclaim(&self) -> Result<bool, StoreError> {
+        Ok(self.releases() > 0 || self.history()?.is_some())
+    }
+
+    /// All rows of a list, pending ones too.
+    pub(crate) async fn listed(&self, list: RootList) -> Result<Vec<ListedRoot>, StoreError> {
+        self.save_lists().await?;
+
+        let state = Arc::clone(&self.state);
+        let read = move || -> Result<Vec<ListedRoot>, StoreError> {
+            let rows = state.scan(list.table(), Bound::Unbounded, Bound::Unbounded, usize::MAX)?;
+            rows.iter().map(|(_, value)| cbor::from_slice(value, MAX_ROW_BYTES).map_err(damaged)).collect()
+        };
+        spawn_blocking(read).await.map_err(|_| StoreError::Closed)?
+    }
+
+    /// Removes those of these rows that have not changed since they were read.
+    pub(crate) async fn unlist(&self, list: RootList, rows: &[ListedRoot]) -> Result<(), StoreError> {
+        self.change_unchanged(list, rows, move |tx, root| tx.delete(list.table(), root.to_bytes())).await
+    }
+
+    /// Ends the holds of `owner`, and lists their roots as released in the same commit.
+    pub(crate) async fn release_and_reclaim(&self, owner: &Owner) -> Result<(), StoreError> {
+        let from = hold_key(&owner.key(), b"");
+        let to = [owner.key().as_bytes(), &[1]].concat();
+
+        self.change_lists(move |tx| {
+            let keys = tx.keys(HOLDS, &from, &to)?;
+            let roots = keys.iter().map(|key| read_cid(&key[from.len()..])).collect::<Result<Vec<_>, _>>()?;
+            for (key, root) in keys.into_iter().zip(roots) {
+                tx.delete(HOLDS, key);
+                put(tx, RootList::Released, ListedRoot::new(root, RootState::Normal));
+            }
+            Ok(())
+        })
+        .await?;
+
+        self.lists.releases.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Makes users' uploads reclaimable, as the cluster keeps them below another root.
+    pub(crate) async fn hand_over(&self, roots: Vec<Cid>) -> Result<(), StoreError> {
+        self.change_lists(move |tx| {
+            roots.into_iter().for_each(|root| hand_over_in(tx, root));
+            Ok(())
+        })
+        .await
+    }
+
+    /// Holds roots whose pins are about to be proposed. The caller has guards on them.
+    pub(crate) async fn hold_uploads(&self, roots: &[Cid]) -> Result<Vec<ListedRoot>, StoreError> {
+        let rows: Vec<_> = roots.iter().map(|root| ListedRoot::new(*root, RootState::Proposed)).collect();
+
+        self.change_lists(move |tx| {
+            for row in &rows {
+                tx.put(HOLDS, upload_key(&row.root), Vec::new());
+                put(tx, RootList::Uploads, *row);
+            }
+            Ok(rows)
+        })
+        .await
+    }
+
+    /// Records that the cluster has the pins of these uploads. From now on they are not the user's own.
+    pub(crate) async fn confirm_uploads(&self, rows: &[ListedRoot]) -> Result<(), StoreError> {
+        self.change_unchanged(RootList::Uploads, rows, |tx, root| {
+            hand_over_in(tx, root);
+            put(tx, RootList::Uploads, ListedRoot::new(root, RootState::Normal));
+        })
+        .await
+    }
+
+    /// Ends the holds of uploads. One that was only proposed stays the user's own.
+    pub(crate) async fn release_uploads(&self, rows: Vec<ListedRoot>) -> Result<(), StoreError> {
+        let count = rows.len() as u64;
+        let (proposed, given): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| row.state == RootState::Proposed);
+
+        for (rows, is_given) in [(proposed, false), (given, true)] {
+            self.change_unchanged(RootList::Uploads, &rows, move |tx, root| {
+                tx.delete(HOLDS, upload_key(&root));
+                tx.delete(RootList::Uploads.table(), root.to_bytes());
+                if is_given {
+                    put(tx, RootList::Released, ListedRoot::new(root, RootState::Normal));
+                }
+            })
+            .await?;
+        }
+
+        self.lists.releases.fetch_add(count, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// The name of the cluster's log under which this node got its content; `None` outside a cluster.
+    pub(crate) fn history(&self) -> Result<Option<String>, StoreError> {
+        let stored = self.state.get(HISTORY.0, HISTORY.1)?;
+        stored.map(|bytes| String::from_utf8(bytes).map_err(damaged)).transpose()
+    }
+
+    /// Adopts a log. If it is another than before, all content of the cluster becomes [`RootList::Inherited`].
+    /// The name is written last, so that a crash repeats the work.
+    pub(crate) async fn adopt_history(&self, history: Option<String>, was_restored: bool) -> Result<(), StoreError> {
+        let known = self.history()?;
+        if known == history {
+            return Ok(());
+        }
+
+        // Earlier releases stored no name. The copies that they made may be those of any cluster.
+        let mut kinds = vec![OwnerKind::ClusterCopy];
+        let is_all_in_doubt = known.is_some() || was_restored;
+        if is_all_in_doubt {
+            kinds.extend([OwnerKind::Attempt, OwnerKind::TaskResult, OwnerKind::Upload]);
+        }
+
+        // Holds are read first: a concurrent release moves its root to the list that is read last.
+        let mut roots = Vec::new();
+        for kind in kinds {
+            let pins = self.clone();
+            let holds = spawn_blocking(move || pins.holds_of(kind)).await.map_err(|_| StoreError::Closed)??;
+            roots.extend(holds.into_iter().map(|hold| hold.root));
+        }
+        if is_all_in_doubt {
+            let released = self.listed(RootList::Released).await?;
+            roots.extend(released.iter().filter(|row| row.state != RootState::Leftover).map(|row| row.root));
+        }
+
+        for root in roots {
+            self.list_root(RootList::Inherited, root, RootState::Normal).await?;
+        }
+        self.change_lists(move |tx| {
+            match history {
+                Some(name) => tx.put(HISTORY.0, HISTORY.1.to_vec(), name.into_bytes()),
+                None => tx.delete(HISTORY.0, HISTORY.1.to_vec()),
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Applies `change` to the roots of those rows that are still as they were read.
+    async fn change_unchanged(
+        &self,
+        list: RootList,
+        rows: &[ListedRoot],
+        change: impl Fn(&mut Transaction<'_>, Cid) + Copy + Send + 'static,
+    ) -> Result<(), StoreError> {
+        for batch in rows.chunks(BATCH_ROWS) {
+            let batch = batch.to_vec();
+            self.change_lists(move |tx| {
+                let mut unchanged = Vec::new();
+                for row in batch {
+                    if tx.get(list.table(), &row.root.to_bytes())? == Some(cbor::to_vec(&row)) {
+                        unchanged.push(row.root);
+                    }
+                }
+                unchanged.into_iter().for_each(|root| change(tx, root));
+                Ok(())
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Commits the pending rows and then a change, which keeps their order.
+    async fn change_lists<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut Transaction<'_>) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let lists = Arc::clone(&self.lists);
+        let run = move |tx: &mut Transaction<'_>| {
+            let pending = mem::take(&mut *lists.pending());
+            for ((list, root), row) in pending {
+                match row {
+                    Some(row) => put(tx, list, row),
+                    None if may_list(tx, list, &root) => tx.delete(list.table(), root.to_bytes()),
+                    None => {}
+                }
+            }
+            change(tx)
+        };
+        self.group.change(run).await
+    }
+}
+
+/// Lists the root of a removed pin as the user's own, unless it was given to the cluster.
+pub(super) fn list_unpinned(tx: &mut Transaction<'_>, root: Cid) {
+    let is_given = matches!(tx.get(RootList::Released.table(), &root.to_bytes()), Ok(Some(_)));
+    let list = if is_given { RootList::Released } else { RootList::Own };
+    put(tx, list, ListedRoot::new(root, RootState::Normal));
+}
+
+fn hand_over_in(tx: &mut Transaction<'_>, root: Cid) {
+    let v0 = Cid::new_v0(*root.hash()).ok().filter(|_| root.codec() == Codec::DagPb.code());
+    for version in v0.into_iter().chain([Cid::new_v1(root.codec(), *root.hash())]) {
+        tx.delete(RootList::Own.table(), version.to_bytes());
+        tx.delete(RootList::Inherited.table(), version.to_bytes());
+    }
+    put(tx, RootList::Released, ListedRoot::new(root, RootState::Normal));
+}
+
+fn may_list(tx: &Transaction<'_>, list: RootList, root: &Cid) -> bool {
+    !matches!(tx.get(list.table(), &root.to_bytes()), Ok(None))
+}
+
+fn put(tx: &mut Transaction<'_>, list: RootList, row: ListedRoot) {
+    tx.put(list.table(), row.root.to_bytes(), cbor::to_vec(&row));
+}
+
+fn upload_key(root: &Cid) -> Vec<u8> {
+    hold_key(&Owner::new(OwnerKind::Upload, "cluster").key(), &root.to_bytes())
+}

@@ -1,0 +1,291 @@
+//! Reclaiming, the refusal of what cannot fit, and `cluster gc`.
+
+use serde_json::json;
+
+use super::{service::Tenant, *};
+use crate::common::binary;
+
+const MIB: u64 = 1 << 20;
+const SMALL: (&str, &str) = ("IPFS_KIT_STORAGE_MAX", "8MiB");
+const HASTY: (&str, &str) = ("IPFS_KIT_STORAGE_RECLAIM_AFTER", "1s");
+
+/// No two chunks are equal, also between seeds.
+fn data(seed: u8, mebibytes: u64) -> Vec<u8> {
+    (0..mebibytes as u8 * 4).map(|chunk| [seed, chunk].repeat(128 << 10)).collect::<Vec<_>>().concat()
+}
+
+fn disk(daemon: &Daemon) -> u64 {
+    let files = std::fs::read_dir(daemon.repo.join("blocks")).unwrap().flatten();
+    let segments = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "seg"));
+    segments.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
+}
+
+fn has(daemon: &Daemon, cid: &str) -> bool {
+    daemon.run(&["--offline", "cat", cid]).status.success()
+}
+
+fn pin(daemon: &Daemon, cid: &str, copies: u8) {
+    run(daemon, &format!("cluster pin add {cid} --copies {copies} --min-copies {copies} --wait --timeout 40s"));
+}
+
+fn worker(master: &Daemon, name: &str, env: &[(&str, &str)]) -> Daemon {
+    let worker = member(master, name, "worker", env);
+    master.status_when("the worker is alive", |status| {
+        status["members"].as_array().unwrap().iter().any(|it| it["peer"] == worker.peer && it["state"] == "alive")
+    });
+    worker
+}
+
+/// A node outside the cluster that is connected to `members`.
+fn source(members: &[&Daemon]) -> Daemon {
+    let source = lone(&members[0].repo.with_file_name("source"), &[]);
+    for member in members {
+        source.ok(&["swarm", "connect", &member.address()]);
+    }
+    source
+}
+
+/// Returns when `member` has reclaimed something that was released after this call.
+fn await_reclaiming(member: &Daemon) {
+    let cid = add(member, "a brief pin");
+    run(member, &format!("cluster pin add {cid}"));
+    run(member, &format!("cluster pin rm {cid}"));
+    until("the brief pin is reclaimed", || !has(member, &cid));
+}
+
+#[test]
+fn released_copies_and_uploads_go_and_users_content_stays() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[HASTY]);
+    let worker = worker(&master, "worker", &[HASTY]);
+
+    // A file that shares blocks, and two that are blocks of the pin.
+    let bytes = data(1, 4);
+    let own = [add(&worker, &bytes[..512 << 10]), add(&worker, &bytes[512 << 10..768 << 10])];
+    let fetched = add(&master, &bytes[768 << 10..1024 << 10]);
+    worker.ok(&["cat", &fetched]);
+
+    let cid = add(&master, &bytes);
+    pin(&master, &cid, 1);
+    until("the upload goes", || disk(&master) < MIB);
+    assert!(has(&worker, &cid) && has(&master, &fetched));
+
+    run(&master, &format!("cluster pin rm {cid}"));
+    until("the copy goes", || disk(&worker) < 2 * MIB);
+    assert!(own.iter().chain([&fetched]).all(|cid| has(&worker, cid)));
+}
+
+#[test]
+fn uploads_make_way_for_further_uploads() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[SMALL]);
+    let worker = worker(&master, "worker", &[]);
+
+    for seed in 0..6 {
+        let cid = add(&master, data(seed, 3));
+        pin(&master, &cid, 1);
+        assert!(has(&worker, &cid));
+    }
+}
+
+#[test]
+fn a_removed_pin_makes_way_for_the_next() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[SMALL]);
+    let source = source(&[&master]);
+
+    for seed in 0..3 {
+        let cid = add(&source, data(seed, 6));
+        pin(&master, &cid, 1);
+        run(&master, &format!("cluster pin rm {cid}"));
+    }
+}
+
+#[test]
+fn a_pin_that_no_member_can_store_is_refused_unless_its_blocks_repeat() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[SMALL]);
+    let worker = worker(&master, "worker", &[SMALL]);
+    let source = source(&[&master, &worker]);
+
+    let large = add(&source, data(1, 12));
+    master.ok(&["block", "stat", &large]);
+    assert!(refusal(&master, &format!("cluster pin add {large}")).contains("too large for this cluster"));
+    assert!(listed(&master, "").is_empty());
+
+    pin(&master, &add(&source, vec![0; 12 << 20]), 2);
+    run(&master, &format!("cluster pin add {ABSENT}"));
+}
+
+#[test]
+fn an_oversized_pin_fills_no_holder_and_its_wait_fails() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[]);
+    let worker = worker(&master, "worker", &[SMALL]);
+
+    let large = add(&master, data(1, 12));
+    let said = refusal(&master, &format!("cluster pin add {large} --copies 2 --min-copies 2 --wait --timeout 30s"));
+    assert!(said.contains("too few members have space") && said.contains("not enough space"), "{said}");
+    assert!(disk(&worker) < 2 * MIB);
+
+    pin(&master, &add(&master, data(2, 2)), 2);
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn a_pin_that_hides_its_size_is_fetched_once_and_blocks_no_other() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[SMALL]);
+    let source = source(&[&master]);
+
+    let node = folder.path().join("node.json");
+    let link = json!({"Hash": {"/": add(&source, data(1, 12))}, "Name": "small", "Tsize": 10});
+    std::fs::write(&node, json!({"Links": [link]}).to_string()).unwrap();
+    let liar =
+        String::from_utf8(source.ok(&["dag", "put", "--store-codec", "dag-pb", node.to_str().unwrap()])).unwrap();
+
+    assert!(refusal(&master, &format!("cluster pin add {liar} --wait --timeout 30s")).contains("storage.max"));
+    pin(&master, &add(&source, data(2, 3)), 1);
+
+    let said = refusal(&master, &format!("cluster pin add {liar} --wait --timeout 30s"));
+    assert!(said.contains("not enough space") && disk(&master) < 5 * MIB, "{said}");
+}
+
+#[test]
+fn a_quota_refuses_before_the_content_is_fetched() {
+    for start in [lone, founder] {
+        let folder = tempfile::tempdir().unwrap();
+        let server = start(&folder.path().join("server"), &[]);
+        let source = source(&[&server]);
+        let tenant = Tenant(&server, token(&server, "ann --max-bytes 1MB"));
+
+        let request = tenant.post("", json!({"cid": add(&source, data(1, 8))}));
+        assert!(text(&tenant.wait(&request, "failed")["info"]["status_details"]).contains("quota"));
+        assert!(disk(&server) < 2 * MIB);
+
+        let repeated = tenant.post("", json!({"cid": add(&source, vec![0; 4 << 20])}));
+        tenant.wait(&repeated, "pinned");
+    }
+}
+
+#[test]
+fn a_tenant_releases_only_what_its_requests_brought() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = lone(&folder.path().join("server"), &[HASTY]);
+    let source = source(&[&server]);
+    let tenant = Tenant(&server, token(&server, "ann"));
+
+    let own = add(&server, data(1, 1));
+    let brought = add(&source, data(2, 1));
+    for cid in [&own, &brought] {
+        let request = tenant.post("", json!({"cid": cid}));
+        tenant.wait(&request, "pinned");
+        tenant.delete(&request);
+    }
+
+    until("the fetched content goes", || !has(&server, &brought));
+    assert!(has(&server, &own));
+}
+
+#[test]
+fn an_upload_is_held_until_it_is_copied_or_unpinned() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[HASTY]);
+    let _worker = worker(&master, "worker", &[]);
+    run(&master, "cluster config set pins.copy_rate 100kB");
+
+    let cid = add(&master, data(1, 12));
+    run(&master, &format!("cluster pin add {cid} --copies 1"));
+    assert!(survives_gc(&master, &cid));
+
+    run(&master, "cluster gc");
+    await_reclaiming(&master);
+    assert!(has(&master, &cid));
+
+    run(&master, &format!("cluster pin rm {cid}"));
+    until("the upload goes", || disk(&master) < MIB);
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn a_partial_copy_goes_after_a_crash_while_another_pin_is_unavailable() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[]);
+    let worker = worker(&master, "worker", &[HASTY]);
+    run(&master, "cluster config set pins.copy_rate 500kB");
+
+    let cid = add(&master, data(1, 12));
+    run(&master, &format!("cluster pin add {cid} {ABSENT}"));
+    until("the copy has begun", || disk(&worker) > MIB);
+    let repo = worker.kill();
+    run(&master, &format!("cluster pin rm {cid}"));
+
+    let worker = lone(&repo, &[HASTY]);
+    until("the partial copy goes", || disk(&worker) < MIB / 4);
+}
+
+#[test]
+fn the_fetched_input_of_a_task_goes() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[HASTY]);
+    let worker = worker(&master, "worker", &[HASTY]);
+
+    let input = add(&master, data(1, 2));
+    let task = run(&master, &format!("task submit hash {input} --wait"));
+    assert!(task.to_string().contains(&worker.peer), "{task}");
+
+    until("the input goes", || disk(&worker) < MIB);
+    assert!(has(&master, &input));
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn a_copy_that_restored_masters_have_forgotten_stays() {
+    let folder = tempfile::tempdir().unwrap();
+    let lost = founder(&folder.path().join("master"), &[]);
+    let swarm = lost.swarm[0].clone();
+    let token = text(&run(&lost, "cluster token create --role worker")["token"]);
+    let start = Start { join: Some((&swarm, &token, "worker")), env: vec![HASTY], ..Start::default() };
+    let worker = Daemon::start(&folder.path().join("worker"), &start);
+
+    let [known, forgotten] = [1, 2].map(|seed| add(&lost, data(seed, 1)));
+    let [backup, repo] = ["backup", "restored"].map(|name| folder.path().join(name));
+    pin(&lost, &known, 2);
+    lost.ok(&["cluster", "backup", backup.to_str().unwrap()]);
+    pin(&lost, &forgotten, 2);
+    let stopped = worker.kill();
+    lost.kill();
+
+    let restored = binary().arg("--repo").arg(&repo).args(["cluster", "restore"]).arg(&backup).output().unwrap();
+    assert!(restored.status.success(), "{restored:?}");
+    let master = Daemon::start(&repo, &Start { swarm: &swarm, ..Start::default() });
+    let worker = Daemon::start(&stopped, &start);
+    pin(&master, &known, 2);
+    await_reclaiming(&worker);
+
+    run(&master, &format!("cluster pin rm {known}"));
+    until("the removed pin goes", || !has(&worker, &known));
+    assert!(has(&worker, &forgotten));
+}
+
+#[test]
+fn cluster_gc_collects_on_all_members_and_names_those_that_it_cannot_reach() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[]);
+    let worker = worker(&master, "worker", &[]);
+    let kept = add(&master, "pinned");
+    pin(&master, &kept, 2);
+
+    let garbage = [&master, &worker].map(|member| add(member, data(1, 2)));
+    assert!(refusal(&worker, "cluster gc").contains("master"));
+    let reply = run(&master, "cluster gc");
+    assert_eq!(column(&reply["members"], "peer"), [master.peer.as_str(), worker.peer.as_str()]);
+    assert!(reply["members"][1]["freed_bytes"].as_u64() > Some(MIB), "{reply}");
+    assert!([&master, &worker].iter().all(|member| has(member, &kept) && !has(member, &garbage[0])));
+
+    let peer = worker.peer.clone();
+    worker.stop();
+    let output = master.run(&["cluster", "gc"]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&output.stderr).contains(&peer));
+}
