@@ -61,7 +61,7 @@ impl Cluster {
     /// As [`Cluster::pin_status`], but `None` for a root that only jobs hold.
     pub(crate) async fn pin_status_without_jobs(&self, root: Cid) -> Result<Option<PinStatus>, ClusterError> {
         let Some(details) = self.pin_details(root).await? else { return Ok(None) };
-        let is_of_job = |hold: &Entry| matches!(Owner::parse(&hold.id.owner), Owner::Job(_) | Owner::Checkpoint { .. });
+        let is_of_job = |hold: &Entry| Owner::parse(&hold.id.owner).is_job();
 
         // A leader that reports no holds is of a release without detached jobs.
         let is_pinned = details.entries.is_empty() || !details.entries.iter().all(is_of_job);

@@ -117,7 +117,7 @@ fn joined(page: Page, copies: &HashMap<Cid, Copies>) -> Vec<ListedPin> {
 pub(super) async fn details(tracker: &PinTracker, cid: Cid) -> Result<Option<PinDetails>, ClusterError> {
     let state = tracker.raft.state();
     // The entries first: without them a record that is being removed would look like a plain pin.
-    let mut entries = state.catalog().keeping(&cid, MAX_ENTRIES).map_err(storage)?;
+    let mut entries = state.catalog().keeping_jobs_last(&cid, MAX_ENTRIES).map_err(storage)?;
     let newest = state.records_of(&cid).map_err(storage)?.pop();
     let Some((pin, status)) = status::statuses(tracker, Vec::from_iter(newest)).await?.pop() else { return Ok(None) };
     if entries.is_empty() {

@@ -80,6 +80,10 @@ fn what_only_jobs_hold_is_not_served_as_a_cluster_pin() {
     gateway.run(&["job", "run", "hash", "--over", &input, "--detach"]);
     gateway.ipfs(&input, "/a").expect(404, "not among the pins");
 
+    // More holds of jobs than the leader lists for one root.
+    for (first, second) in ('a'..='j').flat_map(|first| ('a'..='j').map(move |second| (first, second))) {
+        gateway.run(&["cluster", "pin", "add", &input, "--owner", &format!("job:{first}{second:a<15}")]);
+    }
     gateway.run(&["cluster", "pin", "add", &input, "--owner", "web"]);
     eventually("a user's pin is served", || (gateway.ipfs(&input, "/a").status == 200).then_some(()));
 }

@@ -79,6 +79,24 @@ fn a_job_is_removed_by_its_submitter_or_a_master() {
 }
 
 #[test]
+fn the_blocks_of_a_removed_job_are_reclaimed() {
+    let world = World::new();
+    world.files("in", 2);
+    let env = vec![("IPFS_KIT_STORAGE_RECLAIM_AFTER", "1s")];
+    let master = world.start("master", Start { env, ..Start::default() });
+    master.ok(&["cluster", "init"]);
+    let leecher = world.join(&master, "leecher", "leecher");
+    let id = completed(&leecher, &["hash", "--over", &world.path("in")]);
+
+    let roots: Vec<_> = holds(&master, &id).iter().map(|hold| text(hold, "cid")).collect();
+    let is_stored = |root: &String| master.run(&["block", "stat", "--offline", root]).status.success();
+    assert!(roots.len() == 3 && roots.iter().all(is_stored), "input, result and checkpoint: {roots:?}");
+
+    leecher.ok(&["job", "rm", &id]);
+    eventually("they are reclaimed", || (!roots.iter().any(is_stored)).then_some(()));
+}
+
+#[test]
 fn a_leechers_quota_counts_real_bytes_of_inputs() {
     let world = World::new();
     world.write("large", "x".repeat(200_000));

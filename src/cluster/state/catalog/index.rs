@@ -2,7 +2,7 @@
 //!
 //! All are in [`META`] under `pin/` and a letter. Every key ends with NUL, the owner, NUL and the entry's key.
 
-use super::{Entry, EntryId, USER, copies, requests};
+use super::{Entry, EntryId, Owner, USER, copies, requests};
 use crate::base::Cid;
 use crate::cluster::state::{
     Row, StateError, StateRead, StateReader,
@@ -90,6 +90,13 @@ impl Catalog<'_> {
     /// The entries that keep a root, the user's first.
     pub fn keeping(self, root: &Cid, limit: usize) -> Result<Vec<Entry>, StateError> {
         self.under(&root_prefix(root), limit)?.iter().filter_map(|id| self.get(id).transpose()).collect()
+    }
+
+    /// As [`Catalog::keeping`], with the entries of jobs last: any number of jobs may read a root that is also pinned.
+    pub fn keeping_jobs_last(self, root: &Cid, limit: usize) -> Result<Vec<Entry>, StateError> {
+        let mut ids = self.under(&root_prefix(root), usize::MAX)?;
+        ids.sort_by_cached_key(|id| Owner::parse(&id.owner).is_job());
+        ids.iter().take(limit).filter_map(|id| self.get(id).transpose()).collect()
     }
 
     /// The owners of a pinned root, each once. A root without entries is a user's plain pin.

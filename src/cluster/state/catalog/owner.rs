@@ -51,6 +51,10 @@ impl Owner {
         }
     }
 
+    pub fn is_job(&self) -> bool {
+        matches!(self, Owner::Job(_) | Owner::Checkpoint { .. })
+    }
+
     /// Users may choose owners such as `job:nightly`, so only the form of a job's id counts.
     fn parse_job(text: &str) -> Option<Owner> {
         let (id, rest) = text.split_at_checked(JOB_ID_LENGTH)?;
