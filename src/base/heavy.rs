@@ -159,6 +159,8 @@ impl<T: Unpin + Send + 'static, R: Send + 'static> Future for Metered<T, R> {
                 this.work = Some(work);
                 this.turn = Turn { needs_pool, ..Turn::default() };
                 if let Poll::Ready(result) = result.unwrap_or_else(|panic| resume_unwind(panic)) {
+                    // A stream that has been heavy stays so as a rule, and gets short turns until it waits.
+                    this.turn.spent_bytes = BUDGET_BYTES / 4 * 3;
                     return Poll::Ready(result);
                 }
                 // It is polled again, because it may have been woken while the pool had it.

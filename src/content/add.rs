@@ -9,7 +9,7 @@ use tokio_util::io::ReaderStream;
 
 use super::{AddEvent, AddEventFilter, AddOptions, Added, Content, ContentError};
 use crate::{
-    base::{Cid, LinkedBlock, PeerId},
+    base::{Cid, LinkedBlock, PeerId, heavy},
     dag::{
         Chunking, ImportParams, Layout,
         chunk::Chunker,
@@ -119,6 +119,8 @@ async fn hash(
     attributes: Attributes,
 ) -> Result<(LinkedBlock, FileRoot), ContentError> {
     if chunk.len() <= INLINE_HASH_BYTES {
+        // Without a store to wait for, nothing else interrupts a file of tiny chunks.
+        heavy::step(0).await;
         return Ok(file::leaf_with(&params, chunk, &attributes)?);
     }
     let leaf = crate::base::spawn_blocking(move || file::leaf_with(&params, chunk, &attributes));

@@ -26,6 +26,8 @@ use crate::{
 const CONCURRENT_FETCHES: usize = 64;
 /// The time between two progress reports, which also keep a client's time limit from expiring.
 const REPORT_EVERY: Duration = Duration::from_millis(200);
+/// A progress report lists only so many of the latest roots.
+const MAX_INTERIM_ROOTS: usize = 1000;
 
 /// The result of path resolution.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,7 +121,7 @@ impl Content {
                     walk.follow(&links)?;
                     if reported.elapsed() >= REPORT_EVERY {
                         reported = time::now();
-                        sender.send(Ok(stats.clone())).await.map_err(stream_closed)?;
+                        sender.send(Ok(stats.interim())).await.map_err(stream_closed)?;
                     }
                 }
             }
@@ -151,6 +153,14 @@ pub struct DagStats {
     pub unique_bytes: u64,
     /// Whether these are the final totals.
     pub done: bool,
+}
+
+impl DagStats {
+    /// A progress report. Repeating all roots in each would take quadratic time.
+    fn interim(&self) -> DagStats {
+        let first = self.roots.len().saturating_sub(MAX_INTERIM_ROOTS);
+        DagStats { roots: self.roots[first..].to_vec(), ..*self }
+    }
 }
 
 /// Size of a DAG.

@@ -5,8 +5,9 @@ use std::collections::HashMap;
 use bytes::Bytes;
 
 use crate::{
-    base::{Cid, LinkedBlock},
+    base::{Cid, LinkedBlock, heavy},
     content::{ContentError, block_source::BlockSource},
+    dag,
 };
 
 /// Bytes in the buffer at which it is flushed.
@@ -26,6 +27,7 @@ impl BlockBuffer {
 
     /// Adds a block.
     pub(super) async fn put(&mut self, block: LinkedBlock) -> Result<(), ContentError> {
+        heavy::step(0).await;
         let bytes = block.block.data().len();
         if self.buffered.insert(*block.block.cid(), block).is_none() {
             self.bytes += bytes;
@@ -36,7 +38,10 @@ impl BlockBuffer {
     /// A block's bytes from the buffer, the store or the network.
     pub(super) async fn get(&self, cid: &Cid) -> Result<Bytes, ContentError> {
         match self.buffered.get(cid) {
-            Some(block) => Ok(block.block.data().clone()),
+            Some(LinkedBlock { block, .. }) => {
+                heavy::step(dag::decoding_cost(cid, block.data())).await;
+                Ok(block.data().clone())
+            }
             None => self.source.get(cid).await,
         }
     }

@@ -42,7 +42,7 @@ use serde::de::DeserializeOwned;
 pub(super) use table::GROUPS;
 
 use super::{HttpError, route};
-use crate::node::Node;
+use crate::{base::heavy, node::Node};
 
 /// The routes below `/api/v1`, without any check of the caller.
 pub fn routes() -> Router<Node> {
@@ -62,6 +62,15 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     type Rejection = HttpError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, HttpError> {
+        /// What handlers do with a body, such as compiling its patterns, takes so many times as long as decoding it.
+        const HANDLING_FACTOR: usize = 8;
+
+        let (head, body) = request.into_parts();
+        let read = bytes::Bytes::from_request(Request::from_parts(head.clone(), body), state).await;
+        let body = read.map_err(|error| HttpError::invalid(error.body_text()))?;
+
+        heavy::step(body.len() * HANDLING_FACTOR).await;
+        let request = Request::from_parts(head, body.into());
         match axum::Json::from_request(request, state).await {
             Ok(axum::Json(value)) => Ok(Json(value)),
             Err(error) => Err(HttpError::invalid(error.body_text())),

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::{content, form::Args, resolve_all};
 use crate::{
-    base::{Cid, Kind, cid},
+    base::{Cid, Kind, cid, heavy},
     http::{
         HttpError, Route, Scope,
         params::Params,
@@ -55,8 +55,10 @@ async fn roots(node: &Node, params: &Params) -> Result<Vec<Cid>, HttpError> {
 }
 
 async fn request(node: &Node, params: &Params) -> Result<rest::Json<PinsRequest>, HttpError> {
+    let roots = roots(node, params).await?;
+    heavy::step(size_of_val(roots.as_slice())).await;
     Ok(rest::Json(PinsRequest {
-        cids: roots(node, params).await?.iter().map(Cid::to_string).collect(),
+        cids: roots.iter().map(Cid::to_string).collect(),
         copies: params.number("replication")?,
         min_copies: params.number("replication-min")?,
         max_copies: params.number("replication-max")?,

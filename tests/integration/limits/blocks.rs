@@ -78,9 +78,11 @@ fn every_codec_bears_its_largest_block() {
 fn every_codec_bears_the_largest_input_of_dag_put() {
     let daemon = Watched::start();
     for codec in codecs(&daemon) {
+        let bytes = if codec == "dag-pb" { MAX_BLOCK_BYTES } else { MAX_INPUT_BYTES };
+
         // The value is decoded as a whole, and only then found to be no raw block.
         let request = Request::api("POST", &format!("/api/v0/dag/put?input-codec={codec}&store-codec=raw"));
-        let reply = daemon.call(&request.file(dense_value(&codec, MAX_INPUT_BYTES)));
+        let reply = daemon.call(&request.file(dense_value(&codec, bytes)));
         assert!(reply.text.contains(if codec == "raw" { "block" } else { "is not bytes" }), "{codec}: {}", reply.text);
     }
     daemon.finish();

@@ -186,9 +186,13 @@ fn master() -> Watched {
 #[test]
 fn every_route_of_the_api_bears_its_largest_input() {
     let daemon = master();
+    // The Pinning Service API needs a token on loopback too.
+    let created = daemon.daemon.json(&["auth", "create", "tester", "--scope", "admin"]);
+    let credentials = format!("Bearer {}", created["token"].as_str().unwrap());
 
     let mut sent = 0;
     for request in Operation::all(&daemon).iter().flat_map(Operation::largest_requests) {
+        let request = request.header("Authorization", &credentials);
         if let Some(reply) = daemon.send(&request, Leave::WhenIdle) {
             let what = request.summary();
             assert!(![401, 413, 414, 431].contains(&reply.status), "{what} did not reach its handler");
@@ -198,6 +202,23 @@ fn every_route_of_the_api_bears_its_largest_input() {
     }
 
     assert!(sent > 500, "only {sent} requests");
+    daemon.finish();
+}
+
+/// Input whose cost depends on its meaning, which no schema tells.
+#[test]
+fn costly_options_leave_the_daemon_responsive() {
+    let daemon = master();
+    let job = json!({"kind": "hash", "over": EMPTY_DIR, "glob": ["*a?".repeat(80_000)]});
+
+    for request in [
+        Request::api("POST", "/api/v0/add?chunker=size-1&only-hash=true").file(vec![0; 400_000]),
+        Request::api("POST", &format!("/api/v0/files/mkdir?parents=true&arg={}", "/a".repeat(250))),
+        Request::api("POST", "/api/v0/multibase/decode").file(base58(32_768)),
+        Request::api("POST", "/api/v2/jobs").body("application/json", job.to_string()),
+    ] {
+        daemon.call(&request);
+    }
     daemon.finish();
 }
 
@@ -216,7 +237,7 @@ fn send_longest_lists(leave: Leave) {
 
 #[test]
 fn work_on_the_longest_lists_ends_when_the_client_leaves() {
-    send_longest_lists(Leave::After(0.7));
+    send_longest_lists(Leave::After(0.5));
 }
 
 #[test]

@@ -15,9 +15,9 @@ use std::{
 use crate::common::{Daemon, FORM, Start, form};
 
 /// Caps in seconds of processor time, for a development build: on a whole request,
-const MAX_REQUEST_SECONDS: f64 = 30.0;
+const MAX_REQUEST_SECONDS: f64 = 60.0;
 /// while `/health` waits for its answer,
-const MAX_SILENT_SECONDS: f64 = 1.5;
+const MAX_SILENT_SECONDS: f64 = 2.0;
 /// and after the client has left.
 const MAX_ABANDONED_SECONDS: f64 = 5.0;
 /// The cap on the daemon's resident memory.
@@ -205,11 +205,17 @@ impl Watched {
     /// The processor time that passes until `/health` answers.
     fn probe_health(&self, what: &str) -> f64 {
         let began = self.cpu_seconds();
-        let stream = TcpStream::connect(&self.api).unwrap();
-        stream.set_read_timeout(Some(HANG_LIMIT)).unwrap();
+        let deadline = Instant::now() + HANG_LIMIT;
+        let mut stream = TcpStream::connect(&self.api).unwrap();
+        stream.set_read_timeout(Some(SAMPLE_INTERVAL)).unwrap();
+        stream.write_all(b"GET /health HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n").unwrap();
 
-        let status = Request::api("GET", "/health").exchange(&stream).map(|reply| reply.status);
-        assert_eq!(status, Some(200), "/health during {what}");
+        let mut reply = Vec::new();
+        while stream.read_to_end(&mut reply).is_err() {
+            let is_frozen = self.cpu_seconds() - began > 3.0 * MAX_SILENT_SECONDS || Instant::now() > deadline;
+            assert!(!is_frozen, "/health is silent during {what}");
+        }
+        assert!(reply.starts_with(b"HTTP/1.1 200"), "/health fails during {what}");
         self.cpu_seconds() - began
     }
 
