@@ -1,6 +1,7 @@
 /** The navigation, and the notices that concern all views. */
 import { IPFSError, type Schemas } from 'ipfs-kit-sdk'
 import {
+  Boxes,
   Compass,
   Folder,
   Globe,
@@ -28,6 +29,7 @@ import { Members } from './views/members'
 import { Network } from './views/network'
 import { Overview } from './views/overview'
 import { Pins } from './views/pins'
+import { Registry } from './views/registry'
 import { Search } from './views/search'
 import { Settings } from './views/settings'
 
@@ -43,6 +45,7 @@ const VIEWS: {
   { title: 'Files', Icon: Folder, View: Files, scopes: ['read'] },
   { title: 'Pins', Icon: Pin, View: Pins, scopes: ['read'] },
   { title: 'Jobs', Icon: Workflow, View: Jobs, scopes: ['read', 'tasks'] },
+  { title: 'Registry', Icon: Boxes, View: Registry, scopes: ['read'] },
   { title: 'Search', Icon: SearchIcon, View: Search, scopes: ['read'] },
   { title: 'Network', Icon: Globe, View: Network, scopes: ['read'] },
   { title: 'Settings', Icon: SlidersHorizontal, View: Settings, scopes: ['admin'] },

@@ -47,6 +47,25 @@ def test_push_here_and_pull_there(client, master, worker, tmp_path, monkeypatch)
         models.push("diverged", folder, metrics={"loss": float("nan")})
 
 
+def test_diff_and_rm(client, tmp_path):
+    (tmp_path / "0.0").write_text("chunk")
+    (tmp_path / ".zarray").write_text("{}")
+    with pytest.warns(UserWarning, match=r"left out hidden files: \.zarray;"):
+        client.datasets.push("grid", tmp_path, metrics={"rows": 1})
+    with pytest.warns(UserWarning, match="no copies yet"):
+        client.datasets.push("grid", tmp_path, metrics={"rows": 2}, aliases="whole", hidden=True, wait=False)
+
+    diff = client.datasets.diff("grid@1", "grid@whole")
+    assert diff["files"] == [{"path": ".zarray", "from_size": None, "to_size": 2}]
+    assert diff["metrics"] == [{"name": "rows", "from": 1, "to": 2}]
+
+    with pytest.raises(errors.ConflictError, match="has the alias"):
+        client.datasets.rm("grid@2")
+    assert [version["version"] for version in client.datasets.rm("grid", all=True, force=True)] == [2, 1]
+    with pytest.raises(errors.NotFoundError):
+        client.datasets.get("grid")
+
+
 def test_a_pull_stays_in_its_folder(client, master, tmp_path):
     link = {"Name": "../../outside", "Hash": {"/": client.add(b"x")["cid"]}, "Tsize": 9}
     folder = master.cli("dag", "put", "--store-codec", "dag-pb", input=json.dumps({"Data": {"/": {"bytes": "CAE"}}, "Links": [link]}))

@@ -56,6 +56,8 @@ class Registry:
     ls = _call(AsyncRegistry.ls)
     log = _call(AsyncRegistry.log)
     tag = _call(AsyncRegistry.tag)
+    diff = _call(AsyncRegistry.diff)
+    rm = _call(AsyncRegistry.rm)
 
 
 class IPFSClient(Base):

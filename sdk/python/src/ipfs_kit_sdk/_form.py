@@ -21,6 +21,7 @@ class Form:
         if isinstance(content, str):
             content = Path(content) if os.path.exists(content) else content.encode()
         self._content, self._hidden, self._as_version = content, hidden, as_version
+        self.left_out: set[str] = set()
         self._boundary = secrets.token_hex(16)
         self.media_type = f"multipart/form-data; boundary={self._boundary}"
         self.repeatable = isinstance(content, bytes | bytearray | memoryview | os.PathLike)
@@ -56,6 +57,8 @@ class Form:
             for entry in sorted(os.listdir(path)):
                 if self._hidden or not entry.startswith("."):
                     yield from self._tree(path / entry, f"{name}/{entry}")
+                else:
+                    self.left_out.add(f"{name}/{entry}".partition("/")[2])
         elif path.is_file():
             with path.open("rb") as file:
                 yield from self._part(name, FILE, file)

@@ -3,6 +3,7 @@
 import math
 import os
 import tempfile
+import warnings
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -12,6 +13,9 @@ from . import _content, _records, _samples
 from ._form import Form
 from ._session import Json, Request, Session, words
 from .errors import InvalidError
+
+# The most hidden files that a warning names.
+MAX_NAMED = 5
 
 
 class AsyncRegistry:
@@ -32,25 +36,37 @@ class AsyncRegistry:
         sources: Sequence[str] = (),
         aliases: Sequence[str] = (),
         hidden: bool = False,
+        wait: bool = True,
     ) -> Json:
-        """Makes a local folder or file, or stored content, the next version. Symbolic links are followed."""
+        """Makes a local folder or file, or stored content, the next version, once it has its copies. Symbolic links are followed."""
         if (path is None) == (cid is None):
             raise ValueError("pass either a local path or cid=")
         numbers = {key: float(value) for key, value in (metrics or {}).items()}
         if not all(map(math.isfinite, numbers.values())):
             raise ValueError(f"metrics are finite numbers: {numbers}")
+
+        left_out: list[str] = []
         if path is not None:
             form = Form(Path(path), hidden, as_version=True)
-            added = await self._session.call(Request("POST /api/v0/add", {"pin": False, "roots-only": True}, form=form, repeatable=True))
+            query = {"pin": False, "roots-only": True, "for-push": True}
+            added = await self._session.call(Request("POST /api/v0/add", query, form=form, repeatable=True))
             cid = added["Hash"]
+            left_out = sorted(form.left_out)
+
         version: Json = {"name": name, "message": message, "metrics": numbers, "params": _records.texts(params)}
         version |= {"sources": words(sources), "aliases": words(aliases)}
-        body = {"kind": self._kind, "content": cid, "version": version}
-        return await self._session.call(Request("POST /api/v2/registry/push", body=body, unlimited=True))
+        body: Json = {"kind": self._kind, "content": cid, "version": version}
+        if not wait:
+            body["no_wait"] = True
+        pushed = await self._session.call(Request("POST /api/v2/registry/push", body=body, unlimited=True))
+
+        if left_out:
+            pushed.setdefault("warnings", []).append(_hidden_files_warning(left_out))
+        return _warned(pushed)
 
     async def get(self, reference: str) -> Json:
         """One version, with the `cid` of its files."""
-        return await self._session.call(Request("GET /api/v2/registry/version", {"kind": self._kind, "arg": reference}))
+        return await self._call(Request("GET /api/v2/registry/version", {"kind": self._kind, "arg": reference}))
 
     async def pull(self, reference: str, to: str | os.PathLike[str] | None = None) -> Path:
         """Writes a version's files to a new or empty folder, by default in the user's cache, and returns that folder."""
@@ -92,16 +108,39 @@ class AsyncRegistry:
 
     async def ls(self) -> list[Json]:
         """The latest version of each name."""
-        return list((await self._session.call(Request("GET /api/v2/registry", {"kind": self._kind})))["versions"])
+        return list((await self._call(Request("GET /api/v2/registry", {"kind": self._kind})))["versions"])
 
     async def log(self, name: str) -> Json:
         """The `versions` of a name and the `moves` of its aliases, the newest first."""
-        return await self._session.call(Request("GET /api/v2/registry/log", {"kind": self._kind, "arg": name}))
+        return await self._call(Request("GET /api/v2/registry/log", {"kind": self._kind, "arg": name}))
 
     async def tag(self, reference: str, alias: str, *, remove: bool = False) -> Json:
         """Points an alias to a version, or removes it; returns that version."""
         body = {"kind": self._kind, "reference": reference, "alias": alias, "remove": remove}
-        return await self._session.call(Request("POST /api/v2/registry/tag", body=body))
+        return await self._call(Request("POST /api/v2/registry/tag", body=body))
+
+    async def diff(self, first: str, second: str) -> Json:
+        """The `files`, `metrics` and `params` in which two versions differ."""
+        return await self._call(Request("GET /api/v2/registry/diff", {"kind": self._kind, "from": first, "to": second}, unlimited=True))
+
+    async def rm(self, reference: str, *, all: bool = False, force: bool = False) -> list[Json]:
+        """Removes `NAME@VERSION`, or `all` versions of a name, and returns them. Only `force` removes one that has an alias."""
+        body = {"kind": self._kind, "reference": reference, "all": all, "force": force}
+        return list((await self._call(Request("POST /api/v2/registry/rm", body=body)))["removed"])
+
+    async def _call(self, request: Request) -> Json:
+        return _warned(await self._session.call(request))
+
+
+def _warned(reply: Json) -> Json:
+    for warning in reply.get("warnings", ()):
+        warnings.warn(warning, stacklevel=2)
+    return reply
+
+
+def _hidden_files_warning(paths: list[str]) -> str:
+    rest = f" and {len(paths) - MAX_NAMED} more" if len(paths) > MAX_NAMED else ""
+    return f"left out hidden files: {', '.join(paths[:MAX_NAMED])}{rest}; pass hidden=True to include them"
 
 
 def _is_filled(folder: Path) -> bool:
