@@ -64,18 +64,23 @@ impl Registry {
         Ok(())
     }
 
-    fn release_upload(&self, root: Cid) {
+    /// False if `root` was not uploaded for a push.
+    fn release_upload(&self, root: Cid) -> bool {
         let mut uploads = self.uploads.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(at) = uploads.iter().position(|upload| upload.root == root && !upload.release.is_closed()) {
-            uploads.remove(at);
-        }
+        let found = uploads.iter().position(|upload| upload.root == root && !upload.release.is_closed());
+        found.map(|at| uploads.remove(at)).is_some()
     }
 
     /// Makes `root` the next version, unless the latest one equals it in everything.
     pub async fn push(&self, collection: Collection, root: Cid, draft: &Draft, wait: bool) -> Result<Version> {
         let _content = self.content.hold(root).await?;
-        self.release_upload(root);
+        let is_upload = self.release_upload(root);
         self.check_may_write()?;
+
+        // An upload for the cluster is reclaimed also if its push fails.
+        if is_upload && self.role()?.is_some() {
+            self.content.repo().pins().hand_over(vec![root]).await?;
+        }
 
         let mut record = draft.record(collection, root)?;
         for source in &draft.sources {
@@ -157,6 +162,8 @@ impl Registry {
         };
 
         let committing = async {
+            self.content.repo().pins().hand_over(vec![candidate.content]).await?;
+
             let lack = if wait && is_leased {
                 let status = cluster.wait_for_copies(id).await?;
                 let is_lacking = status.complete() < status.target as usize;

@@ -113,6 +113,9 @@ impl Registry {
         let repo = self.content.repo();
         if repo.pins().get(&id)?.is_some_and(|pin| pin.name == Some(row.reference(number))) {
             repo.pins().remove(&id, None).await?;
+            if self.role()?.is_some() {
+                repo.pins().hand_over(vec![id]).await?;
+            }
         }
 
         let entries = self.metadata.get(id).await?;
@@ -177,10 +180,16 @@ impl Registry {
                 stored = self.table.row(&hold.owner.name)?;
             }
 
-            match stored.filter(|stored| stored.row.version().is_some()).map(|stored| stored.origin) {
-                Some(Origin::Lone | Origin::Unsent | Origin::Foreign) => {}
-                Some(Origin::Cluster(_)) if !self.has_copies(hold.root).await? => is_finished = false,
-                Some(Origin::Cluster(_)) | None => pins.release_for(&hold.owner).await?,
+            let version = stored.and_then(|stored| Some((stored.origin, stored.row.version()?.content)));
+            match version {
+                Some((Origin::Lone | Origin::Unsent | Origin::Foreign, _)) => {}
+                Some((Origin::Cluster(_), _)) if !self.has_copies(hold.root).await? => is_finished = false,
+                Some((Origin::Cluster(_), content)) => {
+                    pins.hand_over(vec![hold.root, content]).await?;
+                    pins.release_and_reclaim(&hold.owner).await?;
+                }
+                None if self.role()?.is_some() => pins.release_and_reclaim(&hold.owner).await?,
+                None => pins.release_for(&hold.owner).await?,
             }
         }
         Ok(is_finished)

@@ -31,7 +31,8 @@ fn a_push_outlives_its_pusher_and_says_when_copies_are_lacking() {
     assert_eq!(second["warnings"], json!([]));
 
     let why = binary().arg("--repo").arg(repo).args(["why", second["id"].as_str().unwrap()]).output().unwrap();
-    assert!(why.status.success() && !String::from_utf8_lossy(&why.stdout).contains("model:net"), "{why:?}");
+    let holds = String::from_utf8_lossy(&why.stdout);
+    assert!(holds.contains("cluster copy") && !holds.contains("model:net"), "{why:?}");
 }
 
 #[test]
