@@ -158,7 +158,11 @@ impl Stored {
         if number > 2 {
             self.versions[0]["aliases"] = json!([]);
         }
-        let keys = ["version", "id", "cid", "aliases", "message", "metrics", "author", "created_ms"];
+        let mut keys = vec!["version", "id", "cid", "aliases", "message", "metrics", "author"];
+        // 761b6a5 shows the time of a version's metadata record, which later builds write a moment after the version.
+        if member.program != binary_path() {
+            keys.push("created_ms");
+        }
         self.versions.insert(0, only(&pushed, &keys));
     }
 
