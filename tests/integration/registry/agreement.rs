@@ -202,3 +202,38 @@ fn an_interrupted_push_leaves_no_version_and_no_hold() {
     within(2 * WAIT_LIMIT, "the hold expires", || (cluster_pins(master) == 0).then_some(()));
     assert_eq!(master.json(&["model", "ls"])["versions"], json!([]));
 }
+
+#[test]
+fn a_worker_returns_what_a_restored_cluster_has_lost() {
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("backup");
+    let master = alone(folder.path(), "master");
+    master.ok(&["cluster", "init"]);
+    let worker = join(folder.path(), "worker", &master, "");
+    worker.ok(&["model", "push", "net", &files(folder.path(), "kept")]);
+    master.ok(&["cluster", "backup", backup.to_str().unwrap()]);
+
+    // The aliases make more rows than fit into one response or one log entry.
+    for note in ["a", "b", "c", "d"] {
+        let path = files(folder.path(), note);
+        let aliases = Vec::from_iter((0..60).map(|n| format!("--alias={note}{n}")));
+        let mut push = vec!["model", "push", "net", &path];
+        push.extend(aliases.iter().map(String::as_str));
+        worker.ok(&push);
+    }
+    let before = worker.json(&["model", "log", "net"]);
+    worker.stop();
+    master.kill();
+
+    let mut restore = binary();
+    restore.arg("--repo").arg(folder.path().join("restored")).args(["cluster", "restore"]).arg(backup);
+    assert!(restore.output().unwrap().status.success());
+    let master = alone(folder.path(), "restored");
+    let worker = join(folder.path(), "worker", &master, "");
+    eventually("the history is whole again", || (master.json(&["model", "log", "net"]) == before).then_some(()));
+    assert_eq!(cluster_pins(&master), 5);
+    assert_eq!(join(folder.path(), "late", &master, "").json(&["model", "log", "net"]), before);
+
+    worker.ok(&["model", "rm", "net", "--all", "--force"]);
+    assert_eq!(cluster_pins(&master), 0);
+}

@@ -4,9 +4,9 @@ import { sentence, short } from '../../format'
 import { Notice } from '../../parts/basics'
 import { contentHref, href } from '../../state/route'
 
-export type Kind = Schemas['RegistryKind']
+export type Kind = 'model' | 'dataset'
 export type Version = Schemas['RegistryVersion']
-export type Source = Schemas['RegistrySource']
+export type Source = Version['sources'][number]
 
 export const TITLES: Record<Kind, string> = { model: 'Models', dataset: 'Datasets' }
 /** In a cluster each read asks the leader. */
