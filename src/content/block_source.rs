@@ -96,12 +96,24 @@ impl BlockSource {
     }
 
     async fn list_root(&self) {
-        if let Some(listing) = &self.listing
-            && self.reader.is_none()
-            && self.root != Cid::default()
-            && !listing.is_done.swap(true, Ordering::Relaxed)
-            && let Err(error) = Box::pin(listing.pins.list_root(listing.list, self.root, RootState::Normal)).await
-        {
+        let Some(listing) = &self.listing else { return };
+        if self.reader.is_some() || self.root == Cid::default() || listing.is_done.swap(true, Ordering::Relaxed) {
+            return;
+        }
+
+        let writing = async {
+            listing.pins.list_root(listing.list, self.root, RootState::Normal).await?;
+
+            // Otherwise a crash would leave the blocks below it on the disk for good.
+            if listing.list == RootList::Released
+                && !listing.pins.is_listed(listing.list, &self.root)?
+                && self.blocks.links(&self.root).await?.is_some_and(|links| !links.is_empty())
+            {
+                listing.pins.save_lists().await?;
+            }
+            Ok::<(), StoreError>(())
+        };
+        if let Err(error) = Box::pin(writing).await {
             tracing::warn!(%error, "the roots of fetched content cannot be listed");
         }
     }

@@ -129,11 +129,6 @@ impl Copier {
         }
         self.refusals().pop(&root);
 
-        // Durable before the bulk arrives, so that a partial copy is reclaimed after a crash.
-        let pins = content.repo.pins();
-        pins.list_root(RootList::Released, root, RootState::Normal).await.map_err(ContentError::from)?;
-        pins.save_lists().await.map_err(ContentError::from)?;
-
         let declared = content.declared_size(root).await?;
         if declared > quota
             && let Some(bytes) = content.size_above(root, quota, Counted::All).await?

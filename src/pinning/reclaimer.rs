@@ -101,6 +101,10 @@ impl Reclaimer {
         let took = self.reclaim(self.grace).await?;
         self.next_round = time::now() + (self.grace / ROUNDS_PER_GRACE).max(took * PAUSE_FACTOR);
 
+        // Also when nothing was removed now: a crash may have come between a sweep and its compaction.
+        if self.pins().may_reclaim()? {
+            self.content.compact_for(0).await?;
+        }
         if std::mem::take(&mut self.has_archived_garbage) {
             self.content.reclaim_packs().await?;
         }

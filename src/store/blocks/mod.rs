@@ -227,6 +227,10 @@ impl Blocks {
         let more = blocks.iter().map(|keyed| disk_size(&keyed.new)).sum();
         if self.inner.core.admit(more).is_err() {
             self.request_space(more).await;
+            // Another put may have taken the space.
+            if self.free_bytes() < more {
+                self.request_space(more).await;
+            }
             self.wait_for_space(more).await?;
         }
         self.inner.core.generations().grow(more, self.limit());
