@@ -3,6 +3,7 @@
 import argparse
 import functools
 import logging
+import math
 import os
 import pathlib
 import queue
@@ -22,10 +23,14 @@ from .faults import Faults
 from .harness import BIN, Cluster, NoRoute, Violation, history, require, until
 from .levels import Levels
 from .model import Model
-from .workloads import WORKLOADS
+from .workloads import WORKLOADS, Workload
 
 # A shorter run ends before memory can level off.
 LONG_RUN_SECONDS = 600
+# Seconds for which clients begin new actions while the cluster recovers.
+BUSY_RECOVERY = 5
+# A busy machine takes longer rather than pass without having tried anything.
+MIN_FAULTS = 3
 
 
 class Run:
@@ -40,6 +45,7 @@ class Run:
         self.workloads = {name: WORKLOADS[name](self.checks, random.Random(f"{seed} {name}")) for name in workloads}
         self.missing_routes: set[str] = set()
         self.resting = threading.Event()
+        self.clients_pause_at = math.inf
         # The first failure of any thread, or None when the run has passed.
         self.verdict: queue.Queue[str | None] = queue.Queue()
 
@@ -50,7 +56,7 @@ class Run:
             workload.prepare()
         self.say("the cluster is founded")
 
-        threads = [self.repeat(name, workload.step, workload.PAUSE) for name, workload in self.workloads.items()]
+        threads = [self.repeat(name, functools.partial(self.act, workload), workload.PAUSE) for name, workload in self.workloads.items()]
         threads.append(self.repeat("audit", self.checks.audit_next, 1))
         threads.append(self.repeat("exits", self.checks.daemons_run, 1))
         threads.append(self.repeat("levels", self.levels.sample, 2))
@@ -72,14 +78,14 @@ class Run:
         self.verdict.put(None)
 
     def inject_faults(self) -> int:
+        # The first fault needs something to endanger.
+        time.sleep(3)
+        self.settle()
+
         began = time.monotonic()
         schedule = self.faults.schedule()
         count = 0
-        # The first fault needs something to endanger.
-        time.sleep(5)
-        self.checks.settle()
-
-        while (progress := (time.monotonic() - began) / self.seconds) < 1 or not count:
+        while (progress := (time.monotonic() - began) / self.seconds) < 1 or count < MIN_FAULTS:
             if self.seconds >= LONG_RUN_SECONDS and progress > 0.15 and not self.faults.spared:
                 self.watch_levels()
 
@@ -87,13 +93,23 @@ class Run:
             history.info("fault: %s", fault.__name__)
             victims = fault()
             ended = time.monotonic()
-            self.checks.settle()
+            self.settle()
             self.say(f"{fault.__name__} {victims}: whole {time.monotonic() - ended:.0f} s later, with {len(self.model.holds)} holds")
             count += 1
 
             # Clients that have waited get their turn.
             time.sleep(2)
         return count
+
+    def settle(self) -> None:
+        """On a busy machine some new pin always lacks its copies, so the health is ok only once the clients pause."""
+        self.clients_pause_at = time.monotonic() + BUSY_RECOVERY
+        self.checks.settle()
+        self.clients_pause_at = math.inf
+
+    def act(self, workload: Workload) -> None:
+        if time.monotonic() < self.clients_pause_at:
+            workload.step()
 
     def watch_levels(self) -> None:
         self.levels.watched = {"master": self.cluster.masters[0], "worker": self.cluster.workers[0], "leecher": self.cluster.leecher}
