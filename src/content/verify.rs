@@ -148,9 +148,9 @@ impl Content {
             // Unreadable rows were reported by `check_files`.
             for hold in page.unwrap_or_default() {
                 match hold.owner.kind {
-                    OwnerKind::Operation => {}
                     OwnerKind::Pin => missing(hold.root, "is pinned").await?,
                     OwnerKind::Files => missing(hold.root, "is the root of the files tree").await?,
+                    kind if !kind.is_complete() => {}
                     _ => missing(hold.root, &format!("is held by the {}", hold.owner)).await?,
                 }
             }
