@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, io::Read};
 
 use serde_json::{Value, json};
 
-use crate::common::{Daemon, Start, binary, http, http_bytes};
+use crate::common::{Daemon, Start, binary, eventually, http, http_bytes};
 
 const REQUIRED: (&str, &str) = ("IPFS_KIT_API_AUTH", "required");
 
@@ -92,4 +92,28 @@ fn settings_name_their_origin() {
         let setting = listed["settings"].as_array().unwrap().iter().find(|setting| setting["key"] == key).unwrap();
         assert_eq!((&setting["value"], &setting["origin"]), (&json!(value), &json!(origin)), "{key}");
     }
+}
+
+#[test]
+fn the_history_has_what_happened_before_it_is_read() {
+    let (folder, daemon) = start(&[]);
+    let history =
+        |query: &str| get(&daemon, &format!("/api/v2/history{query}"), &[])["samples"].as_array().unwrap().clone();
+    let first = eventually("the first sample", || history("").first().cloned());
+    assert_eq!(first["tasks"], Value::Null);
+
+    let file = folder.path().join("file");
+    std::fs::write(&file, [7; 5000]).unwrap();
+    run(&daemon, &["cluster", "init"]);
+    let cid = run(&daemon, &["add", "-q", file.to_str().unwrap()]);
+    run(&daemon, &["task", "submit", "word-count", &cid, "--wait"]);
+
+    let has_task = |sample: &Value| sample["tasks"] == json!({"completed": 1, "failed": 0});
+    let last = eventually("a sample with the task", || history("").pop().filter(has_task));
+    assert!(last["stored"].as_u64().unwrap() >= first["stored"].as_u64().unwrap() + 5000, "{last}");
+
+    let all = history("");
+    assert_eq!(all[0], first);
+    assert_eq!(history(&format!("?after={}", first["time_ms"]))[0], all[1]);
+    assert_eq!(http(&daemon, "GET /api/v2/history?after=noon", &[], "").0, 400);
 }

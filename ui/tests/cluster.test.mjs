@@ -175,6 +175,24 @@ step('drain, resume, change the role and remove', async () => {
   await ui.row('worker-2').waitFor({ state: 'detached' })
 })
 
+step('members with equal names are told apart', async () => {
+  const twin = await new Daemon('twin', { NODE_NAME: 'worker-1' }).join(own, 'leecher')
+  const { id } = JSON.parse(await twin.run('id', '--format', 'json'))
+  const name = `worker-1 (${id.slice(-6)})`
+  await ui.row(name, 'leecher').waitFor()
+  await ui.row(/worker-1 \(\w{6}\)/, 'alive').waitFor()
+
+  await ui.follow('Overview')
+  await page.locator('.topology').getByText(name).waitFor()
+  await ui.inspect('equal-names')
+
+  await ui.follow('Members')
+  await ui.press(`Remove ${name}`)
+  await ui.answer('Remove')
+  await ui.button('Drain worker-1').waitFor()
+  await twin.kill()
+})
+
 step('the leader is killed, and the page shows the new one', async () => {
   await ui.follow('Overview')
   await ui.see('The cluster is healthy')

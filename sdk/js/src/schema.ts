@@ -468,6 +468,13 @@ export interface components {
       /** Whether nothing needs a change */
       healthy: boolean
     }
+    /** Numbers of tasks that have ended. */
+    EndedTasks: {
+      /** Tasks that have completed */
+      completed: number
+      /** Tasks that have failed or timed out */
+      failed: number
+    }
     /** The JSON body of an error response. */
     ErrorBody: {
       /** Kubo's error code: 0 for a failure, 1 for a client error. */
@@ -1406,6 +1413,24 @@ export interface components {
       scopes: string[]
       /** The secret, which is shown only once */
       token: string
+    }
+    /** The node's latest samples. */
+    NodeHistory: {
+      /** One a second, the oldest first */
+      samples: components['schemas']['NodeSample'][]
+    }
+    /** The node's totals at one time. */
+    NodeSample: {
+      /** Bytes from peers since the daemon's start */
+      received: number
+      /** Bytes to peers since then */
+      sent: number
+      /** Bytes of the stored blocks */
+      stored: number
+      /** The cluster's tasks that this master has seen end; null on other nodes */
+      tasks: components['schemas']['EndedTasks'] | null
+      /** When it was taken, in milliseconds since 1970 */
+      time_ms: number
     }
     /** One block, by `/api/v1/stat`. */
     NodeStatReply: {
@@ -5560,6 +5585,16 @@ export interface components {
             after?: number
           }
         }
+      }
+      /** Show traffic, storage and tasks of the last ten minutes */
+      'GET /api/v2/history': {
+        request: {
+          query?: {
+            /** `time_ms` of a sample, to get only later ones. Any other time gives all */
+            after?: number
+          }
+        }
+        json: components['schemas']['NodeHistory']
       }
       /** List the detached jobs, the newest first */
       'GET /api/v2/jobs': {

@@ -70,6 +70,16 @@ impl Cluster {
         }))
     }
 
+    /// On a master, the final states of the tasks that end from now on. It reads no records, and a slow reader misses some.
+    pub(crate) fn task_ends(&self) -> Option<impl Stream<Item = TaskState> + Send + use<>> {
+        Some(BroadcastStream::new(self.raft()?.events()).filter_map(|event| {
+            future::ready(match event {
+                Ok((_, Event::TaskEnded { state, .. })) => Some(state),
+                _ => None,
+            })
+        }))
+    }
+
     /// The known masters, the leader first.
     pub(crate) fn master_peers(&self) -> Vec<PeerId> {
         let Ok(link) = self.link() else { return Vec::new() };

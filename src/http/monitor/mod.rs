@@ -1,8 +1,9 @@
-//! Probes and metrics: the listener of `monitor.address`, and the route `/ready`.
+//! Probes and metrics: the listener of `monitor.address`, the route `/ready`, and the history for charts.
 //!
 //! Invariants: the listener takes no token, so it serves only `/health`, `/ready` and `/metrics`; liveness depends on no
 //! other node. Start reading at [`serve`].
 
+mod history;
 mod operations;
 mod readiness;
 mod samples;
@@ -18,6 +19,7 @@ use axum::{
 use serde_json::json;
 use tokio::net::TcpListener;
 
+pub(crate) use history::History;
 pub(super) use operations::{BodySize, OperationMetrics};
 pub(crate) use readiness::{Readiness, Ready};
 
@@ -43,6 +45,13 @@ pub(super) fn rows() -> Vec<Route> {
             .public(),
         Route::get("/metrics", Scope::Read, "Read the metrics, as OpenMetrics text", metrics)
             .bytes("application/openmetrics-text"),
+        Route::get(
+            "/api/v1/history",
+            Scope::Read,
+            "Show traffic, storage and tasks of the last ten minutes",
+            history::show,
+        )
+        .number("after", "`time_ms` of a sample, to get only later ones. Any other time gives all"),
     ]
 }
 

@@ -25,7 +25,7 @@ pub(crate) use worker::WorkerStatus;
 use super::{
     HttpError,
     log::LogControl,
-    monitor::{BodySize, OperationMetrics, Readiness},
+    monitor::{BodySize, History, OperationMetrics, Readiness},
     route::Input,
 };
 use crate::{
@@ -50,6 +50,7 @@ pub(crate) struct Serving {
     pub shutdown: CancellationToken,
     pub readiness: Readiness,
     pub operations: OperationMetrics,
+    pub history: History,
     workers: Vec<Worker>,
     started: Instant,
     restart: watch::Sender<()>,
@@ -74,6 +75,7 @@ impl Serving {
             shutdown: CancellationToken::new(),
             readiness: Readiness::default(),
             operations: OperationMetrics::default(),
+            history: History::default(),
             workers: (0..workers).map(|_| Worker::default()).collect(),
             started: time::now(),
             restart: watch::Sender::new(()),

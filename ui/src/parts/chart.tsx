@@ -79,6 +79,9 @@ export function Chart({ title, times, series, format, unit = '' }: ChartProps) {
     }
   }, [])
   useLayoutEffect(() => plot.current?.setData([times, ...series.map(({ values }) => values)]), [times.at(-1)])
+
+  const peak = Math.max(0, ...series.flatMap(({ values }) => values.map((value) => value ?? 0)))
+  const summary = times[0] ? `${title} since ${clock(times[0] * 1000)}, at most ${format(peak)}${unit}` : title
   return (
     <Card title={title}>
       <div class="legend">
@@ -92,7 +95,7 @@ export function Chart({ title, times, series, format, unit = '' }: ChartProps) {
           )
         })}
       </div>
-      <div class="chart" ref={frame} role="img" aria-label={`${title} since this page was opened`} />
+      <div class="chart" ref={frame} role="img" aria-label={summary} />
     </Card>
   )
 }

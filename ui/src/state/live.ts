@@ -25,27 +25,34 @@ export interface Member {
   resources?: Resources
 }
 
-/** Totals at one time, in seconds since 1970. */
-export type Sample = Record<'time' | 'received' | 'sent' | 'stored' | 'completed' | 'failed', number>
+export type Sample = Schemas['NodeSample']
 
+/** Only masters count tasks. On other members the page does, from their events. */
 const ended = { completed: 0, failed: 0 }
 const loads = new Map<string, number[]>()
 /** Also of members that have left, which events and jobs still mention. */
 const names = new Map<string, string>()
 let samples: Sample[] = []
 let activity: Schemas['Event'][] = []
+/** The stream begins with the events that the node still has. */
+let lastEventId = 0
 
 async function followEvents(signal: AbortSignal) {
   while (!signal.aborted) {
     try {
-      for await (const event of client.events({ signal })) {
-        const { type } = event
+      let openedAt: string | undefined
+      for await (const event of client.events({ after: lastEventId, signal })) {
+        const { id, type, time } = event
+        lastEventId = id
+        openedAt ??= time
         if (type === 'heartbeat' || type === 'missed') {
           refresh()
           continue
         }
-        if (type === 'task.completed') ended.completed++
-        if (type === 'task.failed' || type === 'task.timed_out') ended.failed++
+        if (time >= openedAt) {
+          if (type === 'task.completed') ended.completed++
+          if (type === 'task.failed' || type === 'task.timed_out') ended.failed++
+        }
         if (!ROUTINE.test(type)) activity = [event, ...activity].slice(0, MAX_ACTIVITY)
         refresh(type)
       }
@@ -56,12 +63,29 @@ async function followEvents(signal: AbortSignal) {
   }
 }
 
-async function sample(signal: AbortSignal) {
-  const { block_bytes: stored } = await api.call('GET /status', { signal })
-  for await (const { TotalIn: received, TotalOut: sent } of api.lines('POST /api/v0/stats/bw', { signal })) {
-    samples = [...samples, { time: Date.now() / 1000, received, sent, stored, ...ended }].slice(-MAX_SAMPLES)
-  }
+async function readSamples(signal: AbortSignal) {
+  const query = { after: samples.at(-1)?.time_ms }
+  const { samples: added } = await api.call('GET /api/v2/history', { query, signal })
+
+  // The page's own count says nothing about older samples.
+  for (const sample of added.slice(-3)) sample.tasks ??= { ...ended }
+
+  // They overlap after the node's clock was set back.
+  const earlier = samples.filter(({ time_ms }) => time_ms < (added[0]?.time_ms ?? Infinity))
+  samples = [...earlier, ...added].slice(-MAX_SAMPLES)
   return samples
+}
+
+/** Members on one machine have its name by default. Equal names get the end of the peer ID. */
+function withDistinctNames<T extends { peer: string; name?: string | null }>(members: T[]) {
+  const counts = new Map<T['name'], number>()
+  for (const { name } of members) counts.set(name, (counts.get(name) ?? 0) + 1)
+
+  const distinct = ({ peer, name }: T) => {
+    if (!name) return short(peer)
+    return counts.get(name) === 1 ? name : `${name} (${peer.slice(-6)})`
+  }
+  return members.map((member) => ({ ...member, name: distinct(member) }))
 }
 
 async function readResources(signal: AbortSignal) {
@@ -75,7 +99,7 @@ export function useLiveSource() {
   const canRead = can('read')
   const paused = !canRead || !role
   useWhileVisible(async (signal) => void (canRead && (await followEvents(signal))), [canRead])
-  useQuery(sample, [], { paused: !canRead })
+  useQuery(readSamples, [], { paused: !canRead })
   const status = useQuery((signal) => client.clusterStatus({ signal }), [paused], {
     on: /^(member|alert)\./,
     everyMs: 700,
@@ -95,10 +119,9 @@ export function useLiveSource() {
   const watchedPeers = new Set(watched.map(({ peer }) => peer))
   const leechers = named.filter(({ peer, role }) => !watchedPeers.has(peer) && role !== 'master' && role !== 'worker')
   const rank = ({ role }: Member) => ['worker', 'master'].indexOf(role)
-  const members = [...watched, ...leechers]
+  const members = withDistinctNames([...watched, ...leechers])
     .map((member): Member => ({
       ...member,
-      name: member.name ?? short(member.peer),
       isLeader: member.peer === leader,
       ...(reachesNoMaster && 'state' in member && { state: 'unknown' }),
       resources: leader ? resources?.get(member.peer) : undefined,

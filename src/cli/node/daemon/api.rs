@@ -37,6 +37,7 @@ impl Api {
         let (router, address) = (self.api.router(), self.api.address());
         let mut servers = vec![http::server(self.listener.into(), self.api.tls())];
         servers.extend(self.socket.map(|socket| http::server(socket.into(), None)));
+        node.tasks().spawn("history", serving.history.clone().record(node.clone()));
         serving.serve(&servers, &http::handler(router, node.tasks()), node.tasks());
         write_api_file(node.repo().dir(), &address)?;
         super::supervision::api_is_up();

@@ -150,15 +150,14 @@ function PeerHealth({ hasPeers }: { hasPeers: boolean }) {
 
 function Charts({ hasTasks }: { hasTasks: boolean }) {
   const { samples } = useLive()
-  const times = samples.map(({ time }) => time)
-  const rate = (key: keyof Sample) =>
+  const times = samples.map(({ time_ms }) => time_ms / 1000)
+  const rate = (total: (sample: Sample) => number | undefined) =>
     samples.map((now, index) => {
       // Over three samples, because tasks end in bursts. Totals start anew with the daemon.
       const before = samples[Math.max(index - 3, 0)] ?? now
-      const seconds = now.time - before.time
-      return seconds > 0 && seconds < MAX_GAP_SECONDS && now[key] >= before[key]
-        ? (now[key] - before[key]) / seconds
-        : null
+      const seconds = (now.time_ms - before.time_ms) / 1000
+      const growth = (total(now) ?? NaN) - (total(before) ?? NaN)
+      return seconds > 0 && seconds < MAX_GAP_SECONDS && growth >= 0 ? growth / seconds : null
     })
   return (
     <div class="charts">
@@ -168,8 +167,8 @@ function Charts({ hasTasks }: { hasTasks: boolean }) {
         format={bytes}
         unit="/s"
         series={[
-          { label: 'In', color: COLORS.teal, values: rate('received') },
-          { label: 'Out', color: COLORS.indigo, values: rate('sent') },
+          { label: 'In', color: COLORS.teal, values: rate(({ received }) => received) },
+          { label: 'Out', color: COLORS.indigo, values: rate(({ sent }) => sent) },
         ]}
       />
       <Chart
@@ -185,8 +184,8 @@ function Charts({ hasTasks }: { hasTasks: boolean }) {
           format={count}
           unit="/s"
           series={[
-            { label: 'Completed', color: COLORS.teal, values: rate('completed') },
-            { label: 'Failed', color: COLORS.red, values: rate('failed') },
+            { label: 'Completed', color: COLORS.teal, values: rate(({ tasks }) => tasks?.completed) },
+            { label: 'Failed', color: COLORS.red, values: rate(({ tasks }) => tasks?.failed) },
           ]}
         />
       )}
