@@ -1,18 +1,13 @@
-//! End-to-end tests of clusters and of `demo`, with real processes on loopback.
+//! End-to-end tests of clusters, with real processes on loopback.
 
-use std::{
-    collections::BTreeMap,
-    path::Path,
-    process::{Command, Stdio},
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::Path, process::Command, time::Duration};
 
-use crate::common::{Cluster, Daemon, Start, binary, eventually, timed, with_role};
-use rustix::process::{Pid, Signal};
+use crate::common::{Cluster, Daemon, Start, eventually, timed, with_role};
+use rustix::process::Signal;
 use serde_json::Value;
 
 /// The sums of `wc` over all files below a path.
-fn wc(path: &Path) -> BTreeMap<&'static str, u64> {
+pub fn wc(path: &Path) -> BTreeMap<&'static str, u64> {
     let mut find = Command::new("find");
     let out =
         find.env("LC_ALL", "C").arg(path).args(["-type", "f", "-exec", "wc", "-lwc", "{}", ";"]).output().unwrap();
@@ -34,7 +29,7 @@ fn numbers(result: &Value) -> BTreeMap<&'static str, u64> {
     ["lines", "words", "bytes", "files"].into_iter().map(|k| (k, result[k].as_u64().unwrap())).collect()
 }
 
-fn folder_of_text(at: &Path, seed: u64) {
+pub fn folder_of_text(at: &Path, seed: u64) {
     std::fs::create_dir_all(at.join("inner")).unwrap();
     for n in 0..8 {
         let words: String =
@@ -391,155 +386,4 @@ fn dht_namespaces_are_separate() {
     assert!(far.fails(&find).contains("no peer"));
     // Bitswap needs a connection only, not the DHT.
     assert_eq!(far.ok(&["cat", &cid]), b"in one DHT only\n");
-}
-
-/// Processes whose command line contains the directory, by process id.
-fn naming(folder: &Path) -> Vec<(i32, String)> {
-    let name = folder.to_str().unwrap();
-    let read = |entry: std::fs::DirEntry| {
-        let pid = entry.file_name().to_str()?.parse().ok()?;
-        let line = std::fs::read(entry.path().join("cmdline")).ok()?;
-        Some((pid, String::from_utf8_lossy(&line).replace('\0', " ")))
-    };
-    let all = std::fs::read_dir("/proc").unwrap().filter_map(|e| read(e.ok()?));
-    all.filter(|(_, line)| line.contains(name)).collect()
-}
-
-/// The command lines of these processes.
-fn processes(folder: &Path) -> Vec<String> {
-    naming(folder).into_iter().map(|(_, line)| line).collect()
-}
-
-/// The process ids of a demo's daemons.
-fn daemons(folder: &Path) -> Vec<Pid> {
-    let all = naming(folder).into_iter().filter(|(_, line)| line.contains(" daemon "));
-    all.filter_map(|(pid, _)| Pid::from_raw(pid)).collect()
-}
-
-#[test]
-#[ignore = "slow; .ci/run daemons runs it"]
-fn an_interrupted_demo_leaves_no_process_and_no_directory() {
-    // SIGTERM during a step, and SIGINT at the final prompt.
-    for (signal, moment, code) in [(Signal::TERM, "4. ", 1), (Signal::INT, "The cluster lives until Ctrl-C", 0)] {
-        let folder = tempfile::tempdir().unwrap();
-        let input = folder.path().join("input.txt");
-        std::fs::write(&input, "three words here\n").unwrap();
-        let temporary = folder.path().join("temporary");
-        std::fs::create_dir(&temporary).unwrap();
-        let mut demo = binary();
-        demo.env("TMPDIR", &temporary).arg("demo").arg(&input).stdout(std::process::Stdio::piped());
-        let mut demo = demo.spawn().unwrap();
-        let mut lines = std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
-        assert!(lines.any(|l| l.is_ok_and(|l| l.starts_with(moment))), "the demo comes to {moment}");
-        assert!(processes(&temporary).len() >= 5);
-        if signal == Signal::INT {
-            // The suggested commands are complete.
-            let commands = lines.by_ref().map_while(Result::ok).filter(|l| !l.is_empty()).take(3);
-            let commands: Vec<String> = commands.collect();
-            assert_eq!(commands.len(), 3, "{commands:?}");
-            for (command, word) in commands.iter().zip(["leader", "recursive", "completed"]) {
-                let out = Command::new("sh").env_clear().args(["-c", command]).output().unwrap();
-                let text = String::from_utf8_lossy(&out.stdout).into_owned();
-                assert!(out.status.success() && text.contains(word), "{command}: {text}");
-            }
-        }
-        let pid = rustix::process::Pid::from_raw(demo.id() as i32).unwrap();
-        rustix::process::kill_process(pid, signal).unwrap();
-        let said: Vec<String> = lines.map_while(Result::ok).collect();
-        assert_eq!(demo.wait().unwrap().code(), Some(code), "{said:?}");
-        assert!(said.iter().any(|l| l.contains("Removing the cluster")), "{said:?}");
-        assert_eq!(processes(&temporary), Vec::<String>::new());
-        let left: Vec<_> = std::fs::read_dir(&temporary).unwrap().collect();
-        assert!(left.is_empty(), "the demo left {left:?}");
-    }
-}
-
-#[test]
-#[ignore = "slow; .ci/run daemons runs it"]
-fn the_demo_ends_well_and_leaves_nothing() {
-    let folder = tempfile::tempdir().unwrap();
-    let input = tempfile::tempdir().unwrap();
-    folder_of_text(input.path(), 3);
-    let out = binary().env("TMPDIR", folder.path()).args(["demo", "--exit"]).arg(input.path()).output().unwrap();
-    let said = String::from_utf8_lossy(&out.stdout);
-    assert!(out.status.success(), "{said}\n{}", String::from_utf8_lossy(&out.stderr));
-    assert!(said.contains("Verdict: every step went well"), "{said}");
-    assert!(said.contains(&format!("{} words", wc(input.path())["words"])), "{said}");
-    for words in [
-        "the leecher is not connected to worker 1",
-        "provider record: worker 1 holds it, at /ip4/127.0.0.1/tcp/",
-        "; the record came from ",
-        "equal to the originals byte for byte",
-        "receipt signed by master ",
-        "is killed without warning",
-        " leads now (term ",
-    ] {
-        assert!(said.contains(words), "{words}: {said}");
-    }
-    let left: Vec<_> = std::fs::read_dir(folder.path()).unwrap().collect();
-    assert!(left.is_empty(), "the demo left {left:?}");
-}
-
-#[test]
-#[ignore = "slow; .ci/run daemons runs it"]
-fn a_failing_demo_names_the_step_and_cleans_up() {
-    let folder = tempfile::tempdir().unwrap();
-    let input = tempfile::tempdir().unwrap();
-    // A socket cannot be added.
-    let _socket = std::os::unix::net::UnixListener::bind(input.path().join("socket")).unwrap();
-    let out = binary().env("TMPDIR", folder.path()).args(["demo", "--exit"]).arg(input.path()).output().unwrap();
-    let (said, why) = (String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
-    assert_eq!(out.status.code(), Some(1), "{said}\n{why}");
-    assert!(why.contains("Verdict: FAILED") && why.contains("socket"), "{said}\n{why}");
-    assert!(said.contains("3. worker 1 adds") && !said.contains("went well"), "{said}");
-    let left: Vec<_> = std::fs::read_dir(folder.path()).unwrap().collect();
-    assert!(left.is_empty(), "the demo left {left:?}");
-}
-
-#[test]
-#[ignore = "slow; .ci/run daemons runs it"]
-fn killing_the_demo_stops_its_daemons() {
-    // During their start, and while all run.
-    for (moment, processes_then) in [("2. ", 1), ("4. ", 5)] {
-        let folder = tempfile::tempdir().unwrap();
-        let mut demo =
-            binary().env("TMPDIR", folder.path()).arg("demo").stdout(std::process::Stdio::piped()).spawn().unwrap();
-        let mut lines = std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
-        assert!(lines.any(|l| l.is_ok_and(|l| l.starts_with(moment))), "the demo comes to {moment}");
-        assert!(processes(folder.path()).len() >= processes_then);
-        demo.kill().unwrap();
-        demo.wait().unwrap();
-        eventually("the daemons and their folders are gone", || {
-            let left = std::fs::read_dir(folder.path()).unwrap().next().is_some();
-            (!left && processes(folder.path()).is_empty()).then_some(())
-        });
-    }
-}
-
-#[test]
-#[ignore = "slow; .ci/run daemons runs it"]
-fn a_demo_with_a_hanging_daemon_times_out_and_cleans_up() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut demo = binary();
-    demo.env("TMPDIR", folder.path()).args(["demo", "--exit"]);
-    let run = || {
-        let mut demo = demo.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut lines = std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
-        assert!(lines.any(|l| l.is_ok_and(|l| l.starts_with("2. "))), "the demo begins its second step");
-        // Stops (SIGSTOP) all daemons started so far; SIGTERM alone does not end them.
-        let hanging = daemons(folder.path());
-        for pid in &hanging {
-            rustix::process::kill_process(*pid, Signal::STOP).unwrap();
-        }
-        let said: Vec<String> = lines.map_while(Result::ok).collect();
-        (hanging.len(), said, demo.wait_with_output().unwrap())
-    };
-    let ((hanging, said, out), took) = timed(run);
-    let why = String::from_utf8_lossy(&out.stderr);
-    assert!(hanging > 0 && took < Duration::from_secs(45), "{hanging} daemons hung, and it took {took:?}");
-    assert_eq!(out.status.code(), Some(1), "{said:?}\n{why}");
-    assert!(why.contains("Verdict: FAILED"), "{said:?}\n{why}");
-    assert_eq!(processes(folder.path()), Vec::<String>::new());
-    let left: Vec<_> = std::fs::read_dir(folder.path()).unwrap().collect();
-    assert!(left.is_empty(), "the demo left {left:?}");
 }

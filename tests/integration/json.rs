@@ -599,5 +599,5 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
 fn demo(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let input = write(&at("input"), "three words here\n");
     let value = printed.run(&[], "demo", &["--exit", &input]);
-    assert_eq!((&value["ok"], &value["steps"].as_array().unwrap().len()), (&true.into(), &8), "{value}");
+    assert_eq!((&value["ok"], &value["steps"].as_array().unwrap().len()), (&true.into(), &18), "{value}");
 }

@@ -12,6 +12,7 @@ mod config;
 mod copy_rate;
 mod crash;
 mod dashboard;
+mod demo;
 mod events;
 mod examples;
 mod files;

@@ -38,7 +38,9 @@ export class Dashboard {
   /** Console errors, exceptions, and requests to other hosts. */
   errors = []
 
-  static async open(daemon, view = '') {
+  static open = (daemon, view = '') => Dashboard.at(`${daemon.url}/ui/`, view)
+
+  static async at(url, view) {
     const ui = new Dashboard()
     const page = (ui.page = await browser.newPage({ viewport: SIZES.wide, reducedMotion: 'reduce' }))
     page.setDefaultTimeout(40_000)
@@ -49,8 +51,8 @@ export class Dashboard {
       await page.route('**/ui/app.*', (route) =>
         route.fulfill({ path: join(ASSETS, route.request().url().split('/').at(-1)) }),
       )
-    ui.url = `${daemon.url}/ui/`
-    await ui.visit(view)
+    ui.url = url
+    await (view === undefined ? page.goto(url) : ui.visit(view))
     return ui
   }
 

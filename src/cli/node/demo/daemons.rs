@@ -10,18 +10,25 @@ use std::{
 
 use serde_json::Value;
 
-use super::reporter::Reporter;
-use crate::config::settings::FILE_VARIABLE;
+use super::{progress::Progress, reporter::Reporter};
+use crate::{config::settings::FILE_VARIABLE, http::Client};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, Command},
     sync::oneshot,
+    task::JoinSet,
 };
 
-/// Time limit for a daemon to be ready.
-const READY: Duration = Duration::from_secs(20);
-/// Time limit for one command.
-const COMMAND: Duration = Duration::from_secs(20);
+const ANY_PORT: &str = "/ip4/127.0.0.1/tcp/0";
+/// The `--timeout` of commands. It is long, because [`Progress`] decides when to give up.
+const COMMAND_TIMEOUT: &str = "12h";
+/// How often a command that needs the cluster is repeated, and the pause before that.
+const RETRIES: usize = 10;
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// The pause between two checks of a condition.
+const POLL_PAUSE: Duration = Duration::from_millis(200);
+/// The pause between two counts of a daemon's blocks.
+const COUNT_PAUSE: Duration = Duration::from_secs(2);
 /// Time limit for a daemon to stop before it is killed.
 const STOP: Duration = Duration::from_secs(5);
 /// Lines of a daemon's log that are printed when a step fails.
@@ -40,6 +47,15 @@ pub struct Member {
     repo: PathBuf,
     child: Child,
     log: Arc<Mutex<VecDeque<String>>>,
+    /// Tasks that read from its API, and end with it.
+    watchers: JoinSet<()>,
+}
+
+impl Member {
+    /// The URL of its gateway.
+    pub fn gateway(&self) -> Result<String, String> {
+        std::fs::read_to_string(self.repo.join("gateway")).map_err(|e| format!("{} has no gateway: {e}", self.name))
+    }
 }
 
 /// Every daemon of the demo.
@@ -50,30 +66,55 @@ pub struct Daemons {
     pub reporter: Reporter,
     binary: PathBuf,
     namespace: String,
+    /// How long a daemon tries to join.
+    timeout: Option<Duration>,
     /// The running daemons, in the order of their start.
     pub members: Vec<Member>,
 }
 
 impl Daemons {
     /// An empty cluster, whose repos will be in `folder`.
-    pub fn new(folder: PathBuf, reporter: Reporter) -> Daemons {
+    pub fn new(folder: PathBuf, reporter: Reporter, timeout: Option<Duration>) -> Daemons {
         let namespace = folder.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
         let binary = std::env::current_exe().unwrap_or_else(|_| PathBuf::from("ipfs-kit"));
-        Daemons { folder, reporter, binary, namespace, members: Vec::new() }
+        Daemons { folder, reporter, binary, namespace, timeout, members: Vec::new() }
     }
 
     /// Starts a daemon and waits until it is ready; `join` is an address, a token and a role.
     pub async fn start(&mut self, name: &'static str, join: Option<(&str, &str, &str)>) -> Result<&Member, String> {
-        let repo = self.folder.join(name.replace(' ', "-"));
+        self.start_at(name, ANY_PORT, join).await
+    }
+
+    /// Starts a killed daemon on its repo again.
+    pub async fn restart(&mut self, killed: Member) -> Result<(), String> {
+        let former = killed.address.split("/p2p/").next().unwrap_or(ANY_PORT);
+        if self.start_at(killed.name, former, None).await.is_err() {
+            // Another program may have taken the port meanwhile.
+            self.start(killed.name, None).await?;
+        }
+        Ok(())
+    }
+
+    async fn start_at(
+        &mut self,
+        name: &'static str,
+        swarm: &str,
+        join: Option<(&str, &str, &str)>,
+    ) -> Result<&Member, String> {
+        self.reporter.progress.wait_for(format!("{name} to start"));
+
+        let repo = self.folder.join(name);
         let mut command = Command::new(&self.binary);
         command.arg("--repo").arg(&repo).arg("daemon");
-        command.args(["--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0", "--dht-namespace", &self.namespace]);
+        command.args(["--api", "127.0.0.1:0", "--swarm", swarm, "--dht-namespace", &self.namespace]);
         command.args(["--gateway", "127.0.0.1:0"]);
         command.args(["--throw-away", &std::process::id().to_string()]);
         if let Some((address, token, role)) = join {
             command.args(["--join", address, "--token", token, "--role", role]);
+            command.args(["--timeout", &format!("{}ms", self.timeout.unwrap_or_default().as_millis())]);
         }
         isolate(&mut command);
+        command.env("IPFS_KIT_NODE_NAME", name);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         // A process group of its own: Ctrl-C reaches only the demo, which stops the daemons in order.
         command.process_group(0);
@@ -89,16 +130,18 @@ impl Daemons {
             let lines: Vec<String> = log.lock().map(|l| l.iter().cloned().collect()).unwrap_or_default();
             format!("{name} {why}\n  {}", lines.join("\n  "))
         };
-        let api = match tokio::time::timeout(READY, became_ready).await {
-            Ok(Ok(api)) => api,
-            Ok(Err(_)) => {
-                // Standard error may not be read to its end yet.
-                let _ = child.wait().await;
-                return Err(failed(&log, "ended before it was ready:"));
-            }
-            Err(_) => return Err(failed(&log, "was not ready in time:")),
+        let Ok(api) = became_ready.await else {
+            // Standard error may not be read to its end yet.
+            let _ = child.wait().await;
+            return Err(failed(&log, "ended before it was ready:"));
         };
-        let mut member = Member { name, peer: String::new(), address: String::new(), api, repo, child, log };
+        self.reporter.progress.advance();
+
+        let client = Client::connect(&api).map_err(|e| e.to_string())?.with_timeout(None);
+        let mut watchers = JoinSet::new();
+        watchers.spawn(watch_blocks(client, self.reporter.progress.clone()));
+
+        let mut member = Member { name, peer: String::new(), address: String::new(), api, repo, child, log, watchers };
         let id = ask(&self.binary, &member.api, &["id"]).await?;
         member.peer = text(&id, "id")?;
         member.address = id["addresses"]
@@ -128,20 +171,68 @@ impl Daemons {
 
     /// Runs a command of this binary against a daemon and returns its JSON.
     pub async fn ask(&self, name: &str, args: &[&str]) -> Result<Value, String> {
+        self.reporter.progress.wait_for(format!("'{}' on {name}", args.join(" ")));
         ask(&self.binary, &self.named(name)?.api, args).await
+    }
+
+    /// As [`Daemons::ask`], for a command that is safe to repeat. On a loaded machine, calls between members time out.
+    pub async fn ask_with_retries(&self, name: &str, args: &[&str]) -> Result<Value, String> {
+        for _ in 0..RETRIES {
+            match self.ask(name, args).await {
+                Ok(answer) => return Ok(answer),
+                Err(why) => self.reporter.line(&format!("   {why}; trying again")),
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        self.ask(name, args).await
+    }
+
+    /// Repeats a command until its answer is `wanted`, which `what` describes.
+    pub async fn poll(
+        &self,
+        name: &str,
+        args: &[&str],
+        what: &str,
+        mut wanted: impl FnMut(&Value) -> bool,
+    ) -> Result<Value, String> {
+        let api = &self.named(name)?.api;
+        self.reporter.progress.wait_for(what.to_owned());
+
+        loop {
+            let last = match ask(&self.binary, api, args).await {
+                Ok(answer) if wanted(&answer) => return Ok(answer),
+                Ok(answer) => answer.to_string(),
+                Err(why) => why,
+            };
+            self.reporter.progress.wait_for(format!("{what}; the last answer of {name} was: {last}"));
+            tokio::time::sleep(POLL_PAUSE).await;
+        }
     }
 
     /// Runs a command against a daemon and returns its raw output.
     pub async fn ask_bytes(&self, name: &str, args: &[&str]) -> Result<Vec<u8>, String> {
+        self.reporter.progress.wait_for(format!("'{}' on {name}", args.join(" ")));
         run(&self.binary, &self.named(name)?.api, args).await
     }
 
-    /// Kills a daemon outright, as a power cut would, and removes its folder.
-    pub async fn kill(&mut self, name: &str) -> Result<(), String> {
+    /// Reads a daemon's events from now on. It keeps them for its dashboard only while they have a reader.
+    pub async fn follow_events(&mut self, name: &str) -> Result<(), String> {
+        self.reporter.progress.wait_for(format!("the events of {name}"));
+        let member = self.members.iter_mut().find(|m| m.name == name).ok_or_else(|| format!("{name} does not run"))?;
+
+        let client = Client::connect(&member.api).map_err(|e| e.to_string())?.with_timeout(None);
+        let mut events = client.get_bytes("/api/v1/events").await.map_err(|e| e.to_string())?;
+        member.watchers.spawn(async move { while let Ok(Some(_)) = events.next().await {} });
+        Ok(())
+    }
+
+    /// Kills a daemon outright, as a power cut would.
+    pub async fn kill(&mut self, name: &str) -> Result<Member, String> {
         let at = self.members.iter().position(|m| m.name == name).ok_or_else(|| format!("{name} does not run"))?;
         let mut member = self.members.remove(at);
+        member.watchers.abort_all();
         member.child.kill().await.map_err(|e| format!("cannot kill {name}: {e}"))?;
-        std::fs::remove_dir_all(&member.repo).map_err(|e| format!("cannot remove {}: {e}", member.repo.display()))
+        Ok(member)
     }
 
     /// Prints the last lines of each daemon's log, to show why a step failed.
@@ -180,6 +271,20 @@ impl Daemons {
     }
 }
 
+/// Counts a daemon's new blocks as progress, so that a large folder may take its time.
+async fn watch_blocks(client: Client, progress: Progress) {
+    let mut most = 0;
+    loop {
+        tokio::time::sleep(COUNT_PAUSE).await;
+
+        let status: Value = client.get_json("/status", &[]).await.unwrap_or_default();
+        if let Some(more) = status["blocks"].as_u64().filter(|blocks| *blocks > most) {
+            most = more;
+            progress.advance();
+        }
+    }
+}
+
 /// Quotes a word for a shell.
 fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:,=@%".contains(c);
@@ -204,12 +309,9 @@ fn isolate(command: &mut Command) {
 async fn run(binary: &PathBuf, api: &str, args: &[&str]) -> Result<Vec<u8>, String> {
     let mut command = Command::new(binary);
     isolate(&mut command);
-    command.args(["--api-url", api]).args(args).stdin(Stdio::null()).kill_on_drop(true);
+    command.args(["--api-url", api, "--timeout", COMMAND_TIMEOUT]).args(args).stdin(Stdio::null()).kill_on_drop(true);
     let shown = args.join(" ");
-    let out = tokio::time::timeout(COMMAND, command.output())
-        .await
-        .map_err(|_| format!("'{shown}' was not done after {} seconds", COMMAND.as_secs()))?
-        .map_err(|e| format!("cannot run '{shown}': {e}"))?;
+    let out = command.output().await.map_err(|e| format!("cannot run '{shown}': {e}"))?;
     if out.status.success() {
         return Ok(out.stdout);
     }
@@ -219,6 +321,11 @@ async fn run(binary: &PathBuf, api: &str, args: &[&str]) -> Result<Vec<u8>, Stri
 /// The text under `key`, or an error that names it.
 pub fn text(value: &Value, key: &str) -> Result<String, String> {
     value[key].as_str().map(str::to_owned).ok_or_else(|| format!("the answer has no '{key}': {value}"))
+}
+
+/// The items of the list under `key`.
+pub fn items<'a>(value: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+    value[key].as_array().into_iter().flatten()
 }
 
 /// Collects a daemon's last lines, and sends the address of its API when it is ready.

@@ -5,8 +5,12 @@
 //! removed. Start with `steps.rs`.
 
 mod daemons;
+mod input;
+mod model;
+mod progress;
 mod reporter;
 mod steps;
+mod workload;
 
 use std::{
     path::{Path, PathBuf},
@@ -16,24 +20,27 @@ use std::{
 
 use self::{
     daemons::Daemons,
+    input::Input,
     reporter::{DemoOutput, Reporter},
 };
 use super::daemon::Stop;
 use crate::cli::{Context, args::Common, json_help};
 
-/// Time limit for the steps; the rest of the 45 seconds is for stopping the daemons.
-const STEPS_LIMIT: Duration = Duration::from_secs(38);
+/// How long a step may make no progress, unless `--timeout` is given.
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs a demo cluster on this machine and prints every step.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = json_help::<DemoOutput>("Examples:
+#[command(after_help = json_help::<DemoOutput>("It fails when a step makes no progress for two minutes, or for as long as --timeout says.
+
+Examples:
   ipfs-kit demo                 start the cluster, show every step, keep it running until Ctrl-C
-  ipfs-kit demo ~/notes         count the words of another folder
+  ipfs-kit demo ~/notes         work on another folder, which is only read
   ipfs-kit demo --exit          end after the last step; the exit code says whether all went well"))]
 pub struct DemoArgs {
-    /// The folder or file whose words are counted [default: docs, or a small text if there is no such folder]
+    /// The folder or file to work on [default: docs, or the help of all commands if there is no such folder]
     pub path: Option<PathBuf>,
-    /// End after the last step, within 45 seconds, with a verdict and an exit code
+    /// End after the last step, with a verdict and an exit code
     #[arg(long)]
     pub exit: bool,
 }
@@ -69,29 +76,30 @@ async fn run_demo(args: DemoArgs, common: &Common) -> ExitCode {
          all of it is removed at the end. Ctrl-C ends the demo at any time.",
         files.folder.display()
     ));
-    let mut daemons = Daemons::new(files.folder.clone(), reporter.clone());
-    let limit = common.timeout.filter(|limit| !limit.is_zero()).map_or(STEPS_LIMIT, |limit| limit.min(STEPS_LIMIT));
+    let context = Context::new(common.clone());
+    let limit = context.timeout_or(Some(STALL_TIMEOUT));
+    let mut daemons = Daemons::new(files.folder.clone(), reporter.clone(), limit);
     let outcome = tokio::select! {
-        outcome = tokio::time::timeout(limit, steps::run(&mut daemons, &files.input)) => match outcome {
-            Ok(outcome) => outcome,
-            Err(_) => Err(format!("the demo did not end within {} seconds", limit.as_secs())),
-        },
+        outcome = Box::pin(steps::run(&mut daemons, &files.input)) => outcome,
+        why = reporter.progress.stalled(limit) => Err(why),
         () = stop.wait() => {
             reporter.line("\nInterrupted. Removing the cluster …");
             clean_up(&mut daemons, &files).await;
             return ExitCode::FAILURE;
         }
     };
-    reporter.verdict(&outcome, &Context::new(common.clone()));
+    reporter.verdict(&outcome, &context);
     let code = match outcome {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(_) => ExitCode::SUCCESS,
         Err(_) => {
             daemons.print_logs();
             ExitCode::FAILURE
         }
     };
-    if code == ExitCode::SUCCESS && !args.exit {
-        steps::suggest_commands(&daemons);
+    if let Ok(suggestions) = outcome
+        && !args.exit
+    {
+        reporter.line(&suggestions);
         stop.wait().await;
         reporter.line("\nRemoving the cluster …");
     }
@@ -114,7 +122,7 @@ async fn clean_up(daemons: &mut Daemons, files: &DemoFiles) {
 /// The temporary folder, and the content that the demo adds.
 struct DemoFiles {
     folder: PathBuf,
-    input: PathBuf,
+    input: Input,
 }
 
 impl DemoFiles {
@@ -122,23 +130,29 @@ impl DemoFiles {
         if let Some(path) = &path
             && !path.exists()
         {
-            return Err(format!("{} does not exist; give a file or folder to count the words of", path.display()));
+            return Err(format!("{} does not exist; give a file or folder to work on", path.display()));
         }
+
+        let found = match path {
+            Some(path) => {
+                let found = Input::read(&path)?;
+                if found.is_none() {
+                    eprintln!("demo: {} has no files; using the help of all commands instead", path.display());
+                }
+                found
+            }
+            None if Path::new("docs").is_dir() => Input::read(Path::new("docs"))?,
+            None => None,
+        };
+
         let name = format!("ipfs-kit-demo-{}", data_encoding::HEXLOWER.encode(&crate::base::random::bytes::<4>()));
         let folder = std::env::temp_dir().join(name);
         std::fs::create_dir_all(&folder).map_err(|e| format!("cannot make {}: {e}", folder.display()))?;
-        let input = match path {
-            Some(path) => path,
-            None if Path::new("docs").is_dir() => PathBuf::from("docs"),
-            None => {
-                let input = folder.join("text");
-                std::fs::create_dir_all(&input)
-                    .and_then(|()| std::fs::write(input.join("about.txt"), include_str!("about.txt")))
-                    .map_err(|e| format!("cannot write {}: {e}", input.display()))?;
-                input
-            }
+
+        let input = match found {
+            Some(input) => input,
+            None => Input::manual(&folder.join("manual")).inspect_err(|_| drop(std::fs::remove_dir_all(&folder)))?,
         };
-        let input = input.canonicalize().map_err(|e| format!("cannot read {}: {e}", input.display()))?;
         Ok(DemoFiles { folder, input })
     }
 }

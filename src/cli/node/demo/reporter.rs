@@ -8,6 +8,7 @@ use std::{
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::progress::Progress;
 use crate::{
     base::time,
     cli::{Context, args::Format, output},
@@ -16,6 +17,8 @@ use crate::{
 /// Prints the demo's steps and collects them for the output. Cheap to clone; clones share the steps.
 #[derive(Clone)]
 pub struct Reporter {
+    /// Advances with each line of a step.
+    pub progress: Progress,
     format: Format,
     started: Instant,
     steps: Arc<Mutex<Vec<DemoStep>>>,
@@ -45,7 +48,7 @@ struct DemoStep {
 impl Reporter {
     /// A reporter without steps.
     pub fn new(format: Format) -> Reporter {
-        Reporter { format, started: time::now(), steps: Arc::default() }
+        Reporter { progress: Progress::default(), format, started: time::now(), steps: Arc::default() }
     }
 
     /// Prints a line of progress. A closed pipe is ignored, so that the daemons are removed in any case.
@@ -56,19 +59,19 @@ impl Reporter {
         }
     }
 
-    /// Starts a step.
-    pub fn step(&self, title: impl Into<String>) -> Step {
-        let title = title.into();
-        self.line(&format!("\n{title}"));
+    /// Starts a step, and gives it the next number.
+    pub fn step(&self, title: impl AsRef<str>) -> Step {
         let mut steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
+        let title = format!("{}. {}", steps.len() + 1, title.as_ref());
+        self.line(&format!("\n{title}"));
         steps.push(DemoStep { title, lines: Vec::new(), took_ms: None });
         Step { reporter: self.clone(), at: steps.len() - 1, started: time::now() }
     }
 
     /// Prints whether every step succeeded.
-    pub fn verdict(&self, outcome: &Result<(), String>, context: &Context) {
+    pub fn verdict<T>(&self, outcome: &Result<T, String>, context: &Context) {
         match outcome {
-            Ok(()) => self.line("\nVerdict: every step went well."),
+            Ok(_) => self.line("\nVerdict: every step went well."),
             Err(why) => output::write_stderr(&format!("\nVerdict: FAILED: {why}\n")),
         }
         let steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -100,6 +103,7 @@ impl Step {
 
     fn record(&self, line: &str, shown: &str, took_ms: Option<u64>) {
         self.reporter.line(&format!("   {shown}"));
+        self.reporter.progress.advance();
         let mut steps = self.reporter.steps.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(step) = steps.get_mut(self.at) {
             step.lines.push(line.to_owned());

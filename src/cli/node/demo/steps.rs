@@ -1,55 +1,63 @@
-//! The demo's steps, each shown as it happens.
+//! The demo's steps, each shown as it happens. Those that put the finished cluster to use are in `workload.rs`.
 
-use std::{path::Path, time::Duration};
+use std::path::Path;
 
 use serde_json::Value;
 
 use super::{
-    daemons::{Daemons, text},
+    daemons::{Daemons, Member, items, text},
+    input::Input,
     reporter::took,
+    workload::Workload,
 };
-use crate::base::time;
+use crate::{base::time, cli::node::ui::dashboard_url};
 
-const MASTERS: [&str; 3] = ["master 1", "master 2", "master 3"];
-const WORKERS: [&str; 2] = ["worker 1", "worker 2"];
-const LEECHER: &str = "leecher";
+const MASTERS: [&str; 3] = ["master-1", "master-2", "master-3"];
+const WORKERS: [&str; 2] = ["worker-1", "worker-2"];
+pub const LEECHER: &str = "leecher-1";
 
-/// Time limit for a condition of the cluster, such as a new leader.
-const SETTLE: Duration = Duration::from_secs(10);
+const STATUS: &[&str] = &["cluster", "status"];
 
-/// Runs every step; the error says which step failed and why.
-pub async fn run(daemons: &mut Daemons, input: &Path) -> Result<(), String> {
+/// Runs every step, and returns what to try with the running cluster. The error says why a step failed.
+pub async fn run(daemons: &mut Daemons, input: &Input) -> Result<String, String> {
     let first = create(daemons).await?;
     assemble(daemons, &first).await?;
-    let cid = add(daemons, input).await?;
-    fetch(daemons, &cid, input).await?;
-    count(daemons, &cid, "6. The leecher publishes a task to all: count the words of this content").await?;
-    fail_over(daemons).await?;
-    count(daemons, &cid, "8. A second task under the new leader").await?;
-    Ok(())
+
+    let cid = add(daemons, &input.path).await?;
+    fetch(daemons, &cid, &input.path).await?;
+    count(daemons, &cid, "The leecher publishes a task to all: count the words of this content").await?;
+
+    let (killed, master) = fail_over(daemons).await?;
+    daemons.follow_events(&master).await?;
+    count(daemons, &cid, "A second task under the new leader").await?;
+    restart(daemons, killed).await?;
+
+    Workload { daemons, master: &master, input }.run(&cid).await?;
+    check_health(daemons, &master).await?;
+    suggestions(daemons, &master, &cid)
 }
 
-/// Prints three commands to try with the running cluster.
-pub fn suggest_commands(daemons: &Daemons) {
-    let any_master = MASTERS.into_iter().find(|m| daemons.named(m).is_ok()).unwrap_or(MASTERS[0]);
-    daemons.reporter.line("\nThe cluster lives until Ctrl-C. Three commands to try in another terminal:\n");
-    for (name, rest) in
-        [(any_master, "cluster status"), (WORKERS[0], "list-pins"), (LEECHER, "task submit noop --wait")]
-    {
-        daemons.reporter.line(&format!("  {}", daemons.shell_command(name, rest)));
-    }
-    if let Ok(master) = daemons.named(any_master)
-        && let Ok(url) = crate::cli::node::ui::dashboard_url(&master.api)
-    {
-        daemons.reporter.line(&format!("\nThe dashboard is at {url}"));
-    }
+/// Three commands and two links to try.
+fn suggestions(daemons: &Daemons, master: &str, cid: &str) -> Result<String, String> {
+    let commands = [(master, "cluster status"), (WORKERS[0], "list-pins"), (LEECHER, "task submit noop --wait")];
+    let commands = commands.map(|(name, rest)| format!("  {}\n", daemons.shell_command(name, rest))).concat();
+
+    let master = daemons.named(master)?;
+    let gateway = master.gateway()?;
+    let dashboard = dashboard_url(&master.api).map_err(|e| e.text().unwrap_or_default().to_owned())?;
+    Ok(format!(
+        "\nThe cluster lives until Ctrl-C. Three commands to try in another terminal:\n\n{commands}\n\
+         The content is at {gateway}/ipfs/{cid}\n\
+         The dashboard is at {dashboard}"
+    ))
 }
 
 async fn create(daemons: &mut Daemons) -> Result<String, String> {
-    let step = daemons.reporter.step("1. A first node founds a cluster");
+    let step = daemons.reporter.step("A first node founds a cluster");
     let member = daemons.start(MASTERS[0], None).await?;
     let (peer, address) = (member.peer.clone(), member.address.clone());
-    let init = daemons.ask(MASTERS[0], &["cluster", "init"]).await?;
+    // With the slower timers, a loaded machine causes no elections.
+    let init = daemons.ask(MASTERS[0], &["cluster", "init", "--timing", "wan"]).await?;
     step.say(format!("{} is {peer}", MASTERS[0]));
     step.done(format!("cluster {}", text(&init, "cluster")?));
     Ok(address)
@@ -58,9 +66,9 @@ async fn create(daemons: &mut Daemons) -> Result<String, String> {
 async fn assemble(daemons: &mut Daemons, first: &str) -> Result<(), String> {
     let step = daemons
         .reporter
-        .step("2. Two masters, two workers and a leecher join by its address, each with a token for its role");
+        .step("Two masters, two workers and a leecher join by its address, each with a token for its role");
     for (names, role) in [(&MASTERS[1..], "master"), (&WORKERS[..], "worker"), (&[LEECHER][..], "leecher")] {
-        let token = daemons.ask(MASTERS[0], &["cluster", "token", "create", "--role", role]).await?;
+        let token = daemons.ask_with_retries(MASTERS[0], &["cluster", "token", "create", "--role", role]).await?;
         let token = text(&token, "token")?;
         for name in names {
             let started = time::now();
@@ -68,12 +76,7 @@ async fn assemble(daemons: &mut Daemons, first: &str) -> Result<(), String> {
             step.say(format!("{name} is {peer}, admitted after {}", took(started)));
         }
     }
-    let status = wait_for_status(daemons, MASTERS[0], |s| {
-        let voters = members(s).filter(|m| m["voter"].as_bool() == Some(true)).count();
-        let workers = members(s).filter(|m| m["role"] == "worker" && m["state"] == "alive").count();
-        voters == MASTERS.len() && workers == WORKERS.len()
-    })
-    .await?;
+    let status = daemons.poll(MASTERS[0], STATUS, "all members to be alive", is_complete).await?;
     let leader = status["leader"].as_str().unwrap_or_default();
     step.done(format!(
         "3 masters vote, 2 workers are alive; the leader is {} (term {})",
@@ -84,7 +87,7 @@ async fn assemble(daemons: &mut Daemons, first: &str) -> Result<(), String> {
 }
 
 async fn add(daemons: &Daemons, input: &Path) -> Result<String, String> {
-    let step = daemons.reporter.step(format!("3. {} adds {}", WORKERS[0], input.display()));
+    let step = daemons.reporter.step(format!("{} adds {}", WORKERS[0], input.display()));
     let added = daemons.ask(WORKERS[0], &["add", "-r", &input.to_string_lossy()]).await?;
     let cid = text(&added, "cid")?;
     step.done(format!(
@@ -95,16 +98,16 @@ async fn add(daemons: &Daemons, input: &Path) -> Result<String, String> {
 }
 
 async fn fetch(daemons: &Daemons, cid: &str, input: &Path) -> Result<(), String> {
-    let step =
-        daemons.reporter.step("4. The leecher, given only one master's address, looks for that content in the DHT");
+    let step = daemons.reporter.step("The leecher, given only one master's address, looks for that content in the DHT");
     let holder = daemons.named(WORKERS[0])?.peer.clone();
     let peers = daemons.ask(LEECHER, &["peers"]).await?;
-    let connected = peers["peers"].as_array().into_iter().flatten().any(|p| p["id"] == holder.as_str());
-    if connected {
-        return Err(format!("the leecher is connected to {} before it looked for anything", WORKERS[0]));
+    // On a slow machine, a refresh of the DHT may have connected them by now.
+    if !items(&peers, "peers").any(|peer| peer["id"] == holder.as_str()) {
+        step.say(format!("the leecher is not connected to {}", WORKERS[0]));
     }
-    step.say(format!("the leecher is not connected to {}", WORKERS[0]));
-    let found = daemons.ask(LEECHER, &["routing", "findprovs", cid]).await?;
+
+    let names_holder = |found: &Value| items(found, "providers").any(|provider| provider["id"] == holder.as_str());
+    let found = daemons.poll(LEECHER, &["routing", "findprovs", cid], "a provider record", names_holder).await?;
     let record = found["providers"]
         .as_array()
         .into_iter()
@@ -118,7 +121,7 @@ async fn fetch(daemons: &Daemons, cid: &str, input: &Path) -> Result<(), String>
         daemons.name_of(&holder)
     ));
 
-    let step = daemons.reporter.step("5. The leecher fetches it by Bitswap; every block is hashed before it counts");
+    let step = daemons.reporter.step("The leecher fetches it by Bitswap; every block is hashed before it counts");
     let out = daemons.folder.join("fetched");
     daemons.ask(LEECHER, &["get", cid, "-o", &out.to_string_lossy()]).await?;
     let (files, size) = compare(input, &out)?;
@@ -129,7 +132,7 @@ async fn fetch(daemons: &Daemons, cid: &str, input: &Path) -> Result<(), String>
 
 async fn count(daemons: &Daemons, cid: &str, title: &str) -> Result<(), String> {
     let step = daemons.reporter.step(title);
-    let task = daemons.ask(LEECHER, &["task", "submit", "word-count", cid, "--wait"]).await?;
+    let task = daemons.ask_with_retries(LEECHER, &["task", "submit", "word-count", cid, "--wait"]).await?;
     let (id, state) = (text(&task, "id")?, text(&task, "state")?);
     step.say(format!("task {id}"));
     if let (Some(index), Some(by)) = (task["accepted_index"].as_u64(), task["accepted_by"].as_str()) {
@@ -139,11 +142,10 @@ async fn count(daemons: &Daemons, cid: &str, title: &str) -> Result<(), String> 
         return Err(format!("task {id} ended as {state}: {}", task["error"].as_str().unwrap_or("no reason given")));
     }
     let worker = text(&task, "worker")?;
-    if worker != daemons.named(WORKERS[0])?.peer {
-        return Err(format!("task {id} ran on {}, but its input is on {}", daemons.name_of(&worker), WORKERS[0]));
-    }
+    // The scheduler passes over a worker that is slow to report.
+    let how = if worker == daemons.named(WORKERS[0])?.peer { "where the input is" } else { "which fetched the input" };
     let result = text(&task, "result")?;
-    step.say(format!("ran on {}, where the input is; its output {result} is kept there", daemons.name_of(&worker)));
+    step.say(format!("ran on {}, {how}; its output {result} is kept there", daemons.name_of(&worker)));
     if let (Some(index), Some(by)) = (task["outcome_index"].as_u64(), task["outcome_by"].as_str()) {
         step.say(format!("outcome: entry {index} of the log, receipt signed by {}", daemons.name_of(by)));
     }
@@ -156,41 +158,58 @@ async fn count(daemons: &Daemons, cid: &str, title: &str) -> Result<(), String> 
     Ok(())
 }
 
-async fn fail_over(daemons: &mut Daemons) -> Result<(), String> {
-    let status = daemons.ask(LEECHER, &["cluster", "status"]).await?;
-    let leader = daemons.name_of(status["leader"].as_str().unwrap_or_default());
-    let step = daemons.reporter.step(format!("7. The leader, {leader}, is killed without warning"));
-    daemons.kill(&leader).await?;
+/// Kills the leader. Returns it, and the name of the next one.
+async fn fail_over(daemons: &mut Daemons) -> Result<(Member, String), String> {
+    let status = daemons.poll(LEECHER, STATUS, "all members to be alive", is_complete).await?;
+    let leader = daemons.name_of(&text(&status, "leader")?);
+    let step = daemons.reporter.step(format!("The leader, {leader}, is killed without warning"));
+    let killed = daemons.kill(&leader).await?;
+
     let witness = MASTERS.into_iter().find(|m| daemons.named(m).is_ok()).ok_or("no master is left")?;
-    let gone = leader.clone();
-    let names: Vec<(String, &str)> = daemons.members.iter().map(|m| (m.peer.clone(), m.name)).collect();
-    let status = wait_for_status(daemons, witness, |s| {
-        s["leader"].as_str().is_some_and(|l| names.iter().any(|(peer, name)| peer == l && *name != gone))
-    })
-    .await?;
-    let new = daemons.name_of(status["leader"].as_str().unwrap_or_default());
+    let has_new_leader = |status: &Value| status["leader"].as_str().is_some_and(|peer| peer != killed.peer);
+    let status = daemons.poll(witness, STATUS, "a new leader", has_new_leader).await?;
+
+    let new = daemons.name_of(&text(&status, "leader")?);
     step.done(format!("{new} leads now (term {})", status["term"]));
+    Ok((killed, new))
+}
+
+async fn restart(daemons: &mut Daemons, killed: Member) -> Result<(), String> {
+    let name = killed.name;
+    let step = daemons.reporter.step(format!("{name} starts again on its repo"));
+    daemons.restart(killed).await?;
+
+    let status = daemons.poll(name, STATUS, "all members to be alive", is_complete).await?;
+    step.done(format!("{name} is back, and 3 masters vote (term {})", status["term"]));
     Ok(())
 }
 
-/// Polls a member for the cluster's status until it satisfies `wanted`.
-async fn wait_for_status(daemons: &Daemons, name: &str, wanted: impl Fn(&Value) -> bool) -> Result<Value, String> {
-    let started = time::now();
-    loop {
-        let status = daemons.ask(name, &["cluster", "status"]).await;
-        match status {
-            Ok(status) if wanted(&status) => return Ok(status),
-            other if started.elapsed() > SETTLE => {
-                let seen = other.map(|s| s.to_string()).unwrap_or_else(|e| e);
-                return Err(format!("the cluster did not settle within {} seconds: {seen}", SETTLE.as_secs()));
-            }
-            _ => tokio::time::sleep(Duration::from_millis(30)).await,
-        }
+async fn check_health(daemons: &Daemons, master: &str) -> Result<(), String> {
+    let step = daemons.reporter.step("The cluster reports its health");
+
+    let are_copied = |list: &Value| items(list, "pins").all(|pin| pin["state"] == "pinned");
+    daemons.poll(master, &["cluster", "pin", "ls", "--long"], "the copies of all pins", are_copied).await?;
+    step.say("every pin has its copies");
+
+    // Waiting does not free this machine's disk.
+    let are_settled = |open: &Value| items(open, "alerts").all(|alert| alert["name"] == "disk-low");
+    let open = daemons.poll(master, &["cluster", "alerts"], "all alerts to close", are_settled).await?;
+    if items(&open, "alerts").next().is_some() {
+        step.done("it needs attention, because this disk is almost full; set TMPDIR to run the demo on another");
+        return Ok(());
     }
+
+    let is_healthy = |status: &Value| is_complete(status) && status["healthy"] == true;
+    daemons.poll(master, STATUS, "a healthy cluster", is_healthy).await?;
+    step.done("it is healthy: 3 masters and 2 workers are alive, and no alert is open");
+    Ok(())
 }
 
-fn members(status: &Value) -> impl Iterator<Item = &Value> {
-    status["members"].as_array().into_iter().flatten()
+/// Whether the cluster has a leader, all its members are alive, and all masters vote.
+fn is_complete(status: &Value) -> bool {
+    let alive = items(status, "members").filter(|member| member["state"] == "alive").count();
+    let voters = items(status, "members").filter(|member| member["voter"] == true).count();
+    status["leader"].is_string() && alive == MASTERS.len() + WORKERS.len() && voters == MASTERS.len()
 }
 
 /// Compares the fetched files with the originals, without hidden ones, which are not added; returns files and bytes.

@@ -1,0 +1,71 @@
+//! The files that the demo works on. It only reads them.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use clap::CommandFactory;
+
+use crate::{cli::args::Cli, registry::check_name};
+
+/// A file, or a folder with at least one file.
+pub struct Input {
+    pub path: PathBuf,
+    /// The name of its pin, its dataset and its folder in the files tree.
+    pub name: String,
+    /// The regular files that `add` takes, in order.
+    pub files: Vec<PathBuf>,
+}
+
+impl Input {
+    /// The files at `path`; `None` if it has none.
+    pub fn read(path: &Path) -> Result<Option<Input>, String> {
+        let cannot_read = |error| format!("cannot read {}: {error}", path.display());
+        let path = path.canonicalize().map_err(cannot_read)?;
+
+        let mut files = Vec::new();
+        find_files(&path, &mut files).map_err(cannot_read)?;
+        files.sort();
+
+        let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+        let name = check_name(&stem).unwrap_or_else(|_| "files".to_owned());
+        Ok((!files.is_empty()).then_some(Input { path, name, files }))
+    }
+
+    /// Writes the help of each command into `folder`: real text that every installation has.
+    pub fn manual(folder: &Path) -> Result<Input, String> {
+        let cannot_write = |error| format!("cannot write {}: {error}", folder.display());
+        fs::create_dir_all(folder).map_err(cannot_write)?;
+
+        let mut root = Cli::command().disable_help_subcommand(true);
+        root.build();
+        for command in root.get_subcommands_mut().filter(|command| !command.is_hide_set()) {
+            let file = folder.join(format!("{}.txt", command.get_name()));
+            fs::write(file, command.render_long_help().to_string()).map_err(cannot_write)?;
+        }
+        Input::read(folder)?.ok_or_else(|| format!("{} has no files", folder.display()))
+    }
+
+    /// The path of the first file in the folder, or the name of a single file.
+    pub fn first_file(&self) -> Result<&str, String> {
+        let folder = self.path.parent().filter(|_| self.path.is_file()).unwrap_or(&self.path);
+        let first = self.files.iter().find_map(|file| file.strip_prefix(folder).ok()?.to_str());
+        first.ok_or_else(|| format!("no file in {} has a UTF-8 name", self.path.display()))
+    }
+}
+
+fn find_files(path: &Path, found: &mut Vec<PathBuf>) -> io::Result<()> {
+    let metadata = fs::symlink_metadata(path)?;
+    if metadata.is_file() {
+        found.push(path.to_owned());
+    } else if metadata.is_dir() {
+        for entry in fs::read_dir(path)? {
+            let entry = entry?;
+            if !entry.file_name().as_encoded_bytes().starts_with(b".") {
+                find_files(&entry.path(), found)?;
+            }
+        }
+    }
+    Ok(())
+}
