@@ -13,7 +13,7 @@ use super::{Content, ContentError, Counted, PinProgress, Purpose, pins::fetch_al
 use crate::{
     base::{Cid, time, units::format_size},
     dag::DagError,
-    store::pins::{RootList, RootState},
+    store::pins::{HoldGuard, RootList, RootState},
 };
 
 /// DAGs of more than one block that are fetched at once; each wants many blocks.
@@ -77,18 +77,18 @@ impl Copier {
 
     /// Fetches a DAG and syncs it. `quota` is awaited only for a DAG of several blocks.
     ///
-    /// The caller holds `root`. As blocks arrive from the root down, that protects them without an `AddGuard`, which would
+    /// Returns a hold on `root`. As blocks arrive from the root down, it protects them without an `AddGuard`, which would
     /// keep all newer garbage too.
     pub(crate) async fn fetch(
         &self,
         root: Cid,
         quota: impl Future<Output = u64>,
         progress: &PinProgress,
-    ) -> Result<(), CopyFailure> {
+    ) -> Result<HoldGuard, CopyFailure> {
         let result = self.try_fetch(root, quota, progress).await;
 
         match &result {
-            Ok(()) => {
+            Ok(_) => {
                 self.refusals().pop(&root);
             }
             Err(CopyFailure::Content(error)) if !error.is_full() => {}
@@ -107,18 +107,24 @@ impl Copier {
         root: Cid,
         quota: impl Future<Output = u64>,
         progress: &PinProgress,
-    ) -> Result<(), CopyFailure> {
+    ) -> Result<HoldGuard, CopyFailure> {
         let content = &self.content;
         let mut refusal = self.refusal(&root);
         if refusal.is_some() && content.has_all_blocks(&root).await? {
             refusal = None;
         }
 
+        // Before the hold, or each retry would keep its leftover from the puts that need the space.
         if let Some(Refusal { bytes, is_for_quota: false, .. }) = refusal {
-            self.require_space(bytes.saturating_sub(content.stored_bytes(root).await?)).await?;
+            self.ask_for_space(bytes.saturating_sub(content.stored_bytes(root).await?)).await;
+            // That may have reclaimed the leftover.
+            self.check_space(bytes.saturating_sub(content.stored_bytes(root).await?))?;
         }
+
+        let hold = content.hold(root).await?;
         if !content.has_links(&root).await? {
-            return self.fetch_within(root, u64::MAX, progress).await;
+            self.fetch_within(root, u64::MAX, progress).await?;
+            return Ok(hold);
         }
 
         let quota = quota.await;
@@ -144,9 +150,11 @@ impl Copier {
         while declared > self.free_bytes()
             && let Some(needed) = self.missing_above_free(root).await?
         {
-            self.require_space(needed).await?;
+            self.ask_for_space(needed).await;
+            self.check_space(needed)?;
         }
-        self.fetch_within(root, quota, progress).await
+        self.fetch_within(root, quota, progress).await?;
+        Ok(hold)
     }
 
     /// The bytes that a DAG still needs at least, if that is more than is free.
@@ -172,13 +180,15 @@ impl Copier {
         }
     }
 
-    /// Fails unless `needed` bytes are free, after reclaiming if that can help.
-    async fn require_space(&self, needed: u64) -> Result<(), CopyFailure> {
+    /// Has released blocks reclaimed if `needed` bytes are not free, but could be.
+    async fn ask_for_space(&self, needed: u64) {
         let blocks = self.content.repo.blocks();
         if needed > self.free_bytes() && Some(needed) <= blocks.capacity() {
             blocks.request_space(needed).await;
         }
+    }
 
+    fn check_space(&self, needed: u64) -> Result<(), CopyFailure> {
         let free = self.free_bytes();
         if needed > free { Err(CopyFailure::NoSpace { needed, free }) } else { Ok(()) }
     }

@@ -101,7 +101,6 @@ impl LocalRequests {
         let origins = entry.request.iter().flat_map(|request| request.origins.clone()).collect();
         self.net.peers().connect_all(origins).await.into_iter().for_each(|peer| self.content.hint(&entry.cid, peer));
         let (repo, fetched) = (self.content.repo(), PinProgress::default());
-        let _until_held = self.content.hold(entry.cid).await?;
         let quota = std::future::ready(self.catalog().allowance(entry)?);
         let unwanted = async {
             while self.catalog().get(&entry.id)?.is_some() && fetched.bytes() <= self.catalog().allowance(entry)? {
@@ -109,10 +108,15 @@ impl LocalRequests {
             }
             Ok::<_, PinningError>(())
         };
-        let (is_complete, error) = tokio::select! {
-            result = self.copier.fetch(entry.cid, quota, &fetched) => (result.is_ok(), result.err()),
-            result = unwanted => result.map(|()| (false, None))?,
+        let (until_held, error) = tokio::select! {
+            result = self.copier.fetch(entry.cid, quota, &fetched) => match result {
+                Ok(hold) => (Some(hold), None),
+                Err(failure) => (None, Some(failure)),
+            },
+            result = unwanted => result.map(|()| (None, None))?,
         };
+        let is_complete = until_held.is_some();
+
         let _holding = self.holding.read().await;
         if is_complete && self.catalog().keeps(&entry.cid)? {
             repo.pins().hold_for(&Owner::new(OwnerKind::Request, entry.cid), &entry.cid).await?;

@@ -249,8 +249,7 @@ impl TaskRunner {
     /// Makes this member's copy of a cluster pin.
     async fn copy(&self, owner: Owner, root: Cid, quota: BoxFuture<'static, u64>) -> Result<(), CopyFailure> {
         let pins = self.content.repo().pins();
-        let _until_stored = self.content.for_purpose(Purpose::Cluster).hold(root).await?;
-        self.copier.fetch(root, quota, &PinProgress::default()).await?;
+        let _until_stored = self.copier.fetch(root, quota, &PinProgress::default()).await?;
 
         pins.hold_for(&owner, &root).await.map_err(ContentError::from)?;
         pins.unlist_copy(root).map_err(ContentError::from)?;

@@ -113,10 +113,8 @@ impl ReclaimRun {
         let removed = if candidates.is_empty() { 0 } else { self.sweep(&mut collection, candidates)? };
         drop(collection);
 
-        // A kept root stays listed, as its keeper may be brief. A leftover has become a part of other content.
-        let under_way = repo.pins().roots_under_way();
-        let is_adopted = |row: &ListedRoot| row.state == RootState::Leftover && !under_way.contains(&row.root);
-        let adopted: Vec<_> = kept.into_iter().filter(is_adopted).collect();
+        // A kept root stays listed, as its keeper may be brief. An orphan has become a part of other content.
+        let adopted: Vec<_> = kept.into_iter().filter(|row| row.state == RootState::Orphan).collect();
 
         self.runtime.block_on(async {
             // Otherwise a crash could bring back blocks that no row leads to.
@@ -186,7 +184,7 @@ impl ReclaimRun {
         self.runtime.block_on(async {
             for cid in candidates.iter().filter(|cid| collection.is_only_young(cid)) {
                 if !pins.is_listed(RootList::Released, cid)? {
-                    pins.list_root(RootList::Released, *cid, RootState::Leftover).await?;
+                    pins.list_root(RootList::Released, *cid, RootState::Orphan).await?;
                 }
             }
             pins.save_lists().await

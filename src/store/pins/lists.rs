@@ -54,8 +54,10 @@ pub(crate) enum RootState {
     Normal,
     /// An upload whose pin the cluster has not acknowledged yet.
     Proposed,
-    /// Released blocks that are no copy of a pin, such as the part of a DAG that did not fit.
+    /// The part of a DAG that did not fit. It is reclaimed although its pin lacks copies.
     Leftover,
+    /// A block of a reclaimed DAG that a running addition has protected.
+    Orphan,
 }
 
 /// A row of a list.
