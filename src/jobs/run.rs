@@ -14,7 +14,7 @@ use super::{
     stage::{self, Outcome},
 };
 use crate::{
-    base::{Cid, HasKind, Kind, PeerId},
+    base::{Cid, HasKind, Kind, PeerId, heavy},
     cluster::{ClusterError, job_leader::JobLeader, model::handlers::HandlerInfo},
     store::PinKind,
 };
@@ -66,6 +66,8 @@ impl Jobs {
 
     /// The job's plan, with `reuse` decided. Fails if no handler can run one of its stages.
     pub(super) async fn plan(&self, job: &Job, author: PeerId) -> Result<Vec<Plan>, Error> {
+        // Compiling a glob takes far longer than decoding its text.
+        heavy::step(super::to_json(job).len() * 64).await;
         let mut plans = job.plan()?;
         for plan in &mut plans {
             let handlers = self.handlers(job, &plan.kind, author).await?.unwrap_or_default();

@@ -11,7 +11,7 @@ use super::{
     path::{FilesPath, shown},
 };
 use crate::{
-    base::{Cid, LinkedBlock},
+    base::{Cid, LinkedBlock, heavy},
     content::{ContentError, block_source::BlockSource},
     dag::{DagError, ImportParams, edit::Edit, hamt::look},
 };
@@ -53,7 +53,10 @@ impl WorkingTree {
 
     async fn get(&self, cid: &Cid) -> Result<Bytes, ContentError> {
         match self.new_blocks.get(cid) {
-            Some(block) => Ok(block.block.data().clone()),
+            Some(LinkedBlock { block, .. }) => {
+                heavy::step(crate::dag::decoding_cost(cid, block.data())).await;
+                Ok(block.data().clone())
+            }
             None => self.source.get(cid).await,
         }
     }
