@@ -281,6 +281,26 @@ export interface components {
       /** The CID. */
       Cid: components['schemas']['CidLink']
     }
+    ClusterGcReply: {
+      /** Those that have not */
+      failed: components['schemas']['UncollectedMember'][]
+      /** The masters and workers that have collected garbage */
+      members: components['schemas']['CollectedMember'][]
+    }
+    ClusterHold: {
+      /** The number of copies that it asks for, if it has one of its own */
+      copies: number | null
+      /** When it expires, in milliseconds since 1970 */
+      expires_ms: number | null
+      /** The kind of owner, such as `pin`, `pinning_request`, `followed_name`, `version`, `job`, `task_result` or `files_tree` */
+      kind: string
+      /** Its name */
+      name: string | null
+      /** Which one: the value of `--owner`, a token, a dataset or model, a job or a task; of a node's own pin, its name */
+      owner: string | null
+      /** The root that replaces it; the hold ends when that is copied */
+      replaced_by: string | null
+    }
     /** A pin in a list. */
     ClusterPin: {
       /** CID that is pinned */
@@ -301,6 +321,8 @@ export interface components {
       name: string | null
       /** The job, token or other owner that has it, if no user does */
       owner: string | null
+      /** The root before an update: it stays until this one is copied, and is pinned again if this pin is removed first */
+      replaces?: string | null
       /** `pinned`, `under-replicated` or `unavailable` */
       state: string | null
       /** The number of copies that the cluster keeps of it */
@@ -324,6 +346,8 @@ export interface components {
       name: string | null
       /** The job, token or other owner that has it, if no user does */
       owner: string | null
+      /** The root before an update: it stays until this one is copied, and is pinned again if this pin is removed first */
+      replaces?: string | null
     }
     /** Pins of the cluster. */
     ClusterPinPage: {
@@ -331,6 +355,8 @@ export interface components {
       cids: string[]
       /** For the next page; none at the end. */
       next: string | null
+      /** Effects of a change that the caller may not expect. */
+      notes?: string[]
       /** The details, if asked for and unless the leader runs an earlier release. */
       pins?: components['schemas']['ClusterPin'][] | null
     }
@@ -340,6 +366,8 @@ export interface components {
       cids: string[]
       /** For the next page; none at the end. */
       next: string | null
+      /** Effects of a change that the caller may not expect. */
+      notes?: string[]
     }
     /** The free resources of the members' machines. */
     ClusterResources: {
@@ -352,6 +380,16 @@ export interface components {
       Code: number
       /** Its name. */
       Name: string
+    }
+    CollectedMember: {
+      /** Bytes by which its block files have shrunk */
+      freed_bytes: number
+      /** Peer ID of the member */
+      peer: string
+      /** Number of blocks that were removed */
+      removed_blocks: number
+      /** Bytes that its block files take now */
+      used_bytes: number
     }
     /** What runs in the process. */
     Concurrency: {
@@ -636,6 +674,16 @@ export interface components {
        */
       Key: components['schemas']['CidLink'] | null
     }
+    HeldRoot: {
+      /** The members that have it or are to have it */
+      copies: components['schemas']['CopyReply'][]
+      /** Its holds */
+      holds: components['schemas']['ClusterHold'][]
+      /** The held root that contains the CID; null if the CID itself is held */
+      inside: string | null
+      /** The number of copies that the cluster keeps: the largest of its holds */
+      target: number
+    }
     /** The latest changes of the cluster's settings. */
     HistoryReply: {
       /** The changes, the latest first */
@@ -884,6 +932,8 @@ export interface components {
       entries: number
       /** Why it failed */
       error: string | null
+      /** When it is removed with its input and results, in milliseconds since 1970; null until it ends, or if it never is */
+      expires_ms: number | null
       /** The first of the tasks that did not complete */
       failed: components['schemas']['FailedTask'][]
       /** Job ID */
@@ -1189,6 +1239,20 @@ export interface components {
       /** Tasks that run there */
       tasks: number
     }
+    MemberUsage: {
+      /** Their bytes */
+      bytes: number
+      /** The bytes that it has left, by its last report */
+      disk_free: number | null
+      /** The smaller of its `storage.max` and its disk */
+      disk_total: number | null
+      /** Peer ID of the member */
+      peer: string
+      /** Its complete copies */
+      roots: number
+      /** `alive`, `suspect`, `lost` or `draining`; the copies of a member that is away are not counted */
+      state: string
+    }
     /** The result of a query. */
     MetaFound: {
       /** How many records were compared with the query */
@@ -1419,6 +1483,14 @@ export interface components {
       /** One a second, the oldest first */
       samples: components['schemas']['NodeSample'][]
     }
+    NodeHold: {
+      /** The held root that contains the CID; null if the CID itself is held */
+      inside: string | null
+      /** The kind of owner, such as `pin`, `pinning_request`, `followed_name`, `version`, `job`, `task_result` or `files_tree` */
+      kind: string
+      /** Which one: the value of `--owner`, a token, a dataset or model, a job or a task; of a node's own pin, its name */
+      owner: string | null
+    }
     /** The node's totals at one time. */
     NodeSample: {
       /** Bytes from peers since the daemon's start */
@@ -1471,6 +1543,18 @@ export interface components {
       text: string
       /** Peer id of the worker that runs or ran it. */
       worker: string | null
+    }
+    OwnerUsage: {
+      /** Their bytes */
+      bytes: number
+      /** The bytes of all their complete copies */
+      copied_bytes: number
+      /** The kind of owner, such as `pin`, `pinning_request`, `followed_name`, `version`, `job`, `task_result` or `files_tree` */
+      kind: string
+      /** Which one: the value of `--owner`, a token, a dataset or model, a job or a task; of a node's own pin, its name */
+      owner: string | null
+      /** The roots that it holds */
+      roots: number
     }
     /** `resolve`. */
     PathReply: {
@@ -1771,15 +1855,77 @@ export interface components {
        */
       Ref: string
     }
+    RegistryChange_double: {
+      /** Its value in the first version; null if it was added */
+      from: number | null
+      /** Its name */
+      name: string
+      /** Its value in the second version; null if it was removed */
+      to: number | null
+    }
+    RegistryChange_string: {
+      /** Its value in the first version; null if it was added */
+      from: string | null
+      /** Its name */
+      name: string
+      /** Its value in the second version; null if it was removed */
+      to: string | null
+    }
+    RegistryDiff: {
+      /** The files that differ, in the order of their paths */
+      files: components['schemas']['RegistryFileChange'][]
+      /** The first version, as `model:NAME@3` */
+      from: string
+      /** The metrics that differ */
+      metrics: components['schemas']['RegistryChange_double'][]
+      /** The parameters that differ */
+      params: components['schemas']['RegistryChange_string'][]
+      /** Whether the leader could not be asked, so that a reference may mean another version by now */
+      stale: boolean
+      /** The second version */
+      to: string
+      /** Whether more files differ than are listed */
+      truncated: boolean
+      /** What to tell the user */
+      warnings: string[]
+    }
+    RegistryFileChange: {
+      /** Its bytes in the first version; null if it was added */
+      from_size: number | null
+      /** Its path; `.` for a version that is one file */
+      path: string
+      /** Its bytes in the second version; null if it was removed */
+      to_size: number | null
+    }
     RegistryList: {
+      /**
+       * Whether the leader could not be asked, so that later changes may be missing
+       * @default false
+       */
+      stale: boolean
       /** The latest version of each name */
       versions: components['schemas']['RegistryVersion'][]
+      /**
+       * What to tell the user
+       * @default []
+       */
+      warnings: string[]
     }
     RegistryLog: {
       /** The changes of aliases, the newest first */
       moves: components['schemas']['RegistryMove'][]
+      /**
+       * Whether the leader could not be asked, so that later changes may be missing
+       * @default false
+       */
+      stale: boolean
       /** The versions, the newest first */
       versions: components['schemas']['RegistryVersion'][]
+      /**
+       * What to tell the user
+       * @default []
+       */
+      warnings: string[]
     }
     /** A change of an alias. */
     RegistryMove: {
@@ -1793,6 +1939,10 @@ export interface components {
       id: string | null
       /** One more than that of the previous move; the highest counts */
       sequence: number
+    }
+    RegistryRemoved: {
+      /** The versions as they were, the newest first */
+      removed: components['schemas']['RegistryVersion'][]
     }
     RegistrySource: {
       /** The id of a version that it was made from, or another CID */
@@ -1810,7 +1960,7 @@ export interface components {
       cid: string
       /** When, in milliseconds since 1970 */
       created_ms: number
-      /** CID of its manifest, which is pinned; `NAME@ID` always means this version */
+      /** CID of its manifest, which is held; `NAME@ID` always means this version */
       id: string
       /** What has changed */
       message: string | null
@@ -1826,8 +1976,18 @@ export interface components {
       size: number | null
       /** What it was made from */
       sources: components['schemas']['RegistrySource'][]
+      /**
+       * Whether the leader could not be asked, so that later changes may be missing
+       * @default false
+       */
+      stale: boolean
       /** Its number, from 1 */
       version: number
+      /**
+       * What to tell the user, such as that copies are lacking
+       * @default []
+       */
+      warnings: string[]
     }
     /** A pin at a service. */
     RemotePin: {
@@ -1849,6 +2009,11 @@ export interface components {
       Error?: string
       /** The CID. */
       Hash?: string
+    }
+    /** A job that was removed. */
+    RemovedJob: {
+      /** Job ID */
+      id: string
     }
     /** Where the copies of a pin are. */
     ReplicasReply: {
@@ -2058,7 +2223,7 @@ export interface components {
       name: string
       /** Why, and what to do. */
       reason: string
-      /** `pin`, `files`, `key`, `block`, or `archive` for what has no CID. */
+      /** `pin`, `files`, `key`, `block`, `state`, or `archive` for what has no CID. */
       what: string
     }
     /** A peer or gateway that content comes from. */
@@ -2483,6 +2648,21 @@ export interface components {
       /** The tokens that have not expired, the oldest first */
       tokens: components['schemas']['ListedToken'][]
     }
+    UncollectedMember: {
+      /** Why it has not collected garbage */
+      error: string
+      /** Peer ID of the member */
+      peer: string
+    }
+    /** The bytes that the cluster keeps. */
+    UsageReply: {
+      /** The masters and workers */
+      members: components['schemas']['MemberUsage'][]
+      /** The owners, the largest first; a root with several owners counts for each */
+      owners: components['schemas']['OwnerUsage'][]
+      /** Roots that count with 0 bytes, because no member with a complete copy could measure them */
+      unmeasured: number
+    }
     Validation: {
       Name: string
       Reason: string
@@ -2583,6 +2763,19 @@ export interface components {
        * @default []
        */
       waits: components['schemas']['WaitReply'][]
+    }
+    /** What keeps a CID. */
+    WhyReply: {
+      /** The CID */
+      cid: string
+      /** The roots that the cluster holds: the CID, and those that contain it */
+      cluster: components['schemas']['HeldRoot'][]
+      /** Why the lists may be incomplete; empty if they are complete */
+      gaps: string[]
+      /** The holds of this node */
+      node: components['schemas']['NodeHold'][]
+      /** Whether this node stores its block */
+      stored: boolean
     }
     /** A worker of the API. */
     WorkerStatus: {
@@ -2687,6 +2880,8 @@ export interface components {
             silent?: boolean
             /** Send no lines for the entries of folders */
             'roots-only'?: boolean
+            /** Keep the named roots until they are pushed as versions, for a minute at most */
+            'for-push'?: boolean
             /** A named set of import parameters */
             profile?: string
             /** 0 or 1 */
@@ -5286,6 +5481,11 @@ export interface components {
         }
         json: components['schemas']['ChangedMember']
       }
+      /** Collect garbage on all masters and workers */
+      'POST /api/v2/cluster/gc': {
+        request: unknown
+        json: components['schemas']['ClusterGcReply']
+      }
       /** Create a cluster with this node as its master */
       'POST /api/v2/cluster/init': {
         request: {
@@ -5420,6 +5620,8 @@ export interface components {
             max_copies?: number | null
             /** Their minimum. */
             min_copies?: number | null
+            /** Remove only the pins with this name; empty for those without one. */
+            name?: string | null
             /** Remove the pins of this owner instead of the user's. */
             owner?: string | null
           }
@@ -5444,6 +5646,8 @@ export interface components {
           body: {
             /** The pinned root. */
             from: string
+            /** The pin's name, if the owner has several pins of `from`. */
+            name?: string | null
             /** The pin's owner, if it has one. */
             owner?: string | null
             /** The root that takes its place. */
@@ -5547,6 +5751,11 @@ export interface components {
           }
         }
         json: components['schemas']['ChangedMember']
+      }
+      /** Show the bytes kept by owner and by member */
+      'GET /api/v2/cluster/usage': {
+        request: unknown
+        json: components['schemas']['UsageReply']
       }
       /** List the settings with which the daemon was started */
       'GET /api/v2/config': {
@@ -5792,9 +6001,21 @@ export interface components {
           query: {
             /** The job's ID */
             id: string
+            /** Discard its results so far, and run everything again */
+            from_scratch?: boolean
           }
         }
         json: components['schemas']['JobStatus']
+      }
+      /** Remove an ended job, and release its input and results */
+      'POST /api/v2/jobs/rm': {
+        request: {
+          query: {
+            /** The job's ID */
+            id: string
+          }
+        }
+        json: components['schemas']['RemovedJob']
       }
       /** Show a job and its stages */
       'GET /api/v2/jobs/status': {
@@ -6313,6 +6534,23 @@ export interface components {
         }
         json: components['schemas']['RegistryList']
       }
+      /** Compare two versions */
+      'GET /api/v2/registry/diff': {
+        request: {
+          query: {
+            /**
+             * Datasets or models
+             * @enum {string}
+             */
+            kind: 'dataset' | 'model'
+            /** The first version */
+            from: string
+            /** The second version */
+            to: string
+          }
+        }
+        json: components['schemas']['RegistryDiff']
+      }
       /** List the versions and aliases of a name */
       'GET /api/v2/registry/log': {
         request: {
@@ -6340,6 +6578,8 @@ export interface components {
              * @enum {string}
              */
             kind: 'dataset' | 'model'
+            /** Commit the version before the cluster has its copies */
+            no_wait?: boolean
             /** The description of a new version. */
             version: {
               /**
@@ -6374,6 +6614,32 @@ export interface components {
           }
         }
         json: components['schemas']['RegistryVersion']
+      }
+      /** Remove versions and release their files */
+      'POST /api/v2/registry/rm': {
+        request: {
+          /** Versions to remove. */
+          body: {
+            /**
+             * Remove every version of the name
+             * @default false
+             */
+            all?: boolean
+            /**
+             * Also remove versions that have aliases, and those aliases
+             * @default false
+             */
+            force?: boolean
+            /**
+             * Datasets and models, which have separate names.
+             * @enum {string}
+             */
+            kind: 'dataset' | 'model'
+            /** `NAME@VERSION`; with `all` the name alone */
+            reference: string
+          }
+        }
+        json: components['schemas']['RegistryRemoved']
       }
       /** Move or remove an alias */
       'POST /api/v2/registry/tag': {
@@ -6411,6 +6677,10 @@ export interface components {
       }
       /** Export the repo */
       'POST /api/v2/repo/export': {
+        request: unknown
+      }
+      /** Export the repo's other data */
+      'POST /api/v2/repo/export/state': {
         request: unknown
       }
       /** Import another repo */
@@ -6789,6 +7059,16 @@ export interface components {
           }
         }
         json: components['schemas']['WaitsReply']
+      }
+      /** List what keeps a CID */
+      'GET /api/v2/why': {
+        request: {
+          query: {
+            /** A root, or a block below one */
+            cid: string
+          }
+        }
+        json: components['schemas']['WhyReply']
       }
       /** List a directory of the files tree */
       'GET /api/vfs/list': {
