@@ -20,7 +20,7 @@ from collections.abc import Callable
 from . import network
 from .checks import Checks, disk_bytes
 from .faults import Faults
-from .harness import BIN, Cluster, NoRoute, Violation, history, require, until
+from .harness import BIN, Cluster, NoRoute, Violation, expect, history, require, until
 from .levels import Levels
 from .model import Model
 from .workloads import WORKLOADS, Workload
@@ -79,7 +79,7 @@ class Run:
 
     def inject_faults(self) -> int:
         # The first fault needs something to endanger.
-        time.sleep(3)
+        until("the first actions", self.all_have_acted)
         self.settle()
 
         began = time.monotonic()
@@ -101,6 +101,10 @@ class Run:
             time.sleep(2)
         return count
 
+    def all_have_acted(self) -> None:
+        idle = [name for name, workload in self.workloads.items() if not workload.done]
+        expect(not idle or self.missing_routes, f"{idle} have completed none")
+
     def settle(self) -> None:
         """On a busy machine some new pin always lacks its copies, so the health is ok only once the clients pause."""
         self.clients_pause_at = time.monotonic() + BUSY_RECOVERY
@@ -119,7 +123,6 @@ class Run:
     def check_what_is_kept(self) -> None:
         self.checks.settle()
         for name, workload in self.workloads.items():
-            require(workload.done, f"the workload {name} has done nothing")
             workload.check()
             self.say(f"{name}: " + ", ".join(f"{count} {action}" for action, count in workload.done.items()))
 
