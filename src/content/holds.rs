@@ -166,7 +166,8 @@ impl Content {
     pub(crate) async fn holds_above(&self, cid: Cid) -> Result<Vec<Hold>, ContentError> {
         let source = &self.source(cid).offline();
         let inspect = move |block: Cid| async move {
-            if same_root(&block, &cid) {
+            // Blocks are stored by hash, and `refs local` lists them all as raw.
+            if block.hash() == cid.hash() {
                 return Ok(Inspected::Found(()));
             }
             if Codec::from(block.codec()) == Codec::Raw || !source.blocks.has(&block).await? {
@@ -184,7 +185,8 @@ impl Content {
         let mut pages = self.hold_pages();
         while let Some(page) = pages.try_next().await? {
             for hold in page {
-                let may_contain = hold.scope == PinKind::Recursive && !same_root(&hold.root, &cid);
+                let may_contain = (hold.scope == PinKind::Recursive || hold.root.hash() == cid.hash())
+                    && !same_root(&hold.root, &cid);
                 if may_contain && !search.below(hold.root, inspect).await?.is_empty() {
                     found.push(hold);
                 }

@@ -469,7 +469,12 @@ impl DataPlane for TaskRunner {
 
     fn collect_garbage(&self) -> BoxFuture<'static, Result<u64, ClusterError>> {
         let counting = self.content.collect().try_fold(0, |count, _| ready(Ok(count + 1)));
-        Box::pin(async move { counting.await.map_err(storage) })
+        let content = self.content.clone();
+        Box::pin(async move {
+            let removed = counting.await.map_err(storage)?;
+            content.compact_closely().await.map_err(storage)?;
+            Ok(removed)
+        })
     }
 
     fn member_keys(&self) -> &'static [ClusterKey] {

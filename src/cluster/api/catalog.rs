@@ -152,10 +152,8 @@ impl Cluster {
     /// How far the copies of a pending entry are; on masters. The holders of a request also learn its origins.
     pub(crate) async fn progress(&self, entry: &Entry) -> Result<Progress, ClusterError> {
         let Some(status) = self.pin_status(entry.cid).await? else { return Ok(Progress::default()) };
-        // The root before an update goes only when the new one is as safe.
-        let reachable = status.replicas.iter().filter(|copy| copy.state != "away").count();
-        let wanted = if entry.is_replacement() { reachable.min(status.target as usize) } else { 0 };
-        let is_complete = status.complete() >= wanted.max(status.min as usize);
+        let is_complete =
+            if entry.is_replacement() { status.can_replace() } else { status.complete() >= status.min as usize };
         // A failed holder does not fail a request that others have.
         let failed = status.replicas.iter().find(|copy| copy.state == "failed" && status.complete() == 0);
         let error = failed.and_then(|copy| copy.reason.clone());

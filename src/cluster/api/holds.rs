@@ -10,10 +10,10 @@ use crate::cluster::link::{
     hold_messages::{HoldsRequest, HoldsResponse, WAIT_MS},
     unexpected,
 };
-use crate::cluster::state::{PinId, command::MAX_PIN_CHANGES};
+use crate::cluster::state::{PinId, command::MAX_PIN_CHANGES, group::Pool};
 use crate::cluster::{Cluster, ClusterError};
 
-pub(crate) use crate::cluster::link::hold_messages::{ClusterHolds, RootUsage};
+pub(crate) use crate::cluster::link::hold_messages::{ClusterHolds, RootUsage, StrongerPin};
 
 const WALK_TIMEOUT: Duration = Duration::from_millis(WAIT_MS as u64);
 
@@ -34,11 +34,11 @@ impl Cluster {
         }
     }
 
-    /// The pins that [`Cluster::pin_add`] would reset to fewer copies, each with its present target.
-    pub(crate) async fn lowered_by_plain_add(&self, cids: &[Cid]) -> Result<Vec<(Cid, usize)>, ClusterError> {
+    /// The user's pins that have more copies than [`Cluster::pin_add_to`] would ask for.
+    pub(crate) async fn stronger_pins(&self, cids: &[Cid], pool: Pool) -> Result<Vec<StrongerPin>, ClusterError> {
         let mut lowered = Vec::new();
         for part in cids.chunks(MAX_PIN_CHANGES) {
-            match self.ask_holds(HoldsRequest::Lowered(part.to_vec()), REQUEST_TIMEOUT).await {
+            match self.ask_holds(HoldsRequest::Lowered(part.to_vec(), pool), REQUEST_TIMEOUT).await {
                 Ok(HoldsResponse::Lowered(found)) => lowered.extend(found),
                 Ok(_) => return Err(unexpected(self.link()?.peer)),
                 Err(ClusterError::Outdated { .. }) => break,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::catalog_messages::PinDetails;
 use crate::base::{Cid, PeerId};
 use crate::cluster::model::TaskId;
-use crate::cluster::state::PinId;
+use crate::cluster::state::{PinId, group::Pool};
 
 /// How long an answer may take, in milliseconds: members walk DAGs for it.
 pub const WAIT_MS: u32 = 20_000;
@@ -18,8 +18,8 @@ pub enum HoldsRequest {
     Why(Cid),
     /// To the leader: a page of the held roots, with their sizes.
     Usage { after: Option<PinId> },
-    /// To any master: which of these pins lose copies if they are added again without options.
-    Lowered(Vec<Cid>),
+    /// To any master: which of the user's pins of these CIDs have more copies than an add without a name asks for.
+    Lowered(Vec<Cid>, Pool),
     /// From a master to a member: which of its copies and results contain a CID.
     RootsAbove(Cid),
     /// From a master to a holder: the sizes of these DAGs.
@@ -31,14 +31,19 @@ pub enum HoldsRequest {
 #[serde(rename_all = "snake_case")]
 pub enum HoldsResponse {
     Why(ClusterHolds),
-    Usage {
-        roots: Vec<RootUsage>,
-        next: Option<PinId>,
-    },
-    /// Each with its present target of copies.
-    Lowered(Vec<(Cid, usize)>),
+    Usage { roots: Vec<RootUsage>, next: Option<PinId> },
+    Lowered(Vec<StrongerPin>),
     RootsAbove(Vec<Cid>),
     Sizes(Vec<Option<u64>>),
+}
+
+/// A pin with more copies than an add asks for.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct StrongerPin {
+    pub cid: Cid,
+    pub copies: usize,
+    /// Its name, if that keeps the add from lowering its copies.
+    pub protected_as: Option<String>,
 }
 
 /// What keeps a CID in the cluster.

@@ -131,6 +131,12 @@ pub struct PinStatus {
 }
 
 impl PinStatus {
+    /// Whether the root that this one replaces can go: it has its target of copies, as far as holders can be reached.
+    pub(crate) fn can_replace(&self) -> bool {
+        let reachable = self.replicas.iter().filter(|replica| replica.state != "away").count();
+        self.complete() >= reachable.min(self.target as usize).max(self.min as usize)
+    }
+
     /// The members that have a complete copy and can be reached.
     pub(crate) fn holders(&self) -> Vec<PeerId> {
         self.replicas.iter().filter(|replica| replica.state == "pinned").map(|replica| replica.peer).collect()

@@ -99,7 +99,7 @@ impl PinTracker {
     }
 
     /// Removing an updated pin gives the old one back, which is meant for a new root that could not be copied. The
-    /// leader notices copies with a delay, so this ends the updates whose roots have their minimum.
+    /// leader notices copies with a delay, so this ends the updates whose roots have theirs.
     async fn settle_before_removal(&self, change: &Change) -> Result<(), ClusterError> {
         let (ids, name) = match change {
             Change::Remove(ids) => (ids.clone(), None),
@@ -120,7 +120,7 @@ impl PinTracker {
 
         for pin in updated {
             let response = Box::pin(self.link.wait_for_leader(RpcRequest::PinStatus(pin.cid), LOG_LIMIT)).await?;
-            if matches!(response, RpcResponse::PinStatus(Some(status)) if status.complete() >= status.min as usize) {
+            if matches!(response, RpcResponse::PinStatus(Some(status)) if status.can_replace()) {
                 let progress = Progress { is_complete: true, ..Progress::default() };
                 let settle = Change::Settle { id: pin.id, cid: pin.cid, progress };
                 self.link.propose_one(Command::Catalog(Box::new(settle)), LOG_LIMIT).await?;

@@ -16,14 +16,14 @@ use super::{
 use crate::base::{Cid, Kind, PeerId, Role, cbor, time};
 use crate::cluster::link::{
     Response, RpcRequest, RpcResponse,
-    hold_messages::{ClusterHolds, HeldResult, HoldsRequest, HoldsResponse, RootUsage},
+    hold_messages::{ClusterHolds, HeldResult, HoldsRequest, HoldsResponse, RootUsage, StrongerPin},
 };
 use crate::cluster::model::{Certificate, ClusterError, PinRecord, refused, storage};
 use crate::cluster::settings;
 use crate::cluster::state::{
-    PinId, StateError,
-    catalog::{EntryId, USER},
-    group::Group,
+    HOLDS_LEVEL, PinId, StateError,
+    catalog::{Entry, EntryId, USER},
+    group::{Group, Pool},
 };
 
 /// The time that a holder gets to walk the DAGs of one page. For the rest it takes the sizes that their roots declare.
@@ -56,8 +56,8 @@ pub async fn answer(
             HoldsResponse::RootsAbove(roots)
         }
         (_, None) => return Ok(member.link.redirect()),
-        (HoldsRequest::Lowered(cids), Some(tracker)) => {
-            HoldsResponse::Lowered(lowered(tracker, cids).map_err(storage)?)
+        (HoldsRequest::Lowered(cids, pool), Some(tracker)) => {
+            HoldsResponse::Lowered(lowered(tracker, cids, pool).map_err(storage)?)
         }
         (_, Some(tracker)) if !tracker.leads() || tracker.raft.read_barrier().await.is_err() => {
             return Ok(member.link.redirect());
@@ -81,28 +81,32 @@ async fn sizes(member: &Replicator, roots: Vec<Cid>) -> Vec<Option<u64>> {
     sizes
 }
 
-fn lowered(tracker: &PinTracker, cids: Vec<Cid>) -> Result<Vec<(Cid, usize)>, StateError> {
+fn lowered(tracker: &PinTracker, cids: Vec<Cid>, asked: Pool) -> Result<Vec<StrongerPin>, StateError> {
     let state = tracker.raft.state();
-    let mut lowered = Vec::new();
-    if tracker.progress.groups.borrow().pools().is_empty() {
-        return Ok(lowered);
+    let mut stronger = Vec::new();
+    if asked.is_default() && tracker.progress.groups.borrow().pools().is_empty() {
+        return Ok(stronger);
     }
 
     let settings = state.catalog().default_copies()?;
+    let has_holds = state.level()? >= HOLDS_LEVEL;
     for cid in cids {
-        let Some((newest, _)) = state.records_of(&cid)?.pop() else { continue };
-        let own_pool = match state.catalog().get(&EntryId::new(USER, cid))? {
-            Some(pin) if pin.name.is_none() => pin.pool,
-            None if !state.catalog().keeps(&cid)? => None,
-            _ => continue,
-        };
+        let Some((newest, record)) = state.records_of(&cid)?.pop() else { continue };
+        let mut pins = state.catalog().pins_at(&EntryId::new(USER, cid), None)?;
+        if !has_holds || !state.catalog().keeps(&cid)? {
+            pins = vec![Entry::plain(&record)];
+        }
 
-        let target = own_pool.unwrap_or(Group::of(&newest).pool).copies(settings).target;
-        if target > settings.target {
-            lowered.push((cid, target));
+        // The add goes to the pin without a name, if there is one.
+        let Some(pin) = pins.into_iter().min_by_key(|pin| pin.name.is_some()) else { continue };
+        let pool = pin.pool.unwrap_or(Group::of(&newest).pool);
+        let copies = pool.copies(settings).target;
+        if copies > asked.copies(settings).target {
+            let is_protected = !pool.is_default() || pin.id != EntryId::new(USER, cid);
+            stronger.push(StrongerPin { cid, copies, protected_as: pin.name.filter(|_| is_protected) });
         }
     }
-    Ok(lowered)
+    Ok(stronger)
 }
 
 /// The answers of those members that answer in time.

@@ -62,6 +62,12 @@ impl Content {
         Ok(())
     }
 
+    /// Returns the disk space of removed blocks as if the storage limit were near.
+    pub(crate) async fn compact_closely(&self) -> Result<(), ContentError> {
+        self.repo.blocks().compact(NEAR_LIMIT_PERCENT).await?;
+        Ok(())
+    }
+
     /// Returns the space of removed blocks in the archive.
     pub(crate) async fn reclaim_packs(&self) -> Result<(), ContentError> {
         let Some(archive) = self.repo.blocks().archive() else { return Ok(()) };

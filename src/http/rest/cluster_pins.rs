@@ -14,6 +14,7 @@ use crate::{
     base::{Cid, Kind, cid},
     cluster::{
         catalog::PinDetails,
+        holds::StrongerPin,
         replication::{PinState, PinStatus, Pool},
         state::PinId,
     },
@@ -184,11 +185,12 @@ pub async fn add(State(node): State<Node>, Json(request): Json<PinsRequest>) -> 
     let pool = request.pool()?;
     let roots = cids(&request)?;
 
-    let lowered = if pool.is_default() { cluster.lowered_by_plain_add(&roots).await? } else { Vec::new() };
+    let stronger = cluster.stronger_pins(&roots, pool).await?;
     cluster.pin_add_to(pool, roots).await?;
 
-    let notes = lowered.into_iter().map(|(cid, copies)| {
-        format!("the pin of {cid} had {copies} copies and now follows pins.target_copies; add it with --copies {copies} to keep them")
+    let notes = stronger.into_iter().map(|StrongerPin { cid, copies, protected_as }| match protected_as {
+        Some(name) => format!("the pin '{name}' of {cid} keeps its {copies} copies; give its --name to lower them"),
+        None => format!("the pin of {cid} had {copies} copies and now has fewer; --copies {copies} brings them back"),
     });
     Ok(axum::Json(ClusterPinsReply { cids: request.cids, next: None, notes: notes.collect() }))
 }

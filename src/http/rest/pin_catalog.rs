@@ -253,6 +253,17 @@ pub(super) async fn remove(State(node): State<Node>, Json(request): Json<RemoveR
         ));
     }
 
+    // `ls` takes such an owner for a pattern. Here it would remove nothing, and seem to succeed.
+    if all
+        && let Owner::Named(pattern) | Owner::Requests(pattern) = &owner
+        && pattern.ends_with('*')
+    {
+        let filter = Filter { owner: Some(format!("{owner}*")), ..Filter::default() };
+        if cluster.list_pins(PinQuery { filter, limit: Some(1), ..PinQuery::default() }).await?.pins.is_empty() {
+            return Err(HttpError::invalid(format!("no pin has the owner '{owner}'; a removal takes no pattern")));
+        }
+    }
+
     for path in paths {
         let id = EntryId::new(FOLLOWED, ContentPath::parse(path)?);
         if cluster.entry(id.clone()).await?.is_none() {

@@ -58,6 +58,11 @@ fn a_root_has_the_copies_of_its_strongest_hold() {
     assert!(said(&master, &format!("cluster pin add {cid}")).contains("had 5 copies"));
     run(&master, &format!("cluster pin rm {cid} --owner legal"));
     assert_eq!(target(&master, &cid), 2);
+
+    run(&master, &format!("cluster pin add {cid} --name release --copies 3"));
+    assert!(said(&master, &format!("cluster pin add {cid} --copies 1")).contains("'release'"));
+    assert_eq!(target(&master, &cid), 3);
+    assert!(refusal(&master, "cluster pin rm --owner * --all").contains("no pattern"));
 }
 
 #[test]
@@ -106,6 +111,10 @@ fn why_and_usage_name_owners_and_members() {
     let other_version = ipfs_kit::base::cid::parse(&root).unwrap().into_v1().unwrap();
     let why = said(&master, &format!("why {other_version}"));
     assert!(why.contains("pin (legal), 2 copies, until it is removed") && why.contains("  files"), "{why}");
+
+    for block in said(&worker, "refs local").lines() {
+        assert!(said(&worker, &format!("why {block}")).contains("cluster copy"), "{block}");
+    }
 
     let usage = run(&leecher, "cluster usage");
     assert_eq!(column(&usage["owners"], "owner"), ["legal", "ci"]);

@@ -289,3 +289,18 @@ fn cluster_gc_collects_on_all_members_and_names_those_that_it_cannot_reach() {
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stderr).contains(&peer));
 }
+
+#[test]
+fn an_update_that_only_its_uploader_can_store_is_undone() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[]);
+    let _worker = worker(&master, "worker", &[SMALL]);
+    let old = add(&master, "old");
+    run(&master, &format!("cluster pin add {old} --name site --wait"));
+
+    let new = add(&master, data(1, 9));
+    run(&master, &format!("cluster pin update {old} {new} --wait"));
+    run(&master, &format!("cluster pin rm {new}"));
+
+    assert_eq!(listed(&master, "--name site"), [old]);
+}

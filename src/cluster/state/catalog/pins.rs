@@ -33,9 +33,11 @@ impl Entry {
     /// Whether adding this entry would weaken `old`, a pin with another name.
     fn weakens(&self, old: &Entry, pool: Option<Pool>, settings: Copies) -> bool {
         let ends_sooner = self.expires_ms.unwrap_or(u64::MAX) < old.expires_ms.unwrap_or(u64::MAX);
-        // Without a name, explicit numbers are meant for the existing pin.
-        let lowers_copies = self.name.is_some()
-            && pool.is_some_and(|pool| copies::is_weaker(pool, old.pool.unwrap_or_default(), settings));
+
+        // An add without a name may give numbers to a pin that has none of its own.
+        let current = old.pool.unwrap_or_default();
+        let lowers_copies = (self.name.is_some() || !current.is_default())
+            && pool.is_some_and(|pool| !pool.is_default() && copies::is_weaker(pool, current, settings));
 
         self.name() != old.name() && (ends_sooner || lowers_copies)
     }
