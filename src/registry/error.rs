@@ -24,6 +24,10 @@ pub enum RegistryError {
     HasAlias { name: String, number: u32, alias: String },
     #[error("versions can be removed once all masters of the cluster are upgraded")]
     Upgrading,
+    #[error(
+        "nothing was pushed: the files got {complete} of the {min} copies that `pins.min_copies` asks for: {reason}"
+    )]
+    TooFewCopies { complete: usize, min: usize, reason: String },
     #[error("{0} uploads wait for their push; try again in a minute")]
     TooManyUploads(usize),
     #[error("the table of datasets and models cannot be read: {0}")]
@@ -60,6 +64,7 @@ impl HasKind for RegistryError {
             RegistryError::Ambiguous { .. } | RegistryError::HasAlias { .. } | RegistryError::Upgrading => {
                 Kind::Conflict
             }
+            RegistryError::TooFewCopies { .. } => Kind::Conflict,
             RegistryError::TooManyUploads(_) => Kind::Busy,
             RegistryError::Damaged(_) => Kind::Corrupt,
             RegistryError::Store(error) => error.kind(),

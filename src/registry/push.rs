@@ -17,8 +17,10 @@ use crate::{
     cluster::{
         Cluster, ClusterError,
         catalog::{Change, Entry, EntryId, Owner},
+        replication::{PinStatus, Pool},
     },
     metadata::Record,
+    store::pins::HoldGuard,
 };
 
 /// The life of the cluster's hold for a push that is not committed yet. So long an interrupted push leaves it behind.
@@ -71,16 +73,19 @@ impl Registry {
         found.map(|at| uploads.remove(at)).is_some()
     }
 
-    /// Makes `root` the next version, unless the latest one equals it in everything.
-    pub async fn push(&self, collection: Collection, root: Cid, draft: &Draft, wait: bool) -> Result<Version> {
-        let _content = self.content.hold(root).await?;
-        let is_upload = self.release_upload(root);
-        self.check_may_write()?;
-
-        // An upload for the cluster is reclaimed also if its push fails.
-        if is_upload && self.role()?.is_some() {
+    /// Gives `root` to the cluster if it was uploaded for it, so that it is reclaimed once the guard is dropped.
+    pub async fn take_upload(&self, root: Cid) -> Result<HoldGuard> {
+        let hold = self.content.hold(root).await?;
+        if self.release_upload(root) && self.role()?.is_some() {
             self.content.repo().pins().hand_over(vec![root]).await?;
         }
+        Ok(hold)
+    }
+
+    /// Makes `root` the next version, unless the latest one equals it in everything.
+    pub async fn push(&self, collection: Collection, root: Cid, draft: &Draft, wait: bool) -> Result<Version> {
+        let _content = self.take_upload(root).await?;
+        self.check_may_write()?;
 
         let mut record = draft.record(collection, root)?;
         for source in &draft.sources {
@@ -165,7 +170,7 @@ impl Registry {
             self.content.repo().pins().hand_over(vec![candidate.content]).await?;
 
             let lack = if wait && is_leased {
-                let status = cluster.wait_for_copies(id).await?;
+                let status = Box::pin(wait_for_copies(cluster, &lease, authority)).await?;
                 let is_lacking = status.complete() < status.target as usize;
                 is_lacking.then(|| format!("has only {} of {} copies", status.complete(), status.target))
             } else {
@@ -238,6 +243,33 @@ impl Registry {
         }
         Ok(cid::parse(&version.id)?)
     }
+}
+
+/// Waits for as many of a lease's copies as the live members can keep. Fails if those are fewer than the minimum.
+async fn wait_for_copies(cluster: &Cluster, lease: &Entry, authority: Authority<'_>) -> Result<PinStatus> {
+    let mut status = cluster.wait_for_copies(lease.cid).await?;
+    let min = status.min as usize;
+
+    // A holder that is away is replaced at once only below the minimum, so the lease asks for the target as its minimum.
+    if status.complete() < status.target as usize
+        && status.replicas.iter().any(|copy| copy.state == "away")
+        && matches!(authority, Authority::Leader(_))
+        && let Ok(pool) = Pool::new(Some(status.target as u8), status.target as u8, None)
+    {
+        let entry = Entry { expires_ms: Some(cluster.time_in(LEASE)), ..lease.clone() };
+        match cluster.put_entries(vec![entry], Some(pool)).await {
+            Ok(()) => status = cluster.wait_for_copies(lease.cid).await?,
+            Err(error) => tracing::debug!(%error, "no member stands in for a holder that is away"),
+        }
+    }
+
+    let complete = status.complete();
+    if complete < min {
+        let reason = status.replicas.into_iter().filter(|copy| copy.state == "failed").find_map(|copy| copy.reason);
+        let reason = reason.unwrap_or_else(|| "too few members are alive".into());
+        return Err(RegistryError::TooFewCopies { complete, min, reason });
+    }
+    Ok(status)
 }
 
 async fn renew(cluster: &Cluster, lease: &Entry) -> Result<(), ClusterError> {

@@ -2880,7 +2880,7 @@ export interface components {
             silent?: boolean
             /** Send no lines for the entries of folders */
             'roots-only'?: boolean
-            /** Keep the named roots until they are pushed as versions, for a minute at most */
+            /** Keep the named roots for a push or a detached job, for a minute at most */
             'for-push'?: boolean
             /** A named set of import parameters */
             profile?: string

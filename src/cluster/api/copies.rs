@@ -44,7 +44,10 @@ impl Cluster {
 
 /// A cluster may have fewer members than the target.
 fn has_all_copies(status: &PinStatus) -> bool {
-    status.complete() >= status.replicas.len().min(status.target as usize).max(1)
+    // Copies with a reason are left from other numbers, and the holders for the new ones may not be chosen yet.
+    let is_placed = status.replicas.iter().any(|copy| copy.reason.is_none());
+    let possible = if is_placed { status.replicas.len() } else { usize::MAX };
+    status.complete() >= possible.min(status.target as usize).max(1)
 }
 
 fn is_being_copied(status: &PinStatus) -> bool {

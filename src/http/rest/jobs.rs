@@ -10,7 +10,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::Json;
 use crate::{
-    base::Kind,
+    base::{Kind, cid},
     http::{
         Caller, HttpError, Route,
         Scope::{Read, Tasks, Write},
@@ -113,7 +113,18 @@ async fn call<T: serde::de::DeserializeOwned>(node: &Node, request: Request) -> 
     Ok(axum::Json(node.jobs()?.call(request).await?))
 }
 
-async fn submit(State(node): State<Node>, caller: Caller, params: Params, Json(job): Json<Job>) -> Reply<JobStatus> {
+async fn submit(
+    State(node): State<Node>,
+    caller: Caller,
+    params: Params,
+    Json(mut job): Json<Job>,
+) -> Reply<JobStatus> {
+    let roots: Vec<_> = job.inputs().into_iter().filter_map(|input| cid::parse(input).ok()).collect();
+    let mut uploads = Vec::new();
+    for root in roots {
+        uploads.push(node.registry().take_upload(root).await?);
+    }
+
     Ok(axum::Json(node.jobs()?.submit(job, text(&params, "key"), limited_token(&caller)).boxed().await?))
 }
 

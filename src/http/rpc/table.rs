@@ -51,7 +51,7 @@ fn content() -> Vec<Route> {
             .flag("progress", "Send lines with the bytes read so far")
             .flag("silent", "Send no lines for added content")
             .flag("roots-only", "Send no lines for the entries of folders")
-            .flag("for-push", "Keep the named roots until they are pushed as versions, for a minute at most")
+            .flag("for-push", "Keep the named roots for a push or a detached job, for a minute at most")
             .text("profile", "A named set of import parameters")
             .number("cid-version", "0 or 1")
             .text("hash", "Hash function")

@@ -304,3 +304,45 @@ fn an_update_that_only_its_uploader_can_store_is_undone() {
 
     assert_eq!(listed(&master, "--name site"), [old]);
 }
+
+#[test]
+fn the_local_input_of_a_removed_job_goes() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[HASTY]);
+    let input = tempfile::tempdir().unwrap();
+    std::fs::write(input.path().join("a"), data(1, 2)).unwrap();
+
+    let job = text(&run(&master, &format!("job run hash --over {} --detach", input.path().display()))["id"]);
+    run(&master, &format!("job wait {job}"));
+    assert!(disk(&master) > 2 * MIB);
+
+    run(&master, &format!("job rm {job}"));
+    until("the input goes", || disk(&master) < MIB);
+}
+
+#[test]
+fn a_push_below_the_minimum_of_copies_moves_no_alias() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[]);
+    run(&master, "cluster config set pins.min_copies 2");
+    let weights = add(&master, "weights");
+
+    assert!(refusal(&master, &format!("model push net {weights} --alias production")).contains("1 of the 2 copies"));
+    assert_eq!(run(&master, "model ls")["versions"], json!([]));
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn a_push_gets_its_copies_while_a_holder_is_away() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[]);
+    let [pusher, lost] = ["pusher", "lost"].map(|name| worker(&master, name, &[]));
+    run(&pusher, &format!("model push net {}", add(&pusher, "first")));
+    lost.kill();
+
+    let weights = add(&pusher, "second");
+    run(&pusher, &format!("model push net {weights}"));
+
+    pusher.kill();
+    assert!(survives_gc(&master, &weights));
+}

@@ -44,8 +44,9 @@ pub fn read(path: &Path) -> Result<Job, Failure> {
     Ok(job)
 }
 
-/// Adds the inputs that are local files or folders, as `add -r` does, and names them by their CIDs.
-pub async fn add(client: &Client, job: &mut Job) -> Result<(), Failure> {
+/// Adds the inputs that are local files or folders, as `add -r` does, and names them by their CIDs. Those of a
+/// detached job get no pin here, which would outlast the job.
+pub async fn add(client: &Client, job: &mut Job, is_detached: bool) -> Result<(), Failure> {
     let programs = job.stages.iter().map(|stage| &stage.program).chain([&job.program]);
     if let Some(folder) = programs.flatten().find(|program| is_local(program) && Path::new(program).is_dir()) {
         return Err(Failure::new(format!("{folder} is a folder; a program is one file, and --with passes others")));
@@ -58,7 +59,10 @@ pub async fn add(client: &Client, job: &mut Job) -> Result<(), Failure> {
         })?;
     }
     let walk = WalkOptions { recursive: true, ..WalkOptions::default() };
-    let (options, mut added) = (AddOptions { walk, dereference_args: true, ..AddOptions::default() }, HashMap::new());
+    let options = AddOptions { walk, dereference_args: true, pin: !is_detached, ..AddOptions::default() };
+    let client = if is_detached { client.clone().for_push() } else { client.clone() };
+
+    let mut added = HashMap::new();
     for input in local {
         if !added.contains_key(input.as_str()) {
             added.insert(input.clone(), client.add(Path::new(input), &options, |_| {}).await?.cid);

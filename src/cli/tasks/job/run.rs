@@ -147,7 +147,7 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
     let client = node.client().clone().with_timeout(context.timeout_or(None)).without_cid_base();
     let (mut stop, line) = (Stop::listen()?, Line::new(context, "reading the input".to_owned()));
     let running = async {
-        files::add(&client, &mut job).await?;
+        files::add(&client, &mut job, detach).await?;
         if detach {
             line.set("members copy the input".into());
             let JobStatus { id, state, error, tasks, .. } = client.post_json("/api/v1/jobs/submit", &job).await?;
