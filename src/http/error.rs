@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::access::redact;
-use crate::base::{HasKind, Kind};
+use crate::base::{HasKind, Kind, PeerId, id_text::IdText};
 
 /// A failed request.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -50,6 +50,16 @@ impl HttpError {
     /// An error of kind [`Kind::Invalid`].
     pub fn invalid(message: impl Into<String>) -> Self {
         HttpError::new(Kind::Invalid, message)
+    }
+
+    /// The error for an argument that is no peer ID. It does not repeat an overlong one.
+    pub(super) fn no_peer_id(text: &str) -> Self {
+        HttpError::invalid(match <PeerId as IdText>::MAX_TEXT_BYTES {
+            limit if text.len() > limit => {
+                format!("a text of {} bytes is no peer ID, which has {limit} at most", text.len())
+            }
+            _ => format!("'{text}' is no peer ID"),
+        })
     }
 
     /// The error of requests that a stopping daemon aborts.

@@ -57,7 +57,7 @@ fn an_interrupted_demo_leaves_no_process_and_no_directory() {
             let commands = lines.by_ref().map_while(Result::ok).filter(|l| !l.is_empty()).take(3);
             let commands: Vec<String> = commands.collect();
             assert_eq!(commands.len(), 3, "{commands:?}");
-            for (command, word) in commands.iter().zip(["leader", "recursive", "completed"]) {
+            for (command, word) in commands.iter().zip(["leader", "owner", "completed"]) {
                 let out = Command::new("sh").env_clear().args(["-c", command]).output().unwrap();
                 let text = String::from_utf8_lossy(&out.stdout).into_owned();
                 assert!(out.status.success() && text.contains(word), "{command}: {text}");
@@ -195,4 +195,22 @@ fn a_demo_in_an_empty_folder_outlasts_a_pause_of_its_daemons() {
     assert!(demo.wait().unwrap().success(), "{said}");
     assert_eq!(paused.len(), 6);
     assert!(said.contains("dataset:manual@2") && said.contains("it is healthy"), "{said}");
+}
+
+#[test]
+fn a_demo_whose_member_dies_names_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut demo = binary();
+    demo.env("TMPDIR", folder.path()).args(["demo", "--exit"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut demo = demo.spawn().unwrap();
+    let mut lines = std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
+    assert!(lines.any(|line| line.is_ok_and(|line| line.contains("master-3 is "))), "a third master joins");
+
+    let (pid, _) = naming(folder.path()).into_iter().find(|(_, line)| line.contains("/master-3 daemon")).unwrap();
+    rustix::process::kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
+
+    let out = demo.wait_with_output().unwrap();
+    let why = String::from_utf8_lossy(&out.stderr);
+    assert_eq!(out.status.code(), Some(1), "{why}");
+    assert!(why.trim_end().ends_with("FAILED: the process of master-3 has ended"), "{why}");
 }

@@ -92,7 +92,7 @@ pub struct BanReply {
 }
 
 fn peer(text: &str) -> Result<PeerId, HttpError> {
-    cids::peer_named(text).ok_or_else(|| HttpError::invalid(format!("'{text}' is no peer ID")))
+    cids::peer_named(text).ok_or_else(|| HttpError::no_peer_id(text))
 }
 
 fn not_saved(error: StoreError) -> HttpError {

@@ -82,7 +82,7 @@ pub struct KeysReply {
 
 async fn peer(node: &Node, text: &str) -> Result<PeerId, HttpError> {
     let text = &crate::http::rest::member_names::id_of(node, text).await?;
-    cids::peer_named(text).ok_or_else(|| HttpError::invalid(format!("'{text}' is no peer ID")))
+    cids::peer_named(text).ok_or_else(|| HttpError::no_peer_id(text))
 }
 
 /// The blocks that this node, or another peer, wants.

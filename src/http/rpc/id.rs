@@ -29,7 +29,7 @@ pub async fn id(State(node): State<Node>, params: Params) -> Result<Json<IdReply
     let base = base.map(cids::base_named).transpose()?;
     let peer = match params.args().next().filter(|t| !t.is_empty()) {
         Some(text) => cids::peer_named(&crate::http::rest::member_names::id_of(&node, text).await?)
-            .ok_or_else(|| HttpError::invalid(format!("'{text}' is no peer id")))?,
+            .ok_or_else(|| HttpError::no_peer_id(text))?,
         None => own,
     };
     let mut reply = if peer == own { this(&node) } else { other(&node, peer, &params).await? };

@@ -40,7 +40,7 @@ pub async fn find_providers(State(node): State<Node>, params: Params) -> Result<
 /// Finds the addresses of a peer.
 pub async fn find_peer(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
     let text = &crate::http::rest::member_names::id_of(&node, params.arg("peerID")?).await?;
-    let peer = cids::peer_named(text).ok_or_else(|| HttpError::invalid(format!("'{text}' is no peer ID")))?;
+    let peer = cids::peer_named(text).ok_or_else(|| HttpError::no_peer_id(text))?;
     if peer == node.peer_id() {
         return Err(HttpError::invalid("this is the node's own ID; 'id' shows its addresses"));
     }

@@ -65,7 +65,7 @@ async fn bandwidth(State(node): State<Node>, params: Params) -> Result<Response,
         (None, Some(protocol)) => Traffic::Protocol(protocol.into()),
         (Some(peer), None) => {
             let peer = &crate::http::rest::member_names::id_of(&node, peer).await?;
-            Traffic::Peer(cids::peer_named(peer).ok_or_else(|| HttpError::invalid(format!("'{peer}' is no peer ID")))?)
+            Traffic::Peer(cids::peer_named(peer).ok_or_else(|| HttpError::no_peer_id(peer))?)
         }
         (Some(_), Some(_)) => return Err(HttpError::usage("please only specify peer OR protocol")),
     };

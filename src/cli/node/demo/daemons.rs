@@ -16,7 +16,7 @@ use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, Command},
     sync::oneshot,
-    task::JoinSet,
+    task::{JoinHandle, JoinSet},
 };
 
 const ANY_PORT: &str = "/ip4/127.0.0.1/tcp/0";
@@ -122,10 +122,9 @@ impl Daemons {
 
         let log = Arc::new(Mutex::new(VecDeque::new()));
         let (ready, became_ready) = oneshot::channel();
-        if let (Some(out), Some(err)) = (child.stdout.take(), child.stderr.take()) {
-            listen(BufReader::new(out), log.clone(), Some(ready));
-            listen(BufReader::new(err), log.clone(), None);
-        }
+        let (out, err) = child.stdout.take().zip(child.stderr.take()).ok_or_else(|| format!("{name} has no output"))?;
+        listen(BufReader::new(out), log.clone(), Some(ready));
+        let logging = listen(BufReader::new(err), log.clone(), None);
         let failed = |log: &Arc<Mutex<VecDeque<String>>>, why: &str| {
             let lines: Vec<String> = log.lock().map(|l| l.iter().cloned().collect()).unwrap_or_default();
             format!("{name} {why}\n  {}", lines.join("\n  "))
@@ -140,6 +139,13 @@ impl Daemons {
         let client = Client::connect(&api).map_err(|e| e.to_string())?.with_timeout(None);
         let mut watchers = JoinSet::new();
         watchers.spawn(watch_blocks(client, self.reporter.progress.clone()));
+
+        // Its log ends with its process.
+        let progress = self.reporter.progress.clone();
+        watchers.spawn(async move {
+            let _ = logging.await;
+            progress.lose(name);
+        });
 
         let mut member = Member { name, peer: String::new(), address: String::new(), api, repo, child, log, watchers };
         let id = ask(&self.binary, &member.api, &["id"]).await?;
@@ -329,12 +335,16 @@ pub fn items<'a>(value: &'a Value, key: &str) -> impl Iterator<Item = &'a Value>
 }
 
 /// Collects a daemon's last lines, and sends the address of its API when it is ready.
-fn listen<R>(reader: BufReader<R>, log: Arc<Mutex<VecDeque<String>>>, mut ready: Option<oneshot::Sender<String>>)
+#[allow(clippy::disallowed_methods)]
+fn listen<R>(
+    reader: BufReader<R>,
+    log: Arc<Mutex<VecDeque<String>>>,
+    mut ready: Option<oneshot::Sender<String>>,
+) -> JoinHandle<()>
 where
     R: tokio::io::AsyncRead + Unpin + Send + 'static,
 {
     // The demo is no node and has no task group; this task ends with the pipe.
-    #[allow(clippy::disallowed_methods)]
     tokio::spawn(async move {
         let mut api = String::new();
         let mut lines = reader.lines();
@@ -354,7 +364,7 @@ where
                 log.push_back(line);
             }
         }
-    });
+    })
 }
 
 #[cfg(test)]

@@ -28,6 +28,9 @@ use crate::cli::{Context, args::Common, json_help};
 
 /// How long a step may make no progress, unless `--timeout` is given.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// With less space the disk counts as full.
+const MIN_FREE_BYTES: u64 = 4 << 20;
+const DISK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs a demo cluster on this machine and prints every step.
 #[derive(clap::Args, Clone, Debug)]
@@ -82,13 +85,16 @@ async fn run_demo(args: DemoArgs, common: &Common) -> ExitCode {
     let outcome = tokio::select! {
         outcome = Box::pin(steps::run(&mut daemons, &files.input)) => outcome,
         why = reporter.progress.stalled(limit) => Err(why),
+        member = reporter.progress.next_loss() => Err(format!("the process of {member} has ended")),
+        why = files.disk_fills() => Err(why),
         () = stop.wait() => {
             reporter.line("\nInterrupted. Removing the cluster …");
             clean_up(&mut daemons, &files).await;
             return ExitCode::FAILURE;
         }
     };
-    reporter.verdict(&outcome, &context);
+
+    let outcome = outcome.map_err(|why| files.full_disk().unwrap_or(why));
     let code = match outcome {
         Ok(_) => ExitCode::SUCCESS,
         Err(_) => {
@@ -96,11 +102,18 @@ async fn run_demo(args: DemoArgs, common: &Common) -> ExitCode {
             ExitCode::FAILURE
         }
     };
+    reporter.verdict(&outcome, &context);
+
     if let Ok(suggestions) = outcome
         && !args.exit
     {
         reporter.line(&suggestions);
-        stop.wait().await;
+        loop {
+            tokio::select! {
+                () = stop.wait() => break,
+                member = reporter.progress.next_loss() => reporter.line(&format!("The process of {member} has ended.")),
+            }
+        }
         reporter.line("\nRemoving the cluster …");
     }
     clean_up(&mut daemons, &files).await;
@@ -126,6 +139,22 @@ struct DemoFiles {
 }
 
 impl DemoFiles {
+    /// An error message if the disk of the repos is full.
+    fn full_disk(&self) -> Option<String> {
+        let disk = rustix::fs::statvfs(&self.folder).ok()?;
+        let is_full = disk.f_blocks > 0 && disk.f_bavail * disk.f_frsize < MIN_FREE_BYTES;
+        is_full.then(|| format!("the disk of {} is full; free some space, or set TMPDIR", self.folder.display()))
+    }
+
+    async fn disk_fills(&self) -> String {
+        loop {
+            tokio::time::sleep(DISK_INTERVAL).await;
+            if let Some(why) = self.full_disk() {
+                return why;
+            }
+        }
+    }
+
     fn create(path: Option<PathBuf>) -> Result<DemoFiles, String> {
         if let Some(path) = &path
             && !path.exists()

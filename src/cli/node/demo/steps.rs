@@ -39,7 +39,8 @@ pub async fn run(daemons: &mut Daemons, input: &Input) -> Result<String, String>
 
 /// Three commands and two links to try.
 fn suggestions(daemons: &Daemons, master: &str, cid: &str) -> Result<String, String> {
-    let commands = [(master, "cluster status"), (WORKERS[0], "list-pins"), (LEECHER, "task submit noop --wait")];
+    let commands =
+        [(master, "cluster status"), (WORKERS[0], "cluster pin ls --long"), (LEECHER, "task submit noop --wait")];
     let commands = commands.map(|(name, rest)| format!("  {}\n", daemons.shell_command(name, rest))).concat();
 
     let master = daemons.named(master)?;
