@@ -19,6 +19,7 @@ use crate::{
         catalog::{Change, Entry, EntryId, Owner},
         replication::{PinStatus, Pool},
     },
+    content::{Content, Purpose},
     metadata::Record,
     store::pins::HoldGuard,
 };
@@ -82,6 +83,11 @@ impl Registry {
         Ok(hold)
     }
 
+    /// On a member, what a push fetches or writes is the cluster's, so that an interrupted push leaves nothing.
+    pub fn content_for_push(&self) -> Result<Content> {
+        Ok(self.content.for_purpose(if self.role()?.is_some() { Purpose::Job } else { Purpose::User }))
+    }
+
     /// Makes `root` the next version, unless the latest one equals it in everything.
     pub async fn push(&self, collection: Collection, root: Cid, draft: &Draft, wait: bool) -> Result<Version> {
         let _content = self.take_upload(root).await?;
@@ -91,7 +97,7 @@ impl Registry {
         for source in &draft.sources {
             record.derived_from.push(self.source(source).await?);
         }
-        Box::pin(self.content.fetch(&root)).await?;
+        Box::pin(self.content_for_push()?.fetch(&root)).await?;
         record.size = self.content.node_stat(&root.into()).await?.cumulative_size;
         record.check()?;
 
@@ -142,8 +148,13 @@ impl Registry {
 
     async fn store_manifest(&self, record: &Record, root: Cid) -> Result<Cid> {
         let manifest = vec![records::manifest(record, root, random::bytes())];
-        let storing = self.content.dag_put(manifest, Codec::DagJson, Codec::DagCbor, Hash::Sha2_256, false);
-        Ok(Box::pin(storing).await?[0])
+        let content = self.content_for_push()?;
+        let storing = content.dag_put(manifest, Codec::DagJson, Codec::DagCbor, Hash::Sha2_256, false);
+        let id = Box::pin(storing).await?[0];
+
+        // After a crash, an unlisted manifest would keep the files.
+        content.repo().pins().save_lists().await?;
+        Ok(id)
     }
 
     async fn copy_and_commit(

@@ -104,7 +104,7 @@ async fn diff(State(node): State<Node>, params: Params) -> Reply<Diff> {
 
 async fn push(State(node): State<Node>, Json(request): Json<RegistryPush>) -> Reply<Version> {
     let path = Box::pin(node.names().resolve_path(&request.content)).await?;
-    let root = node.content().node_stat(&path).await?;
+    let root = node.registry().content_for_push()?.node_stat(&path).await?;
     if !matches!(root.kind, EntryKind::File | EntryKind::Directory) {
         return Err(HttpError::invalid(format!("{} is neither a file nor a folder", root.cid)));
     }
