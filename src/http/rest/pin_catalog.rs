@@ -122,7 +122,6 @@ pub(crate) struct EntryReply {
     /// The job, token or other owner that has it, if no user does
     pub owner: Option<String>,
     /// The root before an update: it stays until this one is copied, and is pinned again if this pin is removed first
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<String>,
 }
 
