@@ -594,6 +594,11 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     run(leecher, "pubsub peers", &[]);
     run(leecher, "pubsub pub", &["news"]);
     printed.take("pubsub sub", &subscriber.output());
+
+    worker.ok(&["shutdown"]);
+    eventually("a member cannot collect", || {
+        printed.run(&["--api-url", &master.api], "cluster gc", &[])["failed"].get(0).cloned()
+    });
 }
 
 fn demo(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
