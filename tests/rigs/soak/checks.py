@@ -17,6 +17,8 @@ from .model import Hold, Model
 MAX_LAG = 30
 NEARLY_EMPTY_BYTES = DISK_BYTES // 32
 BYTES_PER_TASK = 1024
+# openraft logs this as an error when the leader changes during a change of membership. The next leader makes the change.
+LEADER_HAS_CHANGED = "step error: has to forward request to"
 
 
 def stores(node: Node, hold: Hold) -> bool | None:
@@ -179,4 +181,5 @@ class Checks:
     def logs_are_clean(self) -> None:
         for node in self.cluster.nodes:
             for line in node.log.read_text().splitlines():
-                require(" ERROR " not in line and "panicked" not in line, f"{node} has logged: {line}")
+                is_error = " ERROR " in line and LEADER_HAS_CHANGED not in line
+                require(not is_error and "panicked" not in line, f"{node} has logged: {line}")
