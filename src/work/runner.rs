@@ -462,6 +462,14 @@ impl DataPlane for TaskRunner {
         })
     }
 
+    fn is_leftover(&self, cid: Cid) -> BoxFuture<'static, Result<bool, ClusterError>> {
+        let content = self.content.clone();
+        Box::pin(async move {
+            let was_abandoned = content.repo().pins().is_leftover(&cid).map_err(storage)?;
+            Ok(was_abandoned && !content.has_all_blocks(&cid).await.map_err(storage)?)
+        })
+    }
+
     fn guard(&self, roots: Vec<Cid>) -> BoxFuture<'static, Result<Vec<HoldGuard>, ClusterError>> {
         let content = self.content.clone();
         Box::pin(async move { content.hold_all(&roots).await.map_err(storage) })

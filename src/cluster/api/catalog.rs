@@ -109,8 +109,6 @@ impl Cluster {
         let id = if matches!(change, Change::Settle { .. }) { NO_ID } else { random::bytes() };
 
         let roots = super::space::given_roots(&change);
-        Box::pin(self.check_sizes(&roots)).await?;
-
         let proposal = async move { self.ask_catalog(CatalogRequest::Change { change, id }).await.map(drop) };
         self.giving(&roots, Box::pin(proposal)).await
     }

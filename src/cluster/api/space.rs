@@ -33,25 +33,33 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 const CONCURRENT_CALLS: usize = 32;
 
 impl Cluster {
-    /// Awaits the `proposal` that pins `roots`. What this member stores of them is held from before it until the pins
-    /// have their copies.
+    /// Awaits the `proposal` that pins `roots`, unless one fits nowhere. What this member stores of them is held from
+    /// before it until the pins have their copies.
     pub(super) async fn giving(
         &self,
         roots: &[Cid],
         proposal: BoxFuture<'_, Result<(), ClusterError>>,
     ) -> Result<(), ClusterError> {
         let link = self.link()?;
-        let mut stored = Vec::new();
-        for root in roots {
-            if root.hash().code() != 0 && link.repo.blocks().has(root).await.map_err(storage)? {
-                stored.push(*root);
-            }
-        }
-        if stored.is_empty() || link.role == Role::Leecher {
+        if link.role == Role::Leecher {
             return proposal.await;
         }
 
+        // Before measuring, which fetches the roots. Held as an upload, a copy that does not fit would fill the disk.
+        let mut stored = Vec::new();
+        for root in roots {
+            let is_stored = root.hash().code() != 0 && link.repo.blocks().has(root).await.map_err(storage)?;
+            if is_stored && !self.data().is_leftover(*root).await? {
+                stored.push(*root);
+            }
+        }
         let _guards = self.data().guard(stored.clone()).await?;
+
+        Box::pin(self.check_sizes(roots)).await?;
+        if stored.is_empty() {
+            return proposal.await;
+        }
+
         let uploads = link.repo.pins().hold_uploads(&stored).await.map_err(storage)?;
         proposal.await?;
 
@@ -62,10 +70,10 @@ impl Cluster {
     }
 
     /// Refuses a root that is known to be larger than every member.
-    pub(crate) async fn check_sizes(&self, roots: &[Cid]) -> Result<(), ClusterError> {
+    async fn check_sizes(&self, roots: &[Cid]) -> Result<(), ClusterError> {
         let link = self.link()?;
         let Some(own) = link.repo.blocks().capacity() else { return Ok(()) };
-        if roots.len() > MAX_MEASURED_ROOTS || link.role == Role::Leecher {
+        if roots.len() > MAX_MEASURED_ROOTS {
             return Ok(());
         }
 

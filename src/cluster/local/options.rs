@@ -160,6 +160,12 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { None })
     }
 
+    /// Whether this member has only a part of a DAG, from a copy that did not fit.
+    #[doc(hidden)]
+    fn is_leftover(&self, _cid: Cid) -> BoxFuture<'static, Result<bool, ClusterError>> {
+        Box::pin(async { Ok(false) })
+    }
+
     /// Keeps the stored blocks of these DAGs, also from a garbage collection that is running.
     #[doc(hidden)]
     fn guard(&self, _roots: Vec<Cid>) -> BoxFuture<'static, Result<Vec<TemporaryPin>, ClusterError>> {

@@ -141,6 +141,17 @@ impl Pins {
         Ok(self.state.get(list.table(), &root.to_bytes())?.is_some())
     }
 
+    /// Whether `root` is released as a [`RootState::Leftover`], by a pending row too.
+    pub(crate) fn is_leftover(&self, root: &Cid) -> Result<bool, StoreError> {
+        if let Some(pending) = self.lists.pending().get(&(RootList::Released, *root)) {
+            return Ok(pending.is_some_and(|row| row.state == RootState::Leftover));
+        }
+
+        let Some(saved) = self.state.get(RootList::Released.table(), &root.to_bytes())? else { return Ok(false) };
+        let row: ListedRoot = cbor::from_slice(&saved, MAX_ROW_BYTES).map_err(damaged)?;
+        Ok(row.state == RootState::Leftover)
+    }
+
     /// Whether this node follows a cluster, or has released anything since its start.
     pub(crate) fn may_reclaim(&self) -> Result<bool, StoreError> {
         Ok(self.releases() > 0 || self.history()?.is_some())

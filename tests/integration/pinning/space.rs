@@ -145,6 +145,8 @@ fn a_pin_that_hides_its_size_is_fetched_once_and_blocks_no_other() {
         String::from_utf8(source.ok(&["dag", "put", "--store-codec", "dag-pb", node.to_str().unwrap()])).unwrap();
 
     assert!(refusal(&master, &format!("cluster pin add {liar} --wait --timeout 30s")).contains("storage.max"));
+    // Asking again does not make an upload of what was fetched.
+    master.ok(&["cluster", "pin", "add", liar.trim()]);
     pin(&master, &add(&source, data(2, 3)), 1);
 
     let said = refusal(&master, &format!("cluster pin add {liar} --wait --timeout 30s"));
