@@ -322,7 +322,7 @@ export interface components {
       /** The job, token or other owner that has it, if no user does */
       owner: string | null
       /** The root before an update: it stays until this one is copied, and is pinned again if this pin is removed first */
-      replaces?: string | null
+      replaces: string | null
       /** `pinned`, `under-replicated` or `unavailable` */
       state: string | null
       /** The number of copies that the cluster keeps of it */
@@ -347,7 +347,7 @@ export interface components {
       /** The job, token or other owner that has it, if no user does */
       owner: string | null
       /** The root before an update: it stays until this one is copied, and is pinned again if this pin is removed first */
-      replaces?: string | null
+      replaces: string | null
     }
     /** Pins of the cluster. */
     ClusterPinPage: {
