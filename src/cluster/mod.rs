@@ -237,9 +237,16 @@ impl Cluster {
         let Some(next) = file.next else { return };
         let cluster = Arc::downgrade(&self.inner);
         self.inner.parts.tasks.spawn("role switch", async move {
-            if let Some(inner) = cluster.upgrade() {
-                Cluster { inner }.join_again(file.masters, next).await;
+            let Some(cluster) = cluster.upgrade().map(|inner| Cluster { inner }) else { return };
+
+            // The restart may have come before these steps of `ended`.
+            if file.role == Role::Master {
+                cluster.mark_log_ended();
             }
+            if next.role == Role::Leecher {
+                cluster.data().membership_ended().await;
+            }
+            cluster.join_again(file.masters, next).await;
         });
     }
 
@@ -258,13 +265,17 @@ impl Cluster {
         if let (Some(side), Some(node)) = (&link.master, link.node) {
             manage::give_up_vote(side, node).await;
             side.raft.shutdown().await;
-            if let Err(error) = member_file::mark_log_ended(link.repo.dir()) {
-                tracing::error!(%error, "this repo cannot be a master's again");
-            }
+            self.mark_log_ended();
         }
         link.tasks.stop();
         *lock(&self.inner.services) = None;
         self.inner.role.send_replace(None);
+    }
+
+    fn mark_log_ended(&self) {
+        if let Err(error) = member_file::mark_log_ended(self.inner.parts.repo.dir()) {
+            tracing::error!(%error, "this repo cannot be a master's again");
+        }
     }
 
     fn data(&self) -> &dyn DataPlane {

@@ -225,6 +225,26 @@ async fn a_switch_of_roles_goes_on_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_that_restarts_while_it_becomes_a_worker_can_be_a_master_again() {
+    let [first, second, third] = three().await;
+    let name = peer(&third);
+    let dir = third.stop().await;
+
+    let mut file = member_file::load(dir.path()).unwrap().unwrap();
+    let token = first.cluster.token_create(Role::Worker, 4 * TIMEOUT).await.unwrap();
+    file.next = Some(member_file::NextRole { role: Role::Worker, token, removed: true });
+    member_file::save(dir.path(), &file).unwrap();
+    first.cluster.remove(&name, true).await.unwrap();
+
+    let third = Node::start_in(dir).await;
+    poll("it is a worker", async || (third.cluster.membership()?.role == Role::Worker).then_some(())).await;
+
+    first.cluster.set_role(&name, Role::Master).await.unwrap();
+    until(&third, "three voters", |s| voters(s) == 3).await;
+    stop_all([third, second, first]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_master_switches_roles_that_has_missed_its_own_removal() {
     let [first, second, third] = three().await;
