@@ -54,7 +54,8 @@ export function useForm(action: (values: Values) => Promise<void>) {
   return { ...state, onSubmit }
 }
 
-function Dialog({ title, body, verb, isDestructive, run }: Question) {
+function Dialog({ asked }: { asked: Question }) {
+  const { title, body, verb, isDestructive, run } = asked
   const dialog = useRef<HTMLDialogElement>(null)
   const [result, setResult] = useState<VNode>()
   const close = () => dialog.current?.close()
@@ -70,9 +71,11 @@ function Dialog({ title, body, verb, isDestructive, run }: Question) {
     close()
     succeed(outcome)
   })
+  // The event comes a frame later, when the next question may have been asked.
+  const onClose = () => question.value === asked && question.set(null)
   const isAsking = run && !result
   return (
-    <dialog ref={dialog} aria-label={title} onClose={() => question.set(null)}>
+    <dialog ref={dialog} aria-label={title} onClose={onClose}>
       <form onSubmit={onSubmit}>
         <h2>{title}</h2>
         {result ?? body}
@@ -101,7 +104,7 @@ export function Overlays() {
   }, [shown])
   return (
     <>
-      {asked && <Dialog key={asked} {...asked} />}
+      {asked && <Dialog key={asked} asked={asked} />}
       <div class="overlays" role="status">
         {shown.text && <p class="toast">{shown.text}</p>}
       </div>
