@@ -28,6 +28,7 @@ const ELSEWHERE: &[&str] = &[
     "tier restore",
     "tier recover",
     "tier rm",
+    "cluster gc",
     "cluster drain",
     "cluster undrain",
     "cluster remove",
