@@ -69,7 +69,8 @@ class Crate:
         if not isinstance(part, dict):
             return part
         if "id" in part and "path" in part:
-            summary = self.summaries[str(part["id"])]
+            # An item that this crate hides has no summary.
+            summary = self.summaries.get(str(part["id"]), {"crate_id": 0})
             private = "private" if summary["crate_id"] == 0 else "::".join(summary["path"])
             return [self.names.get(part["id"], private), self.plain(part.get("args"))]
         # An `impl Trait` is a parameter that is called by its own text.
