@@ -93,7 +93,11 @@ fn counting(bytes: usize) -> Vec<u8> {
 impl Answer {
     fn read(mut stream: TcpStream) -> Answer {
         let mut all = Vec::new();
-        stream.read_to_end(&mut all).unwrap();
+        // The server resets a connection that it ends while a write is blocked.
+        if let Err(error) = stream.read_to_end(&mut all) {
+            assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+        }
+
         let end = all.windows(4).position(|four| four == b"\r\n\r\n").expect("a response has a head");
         let (head, mut rest) = (String::from_utf8(all[..end].to_vec()).unwrap(), &all[end + 4..]);
         let mut answer = Answer { status: head[9..12].parse().unwrap(), head, body: Vec::new(), is_complete: false };
