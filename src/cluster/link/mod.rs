@@ -179,9 +179,10 @@ impl Link {
         }
     }
 
-    /// Ends the membership when a master's error says that this member was removed.
+    /// Ends the membership when a master's error says that this member was removed. A released master may also pass on
+    /// the error about its own removal.
     pub fn note_removal(&self, refusal: &ClusterError) {
-        if refusal.is_member_removed() {
+        if refusal.is_removal_of(self.peer, self.node) {
             self.removed.cancel();
         }
     }

@@ -215,6 +215,13 @@ impl ClusterError {
         matches!(self, ClusterError::Refused { kind: Kind::Denied, message } if message.ends_with(REMOVED))
     }
 
+    /// Whether the removed member that a refusal names is this one.
+    pub(crate) fn is_removal_of(&self, peer: PeerId, node: Option<NodeId>) -> bool {
+        let ClusterError::Refused { kind: Kind::Denied, message } = self else { return false };
+        let Some(named) = message.strip_suffix(REMOVED) else { return false };
+        named == peer.to_string() || node.is_some_and(|node| named == format!("member {node}"))
+    }
+
     /// The error as it is sent to the caller.
     pub fn to_wire(&self) -> WireError {
         WireError { kind: self.kind(), message: self.to_string() }

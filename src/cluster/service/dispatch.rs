@@ -29,7 +29,7 @@ impl Handler for Services {
         Box::pin(async move {
             admission::refuse_removed(&self.link, from).await?;
             // A future is as large as its largest branch, and is copied for each call: the frequent requests have their own.
-            match (request, &self.master) {
+            let answer = match (request, &self.master) {
                 (RpcRequest::Submit(spec), Some(master)) => tasks::submit(&master.tasks, from, *spec).boxed().await,
                 (RpcRequest::Run { spec, wait_ms }, Some(master)) => {
                     tasks::run(&master.tasks, from, *spec, wait_ms.min(MAX_WAIT_MS)).boxed().await
@@ -38,7 +38,13 @@ impl Handler for Services {
                     pins::server::change_pins(&master.pins, from, cids, add, pool, id).boxed().await
                 }
                 (request, _) => self.as_member(from, level, request).boxed().await,
-            }
+            };
+
+            // This master has asked the leader, and was refused. A released caller would end its own membership.
+            answer.map_err(|error| match error.is_member_removed() && from.peer != self.link.peer {
+                true => ClusterError::NoLeader { reason: format!("{} is no longer a master", self.link.peer) },
+                false => error,
+            })
         })
     }
 

@@ -1,7 +1,10 @@
 //! Leechers, which the log does not list, are removed and get other roles.
 
 use super::*;
-use crate::cluster::link::Handler;
+use crate::cluster::link::{
+    Handler,
+    catalog_messages::{CatalogRequest, Site},
+};
 
 async fn submit(node: &Node, via: Via, limit: Duration) -> Result<(), ClusterError> {
     let submitted = node.cluster.submit("noop", None, BTreeMap::new(), via, limit).await?;
@@ -155,4 +158,36 @@ async fn a_master_does_not_believe_another_peer_that_it_was_removed() {
     assert!(!master.cluster.link().unwrap().removed.is_cancelled());
     assert!(tasks.shutdown(Duration::from_secs(20)).await);
     master.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removed_master_does_not_pass_its_refusal_on_to_a_worker() {
+    let leader = Node::founder().await;
+    let departing = Node::joined(&leader, Role::Master).await;
+    let worker = Node::joined(&leader, Role::Worker).await;
+    let services = departing.cluster.services().unwrap();
+    let link = worker.cluster.link().unwrap();
+    services.link.catch_up(TIMEOUT).await.unwrap();
+
+    // As during a switch of roles, the master still answers calls for a moment.
+    services.leaving.store(true, std::sync::atomic::Ordering::Relaxed);
+    let node = services.link.node.unwrap();
+    crate::cluster::membership::manage::remove(&leader.cluster.link().unwrap(), node).await.unwrap();
+
+    // A worker sends this at its start, and a master asks the leader for the answer.
+    let site = CatalogRequest::Site(Site { zone: None, capacity: 1 });
+    let forwarded = rpc::RpcRequest::Catalog(Box::new(site));
+    let answer = services.answer(&link.certificate(), state::FEATURE_LEVEL, forwarded).await;
+    assert!(matches!(answer, Err(ClusterError::NoLeader { .. })), "{answer:?}");
+
+    // Released masters do pass it on.
+    let refusal = services.link.call(leader.net.local_peer(), rpc::RpcRequest::Status, TIMEOUT).await.unwrap_err();
+    assert!(refusal.is_member_removed(), "{refusal}");
+    link.note_removal(&refusal);
+    assert!(!link.removed.is_cancelled());
+
+    drop((services, link));
+    for node in [worker, departing, leader] {
+        node.stop().await;
+    }
 }
