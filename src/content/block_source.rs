@@ -249,6 +249,14 @@ impl BlockSource {
         let Some(exchange) = &self.exchange else {
             return Err(ContentError::NotFoundOffline { cid: Box::new(*cid) });
         };
+
+        if let Some(listing) = self.listing.as_ref().filter(|listing| listing.list == RootList::Released)
+            && *cid == self.root
+            && let Err(error) = Box::pin(listing.pins.release_ahead(self.root)).await
+        {
+            tracing::warn!(%error, "the roots of fetched content cannot be listed");
+        }
+
         let session = self.session.get_or_init(|| exchange.session_of(&self.root, self.request.clone()));
         let fetch = async { session.get_within(cid, self.timeout).await };
         let bytes = match self.throttle.as_ref().filter(|throttle| throttle.pace.is_limited()) {

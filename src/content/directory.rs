@@ -3,7 +3,7 @@
 use futures::{StreamExt, TryStreamExt};
 
 use super::{
-    Content, ContentError,
+    Content, ContentError, Purpose,
     read::{MAX_ENTRIES, list},
 };
 use crate::{
@@ -48,6 +48,10 @@ impl Content {
                 (cid, tsize)
             }
         };
+
+        if self.purpose == Purpose::Job {
+            self.repo.pins().release_ahead(root.0).await?;
+        }
         self.repo.blocks().put(blocks).await?;
         self.without_syncs().list_added(&[root.0]).await?;
         Ok(root)

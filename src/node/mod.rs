@@ -223,6 +223,14 @@ impl Node {
             Ok(Err(error)) => tracing::warn!(%error, "changes of the files tree that were not flushed are lost"),
             Err(_) => tracing::warn!("changes of the files tree that were not flushed are lost: it was busy"),
         }
+
+        let pins = self.inner.repo.pins();
+        if pins.has_unsaved_lists()
+            && let Err(error) = pins.save_lists().await
+        {
+            tracing::warn!(%error, "the roots of the latest content cannot be listed");
+        }
+
         let services_ms = began.elapsed().as_millis() as u64;
         self.inner.repo.close().await;
         let whole_ms = began.elapsed().as_millis() as u64;

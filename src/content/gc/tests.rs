@@ -438,3 +438,13 @@ async fn block_rm_refuses_blocks_below_a_hold() {
     }
     assert!(collect(content).await.unwrap().is_empty());
 }
+
+/// After a crash, an unlisted directory would keep the released blocks that it links to.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_of_a_job_is_listed_durably_when_it_is_stored() {
+    let Fixture { content, _dir } = fixture();
+    let for_job = content.for_purpose(Purpose::Job);
+
+    let (directory, _) = for_job.put_directory(&[], &ImportParams::default()).await.unwrap();
+    assert!(content.repo().pins().is_listed(crate::store::pins::RootList::Released, &directory).unwrap());
+}

@@ -108,6 +108,17 @@ impl Pins {
         if is_full { self.save_lists().await } else { Ok(()) }
     }
 
+    /// Durably lists a root as released before its block is stored. After a crash, a block that no row leads to would
+    /// keep everything that it links to. The caller lists it again afterwards, as rows without a block are pruned.
+    pub(crate) async fn release_ahead(&self, root: Cid) -> Result<(), StoreError> {
+        if self.is_listed(RootList::Released, &root)? {
+            return Ok(());
+        }
+
+        self.list_root(RootList::Released, root, RootState::Normal).await?;
+        self.save_lists().await
+    }
+
     /// Unlists a root that the cluster now holds here. Its release lists it again.
     pub(crate) fn unlist_copy(&self, root: Cid) -> Result<(), StoreError> {
         // The row of a pinned upload tells `unpin` that it was given to the cluster.
