@@ -1,5 +1,7 @@
 //! The settings of the disk cache, of S3 tiers, and the memory budget.
 
+use std::time::Duration;
+
 use super::{Config, Settings, value::Value};
 use crate::tier::TierOptions;
 
@@ -10,6 +12,7 @@ impl Settings {
         TierOptions {
             disk_cache: path("cache.disk_path").zip(self.get("cache.disk_size").number().filter(|bytes| *bytes > 0)),
             max_memory: self.max_memory(),
+            check_interval: self.get("tier.check_interval").number().map(Duration::from_millis),
             metadata_service: text("tier.metadata_service"),
             ca_file: path("tier.ca_file"),
         }

@@ -176,7 +176,7 @@ impl BlockSource {
             Ok(Some(bytes)) => bytes,
             Ok(None) if self.blocks.disk_cache().is_some() => Box::pin(self.get_by_cache(cid, declared)).await?,
             Ok(None) => self.fetch(cid, declared).await?,
-            Err(damage @ StoreError::Tier { kind: Kind::Corrupt, .. }) => {
+            Err(damage @ StoreError::Tier { kind, .. }) if kind == Kind::Corrupt || self.blocks.is_broken(cid) => {
                 let hasty = BlockSource { timeout: self.timeout.min(REPAIR_TIMEOUT), listing: None, ..self.clone() };
                 Box::pin(hasty.fetch(cid, declared)).await.map_err(|_| damage)?
             }
@@ -280,6 +280,8 @@ impl BlockSource {
 
     /// As [`BlockSource::claim`], with one of the [`BlockSource::declared_sizes`].
     pub(super) async fn claim_sized(&self, cid: &Cid, declared: Option<u64>) -> Result<u64, ContentError> {
+        // Only a pack that is found lost matters: its blocks are then absent. An outage is no reason to fetch them.
+        self.blocks.is_in_doubt(cid).await?;
         if let Some(bytes) = self.blocks.claim(cid) {
             return Ok(bytes.into());
         }

@@ -6,6 +6,7 @@
 
 mod add;
 mod add_path;
+mod archived;
 mod block_reader;
 mod block_source;
 mod blocks;
@@ -63,6 +64,7 @@ use std::{
 };
 
 pub(crate) use add::CONCURRENT_PINS;
+pub(crate) use archived::{Incomplete, Lack, by_hash};
 pub(crate) use block_reader::BlockReader;
 pub(crate) use block_source::{Sender, channel_stream, stream_closed};
 pub use blocks::BlockFormat;
@@ -74,6 +76,7 @@ pub use error::ContentError;
 pub(crate) use estimate::Counted;
 pub use extract::{extract, extract_tar};
 pub use fs_walk::{WalkEvent, WalkOptions, Walker, root_of};
+pub(crate) use gc::PinnedBlocks;
 pub use ignore_rules::IgnoreRules;
 pub(crate) use links::{LinkWalk, Repeats};
 pub use ls::{LsEntry, LsOptions};

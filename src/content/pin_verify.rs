@@ -21,6 +21,8 @@ impl Content {
     pub fn check_pins(&self) -> impl Stream<Item = Result<PinCheck, ContentError>> + Send + Unpin + 'static {
         let content = self.clone();
         channel_stream(16, move |sender| async move {
+            content.repo.blocks().check_archive().await;
+
             let mut checked = DagSearch::new(MAX_BAD_BLOCKS);
             let mut pages = content.kept_roots();
             while let Some(page) = pages.try_next().await? {
@@ -59,6 +61,9 @@ impl Content {
 /// Reads a block from the disk, verifies its hash and decodes its links.
 async fn check_block(source: &BlockSource, cid: Cid) -> Result<Inspected<BadBlock>, ContentError> {
     let bad = |reason: String| Inspected::Found((cid, reason));
+
+    // Otherwise the buffer of a recent download could answer for a pack that is gone.
+    source.blocks.is_in_doubt(&cid).await?;
     let bytes = match source.get_uncached(&cid).await {
         Ok(bytes) => bytes,
         Err(ContentError::NotFoundOffline { .. }) => return Ok(bad("the block is missing or damaged".into())),

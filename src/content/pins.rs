@@ -95,7 +95,9 @@ impl Content {
             return Err(StoreError::UpdateFrom { cid: from.to_string() }.into());
         }
         let _kept = (self.repo.pins().under_way(to), self.repo.blocks().adding());
-        fetch_all(&self.source(*to), *to, Some(*from), &PinProgress::default()).await?;
+        // A tier may have lost blocks of the old DAG.
+        let base = (!self.repo.blocks().has_archive()).then_some(*from);
+        fetch_all(&self.source(*to), *to, base, &PinProgress::default()).await?;
         self.repo.blocks().sync().await?;
         // Shared blocks were not visited. This comes before the pin moves, as the caller may cancel this future after
         // it.
@@ -195,7 +197,7 @@ impl Content {
         let content = self.clone();
         channel_stream(256, move |sender| async move {
             let mut listed = CidSet::default();
-            let mut walk = StoredBlocks::new(&content);
+            let mut walk = StoredBlocks::new(&content).through_broken();
             let mut pin_pages = content.pin_pages();
             while let Some(page) = pin_pages.try_next().await? {
                 for pin in page.into_iter().filter(|pin| pin.kind == PinKind::Recursive) {
@@ -269,7 +271,8 @@ impl Content {
     /// Whether the whole DAG is stored locally, without asking the network.
     pub async fn holds(&self, cid: &Cid) -> Result<bool, ContentError> {
         // A recursive pin is recorded only after all blocks below it are durable.
-        if self.repo.pins().get(cid)?.is_some_and(|pin| pin.kind == PinKind::Recursive) {
+        let is_pinned = self.repo.pins().get(cid)?.is_some_and(|pin| pin.kind == PinKind::Recursive);
+        if is_pinned && !self.repo.blocks().has_broken() {
             return Ok(true);
         }
         self.has_all_blocks(cid).await
@@ -364,7 +367,13 @@ struct FetchNote {
 
 /// Claims, counts and removes the links to stored leaves. These are most links of a local DAG, and need no read.
 fn claim_leaves(source: &BlockSource, links: &mut Vec<(Cid, FetchNote)>, progress: &PinProgress) {
-    let sizes = source.blocks.claim_leaves(links.iter().map(|(cid, _)| cid));
+    let mut sizes = source.blocks.claim_leaves(links.iter().map(|(cid, _)| cid));
+    if source.blocks.has_archive() {
+        // An archived leaf gets a visit, which asks for its pack.
+        for (size, (cid, _)) in sizes.iter_mut().zip(links.iter()) {
+            size.take_if(|_| source.blocks.is_archived(cid));
+        }
+    }
     sizes.iter().flatten().for_each(|bytes| progress.count(u64::from(*bytes)));
 
     let mut sizes = sizes.into_iter();

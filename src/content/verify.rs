@@ -1,6 +1,7 @@
 //! [`Content::verify`]: checks every block and file of the repo, and reports, removes or refetches damaged blocks.
 
 use std::{
+    collections::HashSet,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -88,7 +89,9 @@ impl Content {
             if gives_up {
                 content.repo.blocks().give_up_unread();
             }
+            let archive_checked = content.check_packs(repair, &sender).await;
             content.check_roots(&sender).await?;
+            archive_checked?;
             sender.send(Ok(VerifyEvent::Blocks(report.blocks + damaged))).await.map_err(stream_closed)
         })
     }
@@ -126,6 +129,23 @@ impl Content {
             reason.push_str(&outcome.map_or_else(|failure| failure, str::to_owned));
         }
         Ok(Fault { file: format!("blocks/{segment:08}.seg"), offset: Some(offset), cid, reason, mended })
+    }
+
+    /// Reports the packs of tiers that are missing or known to be damaged. Their stubs are never dropped.
+    async fn check_packs(&self, repair: Repair, sender: &Sender<VerifyEvent>) -> Result<(), ContentError> {
+        let Some(archive) = self.repo.blocks().archive() else { return Ok(()) };
+        let checked = archive.check().await;
+        let faults = archive.faults();
+        if let Repair::Heal(limit) = repair {
+            Box::pin(self.heal_archived(limit)).await?;
+        }
+
+        let remaining: HashSet<String> = archive.faults().into_iter().map(|fault| fault.file).collect();
+        for fault in faults {
+            let fault = Fault { mended: !remaining.contains(&fault.file), ..fault };
+            sender.send(Ok(VerifyEvent::Fault(Box::new(fault)))).await.map_err(stream_closed)?;
+        }
+        Ok(checked?)
     }
 
     /// Checks that the roots of all holds are stored.

@@ -188,7 +188,7 @@ impl NodeBuilder {
         let unfinished = tasks.stop_on_drop();
         let storage = watch::Sender::new(config.storage.clone());
         storage_limit::apply(&config.storage, &repo)?;
-        let tiers = super::tiering::open(&repo, self.tiers, &tasks)?;
+        let tiers = super::tiering::open(&repo, self.tiers, &tasks).await?;
         let deny = retrieval::deny_list(&self.retrieval, self.offline, &repo, &tasks).await?;
         let (content, online, notices, runner) = if self.offline {
             (with_block_timeout(Content::new(repo.clone(), None, None), &config), None, Vec::new(), None)

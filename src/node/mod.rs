@@ -216,6 +216,7 @@ impl Node {
             jobs.stop().await;
             online.cluster.hand_over().await;
         }
+        self.tiering().finish().await;
         let ended = self.inner.tasks.shutdown(STOP_LIMIT).await;
         let files = self.inner.content.files();
         match tokio::time::timeout(FLUSH_LIMIT, files.settle()).await {

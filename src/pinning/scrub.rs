@@ -74,6 +74,9 @@ impl Scrub {
             tokio::time::sleep(pause.unwrap_or(RETRY).min(RETRY)).await;
             // With those that reads have found. Right after a start there would be no peer to ask.
             self.repair(self.content.repo().blocks().lost().await.unwrap_or_default()).await;
+            if let Err(error) = Box::pin(self.content.heal_archived(FETCH_LIMIT)).await {
+                tracing::warn!(%error, "archived content is not repaired");
+            }
         }
     }
 
@@ -87,6 +90,7 @@ impl Scrub {
             if position.next.is_none() && waited < self.interval {
                 return Ok(self.interval - waited);
             }
+            self.content.repo().blocks().check_archive().await;
             self.pass(position).await?;
         }
         self.save(Position { ended_ms: time::unix_ms(), next: None }).await?;

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Tiers, format::car_name};
+use super::{DamagedPack, Tiers};
 
 pub(super) const UNREACHABLE: &str = "tier-unreachable";
 pub(super) const THROTTLED: &str = "tier-throttled";
@@ -11,7 +11,8 @@ pub(super) const DENIED: &str = "tier-denied";
 const DAMAGED: &str = "tier-damaged";
 pub(crate) const ALERTS: [&str; 4] = [UNREACHABLE, THROTTLED, DENIED, DAMAGED];
 
-pub(super) const REPAIR: &str = "put the object back, add the content again, or pin it again while a peer has it";
+pub(super) const REPAIR: &str =
+    "put the object back, add or import the content again, or pin it again while a peer has it";
 
 /// A problem of a tier.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -36,12 +37,14 @@ impl Tiers {
             }));
             let is_here = |id: u64| self.catalog.pack(id).is_some_and(|pack| pack.tier == tier);
             let damaged: Vec<_> = broken.iter().filter(|(id, _)| is_here(**id)).collect();
-            if let Some((first, _)) = damaged.first() {
-                let (count, url, object) =
-                    (damaged.iter().map(|(_, count)| **count).sum::<u64>(), bucket.url(), car_name(**first));
+            let count = damaged.iter().map(|(_, count)| **count).sum();
+            if let Some(DamagedPack { object, reason, .. }) =
+                damaged.first().and_then(|(id, _)| self.describe_damage(**id, count))
+            {
                 let message = format!(
-                    "the tier {tier} has {count} damaged block(s), the first in {url}/{object}: 'ipfs-kit pin verify' names \
-                     the pins; {REPAIR}"
+                    "the tier {tier} has lost {count} block(s) in {} pack(s), such as {object} ({reason}): 'ipfs-kit tier \
+                     check' names the pins; {REPAIR}",
+                    damaged.len()
                 );
                 alerts.push(TierAlert { name: DAMAGED.into(), tier, message });
             }
@@ -52,9 +55,16 @@ impl Tiers {
     /// Tries the tiers whose last request has failed, so that their alerts close on an idle node too.
     pub async fn probe_failing(&self) {
         for bucket in self.catalog.buckets() {
-            if bucket.failure().is_some() {
-                // The alert has the result.
-                let _ = bucket.probe().await;
+            if bucket.failure().is_none() {
+                continue;
+            }
+
+            // The alert has the results. A bucket may let the probe be deleted, and not a pack.
+            if bucket.probe().await.is_ok() {
+                let _work = self.work.lock().await;
+                if let Ok(current) = self.catalog.bucket(Some(&bucket.spec.name)) {
+                    let _ = self.purge(&current).await;
+                }
             }
         }
     }

@@ -20,7 +20,9 @@ use super::{
     Result, TierOptions, TierSpec,
     alerts::{DENIED, THROTTLED, TierAlert, UNREACHABLE},
     credentials::{Credentials, NoCredentials},
+    format::PROBE,
     lock,
+    objects::ObjectInfo,
     options::is_word,
     transport::{MAX_BODY_BYTES, Transport},
 };
@@ -38,9 +40,10 @@ const PIECE_BYTES: usize = 256 << 10;
 
 /// A key may allow one and not the other, so each has its own alert.
 #[derive(Clone, Copy)]
-enum Access {
+pub(super) enum Access {
     Read,
     Write,
+    Delete,
 }
 
 /// Reads any node's folder, and writes and deletes in this node's only.
@@ -49,9 +52,9 @@ pub(super) struct Bucket {
     /// This node's folder below the prefix.
     pub folder: String,
     prefix: Path,
-    store: AmazonS3,
+    pub store: AmazonS3,
     /// The failure of the last request, by [`Access`].
-    failures: Mutex<[Option<TierAlert>; 2]>,
+    failures: Mutex<[Option<TierAlert>; 3]>,
 }
 
 impl Bucket {
@@ -81,8 +84,8 @@ impl Bucket {
         Ok(Bucket { spec, folder, prefix, store, failures: Mutex::default() })
     }
 
-    fn path(&self, names: &[&str]) -> Path {
-        self.prefix.parts().chain(names.iter().map(|name| (*name).into())).collect()
+    pub fn path(&self, names: &[&str]) -> Path {
+        self.prefix.parts().chain(names.iter().flat_map(|name| name.split('/')).map(Into::into)).collect()
     }
 
     /// The URL of this node's folder.
@@ -107,16 +110,17 @@ impl Bucket {
 
     /// Deletes an object, if it exists.
     pub async fn delete(&self, name: &str) -> Result<()> {
-        match self.judge(Access::Write, self.store.delete(&self.path(&[&self.folder, name])).await) {
+        match self.judge(Access::Delete, self.store.delete(&self.path(&[&self.folder, name])).await) {
             Err(StoreError::Tier { kind: Kind::Corrupt, .. }) => Ok(()),
             deleted => deleted,
         }
     }
 
     /// Checks that the server has an object of this size.
-    pub async fn confirm(&self, name: &str, bytes: u64) -> Result<()> {
-        match self.judge(Access::Read, self.store.head(&self.path(&[&self.folder, name])).await)?.size {
-            size if size == bytes => Ok(()),
+    pub async fn confirm(&self, name: &str, bytes: u64) -> Result<ObjectInfo> {
+        let found = self.judge(Access::Read, self.store.head(&self.path(&[&self.folder, name])).await)?;
+        match found.size {
+            size if size == bytes => Ok(ObjectInfo::from(&found)),
             size => {
                 Err(StoreError::tier(Kind::Corrupt, format!("{}/{name} has {size} of its {bytes} bytes", self.url())))
             }
@@ -137,26 +141,22 @@ impl Bucket {
         self.judge(Access::Read, reading.await)
     }
 
-    /// The objects in a folder; without one, the folders.
-    pub async fn list(&self, folder: Option<&str>) -> Result<Vec<String>> {
-        let listed =
-            self.judge(Access::Read, self.store.list_with_delimiter(Some(&self.path(folder.as_slice()))).await)?;
-        let paths = match folder {
-            Some(_) => listed.objects.into_iter().map(|object| object.location).collect(),
-            None => listed.common_prefixes,
-        };
-        Ok(paths.iter().filter_map(Path::filename).filter(|name| is_word(name)).map(str::to_owned).collect())
+    /// The folders below the prefix.
+    pub async fn folders(&self) -> Result<Vec<String>> {
+        let listed = self.judge(Access::Read, self.store.list_with_delimiter(Some(&self.prefix)).await)?;
+        let names = listed.common_prefixes.iter().filter_map(Path::filename);
+        Ok(names.filter(|name| is_word(name)).map(str::to_owned).collect())
     }
 
     /// Writes, reads and deletes an object.
     pub async fn probe(&self) -> Result<()> {
-        self.put("probe", Bytes::from_static(b"?")).await?;
-        self.get(&self.folder, "probe", Some(0..1)).await?;
-        self.delete("probe").await
+        self.put(PROBE, Bytes::from_static(b"?")).await?;
+        self.get(&self.folder, PROBE, Some(0..1)).await?;
+        self.delete(PROBE).await
     }
 
     /// Opens or closes the alert, and words the error.
-    fn judge<T>(&self, access: Access, result: object_store::Result<T>) -> Result<T> {
+    pub fn judge<T>(&self, access: Access, result: object_store::Result<T>) -> Result<T> {
         let failure = &mut lock(&self.failures)[access as usize];
         *failure = None;
         result.map_err(|error| {

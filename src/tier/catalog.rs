@@ -1,14 +1,14 @@
 //! The tiers and packs of this node: rows of the repo's state, with a copy in memory.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, HashSet},
     ops::Bound::Unbounded,
     sync::{Arc, Mutex},
 };
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{Result, TierSpec, bucket::Bucket, lock};
+use super::{Result, TierSpec, bucket::Bucket, damage::Damage, format::IndexPlace, lock, ownership::Ownership};
 use crate::{
     base::{Kind, cbor, spawn_blocking},
     store::{Batch, Durability, Kv, StoreError},
@@ -22,6 +22,10 @@ const PACKS: &str = "tier_packs";
 const SAVED_PINS: &str = "tier_pins";
 /// By folder, the identity of the repo that may change it.
 const OWNERS: &str = "tier_owners";
+/// By folder, its [`Ownership`].
+const GENERATIONS: &str = "tier_generations";
+/// By pack, its [`Damage`].
+const DAMAGE: &str = "tier_damage";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Pack {
@@ -32,6 +36,11 @@ pub(super) struct Pack {
     pub data_bytes: u64,
     /// False before its upload is confirmed, and once its deletion has begun: then no stub points into it.
     pub is_complete: bool,
+    /// That of its CAR object, if it is known.
+    #[serde(default)]
+    pub etag: Option<String>,
+    #[serde(default)]
+    pub index: IndexPlace,
 }
 
 /// Its callers make one change at a time.
@@ -39,6 +48,7 @@ pub(super) struct Catalog {
     state: Arc<dyn Kv>,
     buckets: Mutex<Vec<Arc<Bucket>>>,
     packs: Mutex<BTreeMap<u64, Pack>>,
+    damage: Mutex<BTreeMap<u64, Damage>>,
     /// Held until a commit has ended, also that of a cancelled caller, so that none overtakes another.
     committing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -48,9 +58,13 @@ impl Catalog {
         let tiers: Vec<(TierSpec, String)> = state.get(TIERS, ALL)?.map_or(Ok(Vec::new()), |row| decode(&row))?;
         let buckets =
             tiers.into_iter().map(|(spec, folder)| connect(spec, folder).map(Arc::new)).collect::<Result<_>>()?;
-        let rows = state.scan(PACKS, Unbounded, Unbounded, usize::MAX)?;
-        let packs = rows.iter().map(|(id, row)| Ok((decode(id)?, decode(row)?))).collect::<Result<_>>()?;
-        Ok(Catalog { state, buckets: Mutex::new(buckets), packs: Mutex::new(packs), committing: Arc::default() })
+        Ok(Catalog {
+            buckets: Mutex::new(buckets),
+            packs: Mutex::new(rows_by_pack(&*state, PACKS)?),
+            damage: Mutex::new(rows_by_pack(&*state, DAMAGE)?),
+            committing: Arc::default(),
+            state,
+        })
     }
 
     pub fn buckets(&self) -> Vec<Arc<Bucket>> {
@@ -69,6 +83,16 @@ impl Catalog {
         })
     }
 
+    /// Adds a tier, or replaces the one of its name.
+    pub async fn put_bucket(&self, bucket: Arc<Bucket>) -> Result<()> {
+        let mut buckets = self.buckets();
+        match buckets.iter_mut().find(|known| known.spec.name == bucket.spec.name) {
+            Some(known) => *known = bucket,
+            None => buckets.push(bucket),
+        }
+        self.set_buckets(buckets).await
+    }
+
     pub async fn set_buckets(&self, buckets: Vec<Arc<Bucket>>) -> Result<()> {
         let row = cbor::to_vec(&Vec::from_iter(buckets.iter().map(|bucket| (&bucket.spec, &bucket.folder))));
         self.commit(TIERS, ALL, Some(row)).await?;
@@ -80,17 +104,74 @@ impl Catalog {
         lock(&self.packs).iter().filter(|(_, pack)| wanted(pack)).map(|(id, pack)| (*id, pack.clone())).collect()
     }
 
+    pub fn complete_packs(&self, bucket: &Bucket) -> Vec<(u64, Pack)> {
+        self.packs(&|pack| pack.tier == bucket.spec.name && pack.is_complete)
+    }
+
+    pub fn has_packs(&self, bucket: &Bucket) -> bool {
+        lock(&self.packs).values().any(|pack| pack.tier == bucket.spec.name && pack.is_complete)
+    }
+
     pub fn pack(&self, id: u64) -> Option<Pack> {
         lock(&self.packs).get(&id).cloned()
     }
 
-    pub async fn set_pack(&self, id: u64, pack: Option<Pack>) -> Result<()> {
-        self.commit(PACKS, &cbor::to_vec(&id), pack.as_ref().map(cbor::to_vec)).await?;
-        match pack {
-            Some(pack) => lock(&self.packs).insert(id, pack),
-            None => lock(&self.packs).remove(&id),
-        };
+    pub async fn set_packs(&self, packs: Vec<(u64, Pack)>) -> Result<()> {
+        if !packs.is_empty() {
+            self.commit_batch(batch_of(PACKS, &packs)).await?;
+            lock(&self.packs).extend(packs);
+        }
         Ok(())
+    }
+
+    pub async fn remove_pack(&self, id: u64) -> Result<()> {
+        let mut batch = Batch::new();
+        batch.delete(PACKS, cbor::to_vec(&id));
+        batch.delete(DAMAGE, cbor::to_vec(&id));
+        self.commit_batch(batch).await?;
+
+        lock(&self.packs).remove(&id);
+        lock(&self.damage).remove(&id);
+        Ok(())
+    }
+
+    /// Copies of objects may have other ETags.
+    pub async fn forget_etags(&self, bucket: &Bucket) -> Result<()> {
+        let mut packs = self.complete_packs(bucket);
+        packs.retain_mut(|(_, pack)| pack.etag.take().is_some());
+        self.set_packs(packs).await
+    }
+
+    pub fn damage(&self, pack: u64) -> Option<Damage> {
+        lock(&self.damage).get(&pack).cloned()
+    }
+
+    pub fn damaged_packs(&self) -> HashSet<u64> {
+        lock(&self.damage).keys().copied().collect()
+    }
+
+    /// The damage counts even if a full disk refuses the commit.
+    pub async fn add_damage(&self, found: Vec<(u64, Damage)>) -> Result<()> {
+        let batch = batch_of(DAMAGE, &found);
+        lock(&self.damage).extend(found);
+        self.commit_batch(batch).await
+    }
+
+    pub async fn remove_damage(&self, packs: &HashSet<u64>) -> Result<()> {
+        let mut batch = Batch::new();
+        packs.iter().for_each(|id| batch.delete(DAMAGE, cbor::to_vec(id)));
+        self.commit_batch(batch).await?;
+
+        lock(&self.damage).retain(|id, _| !packs.contains(id));
+        Ok(())
+    }
+
+    pub fn ownership(&self, bucket: &Bucket) -> Result<Ownership> {
+        self.state.get(GENERATIONS, bucket.folder.as_bytes())?.map_or(Ok(Ownership::default()), |row| decode(&row))
+    }
+
+    pub async fn set_ownership(&self, bucket: &Bucket, ownership: &Ownership) -> Result<()> {
+        self.commit(GENERATIONS, bucket.folder.as_bytes(), Some(cbor::to_vec(ownership))).await
     }
 
     pub fn owner(&self, bucket: &Bucket) -> Result<Option<Vec<u8>>> {
@@ -98,8 +179,6 @@ impl Catalog {
     }
 
     pub async fn set_owner(&self, bucket: &Bucket, owner: Vec<u8>) -> Result<()> {
-        // An earlier owner may have replaced the list.
-        self.set_saved_pins(bucket, None).await?;
         self.commit(OWNERS, bucket.folder.as_bytes(), Some(owner)).await
     }
 
@@ -112,17 +191,34 @@ impl Catalog {
     }
 
     async fn commit(&self, table: &str, key: &[u8], value: Option<Vec<u8>>) -> Result<()> {
-        let (state, mut batch, guard) = (self.state.clone(), Batch::new(), self.committing.clone().lock_owned().await);
+        let mut batch = Batch::new();
         match value {
             Some(value) => batch.put(table, key, value),
             None => batch.delete(table, key),
         }
+        self.commit_batch(batch).await
+    }
+
+    async fn commit_batch(&self, batch: Batch) -> Result<()> {
+        let state = self.state.clone();
+        let guard = self.committing.clone().lock_owned().await;
         let commit = move || {
             let _guard = guard;
             state.commit(batch, Durability::Immediate)
         };
         spawn_blocking(commit).await.map_err(|_| StoreError::Closed)?
     }
+}
+
+fn rows_by_pack<T: DeserializeOwned>(state: &dyn Kv, table: &str) -> Result<BTreeMap<u64, T>> {
+    let rows = state.scan(table, Unbounded, Unbounded, usize::MAX)?;
+    rows.iter().map(|(id, row)| Ok((decode(id)?, decode(row)?))).collect()
+}
+
+fn batch_of<T: Serialize>(table: &str, rows: &[(u64, T)]) -> Batch {
+    let mut batch = Batch::new();
+    rows.iter().for_each(|(id, row)| batch.put(table, cbor::to_vec(id), cbor::to_vec(row)));
+    batch
 }
 
 fn decode<T: DeserializeOwned>(row: &[u8]) -> Result<T> {

@@ -1,6 +1,7 @@
 //! Reads ranges of packs. A lone block costs its own bytes; neighbours share the download of a whole chunk.
 
 use std::{
+    collections::HashSet,
     num::NonZeroUsize,
     ops::Range,
     sync::{Arc, Mutex},
@@ -82,6 +83,15 @@ impl Downloads {
         let mut chunks = lock(&self.chunks);
         while chunks.peek_lru().is_some_and(|(_, chunk)| chunk.last_read.elapsed() > LINGER) {
             chunks.pop_lru();
+        }
+    }
+
+    /// Frees the chunks of packs whose objects have changed.
+    pub fn forget(&self, packs: &HashSet<u64>) {
+        let mut chunks = lock(&self.chunks);
+        let stale: Vec<_> = chunks.iter().map(|(key, _)| *key).filter(|(pack, _)| packs.contains(pack)).collect();
+        for key in stale {
+            chunks.pop(&key);
         }
     }
 

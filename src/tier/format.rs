@@ -1,13 +1,13 @@
-//! Sans-IO: the objects in a node's folder: packs, their indexes, and the list of pins.
+//! Sans-IO: the objects in a node's folder: packs, their indexes, the list of pins, and the generation.
 
 use bytes::Bytes;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_bytes::ByteBuf;
 use sha2::{Digest, Sha256};
 
 use crate::{
-    base::{Cid, LinkedBlock, MAX_BLOCK_BYTES, cbor, cid},
-    dag::car,
+    base::{Block, Cid, LinkedBlock, MAX_BLOCK_BYTES, cbor, cid},
+    dag::{self, car},
     store::{
         Pin, PinKind,
         blocks::{ArchivedBlock, PackOffset},
@@ -16,6 +16,9 @@ use crate::{
 };
 
 pub(super) const PINS: &str = "pins";
+pub(super) const OWNER: &str = "owner";
+pub(super) const PROBE: &str = "probe";
+pub(super) const INDEXES: &str = "index";
 const MAGIC: &[u8] = b"IPKTIER1";
 
 /// A block's CID, the offset and size of its data, and its links.
@@ -26,8 +29,51 @@ pub(super) fn car_name(pack: u64) -> String {
     format!("{pack:016x}.car")
 }
 
-pub(super) fn index_name(pack: u64) -> String {
-    format!("{pack:016x}.index")
+/// Where the index of a pack is.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum IndexPlace {
+    /// Beside the pack, where earlier releases put it.
+    #[default]
+    Beside,
+    /// In the folder [`INDEXES`], so that a listing of the packs has half as many pages.
+    Folder,
+}
+
+impl IndexPlace {
+    /// The place for a pack of a folder whose objects are known.
+    pub fn of(pack: u64, exists: impl Fn(&str) -> bool) -> Self {
+        if exists(&IndexPlace::Beside.name(pack)) { IndexPlace::Beside } else { IndexPlace::Folder }
+    }
+
+    pub fn name(self, pack: u64) -> String {
+        match self {
+            IndexPlace::Beside => format!("{pack:016x}.index"),
+            IndexPlace::Folder => format!("{INDEXES}/{pack:016x}.index"),
+        }
+    }
+}
+
+/// The content of the object [`OWNER`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Generation {
+    pub number: u64,
+    /// Random, as two clones of a repo would write the same number.
+    pub token: u64,
+    /// Whether the folder may have content whose pin is not in its list yet.
+    pub is_list_outdated: bool,
+}
+
+pub(super) fn encode_owner(generation: Generation) -> Bytes {
+    seal(vec![generation])
+}
+
+pub(super) fn decode_owner(bytes: &[u8]) -> Option<Generation> {
+    unseal(bytes)?.pop()
+}
+
+pub(super) fn pack_of_car(name: &str) -> Option<u64> {
+    u64::from_str_radix(name.strip_suffix(".car")?, 16).ok().filter(|pack| car_name(*pack) == name)
 }
 
 pub(super) fn pack_of_index(name: &str) -> Option<u64> {
@@ -63,6 +109,42 @@ impl NewPack {
     pub fn weight(&self) -> u64 {
         (self.car.len() + size_of_val(&self.stubs[..]) + self.links * size_of::<Cid>()) as u64
     }
+}
+
+/// The size of the CAR object that has these blocks, in their order.
+pub(super) fn car_bytes(stubs: &[ArchivedBlock]) -> u64 {
+    stubs.last().map_or(0, |last| u64::from(last.at.offset) + u64::from(last.size))
+}
+
+/// The block at a position of a pack, if it is intact.
+pub(super) fn block_at(car: &Bytes, cid: Cid, offset: u32, size: u32) -> Option<Block> {
+    let data = car.get(offset as usize..)?.get(..size as usize)?;
+    Block::verify(cid, car.slice_ref(data)).ok()
+}
+
+/// The intact blocks of a pack without an index, and whether all are.
+pub(super) fn read_car(car: Bytes) -> (Vec<LinkedBlock>, bool) {
+    let mut reader = car::CarReader::new();
+    let mut is_whole = reader.feed(car).and_then(|()| reader.finish()).is_ok();
+
+    let mut intact = Vec::new();
+    while let Some(item) = reader.next_item() {
+        let car::Item::Section(section) = item else { continue };
+        let block = section.verify().ok().and_then(|block| {
+            let links = dag::links(block.cid(), block.data()).ok();
+            dag::with_links(block, links).ok()
+        });
+        is_whole &= block.is_some();
+        intact.extend(block);
+    }
+    (intact, is_whole)
+}
+
+/// The index of an intact pack.
+pub(super) fn rebuild_index(car: Bytes) -> Option<Bytes> {
+    let mut pack = NewPack::new(0);
+    read_car(car.clone()).0.into_iter().for_each(|block| pack.push(block));
+    (pack.car == car).then(|| encode_index(&pack.stubs))
 }
 
 pub(super) fn encode_index(stubs: &[ArchivedBlock]) -> Bytes {
@@ -104,15 +186,25 @@ fn seal<T: Serialize>(rows: Vec<T>) -> Bytes {
     [MAGIC, &Sha256::digest(&body)[..], &body].concat().into()
 }
 
+/// Whether an index or a list matches its digest.
+pub(super) fn is_sealed(bytes: &[u8]) -> bool {
+    body_of(bytes).is_some()
+}
+
+fn body_of(sealed: &[u8]) -> Option<&[u8]> {
+    let (digest, body) = sealed.strip_prefix(MAGIC)?.split_at_checked(32)?;
+    (Sha256::digest(body)[..] == *digest).then_some(body)
+}
+
 fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Option<Vec<T>> {
-    let (digest, body) = bytes.strip_prefix(MAGIC)?.split_at_checked(32)?;
-    (Sha256::digest(body)[..] == *digest).then(|| cbor::from_slice(body, body.len()).ok())?
+    let body = body_of(bytes)?;
+    cbor::from_slice(body, body.len()).ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{Block, Codec, Hash};
+    use crate::base::{Codec, Hash};
 
     #[test]
     fn an_index_locates_its_blocks_and_shows_any_damage() {

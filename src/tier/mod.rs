@@ -2,45 +2,53 @@
 //!
 //! `node` decides which blocks move. Invariants: a stub is written only after its pack is confirmed; a pack is deleted
 //! only when no stub points into it, durably; a node deletes only objects that it has recorded, in a folder of its own;
-//! every block that is read is hashed. Start reading at `packs.rs`.
+//! every block that is read is hashed; the blocks of a damaged pack count as absent. Start reading at `packs.rs`, then
+//! `check.rs` and `ownership.rs`.
 
 mod alerts;
 mod bucket;
 mod catalog;
+mod check;
 mod credentials;
+mod damage;
 mod download;
 mod format;
+mod objects;
 mod options;
 mod ownership;
 mod packs;
 mod recovery;
 mod transport;
 
+use std::collections::HashMap;
 use std::sync::{
     Arc, Mutex, MutexGuard, PoisonError, Weak,
     atomic::{AtomicU64, Ordering},
 };
 
 use bytes::Bytes;
-use futures::{TryFutureExt, future::BoxFuture};
+use futures::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub(crate) use self::{
     alerts::{ALERTS, TierAlert},
+    check::{Checked, DamagedPack, Depth},
     options::{TierOptions, TierSpec, check_endpoint},
     recovery::Adopted,
 };
 use self::{
     bucket::Bucket,
     catalog::Catalog,
+    damage::Answers,
     download::{Downloads, Object},
+    objects::ObjectInfo,
 };
 use crate::{
-    base::{Block, Cid, HasKind, Kind, Tasks, random, spawn_blocking},
+    base::{Block, Cid, HasKind, Kind, Tasks, spawn_blocking},
     store::{
-        Blocks, Repo, StoreError,
+        Blocks, Fault, Repo, StoreError,
         blocks::{Archive, PackOffset},
     },
 };
@@ -60,6 +68,12 @@ pub(crate) struct Tiers {
     downloads: Downloads,
     /// Held while packs, stubs or tiers change.
     work: tokio::sync::Mutex<()>,
+    /// Held while packs are marked as damaged or intact. A holder of `work` or `answers` may take it.
+    marking: tokio::sync::Mutex<()>,
+    answers: tokio::sync::Mutex<Answers>,
+    /// The damaged packs that a check has read, with their objects at the time.
+    read_in_vain: Mutex<HashMap<u64, ObjectInfo>>,
+    moves: AtomicU64,
     requests: Arc<AtomicU64>,
     exist: watch::Sender<bool>,
 }
@@ -75,19 +89,39 @@ pub(crate) struct Tier {
     pub packs: u64,
     /// Their bytes
     pub bytes: u64,
+    /// Whether the server honours conditional writes; null before the test
+    #[serde(default)]
+    pub conditional_writes: Option<bool>,
 }
 
 impl Tiers {
     /// Connects the repo's block store to its tiers. Sends no request.
-    pub fn open(repo: &Repo, options: TierOptions, tasks: &Tasks) -> Result<Arc<Tiers>> {
-        let (requests, work, exist): (Arc<AtomicU64>, _, _) = Default::default();
+    pub async fn open(repo: &Repo, options: TierOptions, tasks: &Tasks) -> Result<Arc<Tiers>> {
+        let requests = Arc::<AtomicU64>::default();
         let catalog =
             Catalog::load(repo.state().clone(), &|spec, folder| Bucket::new(spec, folder, &options, requests.clone()))?;
-        let downloads = Downloads::new(options.buffer_bytes(), tasks.clone());
-        let (repo, folder_id) = (repo.clone(), ownership::identify(repo.dir()));
-        let tiers = Arc::new(Tiers { repo, folder_id, options, catalog, downloads, work, requests, exist });
+        repo.blocks().mark_broken(catalog.damaged_packs()).await?;
+
+        let tiers = Arc::new(Tiers {
+            repo: repo.clone(),
+            folder_id: ownership::identify(repo.dir()),
+            downloads: Downloads::new(options.buffer_bytes(), tasks.clone()),
+            options,
+            catalog,
+            requests,
+            work: Default::default(),
+            marking: Default::default(),
+            answers: Default::default(),
+            read_in_vain: Default::default(),
+            moves: Default::default(),
+            exist: Default::default(),
+        });
         tiers.attach();
         Ok(tiers)
+    }
+
+    fn connect(&self, spec: TierSpec, folder: String) -> Result<Arc<Bucket>> {
+        Bucket::new(spec, folder, &self.options, self.requests.clone()).map(Arc::new)
     }
 
     fn attach(self: &Arc<Self>) {
@@ -105,43 +139,61 @@ impl Tiers {
         self.repo.blocks()
     }
 
-    /// Adds a tier that has passed a probe, or changes how an existing one is reached.
-    pub async fn add(self: &Arc<Self>, spec: TierSpec) -> Result<Tier> {
+    /// Adds a tier that has passed a probe, or changes how an existing one is reached. A copy of a repo gets a folder of
+    /// its own, unless the bucket is newer.
+    pub async fn add(self: &Arc<Self>, spec: TierSpec) -> Result<()> {
         let _work = self.work.lock().await;
-        let mut buckets = self.catalog.buckets();
-        let known = buckets.iter().position(|bucket| bucket.spec.name == spec.name);
-        let folder = match known {
-            Some(at) => buckets[at].folder.clone(),
-            // Two repos may have one key.
-            None if buckets.len() < MAX_TIERS => format!("{}-{:08x}", self.repo.peer_id(), random::u64() as u32),
+        let known = self.catalog.bucket(Some(&spec.name)).ok();
+        let folder = match &known {
+            Some(known) => known.folder.clone(),
+            None if self.catalog.buckets().len() < MAX_TIERS => self.new_folder_name(),
             None => return Err(StoreError::tier(Kind::Invalid, format!("a node has at most {MAX_TIERS} tiers"))),
         };
-        let bucket = Arc::new(Bucket::new(spec, folder, &self.options, self.requests.clone())?);
+
+        let bucket = self.connect(spec, folder)?;
         bucket.probe().await?;
-        self.check_has_packs(&bucket).await?;
+        match &known {
+            None => self.catalog.set_owner(&bucket, self.folder_id.clone()).await?,
+            Some(known) if known.url() == bucket.url() && known.spec.endpoint == bucket.spec.endpoint => {}
+            Some(_) => {
+                self.require_packs(&bucket).await?;
+                self.catalog.forget_etags(&bucket).await?;
+            }
+        }
+        self.test_conditions(&bucket).await?;
+
         let repo = self.repo.clone();
         spawn_blocking(move || repo.allow_stubs()).await.map_err(|_| StoreError::Closed)??;
-        self.catalog.set_owner(&bucket, self.folder_id.clone()).await?;
-        match known {
-            Some(at) => buckets[at] = bucket.clone(),
-            None => buckets.push(bucket.clone()),
-        }
-        self.catalog.set_buckets(buckets).await?;
+        self.catalog.put_bucket(bucket.clone()).await?;
         self.attach();
-        Ok(self.describe(&bucket))
+
+        if self.is_copy(&bucket)? {
+            self.read_owner(&bucket).await?;
+            if !self.catalog.ownership(&bucket)?.is_superseded {
+                self.move_to_new_folder(&bucket).await?;
+            }
+        }
+        Ok(())
     }
 
-    /// Refuses a new address for a tier at which none of its packs is.
-    async fn check_has_packs(&self, bucket: &Bucket) -> Result<()> {
-        let packs = self.catalog.packs(&|pack| pack.tier == bucket.spec.name && pack.is_complete);
-        let listed = bucket.list(Some(&bucket.folder)).await?;
-        if packs.is_empty() || packs.iter().any(|(id, _)| listed.contains(&format::car_name(*id))) {
-            return Ok(());
-        }
+    /// Refuses a new address for a tier unless it has every pack that is in use and not known to be lost.
+    async fn require_packs(&self, bucket: &Bucket) -> Result<()> {
+        let in_use = self.blocks().packs_in_use().await?;
+        let mut needed = self.catalog.complete_packs(bucket);
+        needed.retain(|(id, _)| in_use.contains(id) && self.catalog.damage(*id).is_none());
+
+        let listing = bucket.objects(&bucket.folder).await?;
+        let names = needed.iter().map(|(id, pack)| (format::car_name(*id), pack));
+        let lacking: Vec<_> = names.filter(|(name, pack)| pack.damage_in(listing.get(name)).is_some()).collect();
+        let Some((example, _)) = lacking.first() else { return Ok(()) };
+
         let message = format!(
-            "the tier {} exists, and its packs are not in {}; choose another name",
+            "the tier {} exists, and its packs are not in {}: it lacks {} of {}, such as {example}. Copy them there and \
+             try again, or choose another name for a new tier",
             bucket.spec.name,
-            bucket.url()
+            bucket.url(),
+            lacking.len(),
+            needed.len()
         );
         Err(StoreError::tier(Kind::Conflict, message))
     }
@@ -159,7 +211,7 @@ impl Tiers {
             ));
         }
         // A server that is gone must not keep its tier alive.
-        if let Err(error) = self.purge(&bucket).and_then(|()| bucket.delete(format::PINS)).await {
+        if let Err(error) = self.empty_folder(&bucket).await {
             tracing::warn!(%error, folder = bucket.url(), "unused objects may be left");
         }
         let mut buckets = self.catalog.buckets();
@@ -167,6 +219,13 @@ impl Tiers {
         self.catalog.set_buckets(buckets).await?;
         self.attach();
         Ok(tier)
+    }
+
+    async fn empty_folder(&self, bucket: &Bucket) -> Result<()> {
+        self.advance(bucket).await?;
+        self.purge(bucket).await?;
+        bucket.delete(format::PINS).await?;
+        bucket.delete(format::OWNER).await
     }
 
     pub fn list(&self) -> Vec<Tier> {
@@ -178,10 +237,23 @@ impl Tiers {
         self.catalog.bucket(tier).map(drop)
     }
 
+    pub fn get(&self, name: &str) -> Result<Tier> {
+        Ok(self.describe(&*self.catalog.bucket(Some(name))?))
+    }
+
+    pub fn has_packs(&self) -> bool {
+        self.catalog.buckets().iter().any(|bucket| self.catalog.has_packs(bucket))
+    }
+
     fn describe(&self, bucket: &Bucket) -> Tier {
-        let packs = self.catalog.packs(&|pack| pack.tier == bucket.spec.name && pack.is_complete);
-        let bytes = packs.iter().map(|(_, pack)| pack.bytes).sum();
-        Tier { spec: bucket.spec.clone(), folder: bucket.folder.clone(), packs: packs.len() as u64, bytes }
+        let packs = self.catalog.complete_packs(bucket);
+        Tier {
+            spec: bucket.spec.clone(),
+            folder: bucket.folder.clone(),
+            packs: packs.len() as u64,
+            bytes: packs.iter().map(|(_, pack)| pack.bytes).sum(),
+            conditional_writes: self.catalog.ownership(bucket).ok().and_then(|own| own.conditional_writes),
+        }
     }
 
     /// The URL of the folder with this pack.
@@ -192,6 +264,19 @@ impl Tiers {
     /// Requests since the start, repeated ones too.
     pub fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
+    }
+
+    /// A number that rises from 0 when blocks have moved to a tier, or packs were lost or have come back.
+    pub fn moves(&self) -> u64 {
+        self.moves.load(Ordering::Acquire)
+    }
+
+    fn note_move(&self) {
+        self.moves.fetch_add(1, Ordering::AcqRel);
+    }
+
+    pub fn options(&self) -> &TierOptions {
+        &self.options
     }
 
     /// Frees the memory of downloads that are no longer read.
@@ -220,14 +305,34 @@ impl Tiers {
 
 impl Archive for Tiers {
     fn read(&self, cid: Cid, at: PackOffset, size: u32) -> BoxFuture<'_, Result<Block>> {
-        let explain = move |error: StoreError| match error.kind() {
-            Kind::Corrupt => StoreError::tier(
-                Kind::Corrupt,
-                format!("the archived block {cid} is damaged: {error}; {}", alerts::REPAIR),
-            ),
-            _ => error,
+        Box::pin(async move {
+            match self.read_block(cid, at, size).await {
+                Err(error) if error.kind() == Kind::Corrupt => {
+                    self.record_failed_read(cid, at.pack, &error).await?;
+                    let message = format!("the archived block {cid} is damaged: {error}; {}", alerts::REPAIR);
+                    Err(StoreError::tier(Kind::Corrupt, message))
+                }
+                read => read,
+            }
+        })
+    }
+
+    fn has_pack(&self, pack: u64) -> BoxFuture<'_, bool> {
+        Box::pin(self.is_present(pack))
+    }
+
+    fn check(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async { Tiers::check(self, Depth::Requested(0.0)).await.failures.pop().map_or(Ok(()), Err) })
+    }
+
+    fn faults(&self) -> Vec<Fault> {
+        let fault = |DamagedPack { object, blocks, reason, .. }| {
+            Fault::of(
+                object,
+                format!("{reason}; {blocks} block(s) are lost, and 'ipfs-kit tier check' names their pins"),
+            )
         };
-        Box::pin(async move { self.read_block(cid, at, size).await.map_err(explain) })
+        self.damaged().into_iter().map(fault).collect()
     }
 
     fn reclaim(&self) -> BoxFuture<'_, Result<()>> {

@@ -1,6 +1,6 @@
 //! Sans-IO: the settings of all tiers, and the description of one.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use object_store::path::Path;
 use schemars::JsonSchema;
@@ -22,11 +22,15 @@ pub(crate) struct TierOptions {
     /// The folder and the size of the disk cache.
     pub disk_cache: Option<(PathBuf, u64)>,
     pub max_memory: Option<u64>,
+    /// `None` for [`TierOptions::CHECK_INTERVAL`].
+    pub check_interval: Option<Duration>,
     pub metadata_service: Option<String>,
     pub ca_file: Option<PathBuf>,
 }
 
 impl TierOptions {
+    pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(600);
+
     /// The size of a pack, which is built in memory, and of the buffer for downloads.
     pub(super) fn buffer_bytes(&self) -> u64 {
         self.max_memory.map_or(MAX_BUFFER_BYTES, |budget| MAX_BUFFER_BYTES.min(budget / 16))

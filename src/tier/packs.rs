@@ -1,7 +1,8 @@
 //! The life of a pack. A crash between any two steps leaves at most objects that a later reclaiming deletes.
 //!
-//! Upload: an incomplete row, the CAR object, its confirmation, its index, the complete row, the stubs.
-//! Deletion: a census without stubs, the incomplete row, the index, the CAR object, no row.
+//! Upload: an incomplete row, the CAR object, its confirmation, its index, the complete row, the stubs, a new
+//! generation. That comes last, as a snapshot of the repo from before it would take the pack for unused.
+//! Deletion: a census without stubs, the incomplete row, a new generation, the index, the CAR object, no row.
 
 use std::collections::HashSet;
 
@@ -11,7 +12,7 @@ use super::{
     Result, Tiers,
     bucket::Bucket,
     catalog::Pack,
-    format::{self, NewPack, car_name, index_name},
+    format::{self, IndexPlace, NewPack, car_name},
 };
 use crate::{
     base::{Cid, HasKind, Kind, MAX_BLOCK_BYTES, random},
@@ -35,12 +36,44 @@ impl Tiers {
     pub async fn archive_pack(&self, tier: Option<&str>, cids: &mut &[Cid], moved: &mut Amount) -> Result<()> {
         let _work = self.work.lock().await;
         let bucket = self.catalog.bucket(tier)?;
-        self.pack(&bucket, cids, false).await?.iter().for_each(|stub| moved.count(stub.size));
+        let pack = self.build(cids, false).await?;
+        if pack.stubs.is_empty() {
+            return Ok(());
+        }
+
+        if !self.catalog.ownership(&bucket)?.generation.is_list_outdated {
+            self.advance_to(&bucket, true).await?;
+        }
+        let stored = self.store(&bucket, pack).await;
+        self.note_move();
+
+        stored?.iter().for_each(|stub| moved.count(stub.size));
+        Ok(())
+    }
+
+    /// Archives blocks with links, each in the tier of the given pack. Tiers that this repo only reads are left out.
+    pub async fn archive_branches(&self, branches: Vec<(Cid, u64)>) -> Result<()> {
+        let _work = self.work.lock().await;
+        for bucket in self.catalog.buckets() {
+            let is_here = |id: u64| self.catalog.pack(id).is_some_and(|pack| pack.tier == bucket.spec.name);
+            let cids: Vec<Cid> = branches.iter().filter(|(_, pack)| is_here(*pack)).map(|(cid, _)| *cid).collect();
+
+            let mut rest = &cids[..];
+            while !rest.is_empty() && self.check_owner(&bucket).is_ok() {
+                self.pack(&bucket, &mut rest, false).await?;
+            }
+        }
         Ok(())
     }
 
     /// Packs the first blocks of `cids`: the `archived` ones, or the others. Damaged ones stay where they are.
-    async fn pack(&self, bucket: &Bucket, cids: &mut &[Cid], archived: bool) -> Result<Vec<ArchivedBlock>> {
+    pub(super) async fn pack(&self, bucket: &Bucket, cids: &mut &[Cid], archived: bool) -> Result<Vec<ArchivedBlock>> {
+        self.check_owner(bucket)?;
+        let pack = self.build(cids, archived).await?;
+        self.store(bucket, pack).await
+    }
+
+    async fn build(&self, cids: &mut &[Cid], archived: bool) -> Result<NewPack> {
         let (mut pack, limit) = (NewPack::new(random::u64()), self.options.buffer_bytes());
         pack.car.reserve(limit as usize + MAX_BLOCK_BYTES);
         while pack.weight() < limit
@@ -55,33 +88,50 @@ impl Tiers {
             }
             tokio::task::consume_budget().await;
         }
-        self.upload(bucket, Car::Built(pack.car), &pack.stubs).await?;
-        self.blocks().replace_by_stubs(&pack.stubs).await?;
+        Ok(pack)
+    }
+
+    async fn store(&self, bucket: &Bucket, pack: NewPack) -> Result<Vec<ArchivedBlock>> {
+        if !pack.stubs.is_empty() {
+            self.upload(bucket, Car::Built(pack.car), &pack.stubs).await?;
+            self.blocks().replace_by_stubs(&pack.stubs).await?;
+            self.advance(bucket).await?;
+        }
         Ok(pack.stubs)
     }
 
     /// Creates the pack that `stubs` list in their order. Only when it has returned may they be written.
     pub(super) async fn upload(&self, bucket: &Bucket, car: Car<'_>, stubs: &[ArchivedBlock]) -> Result<()> {
-        let Some(last) = stubs.last() else { return Ok(()) };
-        self.purge(bucket).await?;
-        let (id, bytes) = (last.at.pack, u64::from(last.at.offset) + u64::from(last.size));
-        let data_bytes = stubs.iter().map(|stub| u64::from(stub.size)).sum();
-        let row = Pack { tier: bucket.spec.name.clone(), bytes, data_bytes, is_complete: false };
-        self.catalog.set_pack(id, Some(row.clone())).await?;
+        let Some(id) = stubs.first().map(|stub| stub.at.pack) else { return Ok(()) };
+        self.read_owner(bucket).await?;
+        // A bucket that refuses deletions has its alert, and still takes uploads.
+        let _ = self.purge(bucket).await;
+        self.check_owner(bucket)?;
+
+        let row = Pack {
+            tier: bucket.spec.name.clone(),
+            bytes: format::car_bytes(stubs),
+            data_bytes: stubs.iter().map(|stub| u64::from(stub.size)).sum(),
+            is_complete: false,
+            etag: None,
+            index: IndexPlace::Folder,
+        };
+        self.catalog.set_packs(vec![(id, row.clone())]).await?;
+
         match car {
             Car::Built(car) => bucket.put(&car_name(id), car.into()).await?,
             Car::Copied { folder, pack } => bucket.copy(folder, &car_name(pack), &car_name(id)).await?,
         }
-        bucket.confirm(&car_name(id), bytes).await?;
-        bucket.put(&index_name(id), format::encode_index(stubs)).await?;
-        self.catalog.set_pack(id, Some(Pack { is_complete: true, ..row })).await
+        let etag = bucket.confirm(&car_name(id), row.bytes).await?.etag;
+        bucket.put(&row.index.name(id), format::encode_index(stubs)).await?;
+        self.catalog.set_packs(vec![(id, Pack { is_complete: true, etag, ..row })]).await
     }
 
-    /// Moves the archived ones of these blocks to the disk, and adds their packs to `left`.
+    /// Moves the archived ones of these blocks to the disk, and adds their packs to `left`. Lost ones are skipped.
     pub async fn restore(&self, cids: Vec<Cid>, moved: &mut Amount, left: &mut HashSet<u64>) -> Result<()> {
         let load = |cid: Cid| async move {
             let Some(pack) = self.blocks().pack_of(&cid).await? else { return Ok(None) };
-            Result::<_>::Ok(self.blocks().load(&cid).await?.map(|block| (pack, block)))
+            Result::<_>::Ok(self.blocks().load_or_cached(&cid).await?.map(|block| (pack, block)))
         };
         let mut loaded = stream::iter(cids).map(load).buffered(READ_AHEAD).boxed().try_chunks(READ_AHEAD);
         while let Some(some) = loaded.next().await {
@@ -117,14 +167,16 @@ impl Tiers {
     }
 
     /// Deletes the packs without stubs, and returns sparse ones.
-    async fn delete_unused(&self, bucket: &Bucket, only: Option<&HashSet<u64>>) -> Result<HashSet<u64>> {
-        let mut packs = self.catalog.packs(&|pack| pack.tier == bucket.spec.name && pack.is_complete);
+    pub(super) async fn delete_unused(&self, bucket: &Bucket, only: Option<&HashSet<u64>>) -> Result<HashSet<u64>> {
+        let mut packs = self.catalog.complete_packs(bucket);
         packs.retain(|(id, _)| only.is_none_or(|only| only.contains(id)));
         let census = if packs.is_empty() { Default::default() } else { self.blocks().census(HashSet::new()).await? };
         let (mut sparse, mut repacked) = (HashSet::new(), 0);
         for (id, pack) in packs {
             match census.live.get(&id) {
-                None => self.catalog.set_pack(id, Some(Pack { is_complete: false, ..pack })).await?,
+                None => self.catalog.set_packs(vec![(id, Pack { is_complete: false, ..pack })]).await?,
+                // A check moves what is intact of these.
+                Some(_) if self.catalog.damage(id).is_some() => {}
                 Some(live) if live.bytes * 2 < pack.data_bytes && repacked < MAX_REPACKED => {
                     repacked += live.blocks;
                     sparse.insert(id);
@@ -136,14 +188,21 @@ impl Tiers {
         Ok(sparse)
     }
 
-    /// Deletes the objects of incomplete packs. Every upload and deletion passes through here.
+    /// Deletes the objects of incomplete packs. Every deletion of a pack passes through here.
     pub(super) async fn purge(&self, bucket: &Bucket) -> Result<()> {
         self.check_owner(bucket)?;
-        let incomplete = self.catalog.packs(&|pack| pack.tier == bucket.spec.name && !pack.is_complete);
-        for (id, _) in incomplete {
-            bucket.delete(&index_name(id)).await?;
+        let mut incomplete = self.catalog.packs(&|pack| pack.tier == bucket.spec.name && !pack.is_complete);
+        if incomplete.is_empty() {
+            return Ok(());
+        }
+
+        // An object that the server keeps locked does not always come before the others.
+        incomplete.sort_by_cached_key(|_| random::u64());
+        self.advance(bucket).await?;
+        for (id, pack) in incomplete {
+            bucket.delete(&pack.index.name(id)).await?;
             bucket.delete(&car_name(id)).await?;
-            self.catalog.set_pack(id, None).await?;
+            self.catalog.remove_pack(id).await?;
         }
         Ok(())
     }

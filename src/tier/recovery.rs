@@ -1,14 +1,23 @@
 //! What a new node needs from the bucket: the list of pins, and copies of another node's packs.
 
+use std::{collections::BTreeSet, sync::Arc};
+
+use bytes::Bytes;
+
 use super::{
-    Result, Tiers,
+    Depth, Result, Tiers,
     bucket::Bucket,
-    format::{self, PINS, index_name},
+    format::{self, INDEXES, IndexPlace, NewPack, OWNER, PINS, car_name},
+    objects::{Expected, Listing, unless_damaged},
+    ownership::MAX_OWNER_BYTES,
     packs::Car,
 };
 use crate::{
-    base::{HasKind, Kind, PeerId, id_text, random, spawn_blocking},
-    store::{Pin, StoreError, blocks::Amount},
+    base::{Cid, HasKind, Kind, LinkedBlock, PeerId, id_text, random, spawn_blocking},
+    store::{
+        Pin, StoreError,
+        blocks::{Amount, ArchivedBlock},
+    },
 };
 
 /// The result of [`Tiers::adopt`].
@@ -18,73 +27,231 @@ pub(crate) struct Adopted {
     /// The blocks that this node lacked.
     pub added: Amount,
     pub pins: Vec<Pin>,
+    /// Whether content was archived after the list of pins was written.
+    pub is_list_outdated: bool,
     /// Why objects were skipped.
     pub damaged: Vec<String>,
 }
 
 impl Tiers {
-    /// Writes the list of pins to each tier that has packs and another list.
-    pub async fn save_pins(&self, pins: Vec<Pin>) -> Result<()> {
+    /// Writes the list of pins to each tier that has packs and another list. `complete_at` is the value of
+    /// [`Tiers::moves`] before the pins were read; `None` if content was being added, whose root they may lack.
+    pub async fn save_pins(&self, pins: Vec<Pin>, complete_at: Option<u64>) -> Result<()> {
         let list = spawn_blocking(move || format::encode_pins(pins)).await.map_err(|_| StoreError::Closed)?;
-        let (_work, digest, mut result) = (self.work.lock().await, Some(format::digest(&list).to_vec()), Ok(()));
-        for bucket in self.catalog.buckets() {
-            if self.check_owner(&bucket).is_ok()
-                && self.describe(&bucket).packs > 0
-                && self.catalog.saved_pins(&bucket)? != digest
-            {
-                // After a crash the bucket may have either list.
-                self.catalog.set_saved_pins(&bucket, None).await?;
-                match bucket.put(PINS, list.clone()).await {
-                    Ok(()) => self.catalog.set_saved_pins(&bucket, digest.clone()).await?,
-                    failed => result = failed,
-                }
-            }
+
+        let _work = self.work.lock().await;
+        let mut result = Ok(());
+        for bucket in self.buckets_with_lists() {
+            result = result.and(self.save_list(&bucket, &list, complete_at == Some(self.moves())).await);
         }
         result
     }
 
-    /// Takes over the blocks in the folder that begins with `from`, or in the only other one. The packs are copied, as
-    /// their node may still run and delete them. The caller holds [`Blocks::adding`](crate::store::Blocks::adding)
-    /// until it has pinned.
-    pub async fn adopt(&self, tier: &str, from: Option<&str>) -> Result<Adopted> {
-        let _work = self.work.lock().await;
-        let bucket = self.catalog.bucket(Some(tier))?;
-        let mut adopted = Adopted { folder: choose_folder(&bucket, from).await?, ..Adopted::default() };
-        let folder = adopted.folder.clone();
-        let mut names = bucket.list(Some(&folder)).await?;
-        names.retain(|name| format::pack_of_index(name).is_some());
-        names.push(PINS.into());
-        for name in names {
-            let taken = match format::pack_of_index(&name) {
-                Some(pack) => self.adopt_pack(&bucket, &folder, pack, &mut adopted.added).await,
-                None => bucket.get(&folder, PINS, None).await.and_then(|list| {
-                    adopted.pins = format::decode_pins(&list).ok_or_else(|| damaged(&folder, PINS))?;
-                    Ok(())
-                }),
-            };
-            match taken {
-                Err(error) if error.kind() == Kind::Corrupt => adopted.damaged.push(error.to_string()),
-                taken => taken?,
-            }
-        }
-        Ok(adopted)
+    /// Whether a tier lacks its list of pins, or has packs that are newer.
+    pub fn needs_list(&self) -> bool {
+        self.buckets_with_lists().iter().any(|bucket| {
+            matches!(self.catalog.saved_pins(bucket), Ok(None))
+                || self.catalog.ownership(bucket).is_ok_and(|own| own.generation.is_list_outdated)
+        })
     }
 
-    async fn adopt_pack(&self, bucket: &Bucket, folder: &str, pack: u64, added: &mut Amount) -> Result<()> {
-        let index = bucket.get(folder, &index_name(pack), None).await?;
-        let stubs = format::decode_index(&index, random::u64()).ok_or_else(|| damaged(folder, &index_name(pack)))?;
-        let lacking = Vec::from_iter(stubs.iter().filter(|stub| self.blocks().claim(&stub.cid).is_none()).cloned());
-        if !lacking.is_empty() {
-            self.upload(bucket, Car::Copied { folder, pack }, &stubs).await?;
-            self.blocks().put_stubs(&lacking).await?;
-            lacking.iter().for_each(|stub| added.count(stub.size));
+    fn buckets_with_lists(&self) -> Vec<Arc<Bucket>> {
+        let mut buckets = self.catalog.buckets();
+        buckets.retain(|bucket| self.catalog.has_packs(bucket) && self.check_owner(bucket).is_ok());
+        buckets
+    }
+
+    async fn save_list(&self, bucket: &Bucket, list: &Bytes, is_complete: bool) -> Result<()> {
+        let digest = Some(format::digest(list).to_vec());
+        if self.catalog.saved_pins(bucket)? != digest {
+            // Before the generation is raised, so that the write fails if a newer repo has written a list since.
+            let expected = match self.catalog.ownership(bucket)?.conditional_writes {
+                Some(true) => bucket.version_of(PINS).await?,
+                _ => Expected::Any,
+            };
+            self.advance(bucket).await?;
+
+            // After a crash the bucket may have either list.
+            self.catalog.set_saved_pins(bucket, None).await?;
+            if !bucket.put_if(PINS, list.clone(), expected).await?
+                && unless_damaged(bucket.get(&bucket.folder, PINS, None).await)?.as_ref() != Some(list)
+            {
+                let message = format!("{}/{PINS} was changed by another writer; try again", bucket.url());
+                return Err(StoreError::tier(Kind::Busy, message));
+            }
+            self.catalog.set_saved_pins(bucket, digest).await?;
+        }
+
+        if is_complete && self.catalog.ownership(bucket)?.generation.is_list_outdated {
+            self.advance_to(bucket, false).await?;
         }
         Ok(())
     }
+
+    /// Takes over the blocks in the folder that begins with `from`, or in the only other one, and passes each of its
+    /// CIDs to `on_block`. The packs are copied, as their node may still run and delete them. The caller holds
+    /// [`Blocks::adding`](crate::store::Blocks::adding) until it has pinned.
+    pub async fn adopt(
+        &self,
+        tier: &str,
+        from: Option<&str>,
+        on_block: &mut (dyn FnMut(&Cid) + Send),
+    ) -> Result<Adopted> {
+        let folder = self.prepare_recovery(tier, from).await?;
+
+        // Blocks whose packs are gone have to count as lacking.
+        if let Some(failure) = self.check(Depth::Requested(0.0)).await.failures.pop() {
+            return Err(failure);
+        }
+
+        let _work = self.work.lock().await;
+        let bucket = self.catalog.bucket(Some(tier))?;
+        self.check_owner(&bucket)?;
+        let mut adoption = Adoption {
+            tiers: self,
+            listing: bucket.objects(&folder).await?,
+            bucket: &bucket,
+            on_block,
+            adopted: Adopted { folder, ..Adopted::default() },
+        };
+        adoption.take_packs().await?;
+        adoption.take_list().await?;
+
+        self.note_move();
+        Ok(adoption.adopted)
+    }
+
+    /// Returns the folder to recover from. A repo that no longer owns its folder recovers from that, into a new one.
+    async fn prepare_recovery(&self, tier: &str, from: Option<&str>) -> Result<String> {
+        let _work = self.work.lock().await;
+        let bucket = self.catalog.bucket(Some(tier))?;
+        self.read_owner(&bucket).await?;
+
+        if self.check_owner(&bucket).is_err() && from.is_none_or(|from| bucket.folder.starts_with(from)) {
+            self.move_to_new_folder(&bucket).await?;
+            return Ok(bucket.folder.clone());
+        }
+        choose_folder(&bucket, from).await
+    }
+}
+
+struct Adoption<'a> {
+    tiers: &'a Tiers,
+    bucket: &'a Bucket,
+    /// The objects of the folder that is recovered.
+    listing: Listing,
+    on_block: &'a mut (dyn FnMut(&Cid) + Send),
+    adopted: Adopted,
+}
+
+impl Adoption<'_> {
+    async fn take_list(&mut self) -> Result<()> {
+        let folder = &self.adopted.folder;
+        let owner = unless_damaged(self.bucket.get(folder, OWNER, Some(0..MAX_OWNER_BYTES)).await)?;
+        let list = unless_damaged(self.bucket.get(folder, PINS, None).await)?;
+
+        match list.and_then(|list| format::decode_pins(&list)) {
+            Some(pins) => self.adopted.pins = pins,
+            None => self.adopted.damaged.push(format!("the list of pins, {folder}/{PINS}, is missing or damaged")),
+        }
+
+        // Earlier releases wrote no generation.
+        let generation = owner.and_then(|owner| format::decode_owner(&owner));
+        self.adopted.is_list_outdated = generation.map_or(self.adopted.pins.is_empty(), |found| found.is_list_outdated);
+        Ok(())
+    }
+
+    async fn take_packs(&mut self) -> Result<()> {
+        let indexes = self.bucket.objects(&format!("{}/{INDEXES}", self.adopted.folder)).await?;
+        let stored: BTreeSet<u64> = self.listing.keys().filter_map(|name| format::pack_of_car(name)).collect();
+        let indexed: BTreeSet<u64> =
+            self.listing.keys().chain(indexes.keys()).filter_map(|name| format::pack_of_index(name)).collect();
+
+        // Missing packs come last: they are no loss if others have their blocks.
+        let packs: Vec<u64> = stored.iter().chain(indexed.difference(&stored)).copied().collect();
+        for pack in packs {
+            match self.take_pack(pack).await {
+                Err(error) if error.kind() == Kind::Corrupt => self.adopted.damaged.push(error.to_string()),
+                taken => taken?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn take_pack(&mut self, pack: u64) -> Result<()> {
+        let blocks = self.tiers.blocks();
+        let name = IndexPlace::of(pack, |name| self.listing.contains_key(name)).name(pack);
+        let index = unless_damaged(self.bucket.get(&self.adopted.folder, &name, None).await)?;
+        let Some(stubs) = index.and_then(|index| format::decode_index(&index, random::u64())) else {
+            return self.take_by_reading(pack, None).await;
+        };
+
+        stubs.iter().for_each(|stub| (self.on_block)(&stub.cid));
+        let lacking: Vec<_> = stubs.iter().filter(|stub| blocks.claim(&stub.cid).is_none()).cloned().collect();
+        if lacking.is_empty() {
+            return Ok(());
+        }
+
+        // A block that this node has found damaged may have come from this very object.
+        let has_its_size =
+            self.listing.get(&car_name(pack)).is_some_and(|found| found.bytes == format::car_bytes(&stubs));
+        if !has_its_size || lacking.iter().any(|stub| blocks.is_broken(&stub.cid)) {
+            return self.take_by_reading(pack, Some(lacking)).await;
+        }
+
+        self.tiers.upload(self.bucket, Car::Copied { folder: &self.adopted.folder, pack }, &stubs).await?;
+        self.put_stubs(&lacking).await
+    }
+
+    /// Downloads a pack, and archives its intact blocks anew: the `wanted` ones, or without an index all.
+    async fn take_by_reading(&mut self, pack: u64, wanted: Option<Vec<ArchivedBlock>>) -> Result<()> {
+        let car = self.bucket.get(&self.adopted.folder, &car_name(pack), None).await?;
+        let extract = move || match wanted {
+            Some(stubs) => intact_of(&car, stubs),
+            None => format::read_car(car),
+        };
+        let (intact, is_whole) = spawn_blocking(extract).await.map_err(|_| StoreError::Closed)?;
+
+        let mut new = NewPack::new(random::u64());
+        for found in intact {
+            (self.on_block)(found.block.cid());
+            if self.tiers.blocks().claim(found.block.cid()).is_none() {
+                new.push(found);
+            }
+        }
+        if !new.stubs.is_empty() {
+            self.tiers.upload(self.bucket, Car::Built(new.car), &new.stubs).await?;
+            self.put_stubs(&new.stubs).await?;
+        }
+
+        if !is_whole {
+            let object = format!("{}/{}", self.adopted.folder, car_name(pack));
+            self.adopted.damaged.push(format!("the object {object} is damaged; its intact blocks were recovered"));
+        }
+        Ok(())
+    }
+
+    async fn put_stubs(&mut self, stubs: &[ArchivedBlock]) -> Result<()> {
+        self.tiers.blocks().put_stubs(stubs).await?;
+        stubs.iter().for_each(|stub| self.adopted.added.count(stub.size));
+        self.tiers.advance_to(self.bucket, true).await
+    }
+}
+
+/// The intact ones of these blocks, and whether all are.
+fn intact_of(car: &Bytes, stubs: Vec<ArchivedBlock>) -> (Vec<LinkedBlock>, bool) {
+    let count = stubs.len();
+    let read = |stub: ArchivedBlock| {
+        Some(LinkedBlock { block: format::block_at(car, stub.cid, stub.at.offset, stub.size)?, links: stub.links })
+    };
+
+    let intact: Vec<_> = stubs.into_iter().filter_map(read).collect();
+    let is_whole = intact.len() == count;
+    (intact, is_whole)
 }
 
 async fn choose_folder(bucket: &Bucket, from: Option<&str>) -> Result<String> {
-    let mut all = bucket.list(None).await?;
+    let mut all = bucket.folders().await?;
     all.retain(|folder| folder.split_once('-').is_some_and(|(peer, _)| id_text::decode::<PeerId>(peer).is_ok()));
     let fits = |folder: &&String| from.map_or(**folder != bucket.folder, |from| folder.starts_with(from));
     let url = &bucket.spec.url;
@@ -95,11 +262,7 @@ async fn choose_folder(bucket: &Bucket, from: Option<&str>) -> Result<String> {
         }
         _ => Err(StoreError::tier(
             Kind::Invalid,
-            format!("name one of the folders in {url} by --from: {}", all.join(", ")),
+            format!("name one of the folders in {url} by --from: {}; this node's is {}", all.join(", "), bucket.folder),
         )),
     }
-}
-
-fn damaged(folder: &str, name: &str) -> StoreError {
-    StoreError::tier(Kind::Corrupt, format!("the object {folder}/{name} is damaged"))
 }

@@ -25,6 +25,7 @@ const ELSEWHERE: &[&str] = &[
     "routing provide",
     "tier add",
     "tier archive",
+    "tier check",
     "tier restore",
     "tier recover",
     "tier rm",

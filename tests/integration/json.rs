@@ -244,6 +244,7 @@ fn tiers(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     }
     server.objects().retain(|name, _| !name.ends_with(".car"));
     daemon.fails(&["--offline", "cat", &cid]);
+    run("tier check", &[]);
     run("tier recover", &["cold", "--from", &daemon.peer]);
     for command in ["tier ls", "tier status", "cache stats", "cache clear"] {
         run(command, &[]);

@@ -1,7 +1,7 @@
 //! The disk cache, and archived blocks in the repo. `tests/rigs/tier.py` has the faults of a real S3 server.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
 };
@@ -252,7 +252,7 @@ fn wrong_input_is_refused_with_its_remedy() {
 }
 
 #[test]
-fn a_copied_repo_changes_the_bucket_only_after_it_has_taken_over() {
+fn a_copied_repo_never_changes_the_objects_of_its_original() {
     let (folder, server, data) = (tempfile::tempdir().unwrap(), Server::start(), content(9, 64));
     let (original, copied) = (start(&folder.path().join("original"), ""), folder.path().join("copy"));
     add_tier(&original, &server);
@@ -267,5 +267,60 @@ fn a_copied_repo_changes_the_bucket_only_after_it_has_taken_over() {
     assert!(copy.fails(&["tier", "archive", &add(&copy, b"new", &[])]).contains("repeat 'ipfs-kit tier add'"));
     add_tier(&copy, &server);
     copy.ok(&["repo", "gc"]);
-    assert!(!server.objects().keys().any(|name| name.ends_with(".car")));
+    copy.ok(&["tier", "archive", "--all"]);
+    let after = server.objects().clone();
+    assert!(before.iter().all(|(name, data)| after.get(name) == Some(data)), "the original's objects have changed");
+    assert_eq!(packs(&server).len(), 2);
+}
+
+fn packs(server: &Server) -> Vec<String> {
+    server.objects().keys().filter(|name| name.ends_with(".car")).cloned().collect()
+}
+
+/// Files that share blocks, in packs that are deleted or changed.
+#[test]
+fn a_check_names_exactly_the_unreadable_pins_and_adding_them_repairs() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start();
+    let mut random = Random::new();
+    let settings = "cache.memory_size: 0";
+    let mut daemon = start(&folder.path().join("repo"), settings);
+    add_tier(&daemon, &server);
+
+    let mut pinned = BTreeMap::new();
+    for _ in 0..5 {
+        for _ in 0..2 {
+            let data = content(random.below(3), 1 + random.below(60));
+            pinned.insert(add(&daemon, &data, &["--chunker=size-8192"]), data);
+        }
+        daemon.ok(&["tier", "archive", "--all"]);
+
+        // While the daemon is down, so that its own repairs delete no pack meanwhile.
+        let repo = daemon.kill();
+        let names = packs(&server);
+        let name = &names[random.below(names.len() as u64) as usize];
+        let mut car = server.objects().remove(name).unwrap().to_vec();
+        if random.below(2) == 0 {
+            let at = random.below(car.len() as u64) as usize;
+            car[at] ^= 1;
+            server.objects().insert(name.clone(), car.into());
+        }
+        daemon = start(&repo, settings);
+
+        let checked = daemon.run(&["tier", "check", "--read-data", "100"]);
+        let report = String::from_utf8(checked.stdout).unwrap();
+        let mut lost = pinned.clone();
+        lost.retain(|cid, data| daemon.run(&["--offline", "cat", cid]).stdout != *data);
+        let named: BTreeSet<&str> = report.lines().filter_map(|line| line.strip_prefix("affected ")).collect();
+        assert_eq!(named, lost.keys().map(String::as_str).collect(), "{report}");
+        assert_eq!(checked.status.success(), lost.is_empty(), "{report}");
+
+        daemon = start(&daemon.kill(), settings);
+        assert_eq!(daemon.json(&["tier", "status"])["lost_blocks"] == 0, lost.is_empty());
+        for data in lost.values() {
+            add(&daemon, data, &["--chunker=size-8192"]);
+        }
+        daemon.ok(&["pin", "verify"]);
+        daemon.ok(&["tier", "check"]);
+    }
 }

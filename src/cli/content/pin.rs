@@ -81,7 +81,7 @@ Examples:
     },
     /// Check that all kept content, or the given DAGs, is complete and undamaged
     #[command(after_help = json_help::<Listing<VerifiedPin>>(
-        "Reads and hashes every block, without the network. The given DAGs need not be pinned.
+        "Reads and hashes every block, archived ones too, without asking peers. The given DAGs need not be pinned.
 The exit code is 1 when something is broken.
 
 Examples:
@@ -275,6 +275,14 @@ async fn verify(paths: &[String], context: &Context) -> Result<(), Failure> {
     listing.end()?;
     node.close().await;
     outcome?;
+
+    if paths.is_empty() {
+        context.note("did not read direct pins, the files tree, unpinned blocks, or copies on other members");
+    }
+    if broken > 0 {
+        context.note("did not read the blocks below those that are missing or damaged");
+    }
+
     let of = if paths.is_empty() { "recursive pins" } else { "DAGs named" };
     match broken {
         0 => Ok(()),

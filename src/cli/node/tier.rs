@@ -8,7 +8,9 @@ use crate::{
     cli::{Context, Failure, Need, json_help, output::bytes, reach},
     http::{
         Client,
-        rest::tier::{BlockTotal, MoveContent, RecoverTier, RemoveTier, TierList, TierRecovery, TierStatus},
+        rest::tier::{
+            BlockTotal, CheckTiers, MoveContent, RecoverTier, RemoveTier, TierCheck, TierList, TierRecovery, TierStatus,
+        },
     },
     tier::{Tier, TierSpec},
 };
@@ -59,6 +61,19 @@ Examples:
         /// Count only the blocks of this content
         cid: Option<String>,
     },
+    /// Compare the buckets with what they should have, and name the pins that have lost blocks
+    #[command(after_help = json_help::<TierCheck>("Blocks of missing or damaged packs count as absent from then on, so that an add, an import or the
+cluster stores them again. The intact blocks of a damaged pack are moved to a new one. The exit code
+is 1 if damage remains or a tier could not be checked.
+
+Examples:
+  ipfs-kit tier check
+  ipfs-kit tier check --read-data 10"))]
+    Check {
+        /// Also download and hash this share of the packs, chosen at random
+        #[arg(long, value_name = "PERCENT", value_parser = percent, default_value = "0")]
+        read_data: f64,
+    },
     /// Move content from the disk to a tier
     #[command(after_help = json_help::<BlockTotal>("It pins nothing: 'repo gc' removes unpinned content from a tier too.
 
@@ -78,7 +93,8 @@ Examples:
     Restore(Selection),
     /// Take over the content and pins that a lost node has archived
     #[command(after_help = json_help::<TierRecovery>("The server copies the objects, and the old folder stays as it is. With this node's own peer ID,
-it brings back archived blocks that a damaged repo has lost.
+it brings back archived blocks that a damaged repo has lost. A repo that was restored from a snapshot
+recovers its own newer content. The exit code is 1 if anything is missing.
 
 Examples:
   ipfs-kit tier recover cold"))]
@@ -121,9 +137,7 @@ pub async fn run(args: TierArgs, context: &Context) -> Result<(), Failure> {
 async fn call(command: TierCommand, client: &Client, context: &Context) -> Result<(), Failure> {
     match command {
         TierCommand::Add { name, url, endpoint, region, credentials_file } => {
-            let tier: Tier =
-                client.post_json("/api/v1/tiers", &TierSpec { name, url, endpoint, region, credentials_file }).await?;
-            context.show(&tier, || format!("added {}", line(&tier)))
+            add(&TierSpec { name, url, endpoint, region, credentials_file }, client, context).await
         }
         TierCommand::Ls => {
             let listed: TierList = client.get_json("/api/v1/tiers", &[]).await?;
@@ -133,6 +147,9 @@ async fn call(command: TierCommand, client: &Client, context: &Context) -> Resul
             let query = cid.as_deref().map(|cid| ("arg", cid));
             let status: TierStatus = client.get_json("/api/v1/tiers/status", query.as_slice()).await?;
             context.show(&status, || summary(&status))
+        }
+        TierCommand::Check { read_data } => {
+            report_check(&client.post_json("/api/v1/tiers/check", &CheckTiers { read_data }).await?, context)
         }
         TierCommand::Archive { content: Selection { cids, all }, tier } => {
             let moved: BlockTotal = client.post_json("/api/v1/tiers/archive", &MoveContent { cids, all, tier }).await?;
@@ -153,11 +170,38 @@ async fn call(command: TierCommand, client: &Client, context: &Context) -> Resul
     }
 }
 
+async fn add(spec: &TierSpec, client: &Client, context: &Context) -> Result<(), Failure> {
+    let before: TierList = client.get_json("/api/v1/tiers", &[]).await?;
+    let tier: Tier = client.post_json("/api/v1/tiers", spec).await?;
+    context.show(&tier, || format!("added {}", line(&tier)))?;
+
+    if let Some(old) = before.tiers.iter().find(|old| old.spec.name == spec.name && old.folder != tier.folder) {
+        context.note(&format!(
+            "this repo is a copy, so its packs were copied to a new folder; delete the folder {} once the original is gone for good",
+            old.folder
+        ));
+    }
+    if tier.conditional_writes == Some(false) {
+        context.note("this server has no conditional writes: two clones of this repo that write at the same moment may not notice each other");
+    }
+
+    let status: TierStatus = client.get_json("/api/v1/tiers/status", &[]).await?;
+    for alert in status.alerts.iter().filter(|alert| alert.tier == spec.name) {
+        context.note(&format!("warning: {}", alert.message));
+    }
+    Ok(())
+}
+
+fn percent(text: &str) -> Result<f64, &'static str> {
+    let number = text.strip_suffix('%').unwrap_or(text).parse().ok();
+    number.filter(|number| (0.0..=100.0).contains(number)).ok_or("expected a number from 0 to 100")
+}
+
 fn amount(blocks: u64, size: u64) -> String {
     format!("{blocks} block(s), {}", bytes(size))
 }
 
-fn line(Tier { spec, folder, packs, bytes: size }: &Tier) -> String {
+fn line(Tier { spec, folder, packs, bytes: size, .. }: &Tier) -> String {
     format!("{}  {}/{folder}  {packs} pack(s), {}", spec.name, spec.url.trim_end_matches('/'), bytes(*size))
 }
 
@@ -167,20 +211,68 @@ fn summary(status: &TierStatus) -> String {
         format!("archived  {}", amount(status.archived_blocks, status.archived_bytes)),
         format!("requests  {}", status.requests),
     ];
+    lines.extend((status.lost_blocks > 0).then(|| format!("lost      {} block(s)", status.lost_blocks)));
     lines.extend(status.alerts.iter().map(|alert| format!("alert     {}: {}", alert.name, alert.message)));
     lines.join("\n")
+}
+
+fn report_check(done: &TierCheck, context: &Context) -> Result<(), Failure> {
+    let mut lines = vec![format!(
+        "checked {} pack(s) in {} request(s); read the data of {} ({})",
+        done.packs,
+        done.requests,
+        done.read_packs,
+        bytes(done.read_bytes)
+    )];
+    lines.extend(done.repaired.iter().map(|repair| format!("repaired: {repair}")));
+    lines.extend(
+        done.damaged.iter().map(|pack| format!("damaged {}: {}; {} block(s)", pack.object, pack.reason, pack.blocks)),
+    );
+    lines.extend(done.affected.iter().map(|pin| pin.describe("affected")));
+    context.show(done, || lines.join("\n"))?;
+
+    let mut failures = done.problems.clone();
+    if !done.affected.is_empty() {
+        failures.push(format!(
+            "{} pin(s) have lost blocks; put the objects back, add or import the content again, or run 'ipfs-kit repo \
+             verify --heal' while a peer has it. A cluster repairs its copies by itself",
+            done.affected.len()
+        ));
+    } else if !done.damaged.is_empty() {
+        failures.push("only unpinned content has lost blocks; 'ipfs-kit repo gc' removes it".into());
+    }
+    if failures.is_empty() { Ok(()) } else { Err(Failure::new(failures.join("\n"))) }
 }
 
 fn report(done: &TierRecovery, context: &Context) -> Result<(), Failure> {
     let mut lines =
         vec![format!("recovered {} pin(s) and {} from {}", done.pins, amount(done.blocks, done.bytes), done.folder)];
-    lines.extend(done.incomplete.iter().map(|cid| format!("incomplete {cid}")));
+    lines.extend(done.missing.iter().map(|pin| pin.describe("incomplete")));
+    // Earlier releases name only the roots.
+    lines.extend(done.incomplete.iter().skip(done.missing.len()).map(|cid| format!("incomplete {cid}")));
     lines.extend(done.damaged.iter().map(|reason| format!("skipped: {reason}")));
-    context.show(done, || lines.join("\n"))?;
-    if done.incomplete.is_empty() && done.damaged.is_empty() {
-        return Ok(());
+    if done.unlisted_blocks > 0 {
+        lines.push(format!(
+            "{} block(s) belong to no listed pin, and garbage collection removes them",
+            done.unlisted_blocks
+        ));
     }
-    Err(Failure::new(
-        "the bucket does not have everything; 'ipfs-kit pin add CID' fetches the rest of a pin from peers",
-    ))
+    context.show(done, || lines.join("\n"))?;
+    context
+        .note("copied packs were not read; run 'ipfs-kit tier check --read-data 100' before you delete the old folder");
+
+    let mut failures = Vec::new();
+    if !done.incomplete.is_empty() || !done.damaged.is_empty() {
+        failures.push(
+            "the bucket does not have everything. What can be reached of an incomplete pin is kept until 'ipfs-kit pin rm \
+             CID'; 'ipfs-kit pin add CID' fetches the rest from peers",
+        );
+    }
+    if done.is_list_outdated {
+        failures.push(
+            "the list of pins is older than the newest pack, so the latest pins may be missing; keep the old folder, and \
+             'ipfs-kit pin add' those whose CIDs you know",
+        );
+    }
+    if failures.is_empty() { Ok(()) } else { Err(Failure::new(failures.join("\n"))) }
 }

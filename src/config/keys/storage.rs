@@ -105,6 +105,13 @@ pub(super) const KEYS: &[Key] = &[
     )
     .unset("none"),
     Key::new(
+        "tier.check_interval",
+        "IPFS_KIT_TIER_CHECK_INTERVAL",
+        Shape::Time { min_ms: SECOND_MS, max_ms: 365 * 24 * HOUR_MS, zero: false },
+        "pause between two comparisons of a bucket's listing with the packs that it should have",
+    )
+    .default(|| Value::Time(crate::tier::TierOptions::CHECK_INTERVAL)),
+    Key::new(
         "tier.metadata_service",
         "IPFS_KIT_TIER_METADATA_SERVICE",
         Shape::Text("a URL"),

@@ -40,6 +40,7 @@ impl Content {
             source: self.source(Cid::default()).offline(),
             roots: pins.iter().rev().map(|pin| (pin.cid, pin.kind)).collect(),
             walk: LinkWalk::new(Repeats::SkipVisited),
+            skips_missing: false,
         }
     }
 }
@@ -50,9 +51,15 @@ pub(crate) struct PinnedBlocks {
     /// The next one is last.
     roots: Vec<(Cid, PinKind)>,
     walk: LinkWalk,
+    skips_missing: bool,
 }
 
 impl PinnedBlocks {
+    /// The same walk, in which a missing block is listed as one without links.
+    pub(crate) fn skipping_missing(self) -> Self {
+        PinnedBlocks { skips_missing: true, ..self }
+    }
+
     /// The next blocks. A missing one is an error.
     pub(crate) async fn next_page(&mut self) -> Result<Option<Vec<Cid>>, ContentError> {
         let mut page = Vec::new();
@@ -76,15 +83,16 @@ impl PinnedBlocks {
 
     async fn links(&self, cid: &Cid) -> Result<Vec<Cid>, ContentError> {
         if self.source.blocks.is_broken(cid) {
-            // The object may be back; if not, the error names it.
-            self.source.get_uncached(cid).await?;
+            return Ok(self.source.blocks.recorded_links(cid).await?);
         }
 
-        self.source.links(cid).await.map_err(|error| match error {
-            ContentError::NotFoundOffline { cid } => {
-                StoreError::tier(Kind::NotFound, format!("this node lacks {cid}; 'ipfs-kit pin add' fetches it")).into()
+        match self.source.links(cid).await {
+            Err(ContentError::NotFoundOffline { .. }) if self.skips_missing => Ok(Vec::new()),
+            Err(ContentError::NotFoundOffline { cid }) => {
+                Err(StoreError::tier(Kind::NotFound, format!("this node lacks {cid}; 'ipfs-kit pin add' fetches it"))
+                    .into())
             }
-            error => error,
-        })
+            links => links,
+        }
     }
 }

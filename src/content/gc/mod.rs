@@ -25,6 +25,7 @@ use tokio::{
     },
 };
 
+pub(crate) use self::cold::PinnedBlocks;
 use super::{
     Content, ContentError, PinEntry,
     block_source::{BlockSource, channel_stream, empty_dir, stream_closed},

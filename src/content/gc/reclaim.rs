@@ -13,6 +13,7 @@ use crate::{
     content::{
         CidSet, Content, ContentError,
         block_source::stream_closed,
+        by_hash,
         links::{StoredBlocks, is_invalid_block},
     },
     store::{
@@ -81,7 +82,8 @@ impl Content {
             let mut gone = Vec::new();
             for row in self.repo.pins().listed(list).await? {
                 let is_inline_leaf = row.root.hash().code() == 0 && row.root.codec() == Codec::Raw.code();
-                if is_inline_leaf || !self.repo.blocks().has(&row.root).await? {
+                let has_record = self.repo.blocks().is_archived(&row.root) || self.repo.blocks().has(&row.root).await?;
+                if is_inline_leaf || !has_record {
                     gone.push(row);
                 }
             }
@@ -162,7 +164,7 @@ impl ReclaimRun {
     /// The stored blocks of these DAGs that are not marked, each after a block that links to it.
     async fn unmarked_below(&self, collection: &mut Collection, rows: &[ListedRoot]) -> Result<Vec<Cid>, ContentError> {
         let mut found = Vec::new();
-        let mut walk = StoredBlocks::new(&self.content).ignoring(is_invalid_block);
+        let mut walk = StoredBlocks::new(&self.content).through_broken().ignoring(is_invalid_block);
         rows.iter().for_each(|row| walk.add_root(row.root));
 
         while let Some(block) = walk.next().await? {
@@ -177,7 +179,6 @@ impl ReclaimRun {
 
     fn sweep(&self, collection: &mut Collection, mut candidates: Vec<Cid>) -> Result<usize, ContentError> {
         // Unlisted content, such as that of earlier releases, keeps the blocks that it shares.
-        let by_hash = |cid: &Cid| Cid::new_v1(Codec::Raw.code(), *cid.hash());
         let mut released = CidSet::default();
         for cid in &candidates {
             released.insert(&by_hash(cid));

@@ -22,6 +22,7 @@ pub(crate) struct StoredBlocks {
     source: BlockSource,
     walk: LinkWalk,
     stores_cached: bool,
+    passes_broken: bool,
     is_ignored: fn(&ContentError) -> bool,
 }
 
@@ -41,6 +42,7 @@ impl StoredBlocks {
             source: content.source(Cid::default()).offline(),
             walk: LinkWalk::new(Repeats::SkipQueued),
             stores_cached: false,
+            passes_broken: false,
             is_ignored: |_| false,
         }
     }
@@ -48,6 +50,11 @@ impl StoredBlocks {
     /// The same walk, which copies blocks from the disk cache to the repo instead of reporting them as missing.
     pub(crate) fn storing_cached(self) -> Self {
         StoredBlocks { stores_cached: true, ..self }
+    }
+
+    /// The same walk, in which the stub of a lost block counts as a stored block of size 0, with its links.
+    pub(crate) fn through_broken(self) -> Self {
+        StoredBlocks { passes_broken: true, ..self }
     }
 
     /// The same walk, in which a block has no links if reading them fails with such an error.
@@ -73,6 +80,10 @@ impl StoredBlocks {
     /// Reads one block, without following its links.
     pub(crate) async fn read(&self, cid: Cid) -> Result<StoredBlock, ContentError> {
         let blocks = &self.source.blocks;
+        if self.passes_broken && blocks.is_broken(&cid) {
+            return Ok(StoredBlock { cid, size: Some(0), links: blocks.recorded_links(&cid).await? });
+        }
+
         let size = if self.stores_cached { blocks.served_size(&cid).await } else { blocks.size(&cid).await? };
         let without_links = |size| StoredBlock { cid, size, links: Vec::new() };
         if size.is_none() {

@@ -377,7 +377,12 @@ impl ExportFolder {
         let sections = batches(read_stream(file)).map_ok(|batch| async move {
             let count = batch.sections.len();
             // Blocks stored before an interruption are not hashed again.
-            let new: Vec<_> = batch.sections.into_iter().filter(|s| blocks.claim(&s.cid).is_none()).collect();
+            let mut new = Vec::new();
+            for section in batch.sections {
+                if blocks.is_in_doubt(&section.cid).await? || blocks.claim(&section.cid).is_none() {
+                    new.push(section);
+                }
+            }
             let here = count - new.len();
             let (valid, bad) =
                 crate::base::spawn_blocking(move || verify_all(new)).await.map_err(ContentError::joined)?;

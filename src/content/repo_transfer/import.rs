@@ -85,6 +85,7 @@ impl Importer {
         if let Some(root) = &root {
             self.check_files_target(root, &files).await?;
         }
+        self.content.repo().blocks().check_archive().await;
         for left in self.origin.left().await? {
             self.report_skipped(left).await?;
         }
@@ -124,12 +125,21 @@ impl Importer {
     /// Imports a batch of pins: their blocks, one sync, then the pins.
     async fn pins(&mut self, page: Vec<Pin>) -> Result<(), ContentError> {
         let mut new = Vec::with_capacity(page.len());
+        let mut known = Vec::new();
         for pin in page {
-            match self.merge_pin(pin)? {
-                Some(pin) => new.push(pin),
-                None => drop(self.counts.0.pins_here.fetch_add(1, Ordering::Relaxed)),
+            match self.merge_pin(pin.clone())? {
+                Some(merged) => new.push(merged),
+                None => known.push(pin),
             }
         }
+
+        // A tier may have lost blocks of the pins that are here already.
+        let (known, unrepaired) = match self.content.repo().blocks().has_archive() {
+            true => self.blocks_of(known).await?,
+            false => (known, Vec::new()),
+        };
+        self.counts.0.pins_here.fetch_add(known.len() as u64, Ordering::Relaxed);
+
         let kept = self.content.repo().pins().clone();
         // Protects the blocks of these pins from running garbage collections.
         let _under_way: Vec<_> = new.iter().map(|pin| kept.under_way(&pin.cid)).collect();
@@ -151,7 +161,7 @@ impl Importer {
         while added.try_next().await?.is_some() {
             self.counts.0.pins_brought.fetch_add(1, Ordering::Relaxed);
         }
-        for (pin, failure) in incomplete {
+        for (pin, failure) in incomplete.into_iter().chain(unrepaired) {
             let reason = format!("block {}: {}", failure.cid, failure.reason);
             self.report_skipped(Skipped { what: "pin".into(), name: pin.cid.to_string(), reason }).await?;
         }
@@ -227,7 +237,7 @@ impl Importer {
         if let Err(error) = cid::admit(&cid) {
             return Ok(Err(BlockFailure::bad(cid, error)));
         }
-        if blocks.claim(&cid).is_some() {
+        if !blocks.is_in_doubt(&cid).await? && blocks.claim(&cid).is_some() {
             self.counts.0.blocks_here.fetch_add(1, Ordering::Relaxed);
             return Ok(Ok(()));
         }
@@ -326,12 +336,13 @@ async fn copy_and_link(
         return Ok(Err(BlockFailure::bad(cid, error)));
     }
     blocks.claim(&cid);
-    if let Some(links) = blocks.links(&cid).await? {
+    let is_trusted = !blocks.is_in_doubt(&cid).await?;
+    if is_trusted && let Some(links) = blocks.links(&cid).await? {
         counts.0.blocks_here.fetch_add(1, Ordering::Relaxed);
         return Ok(Ok(links));
     }
     // Stored under another codec, or inlined in its CID.
-    if let Some(data) = blocks.get(&cid).await? {
+    if is_trusted && let Some(data) = blocks.get(&cid).await? {
         counts.0.blocks_here.fetch_add(1, Ordering::Relaxed);
         return Ok(dag::links(&cid, &data).map_err(|error| BlockFailure::bad(cid, error)));
     }

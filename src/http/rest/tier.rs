@@ -9,10 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::{Json, doctor::Finding};
 use crate::{
     base::{Cid, cid},
+    content::Incomplete,
     http::{HttpError, Route, Scope, params::Params},
     node::Node,
     store::blocks::Amount,
-    tier::{ALERTS, Tier, TierAlert, TierSpec},
+    tier::{ALERTS, DamagedPack, Tier, TierAlert, TierSpec},
 };
 
 /// This file's rows of the route table.
@@ -24,6 +25,7 @@ pub(super) fn rows() -> Vec<Route> {
         Route::get("/api/v1/tiers/status", Scope::Read, "Show what is archived, and the tiers' alerts", status)
             .arg("Count only the blocks of this CID")
             .optional(),
+        Route::post("/api/v1/tiers/check", Scope::Admin, "Compare the buckets with what they should have", check),
         Route::post("/api/v1/tiers/archive", Scope::Admin, "Move content to a tier", archive),
         Route::post("/api/v1/tiers/restore", Scope::Admin, "Move archived content to the disk", restore),
         Route::post("/api/v1/tiers/recover", Scope::Admin, "Take over a node's content and pins from a tier", recover),
@@ -58,6 +60,9 @@ pub(crate) struct TierStatus {
     pub archived_blocks: u64,
     /// Their bytes
     pub archived_bytes: u64,
+    /// Blocks in missing or damaged packs
+    #[serde(default)]
+    pub lost_blocks: u64,
     /// S3 requests since the node's start
     pub requests: u64,
     /// The open alerts
@@ -112,6 +117,46 @@ pub(crate) struct TierRecovery {
     pub incomplete: Vec<String>,
     /// Why objects were skipped
     pub damaged: Vec<String>,
+    /// What the incomplete pins lack
+    #[serde(default)]
+    pub missing: Vec<Incomplete>,
+    /// Blocks of the folder that no pin leads to; garbage collection removes them
+    #[serde(default)]
+    pub unlisted_blocks: u64,
+    /// Whether these may belong to pins that are newer than the folder's list
+    #[serde(default)]
+    pub is_list_outdated: bool,
+}
+
+/// How much a check reads.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct CheckTiers {
+    /// The share of the packs that is downloaded and hashed, in percent
+    #[serde(default)]
+    #[schemars(range(min = 0, max = 100))]
+    pub read_data: f64,
+}
+
+/// The result of a check.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct TierCheck {
+    /// Packs that were looked for in a listing
+    pub packs: u64,
+    /// Packs whose blocks were hashed
+    pub read_packs: u64,
+    /// Their bytes
+    pub read_bytes: u64,
+    /// S3 requests of the node during the check
+    pub requests: u64,
+    /// The packs whose blocks count as absent
+    pub damaged: Vec<DamagedPack>,
+    /// The kept content that has blocks in them
+    pub affected: Vec<Incomplete>,
+    /// What the check has repaired
+    pub repaired: Vec<String>,
+    /// Why a tier could not be checked or repaired
+    pub problems: Vec<String>,
 }
 
 /// Where reads have found their blocks since the node's start.
@@ -159,7 +204,7 @@ async fn list(State(node): State<Node>) -> Reply<TierList> {
 
 async fn add(State(node): State<Node>, Json(mut spec): Json<TierSpec>) -> Reply<Tier> {
     spec.credentials_file = spec.credentials_file.map(|file| node.repo().dir().join(file));
-    Ok(axum::Json(node.tiering().tiers.add(spec).await?))
+    Ok(axum::Json(node.tiering().add(spec).await?))
 }
 
 async fn remove(State(node): State<Node>, Json(request): Json<RemoveTier>) -> Reply<Tier> {
@@ -174,6 +219,7 @@ async fn status(State(node): State<Node>, params: Params) -> Reply<TierStatus> {
         local_bytes: found.local.bytes,
         archived_blocks: found.archived.blocks,
         archived_bytes: found.archived.bytes,
+        lost_blocks: found.lost_blocks,
         requests: tiers.requests(),
         alerts: tiers.alerts(),
     }))
@@ -188,14 +234,44 @@ async fn restore(State(node): State<Node>, Json(request): Json<MoveContent>) -> 
 }
 
 async fn recover(State(node): State<Node>, Json(request): Json<RecoverTier>) -> Reply<TierRecovery> {
-    let (adopted, incomplete) = node.tiering().recover(&request.name, request.from.as_deref()).await?;
+    let recovered = node.tiering().recover(&request.name, request.from.as_deref()).await?;
+    let adopted = recovered.adopted;
+    let incomplete = recovered.incomplete;
+
     Ok(axum::Json(TierRecovery {
         folder: adopted.folder,
         blocks: adopted.added.blocks,
         bytes: adopted.added.bytes,
         pins: (adopted.pins.len() - incomplete.len()) as u64,
-        incomplete: incomplete.iter().map(Cid::to_string).collect(),
+        incomplete: incomplete.iter().map(|pin| pin.cid.clone()).collect(),
         damaged: adopted.damaged,
+        missing: incomplete,
+        unlisted_blocks: recovered.unlisted_blocks,
+        is_list_outdated: adopted.is_list_outdated && recovered.unlisted_blocks > 0,
+    }))
+}
+
+async fn check(State(node): State<Node>, Json(request): Json<CheckTiers>) -> Reply<TierCheck> {
+    if !(0.0..=100.0).contains(&request.read_data) {
+        return Err(HttpError::invalid("'read_data' is a percentage from 0 to 100"));
+    }
+
+    let tiers = &node.tiering().tiers;
+    let requests_before = tiers.requests();
+    let (checked, affected) = node.tiering().check(request.read_data).await?;
+
+    let mut problems: Vec<String> =
+        checked.failures.iter().chain(&checked.obstacles).map(ToString::to_string).collect();
+    problems.dedup();
+    Ok(axum::Json(TierCheck {
+        packs: checked.packs,
+        read_packs: checked.read_packs,
+        read_bytes: checked.read_bytes,
+        requests: tiers.requests() - requests_before,
+        damaged: tiers.damaged(),
+        affected,
+        repaired: checked.repaired,
+        problems,
     }))
 }
 

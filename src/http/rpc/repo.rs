@@ -91,6 +91,8 @@ struct VerifyCounts {
     damaged: u64,
     mended: u64,
     blocks: u64,
+    /// The blocks whose data is in a tier, and was not read.
+    archived: u64,
 }
 
 /// Verifies all files of the repo, and repairs damaged blocks on request.
@@ -128,7 +130,10 @@ async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Bod
                 counts.mended += u64::from(fault.mended);
                 vec![Ok(fault_line(*fault, text))]
             }
-            Ok(None) => summary(counts, params.trailers),
+            Ok(None) => {
+                counts.archived = node.repo().blocks().archived().blocks;
+                summary(counts, params.trailers)
+            }
         };
         std::future::ready(Some(stream::iter(lines)))
     });
@@ -151,11 +156,19 @@ fn fault_line(fault: Fault, text: CidText) -> VerifyLine {
 /// The last line. It is an error when damage remains, preceded by a normal line for clients without trailers, which
 /// would only see the connection break.
 fn summary(counts: &VerifyCounts, trailers: bool) -> Vec<Result<VerifyLine, HttpError>> {
-    let msg = match (counts.damaged, counts.mended) {
+    let mut msg = match (counts.damaged, counts.mended) {
+        (0, _) if counts.archived > 0 => "verify complete, the blocks on the disk are valid".to_owned(),
         (0, _) => "verify complete, all blocks validated.".to_owned(),
         (damaged, 0) => format!("verify complete, {damaged} blocks or files corrupt"),
         (damaged, mended) => format!("verify complete, {damaged} blocks or files corrupt, {mended} of them mended"),
     };
+    if counts.archived > 0 {
+        msg += &format!(
+            "; did not read {} archived block(s), which 'ipfs-kit tier check --read-data 100' does",
+            counts.archived
+        );
+    }
+
     let failed = (counts.damaged > counts.mended).then(|| Err(HttpError::new(Kind::Corrupt, msg.clone())));
     let line = (failed.is_none() || !trailers).then(|| Ok(VerifyLine { msg, ..VerifyLine::default() }));
     line.into_iter().chain(failed).collect()
@@ -172,7 +185,10 @@ mod tests {
     #[test]
     fn the_summary_is_a_line_for_clients_without_trailers() {
         let shapes = |damaged, mended, trailers| -> Vec<bool> {
-            summary(&VerifyCounts { damaged, mended, blocks: 9 }, trailers).iter().map(Result::is_ok).collect()
+            summary(&VerifyCounts { damaged, mended, blocks: 9, archived: 0 }, trailers)
+                .iter()
+                .map(Result::is_ok)
+                .collect()
         };
         assert_eq!((shapes(0, 0, false), shapes(2, 2, true)), (vec![true], vec![true]));
         assert_eq!((shapes(2, 1, false), shapes(2, 1, true)), (vec![true, false], vec![false]));

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{cluster::Cluster, node::Node};
+use crate::{cluster::Cluster, node::Node, store::pins::OwnerKind};
 
 /// Files and folders of a repo that can be copied as they are.
 const FILES: [(&str, &str); 9] = [
@@ -53,6 +53,10 @@ impl Node {
         if !self.tiering().tiers.list().is_empty() {
             let remedy = "repeat 'ipfs-kit tier add'; the archived blocks are in the export";
             omissions.push(Omission::new("the list of tiers", remedy));
+        }
+        if self.repo().pins().holds_of(OwnerKind::Recovery).is_ok_and(|holds| !holds.is_empty()) {
+            let remedy = "complete them by 'ipfs-kit pin add', or pin the paths that can be read";
+            omissions.push(Omission::new("the incomplete pins of 'tier recover'", remedy));
         }
         omissions
     }

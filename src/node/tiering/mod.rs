@@ -1,6 +1,7 @@
 //! Moves content between the disk and S3 tiers: on request here, and by the watermark in `policy`.
 
 mod policy;
+mod recovery;
 mod upkeep;
 
 use std::{
@@ -9,25 +10,28 @@ use std::{
 };
 
 use data_encoding::HEXLOWER;
-use futures::{TryStreamExt, future::try_join_all};
+use futures::TryStreamExt;
 use tokio::sync::{Mutex, watch};
 
+use self::recovery::SettledRoots;
 use super::Node;
 use crate::{
-    base::{Cid, HasKind, Kind, Tasks},
+    base::{Cid, Kind, Tasks},
     config::Storage,
-    content::{CONCURRENT_PINS, Content, ContentError},
+    content::{Content, ContentError, Incomplete, Lack, PinnedBlocks},
     events::Events,
     store::{
         Blocks, DiskCache, Pin, PinKind, Repo, StoreError,
         blocks::Amount,
         pins::{Hold, Owner, OwnerKind},
     },
-    tier::{Adopted, TierOptions, Tiers},
+    tier::{Checked, Depth, Tier, TierOptions, TierSpec, Tiers},
 };
 
 /// The share of garbage at which a segment is compacted after archiving, in percent.
 const COMPACT_PERCENT: u8 = 25;
+/// The most incomplete roots that an error names.
+const MAX_NAMED_ROOTS: usize = 100;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -36,7 +40,7 @@ pub(crate) struct Tiering {
     /// Offline: nothing is fetched to be moved.
     content: Content,
     /// Held from reading the pins until they are saved, so that no older list replaces a newer one.
-    saving: Arc<Mutex<()>>,
+    settled: Arc<Mutex<SettledRoots>>,
 }
 
 /// Where the blocks of some content are.
@@ -44,6 +48,8 @@ pub(crate) struct Tiering {
 pub(crate) struct Placement {
     pub local: Amount,
     pub archived: Amount,
+    /// The blocks in damaged packs.
+    pub lost_blocks: u64,
     packs: HashSet<u64>,
 }
 
@@ -54,19 +60,19 @@ impl Node {
 }
 
 /// Gives the block store its disk cache and its tiers, before any service reads it.
-pub(super) fn open(repo: &Repo, options: TierOptions, tasks: &Tasks) -> Result<Arc<Tiers>, StoreError> {
+pub(super) async fn open(repo: &Repo, options: TierOptions, tasks: &Tasks) -> Result<Arc<Tiers>, StoreError> {
     if let Some((folder, bytes)) = &options.disk_cache {
         // Other nodes and other programs may use the folder too.
         let cache = DiskCache::open(folder.join(HEXLOWER.encode(&repo.storage_id())), *bytes);
         let what = format!("the folder {} of cache.disk_path", folder.display());
         repo.blocks().set_disk_cache(cache.map_err(|error| StoreError::Invalid { what, reason: error.to_string() })?);
     }
-    Tiers::open(repo, options, tasks)
+    Tiers::open(repo, options, tasks).await
 }
 
 impl Tiering {
     pub(super) fn new(tiers: Arc<Tiers>, content: &Content) -> Self {
-        Tiering { tiers, content: content.offline(), saving: Arc::default() }
+        Tiering { tiers, content: content.offline(), settled: Arc::default() }
     }
 
     /// Only a daemon has `events`. A command without one archives only when its own blocks find no space.
@@ -81,7 +87,7 @@ impl Tiering {
         self.content.repo().blocks()
     }
 
-    /// These DAGs; without any, all that the node keeps, with the files tree if it is complete.
+    /// These DAGs; without any, all that the node keeps, also those that it keeps only in part.
     async fn roots(&self, cids: &[Cid]) -> Result<Vec<Pin>, ContentError> {
         let whole = |cid: Cid| Pin { cid, kind: PinKind::Recursive, name: None };
         if !cids.is_empty() {
@@ -89,34 +95,90 @@ impl Tiering {
         }
         let mut pins = self.content.kept_roots().try_concat().await?;
         if let Some(root) = self.content.repo().files_root()?
-            && self.blocks().has(&root).await?
-            && self.content.has_all_blocks(&root).await?
+            && (self.blocks().is_archived(&root) || self.blocks().has(&root).await?)
         {
             pins.push(Hold::new(Owner::new(OwnerKind::Files, ""), root).to_pin());
         }
+        pins.extend(self.content.repo().pins().holds_of(OwnerKind::Recovery)?.iter().map(Hold::to_pin));
         Ok(pins)
+    }
+
+    /// Adds a tier or changes it, and checks it. What the check finds is in the alerts.
+    pub async fn add(&self, spec: TierSpec) -> Result<Tier, ContentError> {
+        let name = spec.name.clone();
+        Box::pin(self.tiers.add(spec)).await?;
+
+        self.tiers.check(Depth::Requested(0.0)).await;
+        if self.tiers.needs_list() {
+            self.publish().await?;
+        }
+        Ok(self.tiers.get(&name)?)
+    }
+
+    /// Checks all tiers, and reads `percent` of their packs. Also returns the content that has blocks in damaged ones.
+    pub async fn check(&self, percent: f64) -> Result<(Checked, Vec<Incomplete>), ContentError> {
+        self.tiers.require(None)?;
+        let mut checked = self.tiers.check(Depth::Requested(percent)).await;
+
+        if checked.failures.is_empty() && self.tiers.has_packs() {
+            match self.publish().await {
+                Err(ContentError::Store(error)) => checked.obstacles.push(error),
+                published => _ = published?,
+            }
+        }
+
+        let roots = if self.blocks().has_broken() { self.roots(&[]).await? } else { Vec::new() };
+        Ok((checked, Box::pin(self.content.incomplete(&roots, Lack::InDamagedPack)).await?))
+    }
+
+    /// Fails, after what was `done`, with a list of what these DAGs lack.
+    async fn require_complete(&self, roots: &[Pin], done: &str, moved: Amount) -> Result<Amount, ContentError> {
+        let incomplete = Box::pin(self.content.incomplete(roots, Lack::Any)).await?;
+        if incomplete.is_empty() {
+            return Ok(moved);
+        }
+
+        let mut message = format!(
+            "{done} {} block(s), but this node lacks blocks of {} root(s); 'ipfs-kit pin add' fetches them from peers, \
+             and 'ipfs-kit tier check' shows whether the bucket has lost them",
+            moved.blocks,
+            incomplete.len()
+        );
+        for root in incomplete.iter().take(MAX_NAMED_ROOTS) {
+            message = format!("{message}\n{}", root.describe("incomplete"));
+        }
+        Err(StoreError::tier(Kind::NotFound, message).into())
     }
 
     /// Moves DAGs to a tier; without any, all that is pinned.
     pub async fn archive(&self, cids: &[Cid], tier: Option<&str>) -> Result<Amount, ContentError> {
         self.tiers.require(tier)?;
-        let (mut walk, mut moved) = (self.content.blocks_of(&self.roots(cids).await?), Amount::default());
+        let roots = self.roots(cids).await?;
+
+        let mut walk = self.content.blocks_of(&roots).skipping_missing();
+        let mut moved = Amount::default();
         while let Some(page) = walk.next_page().await? {
             let mut rest = &page[..];
             while !rest.is_empty() {
                 Box::pin(self.tiers.archive_pack(tier, &mut rest, &mut moved)).await?;
             }
         }
-        self.save_pins().await?;
+
+        self.publish().await?;
         self.blocks().compact(COMPACT_PERCENT).await?;
-        Ok(moved)
+
+        // The files tree may refer to content that was never fetched.
+        let promised = if cids.is_empty() { self.content.kept_roots().try_concat().await? } else { roots };
+        self.require_complete(&promised, "archived", moved).await
     }
 
     /// The reverse of [`Tiering::archive`].
     pub async fn restore(&self, cids: &[Cid]) -> Result<Amount, ContentError> {
         self.tiers.require(None)?;
+        self.blocks().check_archive().await;
+
         let roots = self.roots(cids).await?;
-        let needed = self.placement_of(&roots).await?.archived.bytes;
+        let needed = self.placement_of(self.content.blocks_of(&roots).skipping_missing()).await?.archived.bytes;
         let free = || self.blocks().watermark().saturating_sub(self.blocks().stat().disk_bytes);
         if needed > free() {
             self.blocks().compact(policy::TIGHT_PERCENT).await?;
@@ -126,58 +188,39 @@ impl Tiering {
             let message = format!("this takes {needed} bytes, and {} are left below the watermark; {remedy}", free());
             return Err(StoreError::tier(Kind::Busy, message).into());
         }
-        let (mut walk, mut moved, mut left) = (self.content.blocks_of(&roots), Amount::default(), HashSet::new());
+
+        let mut walk = self.content.blocks_of(&roots).skipping_missing();
+        let mut moved = Amount::default();
+        let mut left = HashSet::new();
+        // Otherwise the blocks with links would be archived again while those below them are on their way.
+        let settled = self.settled.lock().await;
         while let Some(page) = walk.next_page().await? {
             Box::pin(self.tiers.restore(page, &mut moved, &mut left)).await?;
         }
+        drop(settled);
+
         if let Err(error) = Box::pin(self.tiers.reclaim_packs(Some(&left))).await {
             tracing::warn!(%error, "the packs of restored content stay until garbage is collected");
         }
-        Ok(moved)
-    }
-
-    /// Takes over the content and the pins in a node's folder. Also returns the pins that lack blocks.
-    pub async fn recover(&self, tier: &str, from: Option<&str>) -> Result<(Adopted, Vec<Cid>), ContentError> {
-        let _adding = self.blocks().adding();
-        let (adopted, mut incomplete) = (Box::pin(self.tiers.adopt(tier, from)).await?, Vec::new());
-        for some in adopted.pins.chunks(CONCURRENT_PINS) {
-            let pinning = Vec::from_iter(some.iter().map(|pin| self.pin_if_complete(pin)));
-            incomplete.extend(try_join_all(pinning).await?.into_iter().flatten());
-        }
-        self.save_pins().await?;
-        Ok((adopted, incomplete))
-    }
-
-    /// Returns the CID if blocks are missing or damaged. A pin of this node keeps its name.
-    async fn pin_if_complete(&self, pin: &Pin) -> Result<Option<Cid>, ContentError> {
-        let name = self.content.pinned(&pin.cid)?.and_then(|own| own.name).or_else(|| pin.name.clone());
-        match Box::pin(self.content.pin(&pin.cid, pin.kind, name)).await {
-            Ok(_) | Err(ContentError::Store(StoreError::PinnedRecursively { .. })) => Ok(None),
-            Err(ContentError::NotFoundOffline { .. }) => Ok(Some(pin.cid)),
-            Err(error) if error.kind() == Kind::Corrupt => Ok(Some(pin.cid)),
-            Err(error) => Err(error),
-        }
-    }
-
-    async fn save_pins(&self) -> Result<(), ContentError> {
-        let _saving = self.saving.lock().await;
-        Ok(Box::pin(self.tiers.save_pins(self.roots(&[]).await?)).await?)
+        self.require_complete(&roots, "restored", moved).await
     }
 
     /// Where the blocks of a DAG are; without one, all blocks.
     pub async fn placement(&self, cid: Option<Cid>) -> Result<Placement, ContentError> {
         if let Some(cid) = cid {
-            return self.placement_of(&self.roots(&[cid]).await?).await;
+            return self.placement_of(self.content.blocks_of(&self.roots(&[cid]).await?)).await;
         }
         let (all, archived) = (self.blocks().stat(), self.blocks().archived());
         let local = Amount { blocks: all.blocks.saturating_sub(archived.blocks), bytes: all.bytes };
-        Ok(Placement { local, archived, ..Placement::default() })
+        let lost_blocks = self.blocks().broken_packs().values().sum();
+        Ok(Placement { local, archived, lost_blocks, ..Placement::default() })
     }
 
-    async fn placement_of(&self, roots: &[Pin]) -> Result<Placement, ContentError> {
-        let (mut walk, mut found) = (self.content.blocks_of(roots), Placement::default());
+    async fn placement_of(&self, mut walk: PinnedBlocks) -> Result<Placement, ContentError> {
+        let mut found = Placement::default();
         while let Some(page) = walk.next_page().await? {
             for cid in page {
+                found.lost_blocks += u64::from(self.blocks().is_broken(&cid));
                 let Some(size) = self.blocks().size(&cid).await?.filter(|_| cid.hash().code() != 0) else { continue };
                 let pack = self.blocks().pack_of(&cid).await?;
                 found.packs.extend(pack);
@@ -193,7 +236,8 @@ impl Tiering {
         if !self.blocks().has_archive() {
             return BTreeSet::new();
         }
-        let found = Box::pin(self.placement(Some(cid))).await.unwrap_or_default();
+        let found =
+            Box::pin(self.placement(Some(cid))).await.ok().filter(|found| found.lost_blocks == 0).unwrap_or_default();
         found.packs.into_iter().filter_map(|pack| self.tiers.url_of(pack).ok()).collect()
     }
 }

@@ -14,20 +14,18 @@ use futures::future::BoxFuture;
 use super::{
     Blocks, NewBlock,
     core::{CACHED_BYTES, Core},
-    locations::BlockKey,
+    locations::{BlockKey, Location},
     record::{self, CheckedRecord},
     scan::read_at,
     writer::{Job, MovedRecord},
 };
 use crate::{
     base::{Block, Cid, HasKind, Kind, spawn_blocking},
-    store::StoreError,
+    store::{Fault, StoreError},
 };
 
 /// Stubs that one job writes: a concurrent put waits for no more than that.
 const STUBS_PER_JOB: usize = 4096;
-/// Most broken stubs that are remembered.
-const MAX_BROKEN: usize = 1 << 20;
 
 /// Where the data of an archived block begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +39,13 @@ pub(crate) struct PackOffset {
 pub(crate) struct ArchivedBlock {
     pub cid: Cid,
     pub links: Vec<Cid>,
+    pub size: u32,
+    pub at: PackOffset,
+}
+
+/// An [`ArchivedBlock`] without its links.
+pub(crate) struct Stub {
+    pub cid: Cid,
     pub size: u32,
     pub at: PackOffset,
 }
@@ -61,8 +66,14 @@ impl Amount {
 
 /// Holds the data of archived blocks.
 pub(crate) trait Archive: Send + Sync {
-    /// Reads a block. [`Kind::Corrupt`] means that the pack is missing or has other bytes.
+    /// Reads a block. [`Kind::Corrupt`] means that the pack is missing or has other bytes; its stubs are broken then.
     fn read(&self, cid: Cid, at: PackOffset, size: u32) -> BoxFuture<'_, Result<Block, StoreError>>;
+    /// Whether a pack can be read now, by a cheap request or a recent answer. A loss breaks its stubs.
+    fn has_pack(&self, pack: u64) -> BoxFuture<'_, bool>;
+    /// Compares the archive with what it should hold, without reading intact packs.
+    fn check(&self) -> BoxFuture<'_, Result<(), StoreError>>;
+    /// The damaged packs that have stubs.
+    fn faults(&self) -> Vec<Fault>;
     /// Frees the space of blocks that have no stub any more.
     fn reclaim(&self) -> BoxFuture<'_, Result<(), StoreError>>;
     /// The message of an open alert.
@@ -78,19 +89,6 @@ impl Blocks {
     pub(crate) fn is_archived(&self, cid: &Cid) -> bool {
         let key = self.key_of(cid);
         self.inner.core.index().get(&key).is_some_and(|location| location.is_stub())
-    }
-
-    /// Whether the last read found the block damaged in the archive. A put then replaces its stub.
-    pub(crate) fn is_broken(&self, cid: &Cid) -> bool {
-        let index = self.inner.core.index();
-        !index.broken.is_empty() && index.broken.contains_key(&index.key(&cid.hash().to_bytes()))
-    }
-
-    /// The number of broken stubs by pack.
-    pub(crate) fn broken_packs(&self) -> BTreeMap<u64, u64> {
-        let mut packs = BTreeMap::new();
-        self.inner.core.index().broken.values().for_each(|pack| *packs.entry(*pack).or_default() += 1);
-        packs
     }
 
     /// All archived blocks.
@@ -145,14 +143,7 @@ impl Blocks {
             while let Some((record, location)) = core.read_for(&hash, true, false).await? {
                 let block = match (record.archived, failed.take()) {
                     (None, _) => Block::verify(record.cid, record.data.clone()).ok(),
-                    (Some(at), Some((tried, damage))) if at == tried => {
-                        let mut index = core.index_mut();
-                        let is_current = index.get(&key) == Some(location) && index.broken.len() < MAX_BROKEN;
-                        if is_current && index.broken.insert(key, at.pack).is_none() {
-                            core.dropped.notify_one();
-                        }
-                        return Err(damage);
-                    }
+                    (Some(at), Some((tried, damage))) if at == tried => return Err(damage),
                     (Some(at), _) => match self.read_archive(record.cid, at, location.size()).await {
                         // The block may have moved, and its old pack may be deleted.
                         Err(damage) if damage.kind() == Kind::Corrupt => {
@@ -166,13 +157,32 @@ impl Blocks {
                     core.drop_damaged(&key, location, &hash, "the block does not match its CID");
                     break;
                 };
-                if self.is_broken(cid) {
-                    core.index_mut().broken.remove(&key);
-                }
                 return Ok(Some(NewBlock { block, links }));
             }
             Ok(None)
         })
+    }
+
+    /// As [`Blocks::load`], but takes a block of a damaged pack from the caches; `None` if they lack it.
+    pub(crate) async fn load_or_cached(&self, cid: &Cid) -> Result<Option<NewBlock>, StoreError> {
+        match self.load(cid).await {
+            Err(error) if error.kind() == Kind::Corrupt => {}
+            loaded => return loaded,
+        }
+
+        let Some((record, _)) = self.inner.core.read(&cid.hash().to_bytes(), false).await? else { return Ok(None) };
+        let cached = self.get_archived(cid).await.ok().flatten();
+        let block = cached.and_then(|data| Block::verify(record.cid, data).ok());
+        Ok(block.zip(record::meta_links(&record.meta)).map(|(block, links)| NewBlock { block, links }))
+    }
+
+    /// Checks the archive, if there is one, for a caller that goes on in any case.
+    pub(crate) async fn check_archive(&self) {
+        if let Some(archive) = self.archive()
+            && let Err(error) = archive.check().await
+        {
+            tracing::warn!(%error, "a tier cannot be checked");
+        }
     }
 
     async fn read_archive(&self, cid: Cid, at: PackOffset, size: u32) -> Result<Block, StoreError> {
@@ -238,6 +248,38 @@ impl Blocks {
         }
         if is_exact { Ok(census) } else { Err(inexact()) }
     }
+
+    /// The readable stubs of as many of these packs as have `limit` together, and of one at least, by their offsets.
+    pub(crate) async fn stubs_of_some(
+        &self,
+        packs: HashSet<u64>,
+        limit: u64,
+    ) -> Result<BTreeMap<u64, Vec<Stub>>, StoreError> {
+        let core = Arc::clone(&self.inner.core);
+        let list = move || {
+            let mut listed: BTreeMap<u64, Vec<Stub>> = packs.into_iter().map(|pack| (pack, Vec::new())).collect();
+            let mut count = 0;
+            for stub in core.readable_stubs() {
+                let Some(stubs) = listed.get_mut(&stub.at.pack) else { continue };
+                stubs.push(stub);
+                count += 1;
+                while count > limit && listed.len() > 1 {
+                    count -= listed.pop_last().map_or(0, |(_, stubs)| stubs.len() as u64);
+                }
+            }
+
+            listed.values_mut().for_each(|stubs| stubs.sort_unstable_by_key(|stub| stub.at));
+            listed
+        };
+        spawn_blocking(list).await.map_err(|_| StoreError::Closed)
+    }
+
+    /// The packs that readable stubs point into.
+    pub(crate) async fn packs_in_use(&self) -> Result<HashSet<u64>, StoreError> {
+        let core = Arc::clone(&self.inner.core);
+        let reading = spawn_blocking(move || core.readable_stubs().map(|stub| stub.at.pack).collect());
+        reading.await.map_err(|_| StoreError::Closed)
+    }
 }
 
 /// See [`Blocks::census`].
@@ -248,7 +290,8 @@ pub(crate) struct Census {
 }
 
 impl Core {
-    fn census(&self, listed: &HashSet<u64>) -> Result<Census, StoreError> {
+    /// The keys of all stubs, in the order of the disk.
+    pub(super) fn stub_keys(&self) -> impl Iterator<Item = BlockKey> + use<> {
         let mut stubs = Vec::new();
         for shard in 0..=u8::MAX {
             stubs.extend(
@@ -259,9 +302,17 @@ impl Core {
             );
         }
         stubs.sort_unstable_by_key(|(segment, offset, _)| (*segment, *offset));
+        stubs.into_iter().map(|(.., key)| key)
+    }
+
+    fn readable_stubs(&self) -> impl Iterator<Item = Stub> {
+        self.stub_keys().filter_map(|key| Some(self.stub(&key).ok()??.0))
+    }
+
+    fn census(&self, listed: &HashSet<u64>) -> Result<Census, StoreError> {
         let mut census = Census::default();
-        for (.., key) in stubs {
-            let Some((cid, at, size)) = self.stub(&key)? else { continue };
+        for key in self.stub_keys() {
+            let Some((Stub { cid, size, at }, _)) = self.stub(&key)? else { continue };
             census.live.entry(at.pack).or_default().count(size);
             if listed.contains(&at.pack) {
                 census.listed.insert(at, cid);
@@ -271,7 +322,7 @@ impl Core {
     }
 
     /// Reads a block's stub, if it still has one; blocks.
-    fn stub(&self, key: &BlockKey) -> Result<Option<(Cid, PackOffset, u32)>, StoreError> {
+    pub(super) fn stub(&self, key: &BlockKey) -> Result<Option<(Stub, Location)>, StoreError> {
         let io = StoreError::io("reading which packs are in use");
         // Compaction may move the stub meanwhile, but not this often.
         for _ in 0..8 {
@@ -281,7 +332,7 @@ impl Core {
             let mut bytes = vec![0; location.total() as usize];
             read_at(&file, &mut bytes, location.offset.into()).map_err(&io)?;
             if let Ok(CheckedRecord { cid, archived: Some(at), .. }) = record::check(&bytes.into(), salt, true) {
-                return Ok(Some((cid, at, location.size())));
+                return Ok(Some((Stub { cid, size: location.size(), at }, location)));
             }
         }
         Err(inexact())

@@ -86,6 +86,11 @@ impl Blocks {
         AddGuard { core, began }
     }
 
+    /// Whether any guard of [`Blocks::adding`] is held.
+    pub(crate) fn is_adding(&self) -> bool {
+        self.inner.core.generations().is_adding()
+    }
+
     /// The size in bytes of a stored block, which is then protected like a newly put one.
     pub fn claim(&self, cid: &Cid) -> Option<u32> {
         if cid.hash().code() == 0 {

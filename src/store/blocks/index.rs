@@ -1,13 +1,14 @@
 //! Sans-IO: the in-memory index: locations of all blocks, and sizes of the segments.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::BTreeMap,
     hash::{BuildHasher, RandomState},
     sync::atomic::Ordering::Relaxed,
 };
 
 use super::{
     Amount, BlockStat,
+    broken::BrokenStubs,
     locations::{BlockKey, Location, LocationTable, Slot},
     marks::{self, GenerationId, YoungGenerations},
     record::HEAD_BYTES,
@@ -65,9 +66,7 @@ pub(super) struct Index {
     bytes: u64,
     /// The blocks of all stubs.
     pub archived: Amount,
-    /// Stubs whose block was found damaged, each with its pack. The blocks count as missing, but keep their stubs: the
-    /// object may come back.
-    pub broken: HashMap<BlockKey, u64>,
+    pub broken: BrokenStubs,
 }
 
 impl Default for Index {
@@ -79,7 +78,7 @@ impl Default for Index {
             segments: BTreeMap::new(),
             bytes: 0,
             archived: Amount::default(),
-            broken: HashMap::new(),
+            broken: BrokenStubs::default(),
         }
     }
 }
@@ -124,13 +123,13 @@ impl Index {
 
     /// As [`Index::get`], without broken stubs.
     pub(super) fn intact(&self, key: &BlockKey) -> Option<Location> {
-        self.get(key).filter(|location| !location.is_stub() || !self.broken.contains_key(key))
+        self.get(key).filter(|location| !location.is_stub() || !self.broken.contains(key))
     }
 
     /// As [`Index::intact`], and moves the block to the generation `now`.
     pub(super) fn claim(&self, key: &BlockKey, now: GenerationId) -> Option<Location> {
         let (location, _) = self.mark(key, |old| marks::touched(old, now))?;
-        (!location.is_stub() || !self.broken.contains_key(key)).then_some(location)
+        (!location.is_stub() || !self.broken.contains(key)).then_some(location)
     }
 
     /// The blocks of a shard, with their marks.

@@ -131,6 +131,10 @@ impl Generations {
         self.has_ended |= limit.is_some_and(|limit| self.bytes >= limit / GENERATIONS_PER_LIMIT);
     }
 
+    pub(super) fn is_adding(&self) -> bool {
+        !self.adding.is_empty()
+    }
+
     pub(super) fn end_early(&mut self) {
         self.has_ended |= self.touched > 0 && self.now - self.first < EARLY_IDS;
     }

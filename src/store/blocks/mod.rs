@@ -17,6 +17,7 @@ use super::{CacheStat, Fault, StoreError, files::Lock};
 use crate::base::{Cid, Codec, heavy};
 
 mod archive;
+mod broken;
 mod checkpoint;
 mod collect;
 mod compact;
@@ -43,7 +44,7 @@ mod visit;
 mod writer;
 
 pub(crate) use self::{
-    archive::{Amount, Archive, ArchivedBlock, PackOffset},
+    archive::{Amount, Archive, ArchivedBlock, PackOffset, Stub},
     space::SpaceRequest,
     tiering::Relief,
 };
@@ -223,6 +224,10 @@ impl Blocks {
 
     /// The blocks that are not stored yet, if they fit within the storage limit.
     async fn admitted(&self, blocks: Vec<NewBlock>) -> Result<Vec<KeyedBlock>, StoreError> {
+        if self.has_archive() {
+            Box::pin(self.replace_doubtful(&blocks)).await?;
+        }
+
         let blocks = self.inner.core.filter_missing(blocks);
         let more = blocks.iter().map(|keyed| disk_size(&keyed.new)).sum();
         if self.inner.core.admit(more).is_err() {

@@ -101,6 +101,10 @@ impl Pins {
                     return Ok(false);
                 }
             }
+
+            if kind == PinKind::Recursive && tx.get(HOLDS, &recovery_key(&cid))?.is_some() {
+                tx.delete(HOLDS, recovery_key(&cid));
+            }
             let name = name.or_else(|| old.and_then(|old| old.name));
             tx.put(PINS, cid.to_bytes(), cbor::to_vec(&PinRecord { kind, name }));
             Ok(true)
@@ -129,12 +133,17 @@ impl Pins {
     pub async fn remove_all(&self, cids: Vec<Cid>, kind: Option<PinKind>) -> Result<Option<Cid>, StoreError> {
         self.group
             .change(move |tx| {
+                let mut recovered = Vec::new();
                 for cid in &cids {
-                    let old = pin_in(tx, cid)?;
-                    if old.is_none_or(|old| kind.is_some_and(|kind| kind != old.kind)) {
+                    // The hold of a recovery stands for the recursive pin that it could not make.
+                    if kind != Some(PinKind::Direct) && tx.get(HOLDS, &recovery_key(cid))?.is_some() {
+                        recovered.push(recovery_key(cid));
+                    } else if pin_in(tx, cid)?.is_none_or(|old| kind.is_some_and(|kind| kind != old.kind)) {
                         return Ok(Some(*cid));
                     }
                 }
+
+                recovered.into_iter().for_each(|key| tx.delete(HOLDS, key));
                 for cid in cids {
                     tx.delete(PINS, cid.to_bytes());
                     lists::list_unpinned(tx, cid);
@@ -330,6 +339,10 @@ fn release_in(tx: &mut Transaction<'_>, owner: &str) -> Result<(), StoreError> {
 }
 
 /// The key of a hold: owner, NUL, CID. It sorts holds by owner.
+fn recovery_key(root: &Cid) -> Vec<u8> {
+    hold_key(&Owner::recovery().key(), &root.to_bytes())
+}
+
 fn hold_key(owner: &str, cid: &[u8]) -> Vec<u8> {
     [owner.as_bytes(), &[0], cid].concat()
 }

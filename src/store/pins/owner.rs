@@ -24,6 +24,8 @@ pub(crate) enum OwnerKind {
     ClusterCopy,
     /// Content that this member has given to the cluster, until the pin has its copies.
     Upload,
+    /// What a recovery has found of an incomplete pin, until its root is pinned or unpinned.
+    Recovery,
     /// The files tree.
     Files,
     /// A running operation. Its hold is a guard in memory.
@@ -42,6 +44,7 @@ impl OwnerKind {
         OwnerKind::LocalResult,
         OwnerKind::ClusterCopy,
         OwnerKind::Upload,
+        OwnerKind::Recovery,
     ];
 
     /// The start of the stored keys of this kind.
@@ -55,6 +58,7 @@ impl OwnerKind {
             OwnerKind::LocalResult => "here:",
             OwnerKind::ClusterCopy => "pin:",
             OwnerKind::Upload => "cluster-upload:",
+            OwnerKind::Recovery => "tier-recovery:",
             OwnerKind::Pin | OwnerKind::Files | OwnerKind::Operation | OwnerKind::Library => "",
         }
     }
@@ -70,6 +74,7 @@ impl OwnerKind {
             OwnerKind::LocalResult => "local_task_result",
             OwnerKind::ClusterCopy => "cluster_copy",
             OwnerKind::Upload => "upload",
+            OwnerKind::Recovery => "incomplete_recovery",
             OwnerKind::Files => "files_tree",
             OwnerKind::Operation => "running_operation",
             OwnerKind::Library => "library_owner",
@@ -78,7 +83,7 @@ impl OwnerKind {
 
     /// Whether all blocks are stored before such a hold is made, so that a missing one is a loss.
     pub(crate) fn is_complete(self) -> bool {
-        !matches!(self, OwnerKind::Upload | OwnerKind::Files | OwnerKind::Operation)
+        !matches!(self, OwnerKind::Upload | OwnerKind::Recovery | OwnerKind::Files | OwnerKind::Operation)
     }
 
     /// Whether the node has promised to keep the whole DAG. Exports, tiers and `pin verify` cover these holds.
@@ -108,6 +113,11 @@ pub(crate) struct Owner {
 impl Owner {
     pub(crate) fn new(kind: OwnerKind, name: impl ToString) -> Owner {
         Owner { kind, name: name.to_string() }
+    }
+
+    /// The one owner of [`OwnerKind::Recovery`].
+    pub(crate) fn recovery() -> Owner {
+        Owner::new(OwnerKind::Recovery, "")
     }
 
     /// The owner's text in the table of holds, which the public calls take too.

@@ -1,0 +1,213 @@
+//! Questions about DAGs whose blocks are partly archived or lost: what they lack, and which of their blocks a recovery
+//! would need. Links come from the store's records; only the names of paths are read from a tier.
+
+use std::time::Duration;
+
+use futures::TryStreamExt;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    CidSet, Content, ContentError, PinProgress, Purpose,
+    links::{DagSearch, Inspected, StoredBlocks, is_invalid_block},
+    pins::fetch_all,
+};
+use crate::{
+    base::Cid,
+    store::{Pin, PinKind},
+};
+
+/// The most paths that are named for a root.
+const MAX_PATHS: usize = 100;
+/// The most blocks that are read for the paths of all roots. Beyond that, a folder stands for what it lacks.
+const MAX_PATH_READS: usize = 2_000;
+const MAX_PATH_BYTES: usize = 4_096;
+
+/// Content of which blocks are missing.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Incomplete {
+    /// Its root
+    pub cid: String,
+    /// The name of its pin; `cluster` for a copy of a cluster pin, `files` for the files tree
+    pub name: Option<String>,
+    /// The files and folders that lack blocks, as `ROOT/PATH`; at most 100
+    pub missing: Vec<String>,
+    /// Whether more paths lack blocks
+    pub has_more: bool,
+}
+
+impl Incomplete {
+    /// A line that begins with `label`, and one for each path.
+    pub(crate) fn describe(&self, label: &str) -> String {
+        let name = self.name.as_ref().map(|name| format!(" {name:?}")).unwrap_or_default();
+        let paths = self.missing.iter().filter(|path| **path != self.cid);
+
+        let mut lines = vec![format!("{label} {}{name}", self.cid)];
+        lines.extend(paths.map(|path| format!("  missing {}", path.replace(char::is_control, "\u{fffd}"))));
+        lines.extend(self.has_more.then(|| "  and more".to_owned()));
+        lines.join("\n")
+    }
+}
+
+/// The blocks that make a DAG incomplete.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lack {
+    Any,
+    /// Those of damaged packs, and not those that were never fetched.
+    InDamagedPack,
+}
+
+impl Content {
+    /// Those of these pins that lack blocks.
+    pub(crate) async fn incomplete(&self, pins: &[Pin], lack: Lack) -> Result<Vec<Incomplete>, ContentError> {
+        let mut search = LackSearch::new(self, lack);
+        let mut found = Vec::new();
+        for pin in pins {
+            if search.is_incomplete(pin).await? {
+                let mut missing = search.paths_below(pin.cid).await?;
+                let has_more = missing.len() > MAX_PATHS;
+                missing.truncate(MAX_PATHS);
+                found.push(Incomplete { cid: pin.cid.to_string(), name: pin.name.clone(), missing, has_more });
+            }
+        }
+        Ok(found)
+    }
+
+    /// Fetches what kept DAGs have lost in damaged packs, as far as peers have it within `limit` for a block.
+    pub(crate) async fn heal_archived(&self, limit: Duration) -> Result<(), ContentError> {
+        let repairing = self.for_purpose(Purpose::Repair).with_timeout(limit);
+        let mut search = LackSearch::new(self, Lack::InDamagedPack);
+
+        let mut pages = self.kept_roots();
+        while self.repo.blocks().has_broken()
+            && let Some(page) = pages.try_next().await?
+        {
+            for pin in page {
+                if !search.is_incomplete(&pin).await? {
+                    continue;
+                }
+
+                let source = repairing.source(pin.cid);
+                let fetched = match pin.kind {
+                    PinKind::Recursive => Box::pin(fetch_all(&source, pin.cid, None, &PinProgress::default())).await,
+                    PinKind::Direct => source.claim(&pin.cid).await.map(drop),
+                };
+                if let Err(error) = fetched {
+                    tracing::debug!(root = %pin.cid, %error, "archived content is not repaired");
+                }
+            }
+        }
+        Ok(self.repo.blocks().sync().await?)
+    }
+
+    /// The blocks on the disk that lead from these roots to archived ones, each with the pack of one of those.
+    pub(crate) async fn branches_above_archive(&self, roots: &[Cid]) -> Result<Vec<(Cid, u64)>, ContentError> {
+        let blocks = self.repo.blocks();
+        let reader = &StoredBlocks::new(self).ignoring(is_invalid_block);
+        let inspect = move |cid: Cid| async move {
+            Ok(match blocks.pack_of(&cid).await? {
+                Some(pack) if !blocks.is_broken(&cid) => Inspected::Found(pack),
+                _ => Inspected::Links(reader.read(cid).await?.links),
+            })
+        };
+
+        let mut search = DagSearch::new(1);
+        let mut walk = StoredBlocks::new(self).ignoring(is_invalid_block);
+        let mut found = Vec::new();
+        for root in roots {
+            walk.add_root(*root);
+            while let Some(block) = walk.next().await? {
+                if !block.links.is_empty() && !blocks.is_archived(&block.cid) {
+                    found.extend(search.below(block.cid, inspect).await?.pop().map(|pack| (block.cid, pack)));
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// How many of the blocks in `set`, which has their [`by_hash`] CIDs, these pins reach.
+    pub(crate) async fn count_reached(&self, pins: &[Pin], set: &CidSet) -> Result<u64, ContentError> {
+        let mut walk = self.blocks_of(pins).skipping_missing();
+        let mut seen = CidSet::default();
+        let mut count = 0;
+        while let Some(page) = walk.next_page().await? {
+            count += page.iter().map(by_hash).filter(|cid| set.contains(cid) && seen.insert(cid)).count() as u64;
+        }
+        Ok(count)
+    }
+}
+
+/// One CID for all that name the same stored block.
+pub(crate) fn by_hash(cid: &Cid) -> Cid {
+    Cid::new_v1(crate::base::Codec::Raw.code(), *cid.hash())
+}
+
+struct LackSearch {
+    /// Offline.
+    content: Content,
+    reader: StoredBlocks,
+    search: DagSearch<()>,
+    lack: Lack,
+    reads_left: usize,
+}
+
+impl LackSearch {
+    fn new(content: &Content, lack: Lack) -> Self {
+        LackSearch {
+            content: content.offline(),
+            reader: StoredBlocks::new(content).ignoring(is_invalid_block),
+            search: DagSearch::new(1),
+            lack,
+            reads_left: MAX_PATH_READS,
+        }
+    }
+
+    async fn is_incomplete(&mut self, pin: &Pin) -> Result<bool, ContentError> {
+        if pin.kind == PinKind::Direct && self.content.repo.blocks().has(&pin.cid).await? {
+            return Ok(false);
+        }
+        self.lacks_blocks(pin.cid).await
+    }
+
+    async fn lacks_blocks(&mut self, root: Cid) -> Result<bool, ContentError> {
+        let reader = &self.reader;
+        let blocks = self.content.repo.blocks();
+        let lack = self.lack;
+        let inspect = move |cid: Cid| async move {
+            let block = reader.read(cid).await?;
+            let is_lacking = block.size.is_none() && (lack == Lack::Any || blocks.is_broken(&cid));
+            Ok(if is_lacking { Inspected::Found(()) } else { Inspected::Links(block.links) })
+        };
+
+        Ok(!self.search.below(root, inspect).await?.is_empty())
+    }
+
+    /// The deepest paths that lack blocks, by name; one more than [`MAX_PATHS`] at most.
+    async fn paths_below(&mut self, root: Cid) -> Result<Vec<String>, ContentError> {
+        let mut open = vec![(root, root.to_string())];
+        let mut paths = Vec::new();
+        while paths.len() <= MAX_PATHS
+            && let Some((cid, path)) = open.pop()
+        {
+            let mut entries = Vec::new();
+            if self.reads_left > 0 && path.len() < MAX_PATH_BYTES && self.content.repo.blocks().has(&cid).await? {
+                self.reads_left -= 1;
+                // A file has no entries, and a folder that cannot be listed is named as a whole.
+                entries = self.content.directory_links(cid).await.unwrap_or_default();
+            }
+
+            let mut lacking = Vec::new();
+            for entry in entries {
+                if lacking.len() <= MAX_PATHS && self.lacks_blocks(entry.cid).await? {
+                    lacking.push((entry.cid, format!("{path}/{}", String::from_utf8_lossy(&entry.name))));
+                }
+            }
+
+            if lacking.is_empty() {
+                paths.push(path);
+            }
+            open.extend(lacking.into_iter().rev());
+        }
+        Ok(paths)
+    }
+}

@@ -1,0 +1,120 @@
+//! Keeps in the bucket what a recovery needs, and recovers from it: the list of pins, and the blocks that lead from
+//! their roots to archived data.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+
+use super::Tiering;
+use crate::{
+    base::{Cid, HasKind, Kind, time},
+    content::{CONCURRENT_PINS, CidSet, ContentError, Incomplete, Lack, by_hash},
+    store::{Pin, PinKind, StoreError, pins::Owner},
+    tier::Adopted,
+};
+
+/// How long a stopping node tries to save its list.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The roots whose blocks with links are archived as far as a recovery needs them.
+#[derive(Default)]
+pub(super) struct SettledRoots {
+    roots: CidSet,
+    /// The value of [`Tiers::moves`](crate::tier::Tiers::moves) for which that is true.
+    moves: u64,
+}
+
+pub(crate) struct Recovered {
+    pub adopted: Adopted,
+    pub incomplete: Vec<Incomplete>,
+    /// The blocks of the folder that no pin leads to.
+    pub unlisted_blocks: u64,
+}
+
+impl Tiering {
+    /// Archives the blocks that lead to archived ones, and saves the list of pins. Returns how long it took to find both.
+    pub(super) async fn publish(&self) -> Result<Duration, ContentError> {
+        let mut settled = self.settled.lock().await;
+        let began = time::now();
+        let moves = self.tiers.moves();
+        let is_adding = self.blocks().is_adding();
+        let pins = self.roots(&[]).await?;
+
+        let mut roots = CidSet::default();
+        let mut unsettled = Vec::new();
+        for pin in pins.iter().filter(|pin| pin.kind == PinKind::Recursive) {
+            if roots.insert(&pin.cid) && !(settled.moves == moves && settled.roots.contains(&pin.cid)) {
+                unsettled.push(pin.cid);
+            }
+        }
+        let branches = Box::pin(self.content.branches_above_archive(&unsettled)).await;
+        let took = began.elapsed();
+
+        // The list is of use without the branches too.
+        let archived = async { Ok::<_, ContentError>(Box::pin(self.tiers.archive_branches(branches?)).await?) }.await;
+        Box::pin(self.tiers.save_pins(pins, (archived.is_ok() && !is_adding).then_some(moves))).await?;
+        archived?;
+
+        *settled = SettledRoots { roots, moves };
+        Ok(took)
+    }
+
+    /// Before the node stops: makes what it has archived recoverable.
+    pub(in crate::node) async fn finish(&self) {
+        if self.tiers.moves() == 0 || !self.tiers.needs_list() {
+            return;
+        }
+
+        let reason = match tokio::time::timeout(FINISH_TIMEOUT, Box::pin(self.publish())).await {
+            Ok(Ok(_)) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "it took too long".to_owned(),
+        };
+        tracing::warn!(
+            reason,
+            "the list of pins is not saved in a tier; the next daemon or 'ipfs-kit tier check' saves it"
+        );
+    }
+
+    /// Takes over the content and the pins in a node's folder.
+    pub async fn recover(&self, tier: &str, from: Option<&str>) -> Result<Recovered, ContentError> {
+        // This node's list must not replace the one that is being recovered.
+        let settled = self.settled.lock().await;
+        let adding = self.blocks().adding();
+
+        let mut in_folder = CidSet::default();
+        let mut count = 0;
+        let mut on_block = |cid: &Cid| count += u64::from(in_folder.insert(&by_hash(cid)));
+        let adopted = Box::pin(self.tiers.adopt(tier, from, &mut on_block)).await?;
+
+        let mut partial = Vec::new();
+        for some in adopted.pins.chunks(CONCURRENT_PINS) {
+            let keeping = Vec::from_iter(some.iter().map(|pin| self.pin_or_hold(pin)));
+            partial.extend(try_join_all(keeping).await?.into_iter().flatten());
+        }
+        drop((adding, settled));
+
+        let incomplete = Box::pin(self.content.incomplete(&partial, Lack::Any)).await?;
+        let reached = Box::pin(self.content.count_reached(&self.roots(&[]).await?, &in_folder)).await?;
+        self.publish().await?;
+        Ok(Recovered { adopted, incomplete, unlisted_blocks: count - reached })
+    }
+
+    /// Pins a complete DAG; a pin of this node keeps its name. Otherwise holds the blocks that are there, and returns the pin.
+    async fn pin_or_hold(&self, pin: &Pin) -> Result<Option<Pin>, ContentError> {
+        let name = self.content.pinned(&pin.cid)?.and_then(|own| own.name).or_else(|| pin.name.clone());
+        match Box::pin(self.content.pin(&pin.cid, pin.kind, name)).await {
+            Ok(_) | Err(ContentError::Store(StoreError::PinnedRecursively { .. })) => return Ok(None),
+            Err(ContentError::NotFoundOffline { .. }) => {}
+            Err(error) if error.kind() == Kind::Corrupt && !self.content.has_all_blocks(&pin.cid).await? => {}
+            Err(error) => return Err(error),
+        }
+
+        let is_pinned = self.content.repo().pins().get(&pin.cid)?.is_some_and(|own| own.kind == PinKind::Recursive);
+        if pin.kind == PinKind::Recursive && !is_pinned && self.blocks().has(&pin.cid).await? {
+            let _until_stored = self.content.hold(pin.cid).await?;
+            self.content.repo().pins().hold_for(&Owner::recovery(), &pin.cid).await?;
+        }
+        Ok(Some(pin.clone()))
+    }
+}

@@ -1,0 +1,135 @@
+//! Broken stubs: those that point into a missing or damaged pack. Their blocks count as absent, so that a put stores
+//! them again. The stubs stay, as the pack may come back. The archive remembers the packs across restarts.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    sync::Arc,
+};
+
+use super::{Blocks, NewBlock, core::Core, locations::BlockKey, record};
+use crate::{
+    base::{Cid, spawn_blocking},
+    store::StoreError,
+};
+
+#[derive(Default)]
+pub(super) struct BrokenStubs {
+    packs: HashMap<BlockKey, u64>,
+    /// The number of stubs by pack.
+    counts: BTreeMap<u64, u64>,
+}
+
+impl BrokenStubs {
+    pub(super) fn is_empty(&self) -> bool {
+        self.packs.is_empty()
+    }
+
+    pub(super) fn contains(&self, key: &BlockKey) -> bool {
+        self.packs.contains_key(key)
+    }
+
+    /// Returns whether the stub was intact.
+    fn insert(&mut self, key: BlockKey, pack: u64) -> bool {
+        let is_new = !self.contains(&key);
+        if is_new {
+            self.packs.insert(key, pack);
+            *self.counts.entry(pack).or_default() += 1;
+        }
+        is_new
+    }
+
+    pub(super) fn remove(&mut self, key: &BlockKey) {
+        let Some(pack) = self.packs.remove(key) else { return };
+        if let Some(count @ 2..) = self.counts.remove(&pack) {
+            self.counts.insert(pack, count - 1);
+        }
+    }
+}
+
+impl Blocks {
+    /// Whether the block has a stub and counts as absent.
+    pub(crate) fn is_broken(&self, cid: &Cid) -> bool {
+        let index = self.inner.core.index();
+        !index.broken.is_empty() && index.broken.contains(&index.key(&cid.hash().to_bytes()))
+    }
+
+    pub(crate) fn has_broken(&self) -> bool {
+        !self.inner.core.index().broken.is_empty()
+    }
+
+    /// The number of broken stubs by pack.
+    pub(crate) fn broken_packs(&self) -> BTreeMap<u64, u64> {
+        self.inner.core.index().broken.counts.clone()
+    }
+
+    /// The links in a block's record, even if that is a broken stub.
+    pub(crate) async fn recorded_links(&self, cid: &Cid) -> Result<Vec<Cid>, StoreError> {
+        let found = self.inner.core.read(&cid.hash().to_bytes(), false).await?;
+        let found = found.filter(|(record, _)| record.cid.codec() == cid.codec());
+        Ok(found.and_then(|(record, _)| record::meta_links(&record.meta)).unwrap_or_default())
+    }
+
+    /// Makes all blocks of these packs count as absent. It reads every stub.
+    pub(crate) async fn mark_broken(&self, packs: HashSet<u64>) -> Result<(), StoreError> {
+        if packs.is_empty() {
+            return Ok(());
+        }
+
+        let core = Arc::clone(&self.inner.core);
+        spawn_blocking(move || core.mark_broken(&packs)).await.map_err(|_| StoreError::Closed)
+    }
+
+    /// The reverse of [`Blocks::mark_broken`].
+    pub(crate) fn mark_intact(&self, packs: &HashSet<u64>) {
+        let broken = &mut self.inner.core.index_mut().broken;
+        broken.packs.retain(|_, pack| !packs.contains(pack));
+        broken.counts.retain(|pack, _| !packs.contains(pack));
+    }
+
+    /// Whether the block is archived, and its pack is lost or cannot be reached now. A loss that this finds breaks the
+    /// stubs of the pack.
+    pub(crate) async fn is_in_doubt(&self, cid: &Cid) -> Result<bool, StoreError> {
+        let Some(archive) = self.archive() else { return Ok(false) };
+        let Some(pack) = Box::pin(self.pack_of(cid)).await? else { return Ok(false) };
+        Ok(self.is_broken(cid) || !archive.has_pack(pack).await)
+    }
+
+    /// Before a put relies on stubs: stores the data in place of those whose packs cannot be reached.
+    pub(super) async fn replace_doubtful(&self, blocks: &[NewBlock]) -> Result<(), StoreError> {
+        let mut unreachable = Vec::new();
+        for new in blocks {
+            // The put itself replaces broken stubs.
+            if self.is_in_doubt(new.block.cid()).await? && !self.is_broken(new.block.cid()) {
+                unreachable.push(new.clone());
+            }
+        }
+        if unreachable.is_empty() {
+            return Ok(());
+        }
+
+        self.wait_for_space(unreachable.iter().map(super::disk_size).sum()).await?;
+        self.restore(unreachable).await
+    }
+}
+
+impl Core {
+    fn mark_broken(&self, packs: &HashSet<u64>) {
+        let mut has_new = false;
+        for key in self.stub_keys() {
+            // Repeats if compaction moves the stub meanwhile. An unreadable stub is damage of the disk, which a read reports.
+            while let Ok(Some((stub, location))) = self.stub(&key)
+                && packs.contains(&stub.at.pack)
+            {
+                let mut index = self.index_mut();
+                if index.get(&key) == Some(location) {
+                    has_new |= index.broken.insert(key, stub.at.pack);
+                    break;
+                }
+            }
+        }
+
+        if has_new {
+            self.dropped.notify_one();
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Records which packs are missing or damaged, durably, and makes their blocks count as absent.
+
+use std::{
+    collections::{HashMap, HashSet},
+    time::{Duration, Instant},
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Result, Tiers, catalog::Pack, format::car_name, objects::ObjectInfo};
+use crate::{
+    base::{Cid, HasKind, Kind, time},
+    store::StoreError,
+};
+
+/// A put waits no longer for a bucket, and then stores its blocks on the disk.
+const PEEK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Each request extends the life of all answers by this time, or by [`PEEK_PACE`] times its own. So an operation that
+/// relies on many packs spends little of its time on asking again.
+const ANSWER_LIFETIME: Duration = Duration::from_secs(1);
+const PEEK_PACE: u32 = 10;
+const MAX_ANSWER_LIFETIME: Duration = Duration::from_secs(600);
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Damage {
+    pub reason: String,
+    /// Whether its bytes may be wrong. If not, the object is intact once it is back with its size and ETag.
+    pub needs_reading: bool,
+}
+
+impl Damage {
+    pub fn of_object(reason: impl ToString) -> Self {
+        Damage { reason: reason.to_string(), needs_reading: false }
+    }
+
+    pub fn of_data(reason: impl ToString) -> Self {
+        Damage { reason: reason.to_string(), needs_reading: true }
+    }
+}
+
+impl Pack {
+    /// The damage that the absence or the size of its object shows.
+    pub fn damage_in(&self, found: Option<&ObjectInfo>) -> Option<Damage> {
+        match found {
+            None => Some(Damage::of_object("the object is missing")),
+            Some(found) if found.bytes == self.bytes => None,
+            Some(found) => {
+                Some(Damage::of_object(format!("the object has {} bytes instead of {}", found.bytes, self.bytes)))
+            }
+        }
+    }
+
+    pub fn is_overwritten(&self, found: &ObjectInfo) -> bool {
+        self.etag.is_some() && found.etag.is_some() && self.etag != found.etag
+    }
+}
+
+/// Whether packs were there when they were last asked for.
+#[derive(Default)]
+pub(super) struct Answers {
+    by_pack: HashMap<u64, bool>,
+    since: Option<Instant>,
+    lifetime: Duration,
+}
+
+impl Tiers {
+    /// Marks packs as damaged. One that is marked already keeps its reason, unless the new damage is of its data.
+    pub(super) async fn record_damage(&self, found: Vec<(u64, Damage)>) -> Result<()> {
+        let _marking = self.marking.lock().await;
+        self.record_locked(found).await
+    }
+
+    /// Marks the pack from which a block could not be read. Concurrent readers of the pack do the work once.
+    pub(super) async fn record_failed_read(&self, cid: Cid, pack: u64, error: &StoreError) -> Result<()> {
+        let _marking = self.marking.lock().await;
+        if self.blocks().is_broken(&cid) || self.blocks().pack_of(&cid).await? != Some(pack) {
+            return Ok(());
+        }
+        self.record_locked(vec![(pack, Damage::of_data(error))]).await
+    }
+
+    async fn record_locked(&self, mut found: Vec<(u64, Damage)>) -> Result<()> {
+        // This node may have deleted a pack since it was looked for.
+        found.retain(|(id, _)| self.catalog.pack(*id).is_some_and(|pack| pack.is_complete));
+        if found.is_empty() {
+            return Ok(());
+        }
+
+        let packs: HashSet<u64> = found.iter().map(|(id, _)| *id).collect();
+        found.retain(|(id, damage)| damage.needs_reading || self.catalog.damage(*id).is_none());
+        if let Err(error) = self.catalog.add_damage(found).await {
+            tracing::warn!(%error, "the damage of packs cannot be saved; the check after the next start may find it again");
+        }
+
+        self.downloads.forget(&packs);
+        self.note_move();
+        self.blocks().mark_broken(packs).await
+    }
+
+    /// Makes the blocks of packs that are intact again count.
+    pub(super) async fn clear_damage(&self, packs: HashSet<u64>) -> Result<()> {
+        if packs.is_empty() {
+            return Ok(());
+        }
+        *self.answers.lock().await = Answers::default();
+
+        let _marking = self.marking.lock().await;
+        self.catalog.remove_damage(&packs).await?;
+        self.downloads.forget(&packs);
+        self.blocks().mark_intact(&packs);
+        self.note_move();
+        Ok(())
+    }
+
+    /// Whether the bucket has a pack as it was written, by a recent answer.
+    pub(super) async fn is_present(&self, pack: u64) -> bool {
+        let mut answers = self.answers.lock().await;
+        if answers.since.is_none_or(|since| since.elapsed() > answers.lifetime.min(MAX_ANSWER_LIFETIME)) {
+            *answers = Answers { since: Some(time::now()), ..Answers::default() };
+        }
+        if let Some(known) = answers.by_pack.get(&pack) {
+            return *known;
+        }
+
+        let began = time::now();
+        let is_present = self.ask_for(pack).await.unwrap_or(false);
+        answers.lifetime += ANSWER_LIFETIME.max(began.elapsed() * PEEK_PACE);
+        answers.by_pack.insert(pack, is_present);
+        is_present
+    }
+
+    async fn ask_for(&self, id: u64) -> Result<bool> {
+        let Some(pack) = self.catalog.pack(id) else { return Ok(false) };
+        let bucket = self.catalog.bucket(Some(&pack.tier))?;
+
+        let damage = match tokio::time::timeout(PEEK_TIMEOUT, bucket.peek(&car_name(id))).await {
+            Ok(Ok(found)) if pack.is_overwritten(&found) => Some(Damage::of_data("the object was overwritten")),
+            Ok(Ok(found)) => pack.damage_in(Some(&found)),
+            Ok(Err(error)) if error.kind() == Kind::Corrupt => Some(Damage::of_object(error)),
+            _ => return Ok(false),
+        };
+        match damage {
+            Some(damage) => self.record_damage(vec![(id, damage)]).await.map(|()| false),
+            None => Ok(true),
+        }
+    }
+}
