@@ -1,22 +1,25 @@
-"""A Garage S3 server and ipfs-kit nodes on loopback, for tests/rigs/tier.py and benches/tier.py.
+"""A Garage S3 server and ipfs-kit nodes on loopback, for the rigs and the benchmark of the S3 tier.
 
 GARAGE_BIN names the server; by default micromamba installs it.
 """
 
+import copy
 import hashlib
 import hmac
 import json
 import os
 import re
 import socket
+import ssl
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
-from http.client import HTTPConnection, HTTPResponse
+from contextlib import ExitStack, contextmanager, suppress
+from http.client import HTTPConnection, HTTPResponse, HTTPSConnection
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", Path(__file__).resolve().parents[2] / "target")).resolve()
 KIT = os.path.abspath(os.environ.get("IPFS_KIT_BIN", TARGET / "release/ipfs-kit"))
@@ -51,8 +54,12 @@ def eventually(what: str, ask: Callable[[], Any]) -> Any:
     return found
 
 
-def request(address: str, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> HTTPResponse:
+def request(
+    address: str, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None, ca_file: Path | None = None
+) -> HTTPResponse:
     connection = HTTPConnection(address, timeout=120, blocksize=MIB)
+    if ca_file:
+        connection = HTTPSConnection(address, timeout=120, context=ssl.create_default_context(cafile=ca_file))
     connection.request(method, path, body, (headers or {}) | {"Connection": "close"})
     return connection.getresponse()
 
@@ -68,16 +75,100 @@ def random_file(name: str, size: int) -> str:
     return digest.hexdigest()
 
 
-class Garage:
+def installed(program: str, package: str, version: str) -> str:
+    """The path of a program from conda-forge, unless PROGRAM_BIN names another."""
+    folder = TARGET / f"ci-tools/{program}-{version}"
+    path = os.environ.get(f"{program.upper()}_BIN", str(folder / "bin" / program))
+    if not os.path.exists(path):
+        subprocess.run(["micromamba", "create", "-yq", "-p", folder, "-c", "conda-forge", f"{package}={version}"], check=True, stdout=2)
+    return path
+
+
+def free_ports(count: int) -> list[int]:
+    with ExitStack() as stack:
+        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+
+
+class Bucket:
+    """A client for one bucket. Every server has the region `garage`, and accepts `KEY`."""
+
+    address: str
+    bucket = "bucket"
+    # The private authority of a server with TLS.
+    ca_file: Path | None = None
+
+    @property
+    def endpoint(self) -> str:
+        return f"{'https' if self.ca_file else 'http'}://{self.address}"
+
+    def send(self, method: str, key: str, body: bytes | None, query: str = "", more_headers: dict[str, str] | None = None) -> HTTPResponse:
+        """A request with Signature Version 4."""
+        now, path = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), f"/{self.bucket}/{key}"
+        headers = {"host": self.address, "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now}
+        names, area = ";".join(headers), f"{now[:8]}/garage/s3/aws4_request"
+        canonical = "\n".join([method, path, query, *map(":".join, headers.items()), "", names, "UNSIGNED-PAYLOAD"])
+        signature = f"AWS4{SECRET}".encode()
+        for part in [*area.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{area}\n{hashlib.sha256(canonical.encode()).hexdigest()}"]:
+            signature = hmac.digest(signature, part.encode(), "sha256")
+        headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={KEY_ID}/{area},SignedHeaders={names},Signature={signature.hex()}"
+        return request(self.address, method, f"{path}?{query}", body, headers | (more_headers or {}), self.ca_file)
+
+    def call(self, method: str, key: str, body: bytes | None = None, query: str = "") -> HTTPResponse:
+        """A request that has to succeed."""
+        response = self.send(method, key, body, query)
+        if response.status == 404:
+            raise FileNotFoundError(key)
+        assert response.status < 300, response.read()
+        return response
+
+    def objects(self, folder: str, ending: str = ".car") -> dict[str, int]:
+        """Their sizes by key."""
+        sizes: dict[str, int] = {}
+        query = f"list-type=2&prefix={quote(folder, safe='')}"
+        after = ""
+        while True:
+            page = self.call("GET", "", query=query + after).read().decode()
+            sizes |= {key: int(size) for key, size in re.findall(r"<Key>(.*?)</Key>.*?<Size>(\d+)", page)}
+            if "<IsTruncated>true" not in page:
+                return {key: size for key, size in sizes.items() if key.endswith(ending)}
+            after = f"&start-after={quote(max(sizes), safe='')}"
+
+    def contents(self, folder: str) -> dict[str, bytes]:
+        """The objects by key, without those that are deleted meanwhile."""
+        contents = {}
+        for key in self.objects(folder, ""):
+            with suppress(FileNotFoundError):
+                contents[key] = self.call("GET", key).read()
+        return contents
+
+    def put(self, contents: dict[str, bytes]) -> None:
+        for key, data in contents.items():
+            self.call("PUT", key, data)
+
+    def delete(self, *keys: str) -> None:
+        for key in keys:
+            self.call("DELETE", key)
+
+    def new_bucket(self) -> "Bucket":
+        """Creates another bucket on the same server."""
+        other = copy.copy(self)
+        other.bucket = f"bucket-{os.urandom(4).hex()}"
+        other.call("PUT", "")
+        return other
+
+
+class Garage(Bucket):
     """One node with the bucket `bucket`."""
 
-    def __init__(self) -> None:
-        tools = TARGET / f"ci-tools/garage-{VERSION}"
-        program = os.environ.get("GARAGE_BIN", str(tools / "bin/garage"))
-        if not os.path.exists(program):
-            subprocess.run(["micromamba", "create", "-yq", "-p", tools, "-c", "conda-forge", f"garage={VERSION}"], check=True, stdout=2)
-        with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as two:
-            self.address, rpc = (f"127.0.0.1:{free.getsockname()[1]}" for free in (one, two))
+    @staticmethod
+    def program() -> str:
+        return installed("garage", "garage", VERSION)
+
+    def __init__(self, host: str = "127.0.0.1") -> None:
+        program = self.program()
+        api_port, rpc_port = free_ports(2)
+        self.address = f"{host}:{api_port}"
+        rpc = f"127.0.0.1:{rpc_port}"
         Path("garage.toml").write_text(f"""
             metadata_dir = "{Path.cwd()}/garage/meta"
             data_dir = "{Path.cwd()}/garage/data"
@@ -97,43 +188,26 @@ class Garage:
             "layout apply --version 1",
             "bucket create bucket",
             f"key import --yes {KEY_ID} {SECRET}",
+            f"key allow --create-bucket {KEY_ID}",
             f"bucket allow --read --write bucket --key {KEY_ID}",
         ]:
             subprocess.run(garage + line.split(), check=True, capture_output=True)
-
-    def call(self, method: str, key: str, body: bytes | None = None, query: str = "") -> HTTPResponse:
-        """A request with Signature Version 4."""
-        now, path = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), f"/bucket/{key}"
-        headers = {"host": self.address, "x-amz-content-sha256": "UNSIGNED-PAYLOAD", "x-amz-date": now}
-        names, area = ";".join(headers), f"{now[:8]}/garage/s3/aws4_request"
-        canonical = "\n".join([method, path, query, *map(":".join, headers.items()), "", names, "UNSIGNED-PAYLOAD"])
-        signature = f"AWS4{SECRET}".encode()
-        for part in [*area.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{area}\n{hashlib.sha256(canonical.encode()).hexdigest()}"]:
-            signature = hmac.digest(signature, part.encode(), "sha256")
-        headers["authorization"] = f"AWS4-HMAC-SHA256 Credential={KEY_ID}/{area},SignedHeaders={names},Signature={signature.hex()}"
-        response = request(self.address, method, f"{path}?{query}", body, headers)
-        assert response.status < 300, response.read()
-        return response
-
-    def objects(self, folder: str, ending: str = ".car") -> dict[str, int]:
-        """Their sizes by key."""
-        listed = self.call("GET", "", query=f"list-type=2&prefix={folder.replace('/', '%2F')}").read().decode()
-        return {key: int(size) for key, size in re.findall(r"<Key>(.*?)</Key>.*?<Size>(\d+)", listed) if key.endswith(ending)}
 
 
 class Node:
     """A repo, with a daemon after `start`. `storage_max=…` sets IPFS_KIT_STORAGE_MAX."""
 
-    def __init__(self, name: str, **settings: object) -> None:
+    def __init__(self, name: str, program: str = KIT, **settings: object) -> None:
+        self.program = program
         self.name, self.prefix = name, Path.cwd().name
-        settings = {"path": Path(name).absolute(), "config": "/dev/null", "retrieval_routers": "none"} | settings
+        settings = {"path": Path(name).absolute(), "config": "/dev/null", "retrieval_routers": "none", "discovery_mdns": "false"} | settings
         self.env = {"PATH": os.environ["PATH"]} | KEY | {f"IPFS_KIT_{key.upper()}": str(value) for key, value in settings.items()}
         self.ok("init")
 
     def start(self, *flags: str) -> "Node":
         listeners = ["--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0", "--gateway", "127.0.0.1:0"]
         with open(f"{self.name}.log", "a") as log:
-            self.process = spawn([KIT, "daemon", *listeners, *flags], env=self.env, stdout=subprocess.PIPE, stderr=log)
+            self.process = spawn([self.program, "daemon", *listeners, *flags], env=self.env, stdout=subprocess.PIPE, stderr=log)
         said = ""
         while "Daemon is ready" not in said:
             assert self.process.stdout and (line := self.process.stdout.readline()), self.log()
@@ -152,7 +226,7 @@ class Node:
         return Path(f"{self.name}.log").read_text()
 
     def run(self, line: str) -> subprocess.CompletedProcess[bytes]:
-        done = subprocess.run([KIT, *line.split()], env=self.env, capture_output=True, timeout=300)
+        done = subprocess.run([self.program, *line.split()], env=self.env, capture_output=True, timeout=300)
         assert not any(secret.encode() in done.stdout + done.stderr for secret in KEY.values()), f"{line} prints the key"
         return done
 

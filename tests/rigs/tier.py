@@ -4,88 +4,20 @@
 tier.py [CHECK…]     FULL=1: a node with 256 MiB pins and serves 2 GiB
 """
 
-import hashlib
 import itertools
 import json
 import os
 import shutil
 import subprocess
 import sys
-import threading
-import time
-import traceback
 from collections.abc import Callable
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any
 
-from garage import KEY, KEY_ID, KIT, MIB, SCOPES, SECRET, Garage, Node, eventually, random_file, request, scope, spawn
+from garage import KEY, KEY_ID, KIT, MIB, SECRET, Garage, Node, eventually, random_file, request, scope, spawn
+from s3_servers import Answer, Front
+from tier_steps import add, alerts, matches, passes, reads
 
 LIMIT = (256 if os.environ.get("FULL") == "1" else 8) * MIB
-Answer = tuple[int, dict[str, str], bytes] | None
-DIGESTS: dict[str, str] = {}
-
-
-class Handler(BaseHTTPRequestHandler):
-    server: "Front"
-
-    def serve(self) -> None:
-        body = self.rfile.read(int(self.headers.get("content-length", 0)))
-        self.server.requests.append(f"{self.command} {self.path}")
-
-        def forward() -> Answer:
-            response = request(S3.address, self.command, self.path, body, dict(self.headers))
-            return response.status, {name: value for name, value in response.getheaders() if name != "transfer-encoding"}, response.read()
-
-        if answer := self.server.answer(forward):
-            self.send_response_only(answer[0])
-            for header in answer[1].items():
-                self.send_header(*header)
-            self.end_headers()
-            self.wfile.write(answer[2])
-
-    do_GET = do_PUT = do_HEAD = do_DELETE = serve
-
-
-class Front(ThreadingHTTPServer):
-    """Stands before Garage and lists the requests. `answer` may replace a response; None closes the connection."""
-
-    request_queue_size = 128
-
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), Handler)
-        self.address = f"127.0.0.1:{self.server_port}"
-        self.requests: list[str] = []
-        self.heal()
-        threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
-        SCOPES[-1].callback(self.shutdown)
-
-    def heal(self) -> None:
-        self.answer: Callable[[Callable[[], Answer]], Answer] = lambda forward: forward()
-
-    def handle_error(self, *_: object) -> None:
-        """Killed clients break their connections."""
-
-
-def add(node: Node, size: int, flags: str = "") -> str:
-    digest = random_file("file", size)
-    cid = node.ok(f"add -Q {flags} file")
-    DIGESTS[cid] = digest
-    return cid
-
-
-def matches(cid: str, stream: Any) -> None:
-    assert hashlib.file_digest(stream, "sha256").hexdigest() == DIGESTS[cid], f"{cid} has other bytes"
-
-
-def reads(node: Node, *cids: str) -> None:
-    for cid in cids:
-        with subprocess.Popen([KIT, "cat", cid], env=node.env, stdout=subprocess.PIPE) as cat:
-            matches(cid, cat.stdout)
-
-
-def alerts(node: Node, command: str = "tier status") -> list[str]:
-    return [alert["name"] for alert in node.json(command)["alerts"] if alert["name"].startswith("tier-")]
 
 
 def is_within_limit(node: Node) -> bool:
@@ -126,17 +58,23 @@ def the_policy_spares_hot_content_and_garbage() -> None:
     reads(node, add(node, 36 * MIB))
 
 
-def only_reads_of_archived_data_cost_requests() -> None:
-    front, peer = Front(), Node("peer").start()
-    node = Node("node", cache_disk_size="8MiB").start().add_tier(front.address)
+def only_reads_of_archived_data_download_it() -> None:
+    front, peer = Front(S3), Node("peer").start()
+    node = Node("node", cache_disk_size="8MiB").add_tier(front.address)
     cid, absent = add(node, MIB), add(peer, 9, "--only-hash")
     node.ok(f"tier archive {cid}")
+    # Without a daemon, whose checks would be counted too.
     front.requests.clear()
-    peer.ok(f"connect {node.swarm}")
-    peer.fails(f"--timeout 1s cat {absent}", "")
-    for line in ["repo gc", "repo verify", f"pin add {cid}", "pin ls", f"refs -r {cid}", f"block stat {cid}", f"tier status {cid}"]:
+    for line in ["repo gc", "pin ls", f"refs -r {cid}", f"block stat {cid}", f"tier status {cid}"]:
         node.ok(line)
         assert not front.requests, (line, front.requests)
+
+    node.start()
+    peer.ok(f"connect {node.swarm}")
+    peer.fails(f"--timeout 1s cat {absent}", "")
+    for line in ["repo verify", f"pin add {cid}", "tier check"]:
+        node.ok(line)
+        assert front.pack_bytes < 16, f"{line} reads more than single bytes of the pack"
     reads(node, cid, cid)
     assert [node.hits(tier) for tier in ("s3", "cache", "memory")] == [5, 4, 1]
     node.ok("cache clear")
@@ -177,7 +115,7 @@ def a_new_node_recovers_from_the_bucket_alone() -> None:
 
 
 def each_fault_gives_an_error_and_an_alert() -> None:
-    front, key = Front(), Path("key")
+    front, key = Front(S3), Path("key")
     right = "".join(f"export {name}='{value}'\r\n" for name, value in KEY.items())
     key.write_text(right, "utf-16")
     node = Node("node", storage_max="8MiB", cache_memory_size=0, logging_level="debug").start()
@@ -226,17 +164,18 @@ def a_damaged_object_is_reported_and_repaired() -> None:
             node.ok("add file")
         elif damage == "cut":
             S3.call("PUT", pack, data)
+            node.ok("tier check")
         else:
             peer.ok("add file")
             node.ok(f"connect {peer.swarm}")
         reads(node, cid)
-        assert not alerts(node), damage
+        eventually(f"the alert for a {damage} pack closes", lambda: not alerts(node))
         node.ok(f"pin rm {cid}")
         node.ok("repo gc")
 
 
 def a_member_archives_its_copies_and_runs_tasks_on_them() -> None:
-    front, master = Front(), Node("master").start()
+    front, master = Front(S3), Node("master").start()
     master.ok("cluster init")
     token = master.json("cluster token create --role worker")["token"]
     worker = Node("worker", storage_max="8MiB", cache_memory_size=0).add_tier(front.address).start("--join", master.swarm, "--token", token)
@@ -258,7 +197,7 @@ def a_member_archives_its_copies_and_runs_tasks_on_them() -> None:
 
 
 def the_metadata_service_is_asked_only_without_other_credentials() -> None:
-    service = Front()
+    service = Front(S3)
     role = {"AccessKeyId": KEY_ID, "SecretAccessKey": SECRET, "Token": "token", "Expiration": "2999-01-01T00:00:00Z"}
     service.answer = lambda _: (200, {}, json.dumps(role).encode() if service.requests[-1].endswith("/name") else b"name")
     node = Node("node", tier_metadata_service=f"http://{service.address}").add_tier(S3.address)
@@ -272,12 +211,12 @@ def the_metadata_service_is_asked_only_without_other_credentials() -> None:
 
 def kill_at_each_step(line: str, prepare: Callable[[Node, str], object]) -> None:
     """Kills a command before and after each of its requests, and at its writes, syncs and unlinks."""
-    front = Front()
+    front = Front(S3)
     node = Node("node", storage_max="16MiB").add_tier(front.address)
     kept, other = add(node, 300_000), add(node, 900_000)
     prepare(node, other)
     shutil.copytree("node", "template")
-    objects = {key: S3.call("GET", key).read() for key in S3.objects(node.folder, "")}
+    objects = S3.contents(node.folder)
 
     def is_killed(where: str, step: int) -> bool:
         def answer(forward: Callable[[], Answer]) -> Answer:
@@ -299,10 +238,8 @@ def kill_at_each_step(line: str, prepare: Callable[[Node, str], object]) -> None
             # The folder itself stays: a copy of it may not change the bucket.
             subprocess.run(["find", "node", "-mindepth", "1", "-delete"], check=True)
             shutil.copytree("template", "node", dirs_exist_ok=True)
-            for key in S3.objects(node.folder, ""):
-                S3.call("DELETE", key)
-            for key, data in objects.items():
-                S3.call("PUT", key, data)
+            S3.delete(*S3.objects(node.folder, ""))
+            S3.put(objects)
             if not is_killed(where, step):
                 assert step > 1 or "unlink" in where, f"no kill at {where}"
                 break
@@ -316,6 +253,8 @@ def kill_at_each_step(line: str, prepare: Callable[[Node, str], object]) -> None
             reads(node, kept, other)
             packs = node.json("tier ls")["tiers"][0]["packs"]
             assert len(S3.objects(node.folder)) == len(S3.objects(node.folder, ".index")) == packs, f"{where} {step}: objects are left"
+            # A kill between the repo's generation and the bucket's must not cost the ownership.
+            node.ok("tier check")
             node.kill()
     print(f"      {kills} kills")
 
@@ -335,7 +274,7 @@ def kills_during_a_restore_lose_nothing() -> None:
 CHECKS = [
     a_node_pins_and_serves_eight_times_its_limit,
     the_policy_spares_hot_content_and_garbage,
-    only_reads_of_archived_data_cost_requests,
+    only_reads_of_archived_data_download_it,
     a_new_node_recovers_from_the_bucket_alone,
     each_fault_gives_an_error_and_an_alert,
     a_damaged_object_is_reported_and_repaired,
@@ -345,18 +284,6 @@ CHECKS = [
     kills_during_reclaiming_lose_nothing,
     kills_during_a_restore_lose_nothing,
 ]
-
-
-def passes(check: Callable[[], None]) -> bool:
-    began, name = time.monotonic(), check.__name__.replace("_", " ")
-    with scope():
-        try:
-            check()
-        except Exception:
-            print(f"FAIL  {name}\n{traceback.format_exc(-3)}", *(log.read_text()[-800:] for log in Path().glob("*.log")), flush=True)
-            return False
-    print(f"ok    {name:62} {time.monotonic() - began:6.1f} s", flush=True)
-    return True
 
 
 if __name__ == "__main__":
