@@ -1,4 +1,4 @@
-//! Opens the client's connections: DNS, the address filter, TCP or a Unix socket, then TLS.
+//! Opens the client's connections: DNS, the address filter, TCP or a Unix socket, a proxy's tunnel, then TLS.
 
 use std::{
     future::ready,
@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use hyper::Uri;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
 use hyper_util::{
-    client::legacy::connect::{Connected, Connection, HttpConnector},
+    client::legacy::connect::{Connected, Connection, HttpConnector, proxy::Tunnel},
     rt::TokioIo,
 };
 use tokio::{
@@ -24,7 +24,10 @@ use tokio::{
 use tower::{BoxError, Service, ServiceExt, service_fn, util::BoxCloneSyncService};
 
 use super::{ClientOptions, trust};
-use crate::{base::spawn_blocking, web::WebError};
+use crate::{
+    base::spawn_blocking,
+    web::{WebError, error::root_cause},
+};
 
 /// Lookups at a time. Each blocks a thread until the name server answers, also after its request has timed out.
 const MAX_LOOKUPS: usize = 16;
@@ -79,6 +82,21 @@ struct Dialer {
 
 impl Dialer {
     async fn dial(self: Arc<Self>, uri: Uri) -> Result<Plain, BoxError> {
+        let Some(proxy) = self.options.proxy.clone() else { return self.dial_directly(uri).await };
+
+        // Without a port the tunnel would use 443 for plain HTTP too.
+        let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("http") { 80 } else { 443 });
+        let target: Uri = format!("{}:{port}", uri.host().unwrap_or_default()).parse()?;
+        let tunnel = self.tunnel(proxy.clone(), target).await;
+        tunnel.map_err(|reason| format!("the proxy {proxy} fails: {reason}").into())
+    }
+
+    fn tunnel(self: Arc<Self>, proxy: Uri, target: Uri) -> BoxFuture<'static, Result<Plain, String>> {
+        let tunnel = Tunnel::new(proxy, service_fn(move |uri| self.clone().dial_directly(uri)));
+        Box::pin(tunnel.map_err(|error| root_cause(&error)).oneshot(target))
+    }
+
+    async fn dial_directly(self: Arc<Self>, uri: Uri) -> Result<Plain, BoxError> {
         if let Some(path) = &self.options.unix_socket {
             return Ok(TokioIo::new(Box::new(UnixStream::connect(path).await?)));
         }

@@ -1,4 +1,6 @@
-//! A pooled client for HTTP/1 and HTTP/2, with or without TLS. It follows no redirect and uses no proxy.
+//! A pooled client for HTTP/1 and HTTP/2, with or without TLS.
+//!
+//! It follows no redirect, and ignores the environment's proxy.
 
 mod connector;
 mod trust;
@@ -31,13 +33,21 @@ pub(crate) struct ClientOptions {
     pub filter: Option<IpFilter>,
     /// Connects to this socket, whatever host a request names.
     pub unix_socket: Option<PathBuf>,
+    /// Tunnels each connection through this HTTP proxy. The filter then sees only the proxy's address.
+    pub proxy: Option<hyper::Uri>,
     /// Time limit for DNS, TCP and TLS together.
     pub connect_timeout: Duration,
 }
 
 impl Default for ClientOptions {
     fn default() -> Self {
-        ClientOptions { ca_file: None, filter: None, unix_socket: None, connect_timeout: Duration::from_secs(5) }
+        ClientOptions {
+            ca_file: None,
+            filter: None,
+            unix_socket: None,
+            proxy: None,
+            connect_timeout: Duration::from_secs(5),
+        }
     }
 }
 
