@@ -1,38 +1,23 @@
-//! One tier's bucket: its requests, and what their failures mean.
+//! One tier's bucket: its requests, and their alerts.
 
 use std::{
-    error::Error,
     ops::Range,
-    sync::{Arc, Mutex, atomic::AtomicU64},
-    time::Duration,
+    sync::{
+        Arc, Mutex, Once,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
 };
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use object_store::{
-    GetOptions, ObjectStore, ObjectStoreExt, RetryConfig, RetryError,
-    aws::{AmazonS3, AmazonS3Builder},
-    client::HttpError,
-    path::Path,
-};
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt, aws::AmazonS3, path::Path};
 
 use super::{
-    Result, TierOptions, TierSpec,
-    alerts::{DENIED, THROTTLED, TierAlert, UNREACHABLE},
-    credentials::{Credentials, NoCredentials},
-    lock,
-    options::is_word,
-    transport::{MAX_BODY_BYTES, Transport},
+    Result, TierOptions, TierSpec, alerts::TierAlert, failure::explain, lock, options::is_word, provider::Clients,
+    transport::MAX_BODY_BYTES,
 };
-use crate::{
-    base::Kind,
-    store::StoreError,
-    web::{Client, ClientOptions},
-};
+use crate::{base::Kind, store::StoreError};
 
-const MAX_RETRIES: usize = 4;
-/// No request is repeated later than this.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 /// An upload shows progress in steps of this size.
 const PIECE_BYTES: usize = 256 << 10;
 
@@ -50,6 +35,9 @@ pub(super) struct Bucket {
     pub folder: String,
     prefix: Path,
     store: AmazonS3,
+    pack_store: AmazonS3,
+    versioned: Arc<AtomicBool>,
+    versioning_logged: Once,
     /// The failure of the last request, by [`Access`].
     failures: Mutex<[Option<TierAlert>; 2]>,
 }
@@ -57,28 +45,27 @@ pub(super) struct Bucket {
 impl Bucket {
     /// Sends no request.
     pub fn new(spec: TierSpec, folder: String, options: &TierOptions, requests: Arc<AtomicU64>) -> Result<Bucket> {
-        let invalid = |error: &dyn Error| StoreError::tier(Kind::Invalid, format!("the tier {}: {error}", spec.name));
-        let (bucket, prefix) = spec.parse()?;
-        let client = Client::new(ClientOptions { ca_file: options.ca_file.clone(), ..ClientOptions::default() });
-        let mut builder = AmazonS3Builder::new()
-            .with_bucket_name(bucket)
-            .with_region(spec.region.as_deref().unwrap_or("us-east-1"))
-            .with_disable_bulk_delete(true)
-            .with_retry(RetryConfig { max_retries: MAX_RETRIES, retry_timeout: RETRY_TIMEOUT, ..Default::default() })
-            .with_http_connector(Transport { client: client.map_err(|e| invalid(&e))?, requests });
-        if let Some(endpoint) = &spec.endpoint {
-            builder = builder.with_endpoint(endpoint).with_allow_http(true);
+        let (_, prefix) = spec.parse()?;
+        let Clients { store, pack_store, versioned } = Clients::new(&spec, options, requests)?;
+        let versioning_logged = Once::new();
+        Ok(Bucket { spec, folder, prefix, store, pack_store, versioned, versioning_logged, failures: Mutex::default() })
+    }
+
+    /// The description, with versioning that a deletion has shown since `tier add`.
+    pub fn current_spec(&self) -> TierSpec {
+        TierSpec { versioned: self.versioned.load(Ordering::Relaxed), ..self.spec.clone() }
+    }
+
+    /// Logs once that deletions free no space, if that is so. Commands print a warning of their own.
+    pub fn log_if_versioned(&self) {
+        if let Some(warning) = self.current_spec().versioning_warning() {
+            self.versioning_logged.call_once(|| tracing::info!("{warning}"));
         }
-        // Each arm names a source: without one, the library would ask its default metadata address.
-        builder = match (&spec.credentials_file, &options.metadata_service) {
-            (Some(file), _) => builder.with_credentials(Arc::new(Credentials::File(file.clone()))),
-            (None, Some(url)) if !Credentials::are_in_environment() => {
-                builder.with_metadata_endpoint(url.trim_end_matches('/'))
-            }
-            (None, _) => builder.with_credentials(Arc::new(Credentials::Environment)),
-        };
-        let store = builder.build().map_err(|e| invalid(&e))?;
-        Ok(Bucket { spec, folder, prefix, store, failures: Mutex::default() })
+    }
+
+    /// Only packs get the storage class: cold classes bill a minimum size and age.
+    fn store_for(&self, name: &str) -> &AmazonS3 {
+        if name.ends_with(".car") { &self.pack_store } else { &self.store }
     }
 
     fn path(&self, names: &[&str]) -> Path {
@@ -97,12 +84,13 @@ impl Bucket {
     /// Stores an object. The signature covers its SHA-256, which the server checks.
     pub async fn put(&self, name: &str, data: Bytes) -> Result<()> {
         let pieces = data.chunks(PIECE_BYTES).map(|piece| data.slice_ref(piece)).collect();
-        self.judge(Access::Write, self.store.put(&self.path(&[&self.folder, name]), pieces).await).map(drop)
+        self.judge(Access::Write, self.store_for(name).put(&self.path(&[&self.folder, name]), pieces).await).map(drop)
     }
 
     /// Copies an object of `folder` on the server.
     pub async fn copy(&self, folder: &str, from: &str, to: &str) -> Result<()> {
-        self.judge(Access::Write, self.store.copy(&self.path(&[folder, from]), &self.path(&[&self.folder, to])).await)
+        let copied = self.store_for(to).copy(&self.path(&[folder, from]), &self.path(&[&self.folder, to])).await;
+        self.judge(Access::Write, copied)
     }
 
     /// Deletes an object, if it exists.
@@ -169,51 +157,5 @@ impl Bucket {
             });
             StoreError::tier(kind, message)
         })
-    }
-}
-
-/// The kind of a failure, its alert, and its reason. Of a response only the code is shown: servers repeat the key's ID.
-fn explain(error: &object_store::Error) -> (Kind, Option<&'static str>, String) {
-    let causes = || std::iter::successors(Some(error as &dyn Error), |&error| error.source());
-    if let Some(remedy) = causes().find_map(|cause| cause.downcast_ref::<NoCredentials>()) {
-        return (Kind::Denied, Some(DENIED), format!("has no credentials: {remedy}"));
-    }
-    let refusal = causes().find_map(|cause| cause.downcast_ref::<RetryError>());
-    let Some(status) = refusal.and_then(RetryError::status) else {
-        let is_transport = refusal.is_some() || causes().any(|cause| cause.is::<HttpError>());
-        let cause =
-            causes().last().filter(|_| is_transport).map_or("its answer is not that of S3".into(), ToString::to_string);
-        return (
-            Kind::Offline,
-            Some(UNREACHABLE),
-            format!("is unreachable: {cause}; check the server and the tier's endpoint"),
-        );
-    };
-    let code = refusal.and_then(|refusal| refusal.body()?.split_once("<Code>")?.1.split_once('<'));
-    let code = code.map(|(code, _)| code).filter(|code| is_word(code));
-    let answer = code.map_or_else(|| status.to_string(), |code| format!("{} {code}", status.as_u16()));
-    match (status.as_u16(), error) {
-        _ if code == Some("NoSuchBucket") => {
-            (Kind::Offline, Some(UNREACHABLE), format!("has no bucket ({answer}); create it, or check the tier's URL"))
-        }
-        (_, object_store::Error::NotFound { path, .. }) => (Kind::Corrupt, None, format!("has no object {path}")),
-        (416, _) => (Kind::Corrupt, None, "has an object that is cut off".into()),
-        (429 | 503, _) => (
-            Kind::Busy,
-            Some(THROTTLED),
-            format!("is throttling requests ({answer}); try again later, or raise the provider's limits"),
-        ),
-        (400..=403, _) => (
-            Kind::Denied,
-            Some(DENIED),
-            format!(
-                "refuses access ({answer}); check the credentials, their permissions and quota, the region and this machine's clock"
-            ),
-        ),
-        _ => (
-            Kind::Offline,
-            Some(UNREACHABLE),
-            format!("fails ({answer}); check the server, and the tier's endpoint and region"),
-        ),
     }
 }

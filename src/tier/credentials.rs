@@ -1,45 +1,90 @@
-//! Access keys from the environment or a file. No error has any of their text.
+//! Chooses the source of a tier's access key. No error has any text of a key or a token. Start at [`provider`].
 
-use std::{fs::File, io::Read, path::PathBuf, sync::Arc};
+use std::{
+    fs::File,
+    io::Read,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
-use object_store::{CredentialProvider, aws::AwsCredential};
+use object_store::{
+    CredentialProvider,
+    aws::{AwsCredential, AwsCredentialProvider},
+};
 
+use super::{
+    TierOptions, TierSpec,
+    key_file::{self, DEFAULT_PROFILE, KEY_ID, SECRET},
+    key_service::KeyService,
+};
 use crate::base::spawn_blocking;
 
-const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
-const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
-const TOKEN: &str = "AWS_SESSION_TOKEN";
-const MAX_FILE_BYTES: u64 = 64 << 10;
+const PROFILE: &str = "AWS_PROFILE";
+const SHARED_FILE: &str = "AWS_SHARED_CREDENTIALS_FILE";
+const MAX_FILE_BYTES: usize = 64 << 10;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct NoCredentials(String);
+pub(super) struct NoCredentials(pub String);
+
+impl From<NoCredentials> for object_store::Error {
+    fn from(error: NoCredentials) -> Self {
+        object_store::Error::Generic { store: "S3", source: Box::new(error) }
+    }
+}
 
 #[derive(Clone, Debug)]
-pub(super) enum Credentials {
+enum Credentials {
     Environment,
     /// Read for each request, so that keys can be rotated.
-    File(PathBuf),
+    File {
+        path: PathBuf,
+        profile: String,
+    },
+    /// Fails each request with this reason: a wrong environment must not keep the repo from opening.
+    Unusable(String),
+}
+
+/// The first source that is set. No other is tried when it fails.
+pub(super) fn provider(spec: &TierSpec, options: &TierOptions) -> AwsCredentialProvider {
+    choose(spec, options).unwrap_or_else(|reason| Arc::new(Credentials::Unusable(reason)))
+}
+
+fn choose(spec: &TierSpec, options: &TierOptions) -> Result<AwsCredentialProvider, String> {
+    if spec.credentials_file.is_some() || spec.profile.is_some() {
+        return from_file(spec, spec.profile.clone());
+    }
+    if variable(KEY_ID).is_some() {
+        return Ok(Arc::new(Credentials::Environment));
+    }
+    if let Some(service) = KeyService::find(spec, options)? {
+        return Ok(Arc::new(service));
+    }
+    if variable(PROFILE).is_some() || variable(SHARED_FILE).is_some() {
+        return from_file(spec, variable(PROFILE));
+    }
+    Ok(Arc::new(Credentials::Environment))
+}
+
+fn from_file(spec: &TierSpec, profile: Option<String>) -> Result<AwsCredentialProvider, String> {
+    let path = key_path(spec).ok_or_else(|| format!("a profile needs --credentials-file, {SHARED_FILE} or HOME"))?;
+    let profile = profile.unwrap_or_else(|| DEFAULT_PROFILE.into());
+    Ok(Arc::new(Credentials::File { path, profile }))
 }
 
 impl Credentials {
-    pub(super) fn are_in_environment() -> bool {
-        std::env::var_os(KEY_ID).is_some_and(|id| !id.is_empty())
-    }
-
-    fn read(&self) -> Result<AwsCredential, NoCredentials> {
-        let Credentials::File(path) = self else {
-            let remedy = format!("set {KEY_ID} and {SECRET} for the daemon, or add the tier with --credentials-file");
-            return key(&|name| std::env::var(name).ok()).ok_or(NoCredentials(remedy));
-        };
-        let mut bytes = Vec::new();
-        let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut bytes));
-        read.map_err(|error| NoCredentials(format!("cannot read {}: {error}", path.display())))?;
-        // This follows a byte order mark.
-        let text = encoding_rs::UTF_8.decode(&bytes).0;
-        let lacking =
-            || format!("{} needs the lines {KEY_ID}=… and {SECRET}=…, in no section or in [default]", path.display());
-        key(&|name| value(&text, name)).ok_or_else(|| NoCredentials(lacking()))
+    fn read(self) -> Result<AwsCredential, String> {
+        match self {
+            Credentials::Environment => key_file::key(&variable).ok_or_else(|| {
+                format!(
+                    "set {KEY_ID} and {SECRET} for the daemon, or add the tier with --credentials-file or --profile"
+                )
+            }),
+            Credentials::File { path, profile } => {
+                key_file::parse(&read_text(&path)?, &profile).map_err(|reason| format!("{} {reason}", path.display()))
+            }
+            Credentials::Unusable(reason) => Err(reason),
+        }
     }
 }
 
@@ -49,26 +94,49 @@ impl CredentialProvider for Credentials {
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
         let source = self.clone();
-        let read = spawn_blocking(move || source.read()).await.unwrap_or_else(|e| Err(NoCredentials(e.to_string())));
-        read.map(Arc::new).map_err(|error| object_store::Error::Generic { store: "S3", source: Box::new(error) })
+        let read = spawn_blocking(move || source.read()).await.unwrap_or_else(|error| Err(error.to_string()));
+        Ok(Arc::new(read.map_err(NoCredentials)?))
     }
 }
 
-fn key(get: &dyn Fn(&str) -> Option<String>) -> Option<AwsCredential> {
-    let fits_a_header = |value: &String| !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic());
-    let get = |name| get(name).map(|value| value.trim().to_owned()).filter(fits_a_header);
-    Some(AwsCredential { key_id: get(KEY_ID)?, secret_key: get(SECRET)?, token: get(TOKEN) })
+/// `AWS_PROFILE`, if the tier has a file with profiles. Blocks.
+pub(super) fn default_profile(spec: &TierSpec) -> Option<String> {
+    let profile = variable(PROFILE)?;
+    let text = read_text(spec.credentials_file.as_ref()?).ok()?;
+    key_file::has_profiles(&text).then_some(profile)
 }
 
-/// A value in AWS's credentials file, or in a file of environment variables.
-fn value(text: &str, name: &str) -> Option<String> {
-    let mut is_default = true;
-    text.split(['\n', '\r']).map(str::trim).find_map(|line| {
-        if line.starts_with('[') {
-            is_default = line.starts_with("[default]");
-        }
-        let (key, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=')?;
-        let value = value.split_whitespace().next()?.trim_matches(['"', '\'']);
-        (is_default && key.trim().eq_ignore_ascii_case(name)).then(|| value.to_owned())
+/// The region of the environment, or of the profile if one is named. Blocks.
+pub(super) fn default_region(spec: &TierSpec) -> Option<String> {
+    variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")).or_else(|| {
+        let profile = spec.profile.clone().or_else(|| variable(PROFILE))?;
+        let files = [key_path(spec), aws_path("AWS_CONFIG_FILE", "config")];
+        files.iter().flatten().find_map(|path| key_file::value(&read_text(path).ok()?, &profile, "region"))
     })
+}
+
+/// A variable of the environment; an empty one counts as unset.
+pub(super) fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
+}
+
+fn key_path(spec: &TierSpec) -> Option<PathBuf> {
+    spec.credentials_file.clone().or_else(|| aws_path(SHARED_FILE, "credentials"))
+}
+
+/// The path in the variable `name`, or else `~/.aws/FILE`.
+fn aws_path(name: &str, file: &str) -> Option<PathBuf> {
+    variable(name).map(PathBuf::from).or_else(|| Some(Path::new(&variable("HOME")?).join(".aws").join(file)))
+}
+
+fn read_text(path: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
+    read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    if bytes.len() > MAX_FILE_BYTES {
+        return Err(format!("{} is larger than {} KiB", path.display(), MAX_FILE_BYTES >> 10));
+    }
+
+    // This follows a byte order mark.
+    Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
 }

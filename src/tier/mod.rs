@@ -9,10 +9,14 @@ mod bucket;
 mod catalog;
 mod credentials;
 mod download;
+mod failure;
 mod format;
+mod key_file;
+mod key_service;
 mod options;
 mod ownership;
 mod packs;
+mod provider;
 mod recovery;
 mod transport;
 
@@ -116,6 +120,8 @@ impl Tiers {
             None if buckets.len() < MAX_TIERS => format!("{}-{:08x}", self.repo.peer_id(), random::u64() as u32),
             None => return Err(StoreError::tier(Kind::Invalid, format!("a node has at most {MAX_TIERS} tiers"))),
         };
+        let stored = known.map(|at| buckets[at].spec.clone());
+        let spec = provider::negotiate(spec, stored, &folder, &self.options, &self.requests).await?;
         let bucket = Arc::new(Bucket::new(spec, folder, &self.options, self.requests.clone())?);
         bucket.probe().await?;
         self.check_has_packs(&bucket).await?;
@@ -181,7 +187,7 @@ impl Tiers {
     fn describe(&self, bucket: &Bucket) -> Tier {
         let packs = self.catalog.packs(&|pack| pack.tier == bucket.spec.name && pack.is_complete);
         let bytes = packs.iter().map(|(_, pack)| pack.bytes).sum();
-        Tier { spec: bucket.spec.clone(), folder: bucket.folder.clone(), packs: packs.len() as u64, bytes }
+        Tier { spec: bucket.current_spec(), folder: bucket.folder.clone(), packs: packs.len() as u64, bytes }
     }
 
     /// The URL of the folder with this pack.

@@ -16,6 +16,11 @@ use crate::{
 const MAX_BUFFER_BYTES: u64 = 64 << 20;
 /// Leaves space for the names of objects within the 1,024 bytes of a key.
 const MAX_URL_BYTES: usize = 512;
+const MAX_KMS_KEY_BYTES: usize = 2048;
+const MAX_PROFILE_BYTES: usize = 255;
+const SSE_KMS: &str = "aws:kms";
+/// Turns off an option that a repeated `tier add` would keep.
+const NONE: &str = "none";
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TierOptions {
@@ -50,13 +55,114 @@ pub(crate) struct TierSpec {
     pub url: String,
     /// The server's URL; null for Amazon S3
     pub endpoint: Option<String>,
-    /// The bucket's region; null for `us-east-1`
+    /// The bucket's region; null for `us-east-1`, and in a request for the default of `tier add`
     pub region: Option<String>,
     /// A file on the node with the access key; null for the node's environment
     pub credentials_file: Option<PathBuf>,
+    /// The profile in that file, or else in the node's `~/.aws/credentials`
+    pub profile: Option<String>,
+    /// The storage class of new packs; in a request null keeps it, and `none` removes it
+    pub storage_class: Option<String>,
+    /// Server-side encryption: `AES256`, `aws:kms` or `aws:kms:dsse`; in a request null keeps it, and `none` removes it
+    pub sse: Option<String>,
+    /// The KMS key for it; in a request null keeps it, and `none` removes it
+    pub sse_kms_key: Option<String>,
+    /// Whether the bucket is named in the host instead of the path
+    #[serde(default)]
+    pub virtual_hosts: bool,
+    /// The URL of an HTTP proxy
+    pub proxy: Option<String>,
+    /// Whether uploads have a checksum header, as Object Lock needs; detected, and ignored in a request
+    #[serde(default)]
+    pub checksums: bool,
+    /// Whether the bucket keeps deleted objects as old versions; detected, and ignored in a request
+    #[serde(default)]
+    pub versioned: bool,
 }
 
 impl TierSpec {
+    pub(super) fn region(&self) -> &str {
+        self.region.as_deref().unwrap_or("us-east-1")
+    }
+
+    pub(crate) fn versioning_warning(&self) -> Option<String> {
+        self.versioned.then(|| {
+            format!(
+                "the bucket of the tier {} has versioning: deletions free no space without a lifecycle rule that \
+                 expires noncurrent versions",
+                self.name
+            )
+        })
+    }
+
+    /// Whether `stored` lacks an option of this request, as it does when an older daemon has answered.
+    pub(crate) fn has_options_missing_in(&self, stored: &TierSpec) -> bool {
+        let options = [
+            (&self.profile, &stored.profile),
+            (&self.storage_class, &stored.storage_class),
+            (&self.sse, &stored.sse),
+            (&self.sse_kms_key, &stored.sse_kms_key),
+            (&self.proxy, &stored.proxy),
+        ];
+        self.virtual_hosts != stored.virtual_hosts
+            || options.iter().any(|(asked, got)| asked.as_deref().is_some_and(is_on) && got.is_none())
+    }
+
+    /// Keeps the class and the encryption of `known` unless they are given: no request would fail without them.
+    pub(super) fn inherit_storage_options(&mut self, known: Option<&TierSpec>) {
+        let class = self.storage_class.take().or_else(|| known?.storage_class.clone());
+        self.storage_class = class.filter(|class| is_on(class)).map(|class| class.to_ascii_uppercase());
+
+        if self.sse.is_none() {
+            self.sse = known.and_then(|known| known.sse.clone());
+            if self.sse_kms_key.as_deref().is_some_and(is_on) && !self.uses_kms() {
+                self.sse = Some(SSE_KMS.into());
+            }
+        }
+        if self.uses_kms() && self.sse_kms_key.is_none() {
+            self.sse_kms_key = known.and_then(|known| known.sse_kms_key.clone());
+        }
+        self.sse.take_if(|sse| !is_on(sse));
+        self.sse_kms_key.take_if(|key| !is_on(key));
+    }
+
+    fn uses_kms(&self) -> bool {
+        matches!(self.sse.as_deref(), Some(SSE_KMS | "aws:kms:dsse"))
+    }
+
+    fn check_storage_options(&self) -> Result<(), &'static str> {
+        if matches!(self.storage_class.as_deref(), Some("GLACIER" | "DEEP_ARCHIVE")) {
+            return Err("GLACIER and DEEP_ARCHIVE cannot be read at once; use GLACIER_IR or STANDARD_IA");
+        }
+        if !self.storage_class.as_deref().is_none_or(is_word) {
+            return Err("a storage class is a word such as STANDARD_IA");
+        }
+        if !self.uses_kms() && self.sse.as_deref().is_some_and(|sse| sse != "AES256") {
+            return Err("--sse is AES256, aws:kms, aws:kms:dsse or none");
+        }
+        match &self.sse_kms_key {
+            Some(_) if !self.uses_kms() => Err("--sse-kms-key needs --sse aws:kms or aws:kms:dsse"),
+            Some(key) if !key.is_ascii() || !is_line(key, MAX_KMS_KEY_BYTES) => {
+                Err("a KMS key is an ID, an alias or an ARN of at most 2,048 bytes")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_access_options(&self) -> Result<(), &'static str> {
+        if self.profile.as_deref().is_some_and(|name| !is_line(name, MAX_PROFILE_BYTES)) {
+            return Err("a profile is a name of 1 to 255 bytes");
+        }
+        if self.proxy.as_deref().is_some_and(|url| !url.starts_with("http://") || check_endpoint(url).is_err()) {
+            return Err("the proxy has to be http://HOST[:PORT], without a user");
+        }
+        let has_domain = |url: &str| Url::parse(url).is_ok_and(|url| url.domain().is_some());
+        if self.virtual_hosts && !self.endpoint.as_deref().is_none_or(has_domain) {
+            return Err("--virtual-hosts needs an endpoint with a host name, not an IP address");
+        }
+        Ok(())
+    }
+
     /// Checks all fields, and returns the bucket and the prefix. Errors repeat no URL, which may have a password.
     pub(super) fn parse(&self) -> Result<(&str, Path)> {
         let invalid = |message: &str| StoreError::tier(Kind::Invalid, message);
@@ -65,8 +171,11 @@ impl TierSpec {
             check_endpoint(endpoint).map_err(|reason| invalid(&format!("the endpoint {reason}")))?;
         }
         if !self.region.as_deref().is_none_or(is_word) {
-            return Err(invalid("a region is a word such as eu-west-1"));
+            return Err(invalid("a region is a word such as eu-west-1; check --region and AWS_REGION"));
         }
+        self.check_storage_options().map_err(invalid)?;
+        self.check_access_options().map_err(invalid)?;
+
         let rest = self.url.strip_prefix("s3://").filter(|rest| rest.len() <= MAX_URL_BYTES).unwrap_or_default();
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let parsed = Path::parse(prefix).ok().filter(|_| is_word(bucket)).map(|prefix| (bucket, prefix));
@@ -76,6 +185,14 @@ impl TierSpec {
             )
         })
     }
+}
+
+fn is_on(option: &str) -> bool {
+    !option.eq_ignore_ascii_case(NONE)
+}
+
+fn is_line(text: &str, max_bytes: usize) -> bool {
+    (1..=max_bytes).contains(&text.len()) && !text.contains(char::is_control)
 }
 
 /// Whether a text is safe in a URL, a header and a terminal.

@@ -143,6 +143,7 @@ impl Tiers {
         for (id, _) in incomplete {
             bucket.delete(&index_name(id)).await?;
             bucket.delete(&car_name(id)).await?;
+            bucket.log_if_versioned();
             self.catalog.set_pack(id, None).await?;
         }
         Ok(())

@@ -1,25 +1,30 @@
 //! Carries the requests of object_store over the node's HTTP client, with a limit on silence.
+//!
+//! It also reads what the library drops of a response, and marks more failures as worth a retry.
 
 use std::{
+    error::Error,
     fmt,
     pin::pin,
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use futures::{StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
-use hyper::{body::Frame, header::CONTENT_LENGTH};
+use hyper::{Method, StatusCode, body::Frame, header::CONTENT_LENGTH, http::response::Parts};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
 use tokio::sync::Notify;
 
-use crate::web::{Body, Client, WebError};
+use super::{TierOptions, options::is_word};
+use crate::web::{Body, Client, ClientOptions};
 
+pub(super) const STORAGE_CLASS: &str = "x-amz-storage-class";
 /// How long a server may neither take nor send a byte.
 const SILENCE: Duration = Duration::from_secs(20);
 /// The longest body of an error.
@@ -27,10 +32,28 @@ const MAX_ERROR_BYTES: usize = 64 << 10;
 /// The longest body of any other response.
 pub(super) const MAX_BODY_BYTES: usize = 1 << 30;
 
+#[derive(Debug, thiserror::Error)]
+#[error("is in the region {right}, not {used}; repeat 'ipfs-kit tier add' with --region {right}")]
+pub(super) struct WrongRegion {
+    used: String,
+    right: String,
+}
+
+/// An extension of each response: how the server keeps the object.
+#[derive(Clone)]
+pub(super) struct StoredAs {
+    pub is_encrypted: bool,
+    pub class: Option<String>,
+}
+
 #[derive(Clone)]
 pub(super) struct Transport {
     pub client: Client,
     pub requests: Arc<AtomicU64>,
+    /// The region for which requests are signed, if they are.
+    pub region: Option<String>,
+    /// Set when a deletion leaves an old version.
+    pub versioned: Arc<AtomicBool>,
 }
 
 impl fmt::Debug for Transport {
@@ -47,7 +70,61 @@ impl HttpConnector for Transport {
 
 #[async_trait::async_trait]
 impl HttpService for Transport {
-    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let is_download = request.method() == Method::GET && request.uri().query().is_none();
+        let (mut head, body) = self.send(request).await?.into_parts();
+
+        if head.status.is_success() {
+            self.observe(&mut head);
+            // The library resumes a download, but gives up when the body of a listing or a copy breaks.
+            let body = if is_download { body } else { body.bytes().await?.into() };
+            return Ok(HttpResponse::from_parts(head, body));
+        }
+
+        let body = String::from_utf8_lossy(&body.bytes().await?).into_owned();
+        if let Some(wrong) = self.wrong_region(&head, &body) {
+            return Err(HttpError::new(HttpErrorKind::Unknown, wrong));
+        }
+        // Amazon sends this with 400, which the library does not repeat.
+        if element(&body, "Code") == Some("RequestTimeout") {
+            head.status = StatusCode::REQUEST_TIMEOUT;
+        }
+        Ok(HttpResponse::from_parts(head, body.into()))
+    }
+}
+
+impl Transport {
+    pub fn new(options: &TierOptions, proxy: Option<&str>) -> Result<Transport, Box<dyn Error>> {
+        let proxy = proxy.map(str::parse).transpose()?;
+        let client =
+            Client::new(ClientOptions { ca_file: options.ca_file.clone(), proxy, ..ClientOptions::default() })?;
+        Ok(Transport { client, requests: Arc::default(), region: None, versioned: Arc::default() })
+    }
+
+    fn observe(&self, head: &mut Parts) {
+        // A version ID alone proves nothing: Garage sends one. With versioning suspended, the marker's is "null".
+        if header(head, "x-amz-delete-marker") == Some("true") && header(head, "x-amz-version-id") != Some("null") {
+            self.versioned.store(true, Ordering::Relaxed);
+        }
+
+        let is_encrypted = header(head, "x-amz-server-side-encryption").is_some();
+        let class = header(head, STORAGE_CLASS).map(str::to_owned);
+        head.extensions.insert(StoredAs { is_encrypted, class });
+    }
+
+    fn wrong_region(&self, head: &Parts, body: &str) -> Option<WrongRegion> {
+        // Servers name their region in unrelated errors too. The response to HEAD has no code.
+        let is_about_region = match element(body, "Code") {
+            Some("AuthorizationHeaderMalformed" | "IllegalLocationConstraintException" | "InvalidRegion") => true,
+            Some(_) => head.status.is_redirection(),
+            None => head.status.is_redirection() || head.status == StatusCode::BAD_REQUEST,
+        };
+        let used = self.region.as_deref()?;
+        let right = header(head, "x-amz-bucket-region").filter(|name| is_word(name)).or(element(body, "Region"))?;
+        (is_about_region && right != used).then(|| WrongRegion { used: used.into(), right: right.into() })
+    }
+
+    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         self.requests.fetch_add(1, Ordering::Relaxed);
         if !request.method().is_safe() {
             let bytes = request.body().content_length();
@@ -62,7 +139,7 @@ impl HttpService for Transport {
         let mut sending = pin!(self.client.send(request.map(|body| Body::new(body.map_frame(watch)))));
         let response = loop {
             tokio::select! {
-                response = &mut sending => break response.map_err(failed)?,
+                response = &mut sending => break response.map_err(transient)?,
                 moved = tokio::time::timeout(SILENCE, progress.notified()) => moved.map_err(|_| silent())?,
             }
         };
@@ -71,13 +148,23 @@ impl HttpService for Transport {
     }
 }
 
+fn header<'a>(head: &'a Parts, name: &str) -> Option<&'a str> {
+    head.headers.get(name)?.to_str().ok()
+}
+
+/// The text of an element in an error's XML, if it is one word.
+pub(super) fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
+    let (text, _) = body.split_once(&format!("<{name}>"))?.1.split_once('<')?;
+    is_word(text).then_some(text)
+}
+
 /// The body, which fails when it stalls or passes `limit` bytes.
 fn guarded(body: Body, limit: usize) -> HttpResponseBody {
     let frames = stream::try_unfold((body.into_data_stream(), limit), |(mut pieces, left)| async move {
         let Some(piece) = tokio::time::timeout(SILENCE, pieces.next()).await.map_err(|_| silent())? else {
             return Ok::<_, HttpError>(None);
         };
-        let piece = piece.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error))?;
+        let piece = piece.map_err(transient)?;
         let too_long = || HttpError::new_boxed(HttpErrorKind::Decode, "the response is too long".into());
         let left = left.checked_sub(piece.len()).ok_or_else(too_long)?;
         Ok(Some((Frame::data(piece), (pieces, left))))
@@ -89,11 +176,11 @@ fn guarded(body: Body, limit: usize) -> HttpResponseBody {
     HttpResponseBody::new(StreamBody::new(frames))
 }
 
-fn failed(error: WebError) -> HttpError {
-    // Every request of a tier can be repeated.
-    HttpError::new(HttpErrorKind::Request, error)
+/// The library repeats this kind for every request, conditional writes too.
+fn transient(error: impl Into<Box<dyn Error + Send + Sync>>) -> HttpError {
+    HttpError::new_boxed(HttpErrorKind::Request, error.into())
 }
 
 fn silent() -> HttpError {
-    HttpError::new_boxed(HttpErrorKind::Timeout, format!("no answer for {} s", SILENCE.as_secs()).into())
+    transient(format!("no answer for {} s", SILENCE.as_secs()))
 }

@@ -27,26 +27,14 @@ pub struct TierArgs {
 #[derive(Subcommand, Debug)]
 enum TierCommand {
     /// Add a bucket, or change how it is reached
-    #[command(after_help = json_help::<Tier>("The access key comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the daemon's environment,
-or from --credentials-file. Releases without tiers cannot open the repo afterwards.
+    #[command(after_help = json_help::<Tier>("The access key comes from --credentials-file or --profile, or from the daemon's environment:
+AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a web identity, a container's role, or AWS_PROFILE.
+Adding a tier again keeps its storage class and encryption; the value 'none' removes them.
+Releases without tiers cannot open the repo afterwards.
 
 Examples:
   ipfs-kit tier add cold s3://archive/ipfs --endpoint http://127.0.0.1:3900 --region garage"))]
-    Add {
-        /// Its name
-        name: String,
-        /// s3://BUCKET or s3://BUCKET/PREFIX
-        url: String,
-        /// The server [default: Amazon S3]
-        #[arg(long, value_name = "URL")]
-        endpoint: Option<String>,
-        /// The bucket's region [default: us-east-1]
-        #[arg(long)]
-        region: Option<String>,
-        /// A file on the node's machine with the access key, such as ~/.aws/credentials
-        #[arg(long, value_name = "FILE", value_parser = |file: &str| std::path::absolute(file))]
-        credentials_file: Option<PathBuf>,
-    },
+    Add(Box<AddArgs>),
     /// List the tiers
     #[command(alias = "list", after_help = json_help::<TierList>("Examples:
   ipfs-kit tier ls"))]
@@ -99,6 +87,41 @@ Examples:
 }
 
 #[derive(Args, Debug)]
+struct AddArgs {
+    /// Its name
+    name: String,
+    /// s3://BUCKET or s3://BUCKET/PREFIX
+    url: String,
+    /// The server [default: Amazon S3]
+    #[arg(long, value_name = "URL")]
+    endpoint: Option<String>,
+    /// The bucket's region [default: the daemon's AWS_REGION, the profile's, or us-east-1]
+    #[arg(long)]
+    region: Option<String>,
+    /// A file on the node's machine with the access key, such as ~/.aws/credentials
+    #[arg(long, value_name = "FILE", value_parser = |file: &str| std::path::absolute(file))]
+    credentials_file: Option<PathBuf>,
+    /// The profile in that file, or in ~/.aws/credentials [default: the daemon's AWS_PROFILE]
+    #[arg(long, value_name = "NAME")]
+    profile: Option<String>,
+    /// The storage class of new packs, such as STANDARD_IA
+    #[arg(long, value_name = "CLASS")]
+    storage_class: Option<String>,
+    /// Server-side encryption of new objects: AES256, aws:kms or aws:kms:dsse
+    #[arg(long, value_name = "TYPE")]
+    sse: Option<String>,
+    /// The KMS key's ID, alias or ARN; implies --sse aws:kms
+    #[arg(long, value_name = "KEY")]
+    sse_kms_key: Option<String>,
+    /// Send requests to BUCKET.HOST instead of HOST/BUCKET
+    #[arg(long)]
+    virtual_hosts: bool,
+    /// Connect through this HTTP proxy
+    #[arg(long, value_name = "URL")]
+    proxy: Option<String>,
+}
+
+#[derive(Args, Debug)]
 #[group(required = true, multiple = false)]
 struct Selection {
     /// The content
@@ -120,13 +143,10 @@ pub async fn run(args: TierArgs, context: &Context) -> Result<(), Failure> {
 
 async fn call(command: TierCommand, client: &Client, context: &Context) -> Result<(), Failure> {
     match command {
-        TierCommand::Add { name, url, endpoint, region, credentials_file } => {
-            let tier: Tier =
-                client.post_json("/api/v1/tiers", &TierSpec { name, url, endpoint, region, credentials_file }).await?;
-            context.show(&tier, || format!("added {}", line(&tier)))
-        }
+        TierCommand::Add(args) => add(*args, client, context).await,
         TierCommand::Ls => {
             let listed: TierList = client.get_json("/api/v1/tiers", &[]).await?;
+            listed.tiers.iter().for_each(|tier| warn_if_versioned(tier, context));
             context.show(&listed, || Vec::from_iter(listed.tiers.iter().map(line)).join("\n"))
         }
         TierCommand::Status { cid } => {
@@ -141,6 +161,7 @@ async fn call(command: TierCommand, client: &Client, context: &Context) -> Resul
         TierCommand::Restore(Selection { cids, all }) => {
             let moved: BlockTotal =
                 client.post_json("/api/v1/tiers/restore", &MoveContent { cids, all, tier: None }).await?;
+            warn_of_versioned_tiers(client, context).await;
             context.show(&moved, || format!("restored {}", amount(moved.blocks, moved.bytes)))
         }
         TierCommand::Recover { name, from } => {
@@ -148,8 +169,50 @@ async fn call(command: TierCommand, client: &Client, context: &Context) -> Resul
         }
         TierCommand::Rm { name } => {
             let tier: Tier = client.post_json("/api/v1/tiers/remove", &RemoveTier { name }).await?;
+            warn_if_versioned(&tier, context);
             context.show(&tier, || format!("removed {}", tier.spec.name))
         }
+    }
+}
+
+async fn add(args: AddArgs, client: &Client, context: &Context) -> Result<(), Failure> {
+    let spec = TierSpec {
+        name: args.name,
+        url: args.url,
+        endpoint: args.endpoint,
+        region: args.region,
+        credentials_file: args.credentials_file,
+        profile: args.profile,
+        storage_class: args.storage_class,
+        sse: args.sse,
+        sse_kms_key: args.sse_kms_key,
+        virtual_hosts: args.virtual_hosts,
+        proxy: args.proxy,
+        checksums: false,
+        versioned: false,
+    };
+    let tier: Tier = client.post_json("/api/v1/tiers", &spec).await?;
+    if spec.has_options_missing_in(&tier.spec) {
+        return Err(Failure::new(
+            "the daemon is an older release, and added the tier without its profile, storage class, encryption, \
+             virtual hosts or proxy; upgrade it and repeat the command, or run 'ipfs-kit tier rm'",
+        ));
+    }
+
+    warn_if_versioned(&tier, context);
+    context.show(&tier, || format!("added {}", line(&tier)))
+}
+
+/// For commands that delete objects. Their result stands even if the tiers cannot be listed.
+pub(super) async fn warn_of_versioned_tiers(client: &Client, context: &Context) {
+    if let Ok(TierList { tiers }) = client.get_json("/api/v1/tiers", &[]).await {
+        tiers.iter().for_each(|tier| warn_if_versioned(tier, context));
+    }
+}
+
+fn warn_if_versioned(tier: &Tier, context: &Context) {
+    if let Some(warning) = tier.spec.versioning_warning() {
+        context.note(&format!("warning: {warning}"));
     }
 }
 

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
-    cli::{Context, Failure, Item, Listing, Need, json_help, reach},
+    cli::{Context, Failure, Item, Listing, Need, json_help, node::tier::warn_of_versioned_tiers, reach},
     http::model::repo::GcLine,
 };
 
@@ -61,6 +61,7 @@ pub async fn run(args: GcArgs, context: &Context) -> Result<(), Failure> {
     };
     if !args.silent {
         listing.end()?;
+        warn_of_versioned_tiers(node.client(), context).await;
     }
     node.close().await;
     Ok(outcome?)
