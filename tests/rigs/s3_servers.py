@@ -23,7 +23,7 @@ def new_authority() -> Path:
     for options in [
         "-subj /CN=authority -keyout ca.key -out ca.crt -addext keyUsage=keyCertSign",
         "-subj /CN=server -keyout private.key -out public.crt -CA ca.crt -CAkey ca.key"
-        " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE",
+        " -addext subjectAltName=IP:127.0.0.1,DNS:bucket.localhost -addext basicConstraints=CA:FALSE",
     ]:
         subprocess.run(f"{new_certificate} {options}".split(), cwd=folder, check=True, capture_output=True)
     return folder / "ca.crt"
@@ -37,7 +37,7 @@ def status(server: Bucket, path: str) -> int | None:
 
 
 class Minio(Bucket):
-    def __init__(self, has_tls: bool = False) -> None:
+    def __init__(self, has_tls: bool = False, **more_settings: str) -> None:
         program = installed("minio", "minio-server", MINIO_VERSION)
         self.ca_file = new_authority() if has_tls else None
         self.address = f"127.0.0.1:{free_ports(1)[0]}"
@@ -49,7 +49,7 @@ class Minio(Bucket):
             "MINIO_UPDATE": "off",
             "MINIO_BROWSER": "off",
         }
-        spawn([program, "server", "--quiet", "--address", self.address, "--certs-dir", "certs", "minio"], env=settings)
+        spawn([program, "server", "--quiet", "--address", self.address, "--certs-dir", "certs", "minio"], env=settings | more_settings)
 
         eventually("MinIO starts", lambda: status(self, "/minio/health/cluster") == 200)
         self.call("PUT", "")
