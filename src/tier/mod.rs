@@ -12,11 +12,15 @@ mod check;
 mod credentials;
 mod damage;
 mod download;
+mod failure;
 mod format;
+mod key_file;
+mod key_service;
 mod objects;
 mod options;
 mod ownership;
 mod packs;
+mod provider;
 mod recovery;
 mod transport;
 
@@ -150,6 +154,8 @@ impl Tiers {
             None => return Err(StoreError::tier(Kind::Invalid, format!("a node has at most {MAX_TIERS} tiers"))),
         };
 
+        let stored = known.as_ref().map(|known| known.spec.clone());
+        let spec = provider::negotiate(spec, stored, &folder, &self.options, &self.requests).await?;
         let bucket = self.connect(spec, folder)?;
         bucket.probe().await?;
         match &known {
@@ -248,7 +254,7 @@ impl Tiers {
     fn describe(&self, bucket: &Bucket) -> Tier {
         let packs = self.catalog.complete_packs(bucket);
         Tier {
-            spec: bucket.spec.clone(),
+            spec: bucket.current_spec(),
             folder: bucket.folder.clone(),
             packs: packs.len() as u64,
             bytes: packs.iter().map(|(_, pack)| pack.bytes).sum(),

@@ -202,6 +202,7 @@ impl Tiers {
         for (id, pack) in incomplete {
             bucket.delete(&pack.index.name(id)).await?;
             bucket.delete(&car_name(id)).await?;
+            bucket.log_if_versioned();
             self.catalog.remove_pack(id).await?;
         }
         Ok(())
