@@ -19,6 +19,7 @@ use crate::{
 /// DAGs of more than one block that are fetched at once; each wants many blocks.
 const CONCURRENT_DAGS: usize = 8;
 const MAX_REFUSALS: NonZeroUsize = NonZeroUsize::new(4_096).expect("4096 is not 0");
+const MAX_UNFINISHED: NonZeroUsize = MAX_REFUSALS;
 /// A refused size is an estimate, so it is measured again after this time.
 const REFUSAL_LIFETIME: Duration = Duration::from_secs(6 * 3_600);
 /// Blocks arrive in batches of up to this size, so that much may be free when one is refused.
@@ -63,6 +64,8 @@ pub(crate) struct Copier {
     large: Semaphore,
     /// Keeps retries from fetching what cannot fit.
     refusals: Mutex<LruCache<Cid, Refusal>>,
+    /// The roots whose fetch has begun and not succeeded yet.
+    unfinished: Mutex<LruCache<Cid, ()>>,
 }
 
 impl Copier {
@@ -72,6 +75,7 @@ impl Copier {
             dags: Semaphore::new(CONCURRENT_DAGS),
             large: Semaphore::new(1),
             refusals: Mutex::new(LruCache::new(MAX_REFUSALS)),
+            unfinished: Mutex::new(LruCache::new(MAX_UNFINISHED)),
         }
     }
 
@@ -85,16 +89,23 @@ impl Copier {
         quota: impl Future<Output = u64>,
         progress: &PinProgress,
     ) -> Result<HoldGuard, CopyFailure> {
+        self.unfinished().put(root, ());
         let result = self.try_fetch(root, quota, progress).await;
 
         match &result {
             Ok(_) => {
                 self.refusals().pop(&root);
+                self.unfinished().pop(&root);
             }
             Err(CopyFailure::Content(error)) if !error.is_full() => {}
             Err(failure) => self.abandon(root, failure).await?,
         }
         result
+    }
+
+    /// Whether a fetch of this root is running, or has ended halfway.
+    pub(crate) fn is_unfinished(&self, root: &Cid) -> bool {
+        self.unfinished().contains(root)
     }
 
     /// The least size of a DAG that was refused for a quota.
@@ -221,6 +232,10 @@ impl Copier {
 
     fn refusal(&self, root: &Cid) -> Option<Refusal> {
         self.refusals().get(root).copied().filter(|refusal| refusal.at.elapsed() < REFUSAL_LIFETIME)
+    }
+
+    fn unfinished(&self) -> MutexGuard<'_, LruCache<Cid, ()>> {
+        self.unfinished.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn refusals(&self) -> MutexGuard<'_, LruCache<Cid, Refusal>> {

@@ -464,9 +464,10 @@ impl DataPlane for TaskRunner {
 
     fn is_leftover(&self, cid: Cid) -> BoxFuture<'static, Result<bool, ClusterError>> {
         let content = self.content.clone();
+        let is_unfinished = self.copier.is_unfinished(&cid);
         Box::pin(async move {
-            let was_abandoned = content.repo().pins().is_leftover(&cid).map_err(storage)?;
-            Ok(was_abandoned && !content.has_all_blocks(&cid).await.map_err(storage)?)
+            let is_from_copy = is_unfinished || content.repo().pins().is_leftover(&cid).map_err(storage)?;
+            Ok(is_from_copy && !content.has_all_blocks(&cid).await.map_err(storage)?)
         })
     }
 
