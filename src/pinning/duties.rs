@@ -31,6 +31,11 @@ pub(super) async fn fetch_requests(pinning: Arc<Pinning>) {
     }
 }
 
+/// Has a lone node's requests fetch the blocks that they lose.
+pub(super) async fn audit_requests(pinning: Arc<Pinning>) {
+    pinning.local.keep_auditing().await;
+}
+
 /// Ends the waits of the cluster's requests and updates.
 pub(super) async fn settle(pinning: Arc<Pinning>) {
     let list = |limit| pinning.cluster.state_as_leader().map_or(Ok(Vec::new()), |state| state.catalog().pending(limit));
@@ -48,9 +53,19 @@ pub(super) async fn next_turn_as_master(cluster: &Cluster) -> bool {
 impl Pinning {
     async fn fetch_step(&self, id: EntryId, steps: u32) -> Result<Duration, PinningError> {
         let Some(entry) = self.local.catalog().get(&id)? else { return Ok(PAUSE) };
-        let progress = self.local.fetch(&entry).await?;
+        let damage = self.content.repo().blocks().watch_damage();
+        let mut progress = self.local.fetch(&entry).await?;
+
+        // A repair never gives up: that would release the blocks that remain.
+        if progress.error.is_some() && self.local.was_pinned(entry.cid)? {
+            progress.error = None;
+        }
         if self.is_settled(&entry, &progress, self.local.catalog().allowance(&entry)?) {
             self.local.change(Change::Settle { id, cid: entry.cid, progress }).await?;
+            // The audit of a loss during the fetch has passed this request by.
+            if damage.has_changed().unwrap_or(false) {
+                self.local.audit(vec![entry.cid]).await?;
+            }
         }
         Ok(pause_after(steps))
     }

@@ -1,5 +1,6 @@
 //! The pin requests of a node without a cluster: a catalog in its repo, and a hold on each root that has been fetched.
 
+mod audit;
 pub(super) mod transfer;
 
 use std::{
@@ -7,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::{PinningError, requests::is_shared};
 use crate::{
@@ -56,13 +57,26 @@ pub(super) struct LocalRequests {
     /// Keeps a new request's hold from coming between the decision to release a root and its release.
     holding: tokio::sync::RwLock<()>,
     pub changed: Arc<Notify>,
+    /// Whether the requests were compared with the stored blocks since the start.
+    is_audited: watch::Sender<bool>,
 }
 
 impl LocalRequests {
     pub fn new(content: Content, net: Net, cluster: Cluster) -> Self {
         let (rows, (writing, holding, changed)) = (Rows(KvTables(content.repo().state().clone())), Default::default());
         let content = content.for_purpose(Purpose::Cluster).with_timeout(BLOCK_LIMIT);
-        LocalRequests { copier: Copier::new(&content), content, net, cluster, rows, writing, holding, changed }
+        let is_audited = watch::Sender::new(false);
+        LocalRequests {
+            copier: Copier::new(&content),
+            content,
+            net,
+            cluster,
+            rows,
+            writing,
+            holding,
+            changed,
+            is_audited,
+        }
     }
 
     pub fn catalog(&self) -> Catalog<'_> {
@@ -75,12 +89,19 @@ impl LocalRequests {
     }
 
     pub async fn change(&self, change: Change) -> Result<(), PinningError> {
+        self.write(move |writer| writer.apply(&change)?.map_err(|(kind, why)| PinningError::new(kind, why))).await
+    }
+
+    async fn write(
+        &self,
+        edit: impl FnOnce(&mut Writer<'_, '_>) -> Result<(), PinningError> + Send + 'static,
+    ) -> Result<(), PinningError> {
         let (rows, writing, changed) = (self.rows.clone(), self.writing.clone(), self.changed.clone());
         let committing = spawn_blocking(move || {
             let _writing = writing.lock().unwrap_or_else(PoisonError::into_inner);
             let (mut view, mut batch) = (Overlay::new(&rows), Batch::new());
             let mut writer = Writer::new(&mut view, time::unix_ms());
-            writer.apply(&change)?.map_err(|(kind, why)| PinningError::new(kind, why))?;
+            edit(&mut writer)?;
             let released = writer.released;
             tables::fill(
                 &mut batch,

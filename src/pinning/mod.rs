@@ -51,6 +51,7 @@ impl Pinning {
         let local = LocalRequests::new(content.clone(), net.clone(), cluster.clone());
         let pinning = Arc::new(Pinning { content, names, net, cluster, local });
         tasks.spawn("pin requests", duties::fetch_requests(pinning.clone()));
+        tasks.spawn("audit of pin requests", duties::audit_requests(pinning.clone()));
         tasks.spawn("holds of pin requests", duties::tidy_requests(pinning.clone()));
         tasks.spawn("pending pins", duties::settle(pinning.clone()));
         tasks.spawn("followed names", follow::run(pinning.clone()));

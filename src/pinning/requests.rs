@@ -64,10 +64,15 @@ impl Pinning {
         }
         let max_pins = account.max_pins.unwrap_or(DEFAULT_MAX_PINS);
         self.change(Change::Request { entry: Box::new(entry), replaces, max_pins }).await?;
-        self.get(account, &key).await
+        self.status_of(account, &key).await
     }
 
     pub async fn get(&self, account: &Account, key: &str) -> Result<PinStatus, PinningError> {
+        self.local.audited().await?;
+        self.status_of(account, key).await
+    }
+
+    async fn status_of(&self, account: &Account, key: &str) -> Result<PinStatus, PinningError> {
         let (entry, mut delegates) = (self.entry(account, key).await?, Vec::new());
         if entry.is_pending() && self.is_shared() {
             delegates = tokio::time::timeout(HOLDERS_WAIT, self.holders(entry.cid)).await.unwrap_or_default();
@@ -80,6 +85,7 @@ impl Pinning {
     }
 
     pub async fn list(&self, account: &Account, query: RequestQuery) -> Result<PinResults, PinningError> {
+        self.local.audited().await?;
         let query = RequestQuery { owner: account.owner(), ..query };
         let page = match self.is_shared() {
             true => self.cluster.pin_requests(query).await?,

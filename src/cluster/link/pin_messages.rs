@@ -39,7 +39,7 @@ pub struct ReplicaReport {
     /// How many pins are missing or failed, beyond those listed too.
     pub open: u64,
     /// If only `failed` is cut off: the groups of the pins that it leaves out, in their order, each with a version after
-    /// which none of those has changed.
+    /// which none of those has changed. Also the groups whose copies are being checked after a loss.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unlisted: Vec<GroupVersion>,
     /// Whether a copy has failed for lack of space.

@@ -4,11 +4,16 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 
-use crate::base::Cid;
-use crate::cluster::local::options::DataPlane;
+use super::Replicator;
+use crate::base::{Cid, time};
+use crate::cluster::local::{lock, options::DataPlane};
+use crate::cluster::state::PinId;
 
 /// The wait after damage was found, because more tends to follow.
 const SETTLE: Duration = Duration::from_secs(1);
+/// Damaged copies are checked again after this pause, or after so many times as long as their last check took.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+const PAUSE_FACTOR: u32 = 20;
 
 /// The owners and CIDs of incomplete copies.
 pub(super) type Audit = BoxFuture<'static, Vec<(String, Cid)>>;
@@ -26,12 +31,36 @@ pub(super) fn now(data: &Arc<dyn DataPlane>, owners: &'static str) -> Audit {
     })
 }
 
-/// As [`now`], once the store has found a damaged block.
+/// As [`now`], when the store has just found a damaged block.
 pub(super) fn after_damage(data: &Arc<dyn DataPlane>, owners: &'static str) -> Audit {
-    let (damaged, audit) = (data.damaged(), now(data, owners));
+    let data = data.clone();
     Box::pin(async move {
-        damaged.await;
         tokio::time::sleep(SETTLE).await;
-        audit.await
+        now(&data, owners).await
     })
+}
+
+/// Waits until some of the damaged copies are whole without a fetch: a bucket is back, or a user has added the content.
+/// Returns none when no copy is damaged any more.
+pub(super) async fn restored(member: &Replicator, owner: fn(&PinId) -> String) -> Vec<PinId> {
+    let mut pause = RECHECK_INTERVAL;
+    loop {
+        tokio::time::sleep(pause).await;
+        let began = time::now();
+        let damaged = lock(&member.replicas).damaged();
+        if damaged.is_empty() {
+            return damaged;
+        }
+
+        let mut whole = Vec::new();
+        for pin in damaged {
+            if member.data.incomplete(owner(&pin)).await.is_empty() && !member.data.kept(owner(&pin)).await.is_empty() {
+                whole.push(pin);
+            }
+        }
+        if !whole.is_empty() && member.link.repo.blocks().sync().await.is_ok() {
+            return whole;
+        }
+        pause = RECHECK_INTERVAL.max(began.elapsed() * PAUSE_FACTOR);
+    }
 }

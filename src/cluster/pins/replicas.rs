@@ -32,6 +32,17 @@ struct Missing {
     version: u64,
     /// It was unpinned while it was being copied: the copy is aborted and dropped.
     unpinned: bool,
+    stored: Stored,
+}
+
+/// What the member has of a missing pin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stored {
+    NoCopy,
+    /// A copy that has lost blocks.
+    Damaged,
+    /// A copy whose blocks are back. Its fetch has yet to be aborted.
+    Restored,
 }
 
 /// The member's copies: what it has read of its groups, and what is missing.
@@ -46,22 +57,63 @@ pub struct Replicas {
     pub log: u64,
     /// See [`ReplicaReport::orphans`]. After a switch of roles they may be the only copies.
     pub orphans: BTreeSet<Group>,
+    /// From a loss until the audit has found its copies: the version of each group up to which no copy counts.
+    doubted: Option<BTreeMap<Group, u64>>,
 }
 
 impl Replicas {
     pub fn add(&mut self, pin: PinId, root: Root) {
         let version = self.groups.get(&Group::of(&pin)).copied().unwrap_or(0);
-        let new = Missing { root, failures: 0, error: None, version, unpinned: false };
+        let new = Missing { root, failures: 0, error: None, version, unpinned: false, stored: Stored::NoCopy };
         if !self.missing.contains_key(&pin) {
             self.queue.push(pin, version);
         }
         self.missing.entry(pin).or_insert(new).unpinned = false;
     }
 
+    /// Blocks are lost, and any copy may lack them. Returns whether that is news.
+    pub fn doubt(&mut self) -> bool {
+        self.doubted.replace(self.groups.clone()) != self.doubted
+    }
+
+    /// All damaged copies are known. Returns whether any copy was in doubt.
+    pub fn end_doubt(&mut self) -> bool {
+        self.doubted.take().is_some()
+    }
+
+    fn doubted_until(&self, group: Group) -> Option<u64> {
+        self.doubted.as_ref()?.get(&group).copied()
+    }
+
+    /// Counts a stored copy as missing.
+    pub fn add_damaged(&mut self, pin: PinId, cid: Cid) {
+        self.add(pin, Root { cid, source: None });
+        self.missing.entry(pin).and_modify(|missing| missing.stored = Stored::Damaged);
+    }
+
+    pub fn damaged(&self) -> Vec<PinId> {
+        self.missing.iter().filter(|(_, missing)| missing.stored == Stored::Damaged).map(|(pin, _)| *pin).collect()
+    }
+
+    /// A damaged copy has all its blocks again.
+    pub fn restore(&mut self, pin: &PinId) {
+        let Some(missing) = self.missing.get_mut(pin).filter(|missing| missing.stored == Stored::Damaged) else {
+            return;
+        };
+        if self.queue.is_running(pin) {
+            missing.stored = Stored::Restored;
+        } else {
+            self.remove(pin);
+        }
+    }
+
     /// A group was read at `version`, and these pins of it have changed since the last time.
     pub fn mark_read(&mut self, group: Group, version: u64, changed: &[PinId]) {
         self.groups.insert(group, version);
         self.orphans.remove(&group);
+        if let Some(doubted) = &mut self.doubted {
+            doubted.entry(group).or_insert(version);
+        }
         for pin in changed {
             if let Some(missing) = self.missing.get_mut(pin) {
                 missing.version = version;
@@ -91,13 +143,16 @@ impl Replicas {
     }
 
     /// Whether a running copy is not wanted any more.
-    pub fn is_unpinned(&self, pin: &PinId) -> bool {
-        self.missing.get(pin).is_some_and(|missing| missing.unpinned)
+    pub fn is_needless(&self, pin: &PinId) -> bool {
+        self.missing.get(pin).is_some_and(|missing| missing.unpinned || missing.stored == Stored::Restored)
     }
 
     pub fn remove(&mut self, pin: &PinId) {
         match self.missing.get_mut(pin) {
-            Some(missing) if self.queue.is_running(pin) => missing.unpinned = true,
+            Some(missing) if self.queue.is_running(pin) => {
+                missing.unpinned = true;
+                missing.stored = Stored::NoCopy;
+            }
             Some(_) => {
                 self.queue.remove(pin);
                 self.missing.remove(pin);
@@ -111,6 +166,9 @@ impl Replicas {
         let state = |(pin, version): &(PinId, u64)| match self.missing.get(pin) {
             Some(Missing { error: Some(error), .. }) => ("failed".into(), Some(error.reason.clone())),
             Some(_) if self.queue.is_running(pin) => ("copying".into(), None),
+            None if self.doubted_until(Group::of(pin)) >= Some(*version) => {
+                ("queued".into(), Some("the member has lost blocks, and is checking its copies".into()))
+            }
             None if self.groups.get(&Group::of(pin)) >= Some(version) => ("pinned".into(), None),
             _ => ("queued".into(), None),
         };
@@ -153,6 +211,13 @@ impl Replicas {
             let version = unlisted.entry(Group::of(pin)).or_default();
             *version = missing.version.max(*version);
         }
+        // Otherwise the report is cut off, and no copy counts anyway.
+        if missing.len() <= rest {
+            for (group, doubted) in self.doubted.iter().flatten() {
+                let version = unlisted.entry(*group).or_default();
+                *version = u64::max(*version, *doubted);
+            }
+        }
         ReplicaReport {
             groups: groups.collect(),
             missing: missing.into_iter().take(rest).map(|(pin, _)| *pin).collect(),
@@ -181,7 +246,7 @@ impl Replicas {
     /// Takes the result of a copy, `None` if it was aborted; returns whether the copy is to be dropped.
     pub fn done(&mut self, pin: &PinId, result: Option<Result<(), CopyError>>, now_ms: u64, jitter: f64) -> bool {
         let Some(missing) = self.missing.get_mut(pin) else { return false };
-        if missing.unpinned || result == Some(Ok(())) {
+        if missing.unpinned || missing.stored == Stored::Restored || result == Some(Ok(())) {
             self.queue.remove(pin);
             return self.missing.remove(pin).is_some_and(|missing| missing.unpinned);
         }

@@ -8,7 +8,7 @@ use std::{
 
 use futures::{
     FutureExt, StreamExt,
-    future::{AbortHandle, BoxFuture, abortable, join_all},
+    future::{AbortHandle, BoxFuture, Fuse, FusedFuture, abortable, join_all},
     stream::FuturesUnordered,
 };
 
@@ -86,7 +86,7 @@ struct Copies {
 }
 
 impl Copies {
-    /// Records the copies that have ended, aborts those of removed pins, and starts those that are due.
+    /// Records the copies that have ended, aborts the needless ones, and starts those that are due.
     async fn advance(&mut self, member: &Replicator) {
         let mut unwanted = Vec::new();
         for (pin, result) in self.ended.drain(..) {
@@ -100,7 +100,7 @@ impl Copies {
         }
         drop_copies(member, &mut unwanted).await;
         let mut replicas = lock(&member.replicas);
-        self.aborts.iter().filter(|(pin, _)| replicas.is_unpinned(pin)).for_each(|(_, copy)| copy.abort());
+        self.aborts.iter().filter(|(pin, _)| replicas.is_needless(pin)).for_each(|(_, copy)| copy.abort());
         for (pin, Root { cid, source }) in replicas.due(boot_ms()) {
             if let Some(source) = source {
                 member.data.hint(cid, source);
@@ -141,9 +141,18 @@ pub async fn run(member: Arc<Replicator>) {
     let replicas = || lock(&member.replicas);
     replicas().orphans = kept_groups(&member).await;
     let (mut copies, mut probing) = (Copies::default(), FuturesUnordered::new());
-    let mut asking = ask(&member);
+
     // Blocks may have been lost while the daemon was stopped.
-    let mut auditing = audit::now(&member.data, OWNERS);
+    let has_copies = !replicas().orphans.is_empty();
+    if has_copies && member.link.repo.blocks().may_lack_blocks().await {
+        replicas().doubt();
+    }
+    let mut auditing = audit::now(&member.data, OWNERS).fuse();
+    let mut is_audit_outdated = false;
+    let mut damage = member.data.damaged();
+    let mut restoring = Fuse::<BoxFuture<'_, Vec<PinId>>>::terminated();
+
+    let mut asking = ask(&member);
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -167,7 +176,7 @@ pub async fn run(member: Arc<Replicator>) {
                 }
                 // After `cluster pin recover`.
                 if replicas().retries != retries {
-                    auditing = audit::now(&member.data, OWNERS);
+                    auditing = audit::now(&member.data, OWNERS).fuse();
                 }
                 asking = ask(&member);
                 if replicas().len() >= FEW {
@@ -183,9 +192,33 @@ pub async fn run(member: Arc<Replicator>) {
                     asking = ask(&member);
                 }
             }
+            () = &mut damage => {
+                damage = member.data.damaged();
+                // A running audit goes on, or a series of losses would keep any from ending.
+                is_audit_outdated = !auditing.is_terminated();
+                if !is_audit_outdated {
+                    auditing = audit::after_damage(&member.data, OWNERS).fuse();
+                }
+                if replicas().doubt() {
+                    asking = ask(&member);
+                }
+            }
             incomplete = &mut auditing => {
-                auditing = audit::after_damage(&member.data, OWNERS);
-                if copy_again(&member, incomplete).await {
+                let mut has_news = copy_again(&member, incomplete).await;
+                if std::mem::take(&mut is_audit_outdated) {
+                    auditing = audit::now(&member.data, OWNERS).fuse();
+                } else {
+                    has_news |= replicas().end_doubt();
+                }
+                if has_news {
+                    restoring = audit::restored(&member, owner).boxed().fuse();
+                    asking = ask(&member);
+                }
+            }
+            whole = &mut restoring => {
+                if !whole.is_empty() {
+                    whole.iter().for_each(|pin| replicas().restore(pin));
+                    restoring = audit::restored(&member, owner).boxed().fuse();
                     asking = ask(&member);
                 }
             }
@@ -206,14 +239,14 @@ async fn copy_again(member: &Replicator, incomplete: Vec<(String, Cid)>) -> bool
         if let Some(pin) = pin_of(&owner)
             && !member.data.kept(owner).await.is_empty()
         {
-            lock(&member.replicas).add(pin, Root { cid, source: None });
+            lock(&member.replicas).add_damaged(pin, cid);
             copies += 1;
         }
     }
     if copies > 0 {
         tracing::warn!(
             copies,
-            "copies of the cluster's pins have lost blocks, which are fetched again; check the disk"
+            "copies of the cluster's pins have lost blocks, which are fetched again; check the disk and the tiers"
         );
     }
     copies > 0

@@ -19,6 +19,7 @@ use tokio::sync::{Notify, broadcast, mpsc};
 
 use super::{
     Damage, NewBlock, SpaceRequest,
+    damage_signal::DamageSignal,
     index::{Index, SegmentInfo, Unreadable},
     locations::{BlockKey, Location},
     marks::Generations,
@@ -102,7 +103,7 @@ pub(super) struct Core {
     /// Segments and offsets of [`Core::damage`] whose blocks were removed or replaced since.
     resolved: Mutex<HashSet<(u32, u64)>>,
     /// A damaged block was dropped from the index.
-    pub dropped: Notify,
+    pub dropped: DamageSignal,
     // Whether the filesystem supports preadv2 with RWF_NOWAIT.
     nowait: AtomicBool,
     // Keeps the repo locked while the store is open.
@@ -157,7 +158,7 @@ impl Core {
             damage,
             later_damage: Mutex::default(),
             resolved: Mutex::default(),
-            dropped: Notify::new(),
+            dropped: DamageSignal::default(),
             nowait: AtomicBool::new(true),
             _lock: lock,
         }

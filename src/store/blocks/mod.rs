@@ -21,6 +21,7 @@ mod checkpoint;
 mod collect;
 mod compact;
 mod core;
+mod damage_signal;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
 mod index;

@@ -207,6 +207,30 @@ impl Writer<'_, '_> {
         self.insert_request(&entry, replaces, max_pins, Entry::replace_request)
     }
 
+    /// Has the requests of a root that has lost blocks wait for it again; on a lone node.
+    pub(crate) fn reopen_requests(&mut self, root: &Cid) -> Result<(), StateError> {
+        let reopen = |entry: &mut Entry| {
+            if let Some(request) = &mut entry.request
+                && request.state == RequestState::Pinned
+                && entry.cid == *root
+            {
+                request.state = RequestState::Pinning;
+                // It has passed its quota once, and a failure would release the rest of its content.
+                request.max_bytes = None;
+            }
+        };
+
+        for old in self.catalog().keeping(root, usize::MAX)? {
+            let mut entry = old.clone();
+            reopen(&mut entry);
+            entry.replaced.iter_mut().for_each(reopen);
+            if entry != old {
+                self.insert(&entry)?;
+            }
+        }
+        Ok(())
+    }
+
     /// `replace` makes the new request keep the content of the one that it replaces.
     pub(super) fn insert_request(
         &mut self,
