@@ -30,7 +30,7 @@ fn a_pin_set_of_ipfs_cluster_is_imported_whole_or_not_at_all() {
         std::fs::write(&file, bytes).unwrap();
         assert_eq!(
             run(&master, &command),
-            json!({"imported": 2, "direct": 1, "fewer_copies": 1, "expired": 1, "shards": 1})
+            json!({"imported": 2, "direct": 1, "fewer_copies": 1, "owned": 0, "expired": 1, "shards": 1})
         );
         let pin = &run(&master, "cluster pin ls --name Größe --label k=v")["pins"][0];
         assert_eq!([&pin["expires_ms"], &pin["target"]], [4_102_444_800_000u64, 3]);

@@ -22,6 +22,8 @@ use crate::{
 };
 
 const CONCURRENT_REQUESTS: usize = 4;
+const FORMATS: &str =
+    "this reads one CID a line, or the output of 'cluster pin ls --format json' or 'ipfs-cluster-service state export'";
 
 #[derive(Default, Serialize, JsonSchema)]
 pub struct ImportOutput {
@@ -31,6 +33,8 @@ pub struct ImportOutput {
     direct: u64,
     /// Of these, pins for every peer, which now follow the cluster's settings, or for more than 16
     fewer_copies: u64,
+    /// Of these, pins that had an owner or followed a name; they are now the user's pins of their CIDs
+    owned: u64,
     /// Pins that were left out because they have expired
     expired: u64,
     /// Shards that were left out because the pin of their root covers them
@@ -42,6 +46,7 @@ impl ImportOutput {
         let remarks = [
             (self.direct, "direct, now recursive"),
             (self.fewer_copies, "for every peer or more than 16, now with pins.target_copies or 16 copies"),
+            (self.owned, "had an owner or followed a name, now your own pins of their CIDs"),
             (self.expired, "expired, left out"),
             (self.shards, "shards, covered by the pins of their roots"),
         ];
@@ -79,9 +84,9 @@ fn prepare(file: &Path) -> Result<(ImportOutput, File), Box<dyn Error>> {
     let mut requests = BufWriter::new(tempfile::tempfile()?);
     let mut write = |batch: String| writeln!(requests, r#"{{"pins":[{}]}}"#, batch.trim_end_matches(','));
     for (number, pin) in (1u64..).zip(pin_set::read(input)?) {
-        let pin =
-            pin.map_err(|error| format!("{error}; this reads the output of 'ipfs-cluster-service state export'"))?;
+        let pin = pin.map_err(|error| format!("{error}; {FORMATS}"))?;
         let (is_shard, is_direct, has_too_many) = (pin.is_shard(), pin.is_direct(), pin.has_too_many_copies());
+        let is_owned = pin.is_owned();
         let pin = pin.converted().map_err(|why| format!("pin {number}: {why}"))?;
         if is_shard {
             output.shards += 1;
@@ -90,6 +95,7 @@ fn prepare(file: &Path) -> Result<(ImportOutput, File), Box<dyn Error>> {
         } else {
             pools.extend(pin.checked().map_err(|why| format!("pin {number}: {why}"))?.0);
             output.imported += 1;
+            output.owned += u64::from(is_owned);
             output.direct += u64::from(is_direct);
             output.fewer_copies += u64::from(has_too_many);
             batch.extend([&serde_json::to_string(&pin)?, ","]);
@@ -97,6 +103,9 @@ fn prepare(file: &Path) -> Result<(ImportOutput, File), Box<dyn Error>> {
         if batch.len() > BODY_LIMIT_BYTES / 2 {
             write(std::mem::take(&mut batch))?;
         }
+    }
+    if output.imported + output.expired + output.shards == 0 {
+        return Err(format!("it has no pins; {FORMATS}").into());
     }
     if pools.len() > MAX_POOLS {
         return Err(

@@ -1,39 +1,57 @@
-//! Reads the pin set that IPFS Cluster exports: JSON objects one after another, or a list of them.
+//! Reads a set of pins: the export of IPFS Cluster, the JSON of `cluster pin ls`, or a CID in each line.
 
-use std::io::{BufRead, Cursor, Read};
+use std::io::{self, BufRead, Cursor, Read};
 
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Deserializer, Value};
 
 use crate::{
+    base::cid,
     cluster::{catalog::Labels, state::group::MAX_COPIES},
     http::rest::pin_catalog::ImportedPin,
 };
 
 /// The largest file in UTF-16, which is converted in memory.
 const MAX_UTF16_BYTES: u64 = 1 << 30;
+/// The longest line in a list of CIDs.
+const MAX_LINE_BYTES: u64 = 4_096;
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(expecting = "a pin as a JSON object")]
 pub struct Exported {
     /// A text, or `{"/": CID}` before version 1.0.
+    #[serde(default)]
     cid: Value,
     name: Option<String>,
+    #[serde(alias = "labels")]
     metadata: Option<Labels>,
     expire_at: Option<String>,
     replication_factor_min: Option<i64>,
+    #[serde(alias = "target")]
     replication_factor_max: Option<i64>,
     mode: Option<String>,
     /// A word, or a number before version 1.0.
     #[serde(rename = "type", default)]
     kind: Value,
+
+    // The rest is from `cluster pin ls`.
+    expires_ms: Option<u64>,
+    owner: Option<String>,
+    follows: Option<String>,
+    /// The object is no pin, but the whole list.
+    pins: Option<Vec<Exported>>,
 }
 
 impl Exported {
     /// Whether it is a shard or a list of shards. The pin of their root covers the content.
     pub fn is_shard(&self) -> bool {
         matches!(self.kind.as_str(), Some("shard-pin" | "clusterdag-pin")) || matches!(self.kind.as_u64(), Some(8 | 16))
+    }
+
+    /// Whether it has an owner or follows a name, which an imported pin does not.
+    pub fn is_owned(&self) -> bool {
+        self.owner.is_some() || self.follows.is_some()
     }
 
     pub fn is_direct(&self) -> bool {
@@ -46,11 +64,12 @@ impl Exported {
     }
 
     pub fn converted(self) -> Result<ImportedPin, String> {
-        let cid = self.cid.as_str().or(self.cid["/"].as_str()).ok_or("its 'cid' is no text")?.to_owned();
+        let cid = self.cid.as_str().or(self.cid["/"].as_str()).ok_or("its `cid` is missing or no text")?.to_owned();
         let expiry = self.expire_at.map(|text| text.parse::<Timestamp>()).transpose();
         let expiry = expiry.map_err(|_| "its 'expire_at' is no time such as 2030-01-31T12:00:00Z")?;
         // The years 1 and 1970 both stand for no expiry.
-        let expires_ms = expiry.and_then(|at| u64::try_from(at.as_millisecond()).ok()).filter(|at| *at > 0);
+        let expires_ms =
+            expiry.and_then(|at| u64::try_from(at.as_millisecond()).ok()).filter(|at| *at > 0).or(self.expires_ms);
         let number = |factor: Option<i64>| factor.filter(|n| *n > 0).map(|n| n.min(MAX_COPIES.into()) as u8);
         let copies = number(self.replication_factor_max);
         let min_copies = copies.and(number(self.replication_factor_min));
@@ -59,22 +78,71 @@ impl Exported {
     }
 }
 
-type Pins = Box<dyn Iterator<Item = serde_json::Result<Exported>>>;
+type Pins = Box<dyn Iterator<Item = io::Result<Exported>>>;
 
 /// The pins of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell redirects output.
-pub fn read(mut input: Box<dyn BufRead>) -> std::io::Result<Pins> {
+pub fn read(mut input: Box<dyn BufRead>) -> io::Result<Pins> {
     if let Some((encoding, mark)) = encoding_rs::Encoding::for_bom(input.fill_buf()?) {
         input.consume(mark);
         if encoding != encoding_rs::UTF_8 {
             let mut bytes = Vec::new();
             let is_whole = (input.take(MAX_UTF16_BYTES).read_to_end(&mut bytes)? as u64) < MAX_UTF16_BYTES;
             let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes).filter(|_| is_whole);
-            let wrong = || std::io::Error::other("its UTF-16 is damaged or over 1 GiB; save it as UTF-8");
+            let wrong = || io::Error::other("its UTF-16 is damaged or over 1 GiB; save it as UTF-8");
             input = Box::new(Cursor::new(text.ok_or_else(wrong)?.into_owned()));
         }
     }
-    if input.fill_buf()?.trim_ascii_start().starts_with(b"[") {
-        return Ok(Box::new(serde_json::from_reader::<_, Vec<Exported>>(input)?.into_iter().map(Ok)));
+
+    // A pipe may deliver the leading white space alone. It is kept for the numbers of the lines.
+    let mut start = Vec::new();
+    input.by_ref().take(MAX_LINE_BYTES).read_to_end(&mut start)?;
+    let first = start.trim_ascii_start().first().copied();
+    let input = io::BufReader::new(Cursor::new(start).chain(input));
+
+    Ok(match first {
+        Some(b'[') => Box::new(serde_json::from_reader::<_, Vec<Exported>>(input)?.into_iter().map(Ok)),
+        Some(b'{') => Box::new(Deserializer::from_reader(input).into_iter().flat_map(pins_in)),
+        _ => Box::new(listed_cids(input)),
+    })
+}
+
+fn pins_in(object: serde_json::Result<Exported>) -> Vec<io::Result<Exported>> {
+    match object {
+        Ok(Exported { pins: Some(pins), cid: Value::Null, .. }) => pins.into_iter().map(Ok).collect(),
+        pin => vec![pin.map_err(io::Error::from)],
     }
-    Ok(Box::new(Deserializer::from_reader(std::io::BufReader::new(input)).into_iter()))
+}
+
+fn listed_cids(mut input: impl BufRead) -> impl Iterator<Item = io::Result<Exported>> {
+    let lines = (1u64..).map_while(move |number| {
+        let mut line = Vec::new();
+        match input.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line) {
+            Ok(0) => None,
+            Ok(_) => Some(pin_in_line(&line).map_err(|why| io::Error::other(format!("line {number}: {why}")))),
+            Err(error) => Some(Err(error)),
+        }
+    });
+    lines.filter_map(Result::transpose)
+}
+
+/// `None` for an empty line or a comment.
+fn pin_in_line(line: &[u8]) -> Result<Option<Exported>, String> {
+    if line.len() as u64 == MAX_LINE_BYTES {
+        return Err(format!("it has {MAX_LINE_BYTES} bytes or more"));
+    }
+
+    let line = String::from_utf8_lossy(line);
+    let text = line.trim().trim_matches('"');
+    if text.contains('\r') {
+        return Err("it ends with CR alone; save the file with LF or CRLF".into());
+    }
+    if text.is_empty() || text.starts_with('#') {
+        return Ok(None);
+    }
+    if text.contains(char::is_whitespace) {
+        return Err("it has more than one word".into());
+    }
+
+    let root = cid::parse(text.strip_prefix("/ipfs/").unwrap_or(text)).map_err(|error| error.to_string())?;
+    Ok(Some(Exported { cid: root.to_string().into(), ..Exported::default() }))
 }
