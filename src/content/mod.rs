@@ -9,6 +9,7 @@ mod add_path;
 mod block_reader;
 mod block_source;
 mod blocks;
+mod buckets;
 mod car;
 #[cfg(test)]
 mod car_tests;

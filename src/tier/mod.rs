@@ -41,7 +41,7 @@ use crate::{
     base::{Block, Cid, HasKind, Kind, Tasks, random, spawn_blocking},
     store::{
         Blocks, Repo, StoreError,
-        blocks::{Archive, PackOffset},
+        blocks::{Archive, PackOffset, bucket_name},
     },
 };
 
@@ -236,6 +236,16 @@ impl Archive for Tiers {
 
     fn problem(&self) -> Option<String> {
         self.alerts().pop().map(|alert| alert.message)
+    }
+
+    fn buckets(&self) -> Vec<String> {
+        let buckets = self.catalog.buckets();
+        buckets.iter().map(|bucket| bucket_name(&bucket.spec.url, bucket.spec.endpoint.as_deref())).collect()
+    }
+
+    fn bucket_of(&self, pack: u64) -> Option<String> {
+        let bucket = self.object(pack).ok()?.bucket;
+        Some(bucket_name(&bucket.spec.url, bucket.spec.endpoint.as_deref()))
     }
 }
 

@@ -258,7 +258,7 @@ impl TaskRunner {
 
         // The audit after a loss leaves out the copies that are being made.
         while damage.borrow_and_update().has_changed() {
-            Box::pin(self.copier.fetch(root, ready(u64::MAX), &PinProgress::default())).await?;
+            let _hold = Box::pin(self.copier.fetch(root, ready(u64::MAX), &PinProgress::default())).await?;
         }
         Ok(())
     }
@@ -550,6 +550,11 @@ impl DataPlane for TaskRunner {
             holds.retain(|hold| matches!(hold.owner.kind, OwnerKind::ClusterCopy | OwnerKind::TaskResult));
             Some(holds.into_iter().map(|hold| hold.root).collect())
         })
+    }
+
+    fn buckets_of(&self, cid: Cid) -> BoxFuture<'static, Option<Vec<String>>> {
+        let content = self.content.clone();
+        Box::pin(async move { content.buckets_of(cid).await.ok().map(Vec::from_iter) })
     }
 
     fn damaged(&self) -> BoxFuture<'static, ()> {

@@ -18,11 +18,12 @@ pub async fn read(client: &Client, context: &Context) -> Result<NamedStatus, Fai
 pub async fn run(check: bool, client: &Client, context: &Context) -> Result<(), Failure> {
     let status = read(client, context).await?;
     let mut warnings = status.warnings.clone();
-    if !warnings.is_empty() {
+    let mut notes = status.notes.clone();
+    if !warnings.is_empty() || !notes.is_empty() {
         let names = Names::read(client).await;
-        warnings.iter_mut().for_each(|warning| *warning = names.substitute(warning));
+        warnings.iter_mut().chain(&mut notes).for_each(|text| *text = names.substitute(text));
     }
-    context.show(&status, || text(&status, &warnings))?;
+    context.show(&status, || text(&status, &warnings, &notes))?;
     if check && !status.healthy { Err(Failure::new("the cluster needs attention")) } else { Ok(()) }
 }
 
@@ -50,7 +51,7 @@ fn shortened(name: Option<&str>) -> String {
     }
 }
 
-fn text(status: &NamedStatus, warnings: &[String]) -> String {
+fn text(status: &NamedStatus, warnings: &[String], notes: &[String]) -> String {
     let health = match warnings {
         [] => "ok".into(),
         [only] => format!("needs attention: {only}"),
@@ -77,5 +78,6 @@ fn text(status: &NamedStatus, warnings: &[String]) -> String {
         lines.push(format!("  {name:width$} {peer} {role} {state}{}", if *voter { " voter" } else { "" }));
     }
     lines.extend(warnings.iter().skip(1).map(|warning| field("warning", warning)));
+    lines.extend(notes.iter().map(|note| field("note", note)));
     lines.join("\n")
 }

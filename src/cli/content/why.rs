@@ -63,9 +63,9 @@ fn cluster_lines(root: &HeldRoot) -> Vec<String> {
     let complete = root.copies.iter().filter(|copy| copy.state == "pinned").count();
     lines.push(format!("  {complete} of {} copies", root.target));
     for copy in &root.copies {
-        let reason = copy.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-        lines.push(format!("    {} {}{reason}", copy.peer, copy.state));
+        lines.push(format!("    {} {}{}", copy.peer, copy.state, copy.remarks()));
     }
+    lines.extend(root.risk.notes.iter().map(|note| format!("  {note}")));
     lines
 }
 

@@ -141,7 +141,13 @@ impl Cluster {
             Ok(_) => Err(unexpected(self.link()?.peer)),
             Err(ClusterError::Outdated { .. }) => {
                 let (zones, addrs, entries) = Default::default();
-                Ok(self.pin_status(cid).await?.map(|status| PinDetails { status, zones, addrs, entries }))
+                Ok(self.pin_status(cid).await?.map(|status| PinDetails {
+                    status,
+                    zones,
+                    addrs,
+                    entries,
+                    has_tiers: false,
+                }))
             }
             Err(error) => Err(error),
         }

@@ -1,21 +1,24 @@
 //! Asks the cluster what keeps a root, and how much it keeps for each owner.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::BoxFuture;
 
-use crate::base::Cid;
+use crate::base::{Cid, PeerId};
 use crate::cluster::link::{
     REQUEST_TIMEOUT, RpcRequest, RpcResponse,
     hold_messages::{HoldsRequest, HoldsResponse, WAIT_MS},
     unexpected,
 };
-use crate::cluster::state::{PinId, command::MAX_PIN_CHANGES, group::Pool};
+use crate::cluster::state::{PinId, catalog::EntryId, command::MAX_PIN_CHANGES, group::Pool};
 use crate::cluster::{Cluster, ClusterError};
 
-pub(crate) use crate::cluster::link::hold_messages::{ClusterHolds, RootUsage, StrongerPin};
+pub(crate) use crate::cluster::link::hold_messages::{ClusterHolds, ExpiringPin, RootUsage, StrongerPin};
 
 const WALK_TIMEOUT: Duration = Duration::from_millis(WAIT_MS as u64);
+/// The cluster's status does not wait longer for its notes.
+const NOTES_TIMEOUT: Duration = Duration::from_secs(2);
+const IDS_PER_CALL: usize = 500;
 
 impl Cluster {
     /// The holds on a CID, and on the roots that contain it.
@@ -46,6 +49,39 @@ impl Cluster {
             }
         }
         Ok(lowered)
+    }
+
+    /// Those of the pins at these ids that expire; none if the leader runs an earlier release.
+    pub(crate) async fn expiring_pins(&self, ids: &[EntryId]) -> Result<Vec<ExpiringPin>, ClusterError> {
+        let mut expiring = Vec::new();
+        for part in ids.chunks(IDS_PER_CALL) {
+            match self.ask_holds(HoldsRequest::Expiring(part.to_vec()), REQUEST_TIMEOUT).await {
+                Ok(HoldsResponse::Expiring(found)) => expiring.extend(found),
+                Ok(_) => return Err(unexpected(self.link()?.peer)),
+                Err(ClusterError::Outdated { .. }) => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(expiring)
+    }
+
+    /// The buckets on which the copies of these holders depend, as far as they tell.
+    pub(crate) async fn buckets_of_copies(&self, root: Cid, holders: Vec<PeerId>) -> BTreeMap<PeerId, Vec<String>> {
+        match self.ask_holds(HoldsRequest::CopyBuckets(root, holders), WALK_TIMEOUT).await {
+            Ok(HoldsResponse::CopyBuckets(buckets)) => buckets,
+            _ => BTreeMap::new(),
+        }
+    }
+
+    /// The buckets to which several members archive; `None` if no leader tells at once.
+    pub(crate) async fn shared_buckets(&self) -> Option<BTreeMap<String, Vec<PeerId>>> {
+        let link = self.link().ok()?;
+        let call = link.call_leader(RpcRequest::Holds(Box::new(HoldsRequest::SharedBuckets)), REQUEST_TIMEOUT);
+        let Ok(Ok(RpcResponse::Holds(response))) = tokio::time::timeout(NOTES_TIMEOUT, call).await else { return None };
+        match *response {
+            HoldsResponse::SharedBuckets(shared) => Some(shared),
+            _ => None,
+        }
     }
 
     fn ask_holds(

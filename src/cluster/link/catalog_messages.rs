@@ -104,4 +104,7 @@ pub struct PinDetails {
     /// Some addresses of each holder, with its peer ID.
     pub addrs: Vec<Multiaddr>,
     pub entries: Vec<Entry>,
+    /// Whether any member has an S3 tier.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_tiers: bool,
 }

@@ -1,11 +1,13 @@
 //! Sans-IO: messages about what keeps a root, and the space that it takes.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::catalog_messages::PinDetails;
 use crate::base::{Cid, PeerId};
 use crate::cluster::model::TaskId;
-use crate::cluster::state::{PinId, group::Pool};
+use crate::cluster::state::{PinId, catalog::EntryId, group::Pool};
 
 /// How long an answer may take, in milliseconds: members walk DAGs for it.
 pub const WAIT_MS: u32 = 20_000;
@@ -24,6 +26,23 @@ pub enum HoldsRequest {
     RootsAbove(Cid),
     /// From a master to a holder: the sizes of these DAGs.
     Sizes(Vec<Cid>),
+    /// To the leader: which of the pins at these ids expire.
+    Expiring(Vec<EntryId>),
+    /// To the leader: the caller has tiers in these buckets.
+    ArchivesTo(Vec<String>),
+    /// To the leader: the buckets to which several members archive.
+    SharedBuckets,
+    /// To the leader: the buckets on which these members' copies of a root depend.
+    CopyBuckets(Cid, Vec<PeerId>),
+    /// From a master to a holder: the buckets on which its copy depends.
+    OwnBuckets(Cid),
+}
+
+impl HoldsRequest {
+    /// Whether its answer may take [`WAIT_MS`].
+    pub(super) fn walks(&self) -> bool {
+        !matches!(self, Self::Lowered(..) | Self::Expiring(_) | Self::ArchivesTo(_) | Self::SharedBuckets)
+    }
 }
 
 /// The response to the [`HoldsRequest`] of the same name.
@@ -31,10 +50,26 @@ pub enum HoldsRequest {
 #[serde(rename_all = "snake_case")]
 pub enum HoldsResponse {
     Why(ClusterHolds),
-    Usage { roots: Vec<RootUsage>, next: Option<PinId> },
+    Usage {
+        roots: Vec<RootUsage>,
+        next: Option<PinId>,
+    },
     Lowered(Vec<StrongerPin>),
     RootsAbove(Vec<Cid>),
     Sizes(Vec<Option<u64>>),
+    Expiring(Vec<ExpiringPin>),
+    ArchivesTo,
+    SharedBuckets(BTreeMap<String, Vec<PeerId>>),
+    /// Without the members that did not tell.
+    CopyBuckets(BTreeMap<PeerId, Vec<String>>),
+    OwnBuckets(Vec<String>),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ExpiringPin {
+    pub id: EntryId,
+    pub cid: Cid,
+    pub expires_ms: u64,
 }
 
 /// A pin with more copies than an add asks for.
@@ -55,6 +90,9 @@ pub struct ClusterHolds {
     pub is_cut_off: bool,
     /// The members that did not say whether their copies contain the CID.
     pub silent: Vec<PeerId>,
+    /// Whether any member has an S3 tier.
+    #[serde(default)]
+    pub has_tiers: bool,
 }
 
 /// The result of a task, which is held as long as the task's record.

@@ -361,9 +361,7 @@ impl RpcRequest {
             | RpcRequest::TaskChange { wait_ms, .. }
             | RpcRequest::Run { wait_ms, .. }
             | RpcRequest::Output { wait_ms, .. } => Some(*wait_ms),
-            RpcRequest::Holds(request) if !matches!(**request, HoldsRequest::Lowered(..)) => {
-                Some(hold_messages::WAIT_MS)
-            }
+            RpcRequest::Holds(request) if request.walks() => Some(hold_messages::WAIT_MS),
             _ => None,
         }
     }

@@ -160,7 +160,7 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { None })
     }
 
-    /// Whether this member has only a part of a DAG, from a copy that did not fit.
+    /// Whether this member has only a part of a DAG, from a copy that is unfinished or did not fit.
     #[doc(hidden)]
     fn is_leftover(&self, _cid: Cid) -> BoxFuture<'static, Result<bool, ClusterError>> {
         Box::pin(async { Ok(false) })
@@ -227,6 +227,12 @@ pub trait DataPlane: Send + Sync + 'static {
     #[doc(hidden)]
     fn roots_above(&self, cid: Cid) -> BoxFuture<'static, Option<Vec<Cid>>> {
         let _ = cid;
+        Box::pin(async { Some(Vec::new()) })
+    }
+
+    /// The buckets that have blocks of a DAG in place of this member's disk; `None` if they cannot be read.
+    #[doc(hidden)]
+    fn buckets_of(&self, _cid: Cid) -> BoxFuture<'static, Option<Vec<String>>> {
         Box::pin(async { Some(Vec::new()) })
     }
 

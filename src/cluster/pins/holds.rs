@@ -8,7 +8,7 @@ use std::{
 use futures::{StreamExt, stream};
 
 use super::{
-    PinTracker, Replicator,
+    PinTracker, Replicator, buckets,
     listing::{self, MAX_ENTRIES},
     server::is_away,
     status,
@@ -16,7 +16,7 @@ use super::{
 use crate::base::{Cid, Kind, PeerId, Role, cbor, time};
 use crate::cluster::link::{
     Response, RpcRequest, RpcResponse,
-    hold_messages::{ClusterHolds, HeldResult, HoldsRequest, HoldsResponse, RootUsage, StrongerPin},
+    hold_messages::{ClusterHolds, ExpiringPin, HeldResult, HoldsRequest, HoldsResponse, RootUsage, StrongerPin},
 };
 use crate::cluster::model::{Certificate, ClusterError, PinRecord, refused, storage};
 use crate::cluster::settings;
@@ -55,11 +55,27 @@ pub async fn answer(
             roots.truncate(MAX_ROOTS + 1);
             HoldsResponse::RootsAbove(roots)
         }
+        (HoldsRequest::OwnBuckets(root), _) => {
+            from.require(Role::Master)?;
+            HoldsResponse::OwnBuckets(buckets::of_own_copy(member, root).await?)
+        }
         (_, None) => return Ok(member.link.redirect()),
         (HoldsRequest::Lowered(cids, pool), Some(tracker)) => {
             HoldsResponse::Lowered(lowered(tracker, cids, pool).map_err(storage)?)
         }
-        (_, Some(tracker)) if !tracker.leads() || tracker.raft.read_barrier().await.is_err() => {
+        (_, Some(tracker)) if !tracker.leads() => return Ok(member.link.redirect()),
+        (HoldsRequest::Expiring(ids), Some(tracker)) => {
+            HoldsResponse::Expiring(expiring(tracker, &ids).map_err(storage)?)
+        }
+        (HoldsRequest::ArchivesTo(buckets), Some(tracker)) => {
+            tracker.progress.buckets.record(from, &buckets);
+            HoldsResponse::ArchivesTo
+        }
+        (HoldsRequest::SharedBuckets, Some(tracker)) => HoldsResponse::SharedBuckets(tracker.progress.buckets.shared()),
+        (HoldsRequest::CopyBuckets(root, holders), Some(tracker)) => {
+            HoldsResponse::CopyBuckets(buckets::of_copies(tracker, root, holders).await)
+        }
+        (_, Some(tracker)) if tracker.raft.read_barrier().await.is_err() => {
             return Ok(member.link.redirect());
         }
         (HoldsRequest::Why(cid), Some(tracker)) => HoldsResponse::Why(why(tracker, cid).await?),
@@ -109,13 +125,27 @@ fn lowered(tracker: &PinTracker, cids: Vec<Cid>, asked: Pool) -> Result<Vec<Stro
     Ok(stronger)
 }
 
+fn expiring(tracker: &PinTracker, ids: &[EntryId]) -> Result<Vec<ExpiringPin>, StateError> {
+    let mut found = Vec::new();
+    for id in ids.iter().take(PAGE) {
+        for Entry { id, cid, expires_ms, .. } in tracker.raft.state().catalog().pins_at(id, None)? {
+            found.extend(expires_ms.map(|expires_ms| ExpiringPin { id, cid, expires_ms }));
+        }
+    }
+    Ok(found)
+}
+
 /// The answers of those members that answer in time.
-async fn ask_members(tracker: &PinTracker, requests: Vec<(PeerId, HoldsRequest)>) -> BTreeMap<PeerId, HoldsResponse> {
+pub(super) async fn ask_members(
+    tracker: &PinTracker,
+    requests: Vec<(PeerId, HoldsRequest)>,
+    timeout: Duration,
+) -> BTreeMap<PeerId, HoldsResponse> {
     let calls = stream::iter(requests).map(|(peer, request)| async move {
         let request = RpcRequest::Holds(Box::new(request));
         let response = match peer == tracker.link.peer {
-            true => tracker.link.call_any_master(request, MEMBERS_TIMEOUT).await,
-            false => tracker.link.call_member(peer, request, MEMBERS_TIMEOUT).await,
+            true => tracker.link.call_any_master(request, timeout).await,
+            false => tracker.link.call_member(peer, request, timeout).await,
         };
         match response {
             Ok(RpcResponse::Holds(response)) => Some((peer, *response)),
@@ -123,7 +153,7 @@ async fn ask_members(tracker: &PinTracker, requests: Vec<(PeerId, HoldsRequest)>
         }
     });
 
-    let answers = calls.buffer_unordered(CONCURRENT_CALLS).take_until(tokio::time::sleep(MEMBERS_TIMEOUT));
+    let answers = calls.buffer_unordered(CONCURRENT_CALLS).take_until(tokio::time::sleep(timeout));
     answers.filter_map(std::future::ready).collect().await
 }
 
@@ -147,9 +177,9 @@ async fn why(tracker: &PinTracker, cid: Cid) -> Result<ClusterHolds, ClusterErro
     let members = state.members().map_err(storage)?;
     let present = members.iter().filter(|member| !is_away(tracker, member));
     let requests = present.map(|member| (member.peer, HoldsRequest::RootsAbove(cid))).collect();
-    let mut answers = ask_members(tracker, requests).await;
+    let mut answers = ask_members(tracker, requests, MEMBERS_TIMEOUT).await;
 
-    let mut holds = ClusterHolds::default();
+    let mut holds = ClusterHolds { has_tiers: tracker.progress.buckets.exist(), ..ClusterHolds::default() };
     let mut above = BTreeSet::new();
     for member in &members {
         match answers.remove(&member.peer) {
@@ -213,7 +243,7 @@ async fn usage(tracker: &PinTracker, after: Option<PinId>) -> Result<HoldsRespon
         |positions: &[usize]| HoldsRequest::Sizes(positions.iter().map(|position| roots[*position].0).collect());
     let requests = by_holder.iter().map(|(holder, positions)| (*holder, request(positions))).collect();
 
-    for (holder, answer) in ask_members(tracker, requests).await {
+    for (holder, answer) in ask_members(tracker, requests, MEMBERS_TIMEOUT).await {
         let HoldsResponse::Sizes(sizes) = answer else { continue };
         for (position, size) in by_holder[&holder].iter().zip(sizes) {
             let (_, root) = &mut roots[*position];

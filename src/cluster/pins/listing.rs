@@ -130,5 +130,5 @@ pub(super) async fn details(tracker: &PinTracker, cid: Cid) -> Result<Option<Pin
             if copy.peer == tracker.link.peer { peers.announce_addrs() } else { peers.addresses_of(&copy.peer) };
         addrs.extend(known.into_iter().take(ADDRS_PER_HOLDER).filter_map(|address| address.with_p2p(copy.peer).ok()));
     }
-    Ok(Some(PinDetails { status, zones, addrs, entries }))
+    Ok(Some(PinDetails { status, zones, addrs, entries, has_tiers: tracker.progress.buckets.exist() }))
 }

@@ -6,9 +6,10 @@
 //! [`leader`] decides the next holders of the [`groups`], and [`status`] and [`census`] tell which pins lack copies.
 //! [`superseded`] moves pins between pools, and [`server`] answers the calls of members. [`catalog`] and [`listing`] serve
 //! names, labels and owners; [`sites`] has the zones and capacities, and [`holds`] answers `why` and `cluster usage`.
-//! [`space`] tells what members may reclaim.
+//! [`space`] tells what members may reclaim, and [`buckets`] which copies share an S3 bucket.
 
 mod audit;
+pub mod buckets;
 pub mod catalog;
 pub mod census;
 pub mod groups;

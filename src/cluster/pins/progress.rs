@@ -7,7 +7,7 @@ use std::{
 
 use tokio::sync::watch;
 
-use super::{census::Census, groups::Groups, origins::Origins, placement::Fitness};
+use super::{buckets::MemberBuckets, census::Census, groups::Groups, origins::Origins, placement::Fitness};
 use crate::base::NodeId;
 use crate::cluster::link::pin_messages::{GroupVersion, MAX_FAILED, ReplicaReport};
 use crate::cluster::local::lock;
@@ -41,6 +41,7 @@ impl MembersByGroup {
 pub struct Progress {
     pub(in crate::cluster) groups: watch::Sender<Groups>,
     pub(in crate::cluster) census: watch::Sender<Census>,
+    pub(super) buckets: MemberBuckets,
     /// Each member's last report, with its time since boot.
     reports: Mutex<HashMap<NodeId, (u64, Arc<ReplicaReport>)>>,
     disks: Mutex<HashMap<NodeId, DiskHistory>>,

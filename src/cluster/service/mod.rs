@@ -163,6 +163,7 @@ pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
     if link.role != Role::Leecher {
         tasks.spawn("worker session", session::client::run(worker.clone()));
         tasks.spawn("copies of pins", pins::replicator::run(replicator.clone()));
+        tasks.spawn("buckets of tiers", pins::buckets::report(link.clone()));
         tasks.spawn("problems of tiers", super::health::tiers::report(link.clone()));
     }
     tracing::info!(cluster = %link.cluster, role = %link.role, "member of the cluster");

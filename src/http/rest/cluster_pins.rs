@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Json,
+    bucket_risk::{self, BucketRisk},
     pin_catalog::{self, EntryReply},
 };
 use crate::{
@@ -89,6 +90,8 @@ pub struct ReplicasReply {
     /// The pins that keep it, up to 100; one with another CID was updated, and keeps it until that is copied
     #[serde(default)]
     pub(crate) entries: Vec<EntryReply>,
+    #[serde(flatten)]
+    pub(crate) risk: BucketRisk,
 }
 
 /// A member's copy of a pin.
@@ -103,6 +106,18 @@ pub struct CopyReply {
     pub reason: Option<String>,
     /// The member's zone
     pub zone: Option<String>,
+    /// The S3 buckets on which a complete copy depends; null if the member was not asked or did not tell
+    pub(crate) buckets: Option<Vec<String>>,
+}
+
+impl CopyReply {
+    /// What follows its state in a line of text.
+    pub(crate) fn remarks(&self) -> String {
+        let buckets = self.buckets.as_ref().filter(|buckets| !buckets.is_empty());
+        let buckets = buckets.map(|buckets| format!(", depends on {}", buckets.join(" and ")));
+        let reason = self.reason.as_ref().map(|reason| format!(": {reason}"));
+        buckets.into_iter().chain(reason).collect()
+    }
 }
 
 impl From<PinStatus> for ReplicasReply {
@@ -114,6 +129,7 @@ impl From<PinStatus> for ReplicasReply {
             state: copy.state,
             reason: copy.reason,
             zone: None,
+            buckets: None,
         });
         ReplicasReply {
             cid: status.cid.to_string(),
@@ -123,6 +139,7 @@ impl From<PinStatus> for ReplicasReply {
             target: status.target,
             copies: copy.collect(),
             entries: Vec::new(),
+            risk: BucketRisk::default(),
         }
     }
 }
@@ -167,7 +184,7 @@ pub(super) fn rows() -> Vec<Route> {
             .or(Scope::Write)
             .text("cid", "The pin's root")
             .required()
-            .number("wait_ms", "How long to wait for its minimum of copies")
+            .number("wait_ms", "How long to wait for its minimum of copies; with it, no buckets are looked up")
             .note("As `cluster pin status`."),
         Route::post("/api/v1/cluster/pins/recover", Scope::Write, "Retry failed copies", recover)
             .note("Members also check their copies for missing blocks. `cids` of the reply is empty."),
@@ -232,15 +249,22 @@ pub async fn status(State(node): State<Node>, params: Params) -> Reply<ReplicasR
     let cluster = &node.online()?.cluster;
     let text = params.text("cid").ok_or_else(|| HttpError::invalid("'cid' is required: the root of a pin"))?;
     let cid = cid::parse(text)?;
-    let look = async || {
+    let details = async || {
         let status = cluster.pin_details(cid).await?;
         let message = || format!("the cluster does not pin {text}; add it with 'ipfs-kit cluster pin add'");
         let unknown = || HttpError::new(Kind::NotFound, message());
-        status.map(ReplicasReply::detailed).ok_or_else(unknown)
+        status.ok_or_else(unknown)
     };
+    let look = async || details().await.map(ReplicasReply::detailed);
     let wait_ms = params.text("wait_ms").map(str::parse).transpose();
     let Some(wait_ms) = wait_ms.map_err(|_| HttpError::invalid("'wait_ms' is a whole number of milliseconds"))? else {
-        return look().await.map(axum::Json);
+        let details = details().await?;
+        let has_tiers = details.has_tiers;
+        let mut reply = ReplicasReply::detailed(details);
+        if has_tiers {
+            reply.risk = bucket_risk::of_copies(cluster, cid, &mut reply.copies).await;
+        }
+        return Ok(axum::Json(reply));
     };
     let waiting = async {
         loop {

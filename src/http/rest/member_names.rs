@@ -1,12 +1,16 @@
 //! The names of members: in the cluster's status, in a list of their own, and in place of peer IDs.
 
 use axum::{Json, extract::State};
+use futures::FutureExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::cluster::{self, ClusterReply, MeReply, MemberReply, StatusReply};
+use super::{
+    bucket_risk,
+    cluster::{self, ClusterReply, MeReply, MemberReply, StatusReply},
+};
 use crate::{
-    base::{HasKind, Kind, PeerId, Role, id_text},
+    base::{HasKind, Kind, PeerId, Role, alongside, id_text},
     cluster::state::facts::Facts,
     dag::cids,
     http::HttpError,
@@ -49,6 +53,9 @@ pub struct NamedStatus {
     /// Whether there are no such problems
     #[serde(default)]
     pub healthy: bool,
+    /// Risks that leave it healthy, such as members that archive to one bucket
+    #[serde(default)]
+    pub(crate) notes: Vec<String>,
 }
 
 /// The members that have told their names.
@@ -80,12 +87,28 @@ async fn name_finder(node: &Node) -> Result<impl Fn(&str) -> Option<String> + us
 
 /// The current state of the cluster.
 pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpError> {
-    let (Json(reply), name) = tokio::try_join!(cluster::status(State(node.clone())), name_finder(&node))?;
+    let notes = bucket_risk::of_members(&node.online()?.cluster).boxed().shared();
+    let reading = async { tokio::try_join!(cluster::status(State(node.clone())), name_finder(&node)) };
+    let (Json(reply), name) = alongside(reading, Some(notes.clone().map(drop))).await?;
+    let notes = if reply.status.leader.is_some() { notes.await } else { Vec::new() };
+
     let ClusterReply { status, feature_level, warnings, healthy } = reply;
     let StatusReply { cluster, leader, term, committed, applied, me, members } = status;
     let members = members.into_iter().map(|member| Named { name: name(&member.peer), member }).collect();
     let me = Named { name: name(&me.peer), member: me };
-    Ok(Json(NamedStatus { cluster, leader, term, committed, applied, me, members, feature_level, warnings, healthy }))
+    Ok(Json(NamedStatus {
+        cluster,
+        leader,
+        term,
+        committed,
+        applied,
+        me,
+        members,
+        feature_level,
+        warnings,
+        healthy,
+        notes,
+    }))
 }
 
 /// The masters and workers of the cluster.

@@ -2,6 +2,7 @@
 //! route's handler is in one file with the types of its request and reply; start reading at `table.rs`.
 
 pub(crate) mod auth;
+pub(crate) mod bucket_risk;
 mod by_get;
 pub mod cluster;
 pub mod cluster_config;

@@ -1,7 +1,10 @@
 //! `/api/v1/cluster/pins`: pins with names, labels, expiry and owners. Plain ones go to `cluster_pins.rs`, which works
 //! with masters of earlier releases too.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use axum::extract::State;
 use data_encoding::HEXLOWER;
@@ -13,10 +16,11 @@ use super::{
     cluster_pins::{self, ClusterPinsReply, PinsRequest},
 };
 use crate::{
-    base::{Cid, Kind, cid},
+    base::{Cid, Kind, cid, time},
     cluster::{
-        ClusterError,
+        Cluster, ClusterError,
         catalog::{Change, Entry, EntryId, FOLLOWED, Filter, Labels, ListedPin, Owner, PinQuery, REQUESTS, USER},
+        holds::ExpiringPin,
         replication::Pool,
     },
     config::duration,
@@ -232,8 +236,33 @@ pub(super) async fn add(State(node): State<Node>, Json(request): Json<AddRequest
         entries.push(Entry { name: name.clone(), labels: labels.clone(), expires_ms, ..entry });
     }
     let cids = if follow { entries.iter().map(|entry| entry.cid.to_string()).collect() } else { pins.cids };
+
+    let ids = Vec::from_iter(entries.iter().map(|entry| entry.id.clone()));
+    let expiring = if life.is_none() { cluster.expiring_pins(&ids).await? } else { Vec::new() };
     cluster.put_entries(entries, pins.copies.map(|_| pool)).await?;
-    changed(cids)
+
+    let notes = ended_expiries(cluster, &ids, expiring).await?;
+    Ok(axum::Json(ClusterPinsReply { cids, next: None, notes }))
+}
+
+/// A note for each of the pins that were `expiring` before an add, and are not after it.
+async fn ended_expiries(
+    cluster: &Cluster,
+    ids: &[EntryId],
+    mut expiring: Vec<ExpiringPin>,
+) -> Result<Vec<String>, HttpError> {
+    if !expiring.is_empty() {
+        let remaining = BTreeSet::from_iter(cluster.expiring_pins(ids).await?.into_iter().map(|pin| pin.id));
+        expiring.retain(|pin| !remaining.contains(&pin.id));
+    }
+
+    let note = |ExpiringPin { cid, expires_ms, .. }| {
+        format!(
+            "the pin of {cid} was to expire at {} and now stays; --expire-in sets an expiry again",
+            time::utc(expires_ms)
+        )
+    };
+    Ok(expiring.into_iter().map(note).collect())
 }
 
 pub(super) async fn remove(State(node): State<Node>, Json(request): Json<RemoveRequest>) -> Reply<ClusterPinsReply> {

@@ -1,10 +1,14 @@
 //! `/api/v1/why`: the holds that keep a CID, on this node and in its cluster.
 
 use axum::{Json, extract::State};
+use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::cluster_pins::{CopyReply, ReplicasReply};
+use super::{
+    bucket_risk::{self, BucketRisk},
+    cluster_pins::{CopyReply, ReplicasReply},
+};
 use crate::{
     base::{Cid, cid},
     cluster::{
@@ -19,6 +23,8 @@ use crate::{
 
 /// The most holds of this node that are listed.
 const MAX_LOCAL_HOLDS: usize = 1_000;
+/// The roots whose buckets are looked up at once.
+const CONCURRENT_ROOTS: usize = 16;
 
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
@@ -91,6 +97,8 @@ pub(crate) struct HeldRoot {
     pub target: u32,
     /// The members that have it or are to have it
     pub copies: Vec<CopyReply>,
+    #[serde(flatten)]
+    pub risk: BucketRisk,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -132,7 +140,7 @@ async fn why(State(node): State<Node>, params: Params) -> Result<Json<WhyReply>,
     if Cluster::role_on_disk(node.repo().dir())?.is_some() {
         match node.online() {
             Ok(online) => match online.cluster.why(cid).await {
-                Ok(holds) => reply.add_cluster(&cid, holds),
+                Ok(holds) => reply.add_cluster(&online.cluster, &cid, holds).await,
                 Err(error) => reply.gaps.push(format!("the cluster's holds are not listed: {error}")),
             },
             Err(_) => reply.gaps.push("the cluster's holds are not listed: start this member's daemon".into()),
@@ -142,18 +150,28 @@ async fn why(State(node): State<Node>, params: Params) -> Result<Json<WhyReply>,
 }
 
 impl WhyReply {
-    fn add_cluster(&mut self, cid: &Cid, holds: ClusterHolds) {
+    async fn add_cluster(&mut self, cluster: &Cluster, cid: &Cid, holds: ClusterHolds) {
+        let mut roots = Vec::from_iter(holds.pins.iter().map(|pin| pin.status.cid));
+        roots.extend(holds.results.iter().map(|result| result.root));
         self.cluster.extend(holds.pins.into_iter().map(|pin| pinned_root(cid, pin)));
 
         for result in holds.results {
             let owner = OwnerReply::task_result(Some(result.task.to_string()));
-            let copy = |peer: String| CopyReply { peer, state: "pinned".into(), reason: None, zone: None };
+            let copy =
+                |peer: String| CopyReply { peer, state: "pinned".into(), reason: None, zone: None, buckets: None };
             self.cluster.push(HeldRoot {
                 inside: inside(cid, &result.root),
                 holds: vec![ClusterHold { owner, name: None, expires_ms: None, copies: None, replaced_by: None }],
                 target: result.holders.len().max(1) as u32,
                 copies: result.holders.iter().map(|peer| copy(peer.to_string())).collect(),
+                risk: BucketRisk::default(),
             });
+        }
+
+        if holds.has_tiers {
+            for (held, roots) in self.cluster.chunks_mut(CONCURRENT_ROOTS).zip(roots.chunks(CONCURRENT_ROOTS)) {
+                join_all(held.iter_mut().zip(roots).map(|(held, root)| held.add_buckets(cluster, *root))).await;
+            }
         }
 
         if holds.is_cut_off {
@@ -162,6 +180,12 @@ impl WhyReply {
         for peer in holds.silent {
             self.gaps.push(format!("{peer} did not say whether its copies contain the CID"));
         }
+    }
+}
+
+impl HeldRoot {
+    async fn add_buckets(&mut self, cluster: &Cluster, root: Cid) {
+        self.risk = bucket_risk::of_copies(cluster, root, &mut self.copies).await;
     }
 }
 
@@ -185,5 +209,5 @@ fn pinned_root(cid: &Cid, pin: PinDetails) -> HeldRoot {
     }
 
     let status = ReplicasReply::detailed(pin);
-    HeldRoot { inside: inside(cid, &root), holds, target: status.target, copies: status.copies }
+    HeldRoot { inside: inside(cid, &root), holds, target: status.target, copies: status.copies, risk: status.risk }
 }

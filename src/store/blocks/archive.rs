@@ -67,6 +67,10 @@ pub(crate) trait Archive: Send + Sync {
     fn reclaim(&self) -> BoxFuture<'_, Result<(), StoreError>>;
     /// The message of an open alert.
     fn problem(&self) -> Option<String>;
+    /// The buckets of all tiers, each by its [`bucket_name`](super::bucket_name).
+    fn buckets(&self) -> Vec<String>;
+    /// The one of them that has this pack.
+    fn bucket_of(&self, pack: u64) -> Option<String>;
 }
 
 impl Blocks {

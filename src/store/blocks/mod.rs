@@ -17,6 +17,7 @@ use super::{CacheStat, Fault, StoreError, files::Lock};
 use crate::base::{Cid, Codec, heavy};
 
 mod archive;
+mod buckets;
 mod checkpoint;
 mod collect;
 mod compact;
@@ -58,6 +59,7 @@ use self::{
     writer::{Job, KeyedBlock, MovedRecord, Reply, Writer},
 };
 pub use crate::base::LinkedBlock as NewBlock;
+pub(crate) use buckets::bucket_name;
 
 /// Jobs that a writing thread's queue holds; further callers wait.
 const QUEUE: usize = 64;

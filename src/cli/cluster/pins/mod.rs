@@ -155,9 +155,10 @@ Examples:
   ipfs-kit cluster pin ls --name 'reports/*' --label team=sales --limit 50
   ipfs-kit cluster pin ls --state under-replicated"))]
     Ls(list::ListArgs),
-    /// Add the pins that IPFS Cluster has exported
+    /// Add the pins in a file: a list of CIDs, or those of another cluster
     #[command(after_help = json_help::<import::ImportOutput>("Reads the output of 'ipfs-cluster-service state export', with names, metadata, expiry and
-replication factors. Members fetch the content, so keep the old peers running and connected.
+replication factors; that of 'cluster pin ls --format json'; or one CID a line.
+Members fetch the content, so keep the old peers running and connected.
 
 Examples:
   echo '{\"cid\": \"CID\", \"name\": \"notes\"}' | ipfs-kit cluster pin import -"))]
@@ -215,18 +216,21 @@ async fn change(
     Ok(changed)
 }
 
-async fn status(client: &Client, cid: &str, wait_ms: u64) -> Result<ReplicasReply, ClientError> {
-    let wait = wait_ms.to_string();
-    client.get_json("/api/v1/cluster/pins/status", &[("cid", cid), ("wait_ms", &wait)]).await
+/// Only a status without `wait_ms` has the buckets of the copies, for which their holders walk them.
+async fn status(client: &Client, cid: &str, wait_ms: Option<u64>) -> Result<ReplicasReply, ClientError> {
+    let wait = wait_ms.map(|wait_ms| wait_ms.to_string());
+    let mut query = vec![("cid", cid)];
+    query.extend(wait.as_deref().map(|wait| ("wait_ms", wait)));
+    client.get_json("/api/v1/cluster/pins/status", &query).await
 }
 
 /// The status of the pin of this CID, or else of its version 0, which `--cid-base` prints as version 1.
-async fn find(client: &Client, cid: &str) -> Result<ReplicasReply, ClientError> {
+async fn find(client: &Client, cid: &str, wait_ms: Option<u64>) -> Result<ReplicasReply, ClientError> {
     let v1 =
         cid::parse(cid).ok().filter(|cid| cid.version() == ::cid::Version::V1 && cid.codec() == Codec::DagPb.code());
-    match (status(client, cid, 0).await, v1.and_then(|cid| Cid::new_v0(*cid.hash()).ok())) {
+    match (status(client, cid, wait_ms).await, v1.and_then(|cid| Cid::new_v0(*cid.hash()).ok())) {
         (Err(error @ ClientError::Refused { kind: Kind::NotFound, .. }), Some(v0)) => {
-            status(client, &v0.to_string(), 0)
+            status(client, &v0.to_string(), wait_ms)
                 .await
                 .map_err(|other| if other.kind() == Kind::NotFound { error } else { other })
         }
@@ -241,7 +245,8 @@ async fn replicated(client: &Client, context: &Context, cid: &str, began: Instan
     let mut full_before = None;
     loop {
         let left = context.timeout_or(None).map(|limit| limit.saturating_sub(began.elapsed()));
-        let status = status(client, cid, left.map_or(wait_ms, |left| wait_ms.min(left.as_millis() as u64))).await?;
+        let status =
+            status(client, cid, Some(left.map_or(wait_ms, |left| wait_ms.min(left.as_millis() as u64)))).await?;
         if status.replicated {
             return Ok(status);
         }
@@ -325,7 +330,7 @@ pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context)
         ClusterPinCommand::Import { file } => import::run(file, client, context).await,
         ClusterPinCommand::Status { cid } => {
             let cid = cid_of(client, context, cid).await?;
-            let status = with_waiting_line(context, "the leader's answer", find(client, &cid)).await?;
+            let status = with_waiting_line(context, "the leader's answer", find(client, &cid, None)).await?;
             let names = super::names::Names::read(client).await;
             context.show(&status, || names.annotate(&text(&status)))
         }
@@ -340,9 +345,11 @@ fn text(status: &ReplicasReply) -> String {
     let short = if status.replicated { "" } else { ", fewer than the minimum" };
     let mut out = format!("{}: {} of {} copies{short}", status.cid, status.complete, status.target);
     for copy in &status.copies {
-        let reason = copy.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         let zone = copy.zone.as_ref().map(|zone| format!(" in {}", printable(zone))).unwrap_or_default();
-        out.push_str(&format!("\n  {} {}{zone}{reason}", copy.peer, copy.state));
+        out.push_str(&format!("\n  {} {}{zone}{}", copy.peer, copy.state, printable(&copy.remarks())));
+    }
+    for note in &status.risk.notes {
+        out.push_str(&format!("\n  {}", printable(note)));
     }
     if status.copies.len() < status.target as usize {
         out.push_str("\n  no further holder is chosen; if that lasts, there are too few: 'ipfs-kit cluster peers'");

@@ -70,9 +70,9 @@ pub async fn run(
     let mut effects = Vec::new();
     let removing = async {
         let asked = stream::iter(&cids).map(async |cid| match context.common.cid_base {
-            Some(_) => (cid, find(client, cid).await),
+            Some(_) => (cid, find(client, cid, Some(0)).await),
             // Otherwise a repeated command could remove the pin of the other version.
-            None => (cid, status(client, cid, 0).await),
+            None => (cid, status(client, cid, Some(0)).await),
         });
         let mut answers = asked.buffered(CONCURRENT_STATUS);
         while let Some((cid, answer)) = answers.next().await {
@@ -144,7 +144,7 @@ impl Effect {
         for pin in &self.removed {
             let Some(old) = &pin.replaces else { continue };
             let is_back = |entry: &EntryReply| entry.cid == *old && entry.owner == pin.owner;
-            if status(client, old, 0).await.is_ok_and(|now| now.entries.iter().any(is_back)) {
+            if status(client, old, Some(0)).await.is_ok_and(|now| now.entries.iter().any(is_back)) {
                 context.note(&format!("{old} stays pinned: {cid} was to replace it, and was not copied yet"));
             }
         }

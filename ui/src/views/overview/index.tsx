@@ -100,7 +100,7 @@ function ClusterHealth({ cluster }: { cluster: Cluster }) {
     useQuery((signal) => api.call('GET /api/v2/cluster/alerts', { signal }), [], { on: /^(alert|member)\./ }).data
       ?.alerts ?? []
   const since = new Map(alerts.map(({ message, since_ms }) => [message, ` (since ${clock(since_ms)})`]))
-  const problems = [...new Set([...cluster.warnings, ...since.keys()])]
+  const problems = [...new Set([...cluster.warnings, ...since.keys(), ...cluster.notes])]
   const list = (
     <ul>
       {problems.map((text) => (

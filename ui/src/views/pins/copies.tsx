@@ -51,7 +51,7 @@ export function Copies({ cid }: { cid: string }) {
         )}
       </Heading>
       <Loaded query={query}>
-        {({ copies, complete, target, min, entries }) => (
+        {({ copies, complete, target, min, entries, notes, shared_buckets }) => (
           <>
             {copies.length < target && (
               <Notice tone="warn" title={`No member for ${plural(target - copies.length, 'copy', 'copies')}`}>
@@ -59,6 +59,11 @@ export function Copies({ cid }: { cid: string }) {
                 <a href={href('members')}>Add a machine</a>, or pin with fewer copies.
               </Notice>
             )}
+            {notes.map((note) => (
+              <Notice key={note} tone="warn" title={shared_buckets.length ? 'No copy outside one bucket' : undefined}>
+                {sentence(withNames(note))}
+              </Notice>
+            ))}
             <Card
               title="Copies"
               aside={
@@ -74,6 +79,7 @@ export function Copies({ cid }: { cid: string }) {
                   Member: ({ peer }) => <a href={href('members', { q: peer })}>{nameOf(peer)}</a>,
                   Zone: copies.some(({ zone }) => zone) && (({ zone }) => zone),
                   State: ({ state }) => <Badge state={state} />,
+                  'Depends on': copies.some(({ buckets }) => buckets?.length) && (({ buckets }) => buckets?.join(', ')),
                   Details: ({ state, reason }) => (reason ? sentence(withNames(reason)) : EXPLANATIONS[state]),
                 }}
               />

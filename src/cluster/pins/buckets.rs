@@ -1,0 +1,101 @@
+//! The S3 buckets on which copies depend. Members with tiers repeat their buckets to the leader, outside the log; only
+//! then are holders asked about single copies.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use super::{PinTracker, Replicator, holds::ask_members};
+use crate::base::{Cid, Kind, PeerId};
+use crate::cluster::link::{
+    Link, RpcRequest,
+    hold_messages::{HoldsRequest, HoldsResponse},
+};
+use crate::cluster::local::{boot_ms, lock};
+use crate::cluster::model::{Certificate, ClusterError, refused};
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+/// A member that does not repeat its buckets within this time has none, or is away.
+const LIFETIME_MS: u64 = 10_000;
+/// The time in which a holder has to walk its copy and answer.
+const WALK_TIMEOUT: Duration = Duration::from_secs(4);
+/// The most buckets of one member, and the longest name of one.
+const MAX_BUCKETS: usize = 16;
+const MAX_CHARS: usize = 800;
+
+#[derive(Debug)]
+struct Report {
+    at_ms: u64,
+    buckets: BTreeSet<String>,
+}
+
+/// On the leader: the buckets of each member that has tiers.
+#[derive(Debug, Default)]
+pub(super) struct MemberBuckets(Mutex<BTreeMap<PeerId, Report>>);
+
+impl MemberBuckets {
+    /// Leechers hold no copies, and their number has no limit.
+    pub fn record(&self, from: &Certificate, buckets: &[String]) {
+        if from.node.is_some() {
+            lock(&self.0).insert(from.peer, Report { at_ms: boot_ms(), buckets: bounded(buckets).collect() });
+        }
+    }
+
+    pub fn exist(&self) -> bool {
+        !self.current().is_empty()
+    }
+
+    /// The buckets that several members have, each with these members.
+    pub fn shared(&self) -> BTreeMap<String, Vec<PeerId>> {
+        let mut members: BTreeMap<String, Vec<PeerId>> = BTreeMap::new();
+        for (peer, report) in self.current().iter() {
+            report.buckets.iter().for_each(|bucket| members.entry(bucket.clone()).or_default().push(*peer));
+        }
+        members.retain(|_, peers| peers.len() > 1);
+        members
+    }
+
+    fn current(&self) -> MutexGuard<'_, BTreeMap<PeerId, Report>> {
+        let now_ms = boot_ms();
+        let mut reports = lock(&self.0);
+        reports.retain(|_, report| now_ms < report.at_ms + LIFETIME_MS);
+        reports
+    }
+}
+
+fn bounded(buckets: &[String]) -> impl Iterator<Item = String> {
+    buckets.iter().take(MAX_BUCKETS).map(|name| name.chars().filter(|c| !c.is_control()).take(MAX_CHARS).collect())
+}
+
+/// Runs on every member that can hold copies.
+pub async fn report(link: Arc<Link>) {
+    loop {
+        if let Some(buckets) = link.repo.blocks().archive().map(|archive| archive.buckets()) {
+            // An older leader does not know the request.
+            let _ =
+                link.call_leader(RpcRequest::Holds(Box::new(HoldsRequest::ArchivesTo(buckets))), REPORT_INTERVAL).await;
+        }
+        tokio::time::sleep(REPORT_INTERVAL).await;
+    }
+}
+
+pub(super) async fn of_own_copy(member: &Replicator, root: Cid) -> Result<Vec<String>, ClusterError> {
+    let buckets = tokio::time::timeout(WALK_TIMEOUT, member.data.buckets_of(root)).await.ok().flatten();
+    buckets.ok_or_else(|| refused(Kind::Busy, "this member could not search its copy"))
+}
+
+/// Leaves out the holders that do not answer in time, or run an earlier release.
+pub(super) async fn of_copies(tracker: &PinTracker, root: Cid, holders: Vec<PeerId>) -> BTreeMap<PeerId, Vec<String>> {
+    let members = BTreeSet::from_iter(holders).into_iter().filter(|peer| tracker.raft.state().is_member(peer));
+    let requests = members.map(|peer| (peer, HoldsRequest::OwnBuckets(root))).collect();
+
+    let mut found = BTreeMap::new();
+    for (peer, answer) in ask_members(tracker, requests, WALK_TIMEOUT).await {
+        if let HoldsResponse::OwnBuckets(buckets) = answer {
+            found.insert(peer, bounded(&buckets).collect());
+        }
+    }
+    found
+}

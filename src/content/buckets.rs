@@ -1,0 +1,29 @@
+//! The buckets on which a stored DAG depends.
+
+use std::collections::BTreeSet;
+
+use super::{Content, ContentError};
+use crate::base::Cid;
+
+impl Content {
+    /// The buckets that have blocks of a DAG in place of this node's disk. It sends no request.
+    pub(crate) async fn buckets_of(&self, root: Cid) -> Result<BTreeSet<String>, ContentError> {
+        let blocks = self.repo.blocks();
+        let mut found = BTreeSet::new();
+        let Some(archive) = blocks.archive().filter(|_| blocks.archived().blocks > 0) else { return Ok(found) };
+
+        let all = BTreeSet::from_iter(archive.buckets());
+        let mut packs = BTreeSet::new();
+        let mut walk = self.stored_blocks(root);
+        while found != all
+            && let Some(block) = walk.next().await?
+        {
+            if let Some(pack) = blocks.pack_of(&block.cid).await?
+                && packs.insert(pack)
+            {
+                found.extend(archive.bucket_of(pack));
+            }
+        }
+        Ok(found)
+    }
+}
