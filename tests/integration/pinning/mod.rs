@@ -1,13 +1,17 @@
 //! Managed cluster pins, the Pinning Service API and its client, between real daemons.
 
 mod backup;
+mod buckets;
 mod catalog;
 mod copies;
 mod holds;
 mod import;
+mod lists;
+mod losses;
 mod remote;
 mod service;
 mod space;
+mod unfinished;
 
 use std::{io::Write, path::Path};
 

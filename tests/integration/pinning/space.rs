@@ -10,11 +10,11 @@ const SMALL: (&str, &str) = ("IPFS_KIT_STORAGE_MAX", "8MiB");
 const HASTY: (&str, &str) = ("IPFS_KIT_STORAGE_RECLAIM_AFTER", "1s");
 
 /// No two chunks are equal, also between seeds.
-fn data(seed: u8, mebibytes: u64) -> Vec<u8> {
+pub fn data(seed: u8, mebibytes: u64) -> Vec<u8> {
     (0..mebibytes as u8 * 4).map(|chunk| [seed, chunk].repeat(128 << 10)).collect::<Vec<_>>().concat()
 }
 
-fn disk(daemon: &Daemon) -> u64 {
+pub fn disk(daemon: &Daemon) -> u64 {
     let files = std::fs::read_dir(daemon.repo.join("blocks")).unwrap().flatten();
     let segments = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "seg"));
     segments.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
@@ -24,11 +24,11 @@ fn has(daemon: &Daemon, cid: &str) -> bool {
     daemon.run(&["--offline", "cat", cid]).status.success()
 }
 
-fn pin(daemon: &Daemon, cid: &str, copies: u8) {
+pub fn pin(daemon: &Daemon, cid: &str, copies: u8) {
     run(daemon, &format!("cluster pin add {cid} --copies {copies} --min-copies {copies} --wait --timeout 40s"));
 }
 
-fn worker(master: &Daemon, name: &str, env: &[(&str, &str)]) -> Daemon {
+pub fn worker(master: &Daemon, name: &str, env: &[(&str, &str)]) -> Daemon {
     let worker = member(master, name, "worker", env);
     master.status_when("the worker is alive", |status| {
         status["members"].as_array().unwrap().iter().any(|it| it["peer"] == worker.peer && it["state"] == "alive")
@@ -37,7 +37,7 @@ fn worker(master: &Daemon, name: &str, env: &[(&str, &str)]) -> Daemon {
 }
 
 /// A node outside the cluster that is connected to `members`.
-fn source(members: &[&Daemon]) -> Daemon {
+pub fn source(members: &[&Daemon]) -> Daemon {
     let source = lone(&members[0].repo.with_file_name("source"), &[]);
     for member in members {
         source.ok(&["swarm", "connect", &member.address()]);
