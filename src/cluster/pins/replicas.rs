@@ -299,6 +299,24 @@ mod tests {
     }
 
     #[test]
+    fn after_a_start_with_damage_only_newer_copies_count_until_the_audit_ends() {
+        let pin = PinId([7; 32]);
+        let group = Group::of(&pin);
+        let mut replicas = Replicas::default();
+        replicas.doubt();
+        replicas.mark_read(group, 5, &[]);
+        replicas.mark_read(group, 6, &[]);
+
+        let report = replicas.report();
+        assert_eq!((report.complete_version(group), report.unlisted_until(group)), (None, Some(5)));
+        let states = replicas.states(&[(pin, 5), (pin, 6)]);
+        assert_eq!([&states[0].0, &states[1].0], ["queued", "pinned"]);
+
+        assert!(replicas.end_doubt());
+        assert_eq!(replicas.report().complete_version(group), Some(6));
+    }
+
+    #[test]
     fn a_long_reason_keeps_its_remedy() {
         let reason = shortened(format!("{}; raise storage.max", "voll ä ".repeat(40)));
         assert!(reason.len() <= MAX_REASON_BYTES && reason.ends_with("; raise storage.max"), "{reason}");
