@@ -10,6 +10,7 @@ mod archived;
 mod block_reader;
 mod block_source;
 mod blocks;
+mod buckets;
 mod car;
 #[cfg(test)]
 mod car_tests;

@@ -249,11 +249,17 @@ impl TaskRunner {
     /// Makes this member's copy of a cluster pin.
     async fn copy(&self, owner: Owner, root: Cid, quota: BoxFuture<'static, u64>) -> Result<(), CopyFailure> {
         let pins = self.content.repo().pins();
+        let mut damage = self.content.repo().blocks().watch_damage();
         let _until_stored = self.copier.fetch(root, quota, &PinProgress::default()).await?;
 
         pins.hold_for(&owner, &root).await.map_err(ContentError::from)?;
         pins.unlist_copy(root).map_err(ContentError::from)?;
         self.content.announce_later(&root).await;
+
+        // The audit after a loss leaves out the copies that are being made.
+        while damage.borrow_and_update().has_changed() {
+            let _hold = Box::pin(self.copier.fetch(root, ready(u64::MAX), &PinProgress::default())).await?;
+        }
         Ok(())
     }
 
@@ -464,9 +470,10 @@ impl DataPlane for TaskRunner {
 
     fn is_leftover(&self, cid: Cid) -> BoxFuture<'static, Result<bool, ClusterError>> {
         let content = self.content.clone();
+        let is_unfinished = self.copier.is_unfinished(&cid);
         Box::pin(async move {
-            let was_abandoned = content.repo().pins().is_leftover(&cid).map_err(storage)?;
-            Ok(was_abandoned && !content.has_all_blocks(&cid).await.map_err(storage)?)
+            let is_from_copy = is_unfinished || content.repo().pins().is_leftover(&cid).map_err(storage)?;
+            Ok(is_from_copy && !content.has_all_blocks(&cid).await.map_err(storage)?)
         })
     }
 
@@ -543,6 +550,11 @@ impl DataPlane for TaskRunner {
             holds.retain(|hold| matches!(hold.owner.kind, OwnerKind::ClusterCopy | OwnerKind::TaskResult));
             Some(holds.into_iter().map(|hold| hold.root).collect())
         })
+    }
+
+    fn buckets_of(&self, cid: Cid) -> BoxFuture<'static, Option<Vec<String>>> {
+        let content = self.content.clone();
+        Box::pin(async move { content.buckets_of(cid).await.ok().map(Vec::from_iter) })
     }
 
     fn damaged(&self) -> BoxFuture<'static, ()> {

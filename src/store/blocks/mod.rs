@@ -18,10 +18,12 @@ use crate::base::{Cid, Codec, heavy};
 
 mod archive;
 mod broken;
+mod buckets;
 mod checkpoint;
 mod collect;
 mod compact;
 mod core;
+mod damage_signal;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
 mod index;
@@ -58,6 +60,7 @@ use self::{
     writer::{Job, KeyedBlock, MovedRecord, Reply, Writer},
 };
 pub use crate::base::LinkedBlock as NewBlock;
+pub(crate) use buckets::bucket_name;
 
 /// Jobs that a writing thread's queue holds; further callers wait.
 const QUEUE: usize = 64;
