@@ -2,7 +2,7 @@
 # Runs masters of a release and of today in one cluster: joins both ways, leaders of both builds, a rolling upgrade.
 # Builds that release from this repository's history into target/released/COMMIT, with the dependencies that the tests have compiled,
 # and runs the mixed cluster of tests/integration/released.rs with it, on loopback. IPFS_KIT_RELEASED may name an existing
-# binary instead.
+# binary instead. The repos and buckets of a release with tiers are tried by tier_losses.py.
 #   released.sh COMMIT [source]    `source` stops before the build
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
@@ -52,3 +52,6 @@ tests=(a_cluster_of_two_builds)
 if "$IPFS_KIT_RELEASED" job retry --help >/dev/null 2>&1; then tests+=(jobs_of_a_released_build); fi
 if "$IPFS_KIT_RELEASED" model --help >/dev/null 2>&1; then tests+=(versions_of_a_released_build); fi
 cargo test --locked --test integration -- --nocapture "${tests[@]}"
+if "$IPFS_KIT_RELEASED" tier recover --help >/dev/null 2>&1; then
+  IPFS_KIT_BIN=$TARGET/debug/ipfs-kit tests/rigs/tier_losses.py --server garage released
+fi
