@@ -4,6 +4,7 @@ run.py       the phases of a run; start reading here
 harness.py   daemons, calls, bounded waits and the history
 network.py   a network namespace for each daemon
 faults.py    what happens to the members
+buckets.py   what happens to the objects of their S3 tiers
 content.py   folders that overlap
 workloads/   one client for each feature
 model.py     what the cluster has promised

@@ -2,7 +2,7 @@
 
 1. Everything acknowledged reads back byte for byte, from the members said to hold it.
 2. The health is not ok for long while that is untrue.
-3. After everything is removed, the disks are nearly empty again, without a garbage collection.
+3. After everything is removed, the disks are nearly empty again and the buckets have no packs, without a garbage collection.
 """
 
 import contextlib
@@ -22,7 +22,7 @@ LEADER_HAS_CHANGED = "step error: has to forward request to"
 
 
 def stores(node: Node, hold: Hold) -> bool | None:
-    """Whether all of it reads back from the node's own disk; None if the node does not answer."""
+    """Whether all of it reads back from the node's own disk or tier; None if the node does not answer."""
     if not node.is_running:
         return None
 

@@ -14,9 +14,10 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from garage import KEY, KIT, Bucket
+
 from .network import Machine
 
-BIN = os.environ.get("IPFS_KIT_BIN", str(pathlib.Path(__file__).resolve().parents[3] / "target/release/ipfs-kit"))
 # Seconds within which the cluster has to do what it owes. Only a run that fails waits that long.
 PATIENCE = 180
 CALL_TIMEOUT = 45
@@ -26,13 +27,14 @@ WORKERS = 2
 COPIES = 2
 DISK_BYTES = 8 << 20
 
-SETTINGS = {
+SETTINGS = KEY | {
     "IPFS_KIT_CONFIG": "/dev/null",
     "IPFS_KIT_API_SOCKET": "api.sock",
     "IPFS_KIT_GATEWAY_ADDRESS": "off",
     "IPFS_KIT_DISCOVERY_MDNS": "false",
     "IPFS_KIT_RETRIEVAL_ROUTERS": "none",
     "IPFS_KIT_STORAGE_RECLAIM_AFTER": "3s",
+    "IPFS_KIT_TIER_CHECK_INTERVAL": "3s",
     "IPFS_KIT_TASKS_HANDLERS": "nap=sleep 2",
     "IPFS_KIT_WORKERS": "2",
     # A cache that still fills would look like a leak.
@@ -99,6 +101,7 @@ class Node:
         self.log = folder / f"{self.name}.log"
         self.disk_bytes = disk_bytes
         self.peer = ""
+        self.bucket: Bucket | None = None
         self.process: subprocess.Popen[str] | None = None
         self.lock = threading.RLock()
         # Whether it is started, and neither stopped nor frozen.
@@ -119,8 +122,8 @@ class Node:
         self.recovered_at = math.inf
 
     def start(self, *args: str) -> None:
-        command = self.machine.command(BIN, "--repo", str(self.repo), "daemon", "--swarm", self.address, *args)
-        inherited = {key: value for key, value in os.environ.items() if not key.startswith("IPFS_")}
+        command = self.machine.command(KIT, "--repo", str(self.repo), "daemon", "--swarm", self.address, *args)
+        inherited = {key: value for key, value in os.environ.items() if not key.startswith(("IPFS_", "AWS_"))}
         own = {"IPFS_KIT_NODE_NAME": self.name, "IPFS_KIT_STORAGE_MAX": str(self.disk_bytes)}
         with self.lock, self.log.open("a") as log:
             expect(not self.is_retired, f"{self} is retired")
@@ -133,6 +136,12 @@ class Node:
         watchdog.cancel()
         if not self.is_running:
             raise NotYet(f"{self} exits with {self.process.wait()} before it is ready")
+
+    def add_tier(self, s3: Bucket) -> None:
+        bucket = s3.new_bucket()
+        tier = {"name": "cold", "url": f"s3://{bucket.bucket}", "endpoint": bucket.endpoint, "region": "garage"}
+        until(f"a tier on {self}", lambda: self.post("/api/v1/tiers", tier))
+        self.bucket = bucket
 
     def send(self, how: signal.Signals) -> None:
         self.disturb(f"gets {how.name}")
@@ -211,6 +220,8 @@ class Cluster:
         self.nodes: list[Node] = []
         self.masters: list[Node] = []
         self.workers: list[Node] = []
+        # The server of the members' tiers, once they have them.
+        self.s3: Bucket | None = None
         self.is_closed = False
 
     @property
@@ -236,7 +247,14 @@ class Cluster:
         # A join fails when its master crashes.
         until(f"the start of {node}", lambda: node.start(*args))
         node.peer = node.post("/api/v0/id")["ID"]
+        if self.s3:
+            node.add_tier(self.s3)
         return node
+
+    def add_tiers(self, s3: Bucket) -> None:
+        self.s3 = s3
+        for node in self.members:
+            node.add_tier(s3)
 
     def join(self, role: str, disk_bytes: int = DISK_BYTES) -> Node:
         token = self.manage("token", role=role)["token"]

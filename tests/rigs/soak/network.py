@@ -4,6 +4,9 @@ import os
 import subprocess
 import sys
 
+# On a second bridge, so that a member that is cut off from the others can still read what it has archived.
+S3_HOST = "10.74.255.254"
+
 
 def ip(command: str) -> None:
     subprocess.run(["ip", *command.split()], check=True)
@@ -19,10 +22,14 @@ def isolate() -> None:
     # `ip netns` keeps its names there.
     subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/run"], check=True)
     ip("link add name switch up type bridge")
+    ip("link set dev lo up")
+    # Without a hardware address of its own, a bridge changes it as machines are added.
+    ip("link add name storage address 02:00:00:00:00:01 up type bridge")
+    ip(f"address add {S3_HOST}/16 dev storage")
 
 
 class Machine:
-    """A namespace with one address on the bridge."""
+    """A namespace with one address on each bridge."""
 
     def __init__(self, number: int):
         self.name = f"n{number}"
@@ -35,11 +42,15 @@ class Machine:
         ip(f"-n {self.name} link set dev eth0 up")
         ip(f"-n {self.name} link set dev lo up")
 
+        ip(f"link add name s{number} up master storage type veth peer name eth1 netns {self.name}")
+        ip(f"-n {self.name} address add {self.address.replace('10.73', '10.74', 1)} peer {S3_HOST} dev eth1")
+        ip(f"-n {self.name} link set dev eth1 up")
+
     def command(self, *words: str) -> list[str]:
         return ["nsenter", f"--net=/run/netns/{self.name}", *words]
 
     def disconnect(self) -> None:
-        """Drops all packets. The machine's own link stays up, so it gets no error."""
+        """Drops all packets of the cluster. The machine's own link stays up, so it gets no error."""
         self.is_connected = False
         ip(f"link set dev {self.name} nomaster")
 

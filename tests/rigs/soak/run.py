@@ -2,6 +2,7 @@
 
 import argparse
 import functools
+import itertools
 import logging
 import math
 import os
@@ -15,15 +16,18 @@ import tempfile
 import threading
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+
+from garage import KIT, Bucket, Garage, scope
 
 from . import network
+from .buckets import BucketFaults
 from .checks import Checks, disk_bytes
 from .faults import Faults
-from .harness import BIN, Cluster, NoRoute, Violation, expect, history, require, until
+from .harness import Cluster, Node, NoRoute, Violation, expect, history, require, until
 from .levels import Levels
 from .model import Model
-from .workloads import WORKLOADS, Workload
+from .workloads import WORKLOADS, Oversized, Workload
 
 # A shorter run ends before memory can level off.
 LONG_RUN_SECONDS = 600
@@ -31,20 +35,25 @@ LONG_RUN_SECONDS = 600
 BUSY_RECOVERY = 5
 # A busy machine takes longer rather than pass without having tried anything.
 MIN_FAULTS = 3
+# The share of a run that passes before the members get their tiers.
+WITHOUT_TIERS = 1 / 3
 
 
 class Run:
-    def __init__(self, folder: pathlib.Path, seed: int, seconds: int, workloads: list[str]):
+    def __init__(self, folder: pathlib.Path, seed: int, seconds: int, workloads: list[str], s3: Bucket | None):
+        self.s3 = s3
         self.seconds = seconds
         self.began = time.monotonic()
         self.cluster = Cluster(folder)
         self.model = Model()
         self.checks = Checks(self.cluster, self.model)
         self.faults = Faults(self.cluster, self.checks, seed)
+        self.bucket_faults = BucketFaults(self.checks, seed)
         self.levels = Levels()
         self.workloads = {name: WORKLOADS[name](self.checks, random.Random(f"{seed} {name}")) for name in workloads}
         self.missing_routes: set[str] = set()
-        self.resting = threading.Event()
+        # The threads that repeat a step, each with the event that ends it.
+        self.loops: dict[str, tuple[threading.Thread, threading.Event]] = {}
         self.clients_pause_at = math.inf
         # The first failure of any thread, or None when the run has passed.
         self.verdict: queue.Queue[str | None] = queue.Queue()
@@ -56,15 +65,14 @@ class Run:
             workload.prepare()
         self.say("the cluster is founded")
 
-        threads = [self.repeat(name, functools.partial(self.act, workload), workload.PAUSE) for name, workload in self.workloads.items()]
-        threads.append(self.repeat("audit", self.checks.audit_next, 1))
-        threads.append(self.repeat("exits", self.checks.daemons_run, 1))
-        threads.append(self.repeat("levels", self.levels.sample, 2))
+        for name in self.workloads.keys() - {"tiers"}:
+            self.start_client(name)
+        self.repeat("audit", self.checks.audit_next, 1)
+        self.repeat("exits", self.checks.daemons_run, 1)
+        self.repeat("levels", self.levels.sample, 2)
         faults = self.inject_faults()
 
-        self.resting.set()
-        for thread in threads:
-            thread.join()
+        self.end_loops(*self.loops)
         growing = self.levels.growing()
 
         self.check_what_is_kept()
@@ -82,14 +90,8 @@ class Run:
         until("the first actions", self.all_have_acted)
         self.settle()
 
-        began = time.monotonic()
-        schedule = self.faults.schedule()
         count = 0
-        while (progress := (time.monotonic() - began) / self.seconds) < 1 or count < MIN_FAULTS:
-            if self.seconds >= LONG_RUN_SECONDS and progress > 0.15 and not self.faults.spared:
-                self.watch_levels()
-
-            fault = next(schedule)
+        for fault in self.schedule():
             history.info("fault: %s", fault.__name__)
             victims = fault()
             ended = time.monotonic()
@@ -101,8 +103,44 @@ class Run:
             time.sleep(2)
         return count
 
+    def schedule(self) -> Iterator[Callable[[], list[Node]]]:
+        """Once the members have tiers, the first and the third fault are those of a bucket, and then every fourth."""
+        began = time.monotonic()
+        of_members = self.faults.schedule()
+        of_buckets = itertools.cycle([self.bucket_faults.damage_objects, self.bucket_faults.bring_back_old_objects])
+
+        def turns(share: float, minimum: int) -> Iterator[int]:
+            for turn in itertools.count():
+                progress = (time.monotonic() - began) / self.seconds
+                if progress >= share and turn >= minimum:
+                    return
+                if self.seconds >= LONG_RUN_SECONDS and progress > 0.15 and not self.faults.spared:
+                    self.watch_levels()
+                yield turn
+
+        if self.s3:
+            yield from (next(of_members) for _ in turns(WITHOUT_TIERS, 1))
+            self.add_tiers(self.s3)
+        for turn in turns(1, MIN_FAULTS):
+            yield next(of_buckets if self.s3 and (turn == 0 or turn % 4 == 2) else of_members)
+
+    def add_tiers(self, s3: Bucket) -> None:
+        # A member with a tier takes a pin of any size.
+        if isinstance(oversized := self.workloads.get("oversized"), Oversized):
+            self.end_loops("oversized")
+            until("check 3: the space of the oversized pin", oversized.has_left)
+
+        self.cluster.add_tiers(s3)
+        self.start_client("tiers")
+        until("the first archived copies", lambda: expect(self.workloads["tiers"].done.total() >= 5, "too few actions"))
+        self.say("the members have tiers")
+
+    def start_client(self, name: str) -> None:
+        workload = self.workloads[name]
+        self.repeat(name, functools.partial(self.act, workload), workload.PAUSE)
+
     def all_have_acted(self) -> None:
-        idle = [name for name, workload in self.workloads.items() if not workload.done]
+        idle = [name for name, workload in self.workloads.items() if name in self.loops and not workload.done]
         expect(not idle or self.missing_routes, f"{idle} have completed none")
 
     def settle(self) -> None:
@@ -142,6 +180,8 @@ class Run:
         until("check 3: no pins after all are removed", self.checks.has_no_pins)
         for node in self.cluster.members:
             until(f"check 3: a nearly empty disk on {node}", functools.partial(self.checks.is_nearly_empty, node))
+            if node.bucket:
+                until(f"check 3: no packs of {node}", functools.partial(self.bucket_faults.has_no_packs, node))
         self.say(f"everything is removed; {self.disks()}")
 
     def disks(self) -> str:
@@ -165,9 +205,11 @@ class Run:
         thread.start()
         return thread
 
-    def repeat(self, name: str, step: Callable[[], None], pause: float) -> threading.Thread:
+    def repeat(self, name: str, step: Callable[[], None], pause: float) -> None:
+        resting = threading.Event()
+
         def loop() -> None:
-            while not self.resting.is_set():
+            while not resting.is_set():
                 try:
                     step()
                 except NoRoute as route:
@@ -175,9 +217,16 @@ class Run:
                     self.missing_routes.add(str(route))
                     self.say(f"{name} ends early: {route}")
                     return
-                self.resting.wait(pause)
+                resting.wait(pause)
 
-        return self.spawn(name, loop)
+        self.loops[name] = (self.spawn(name, loop), resting)
+
+    def end_loops(self, *names: str) -> None:
+        loops = [self.loops.pop(name) for name in names]
+        for _, resting in loops:
+            resting.set()
+        for thread, _ in loops:
+            thread.join()
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -189,13 +238,17 @@ def parse_arguments() -> argparse.Namespace:
 
     if arguments.seconds < 1:
         parser.error("--seconds must be at least 1")
-    if not shutil.which(BIN):
-        parser.error(f"{BIN} is not a program; build it, or set IPFS_KIT_BIN")
+    if not shutil.which(KIT):
+        parser.error(f"{KIT} is not a program; build it, or set IPFS_KIT_BIN")
     return arguments
 
 
 def main() -> None:
     arguments = parse_arguments()
+    has_tiers = "tiers" in arguments.only
+    if has_tiers:
+        # Its installation needs the network.
+        Garage.program()
     network.isolate()
 
     folder = pathlib.Path(tempfile.mkdtemp(prefix="soak-"))
@@ -204,17 +257,20 @@ def main() -> None:
     logging.Formatter.converter = time.gmtime
     logging.basicConfig(filename=folder / "history.log", level=logging.INFO, format="%(asctime)s %(threadName)s: %(message)s")
 
-    run = Run(folder, arguments.seed, arguments.seconds, arguments.only)
     for ending in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(ending, signal.default_int_handler)
-    try:
-        run.spawn("run", run.phases)
-        failure = run.verdict.get()
-    except KeyboardInterrupt:
-        failure = "interrupted"
 
-    history.info("verdict: %s", failure or "passed")
-    run.cluster.close()
+    with scope():
+        run = Run(folder, arguments.seed, arguments.seconds, arguments.only, Garage(network.S3_HOST) if has_tiers else None)
+        try:
+            run.spawn("run", run.phases)
+            failure = run.verdict.get()
+        except KeyboardInterrupt:
+            failure = "interrupted"
+
+        history.info("verdict: %s", failure or "passed")
+        run.cluster.close()
+
     if failure:
         print(f"FAIL  {failure}\nseed {arguments.seed}; the history, the logs and the repos are in {folder}", file=sys.stderr, flush=True)
         # An orderly exit would wait for the threads that still repeat their calls.

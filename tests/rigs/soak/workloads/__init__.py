@@ -8,6 +8,7 @@ from .pinning import Pinning
 from .pins import Pins
 from .settings import Settings
 from .tasks import Tasks
+from .tiers import Tiers
 from .tokens import Tokens
 from .versions import Versions
 
@@ -21,4 +22,5 @@ WORKLOADS: dict[str, type[Workload]] = {
     "settings": Settings,
     "tokens": Tokens,
     "garbage": Garbage,
+    "tiers": Tiers,
 }

@@ -2,8 +2,9 @@
 
 import time
 
+from ..checks import disk_bytes
 from ..content import upload
-from ..harness import DISK_BYTES, Failed, require, until
+from ..harness import DISK_BYTES, Failed, expect, require, until
 from .base import Action, Workload
 
 
@@ -29,6 +30,12 @@ class Oversized(Workload):
         except Failed:
             pass
         self.remove_all()
+
+    def has_left(self) -> None:
+        """Neither a late attempt has pinned the folder, nor do its blocks fill a disk."""
+        self.remove_all()
+        for node in self.cluster.members:
+            expect(disk_bytes(node) < DISK_BYTES * 3 // 4, f"{node} is nearly full")
 
     def remove_all(self) -> None:
         self.insist([], lambda: self.member().post("cluster/pins/rm", {"cids": [], "owner": "greedy", "all": True}))
