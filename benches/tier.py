@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
-"""Measures the S3 tier beside plain requests to the same Garage, and the disk cache beside LRU on the same trace.
+"""Measures the S3 tier beside plain requests and restic on the same Garage, and the disk cache beside LRU on the same trace.
 
-tier.py [FILES [MIB [READS]]]     default 100000 1024 6000; IPFS_KIT_BIN names the binary
+tier.py [FILES [MIB [READS [PACKS]]]]     default 100000 1024 6000 5000; IPFS_KIT_BIN names the binary
 """
 
+import json
 import os
 import random
+import subprocess
 import sys
 import time
 from collections import OrderedDict
@@ -14,9 +16,11 @@ from http.client import HTTPResponse
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "tests/rigs"))
-from garage import MIB, Garage, Node, random_file, request, scope  # type: ignore[import-not-found]  # noqa: E402
+from garage import KEY, MIB, Garage, Node, installed, random_file, request, scope  # type: ignore[import-not-found]  # noqa: E402
+from s3_servers import Front  # type: ignore[import-not-found]  # noqa: E402
 
 ITEM_BYTES = 16 << 10
+RESTIC_VERSION = "0.18.1"
 
 
 def add_files(node: Node, count: int, size: int) -> list[str]:
@@ -62,6 +66,50 @@ def read(s3: Garage, mib: int) -> None:
     print(f"| read {mib} MiB, MiB/s | {sorted(ours)[1]:.0f} | {sorted(plain)[1]:.0f} | plain download |")
 
 
+def check_requests(s3: Garage, packs: int) -> tuple[int, int]:
+    """All requests, and the listings among them, that the server gets for a check of so many packs with a block each."""
+    node = Node(f"node-{os.urandom(4).hex()}").start().add_tier(s3.address)
+    *cids, root = add_files(node, packs, 64)
+    # The blocks of a pinned folder would be archived too, and walked for each pack.
+    node.ok(f"pin rm {root}")
+    for cid in cids:
+        reply = request(node.api, "POST", "/api/v1/tiers/archive", json.dumps({"cids": [cid]}), {"Content-Type": "application/json"})
+        assert json.load(reply)["blocks"] == 1
+    node.kill()
+
+    front = Front(s3)
+    node.add_tier(front.address)
+    front.requests.clear()
+    assert node.json("--timeout 0 tier check")["packs"] == len(s3.objects(node.folder)) == packs
+    return len(front.requests), sum("list-type" in line for line in front.requests)
+
+
+def restic_requests(s3: Garage, mib: int) -> tuple[int, int]:
+    """The packs of one backup, at restic's least size of 4 MiB, and the requests of its check."""
+    program = installed("restic", "restic", RESTIC_VERSION)
+
+    def restic(endpoint: str, line: str) -> None:
+        settings = {"RESTIC_REPOSITORY": f"s3:{endpoint}/bucket/restic", "RESTIC_PASSWORD": "none", "AWS_DEFAULT_REGION": "garage"}
+        subprocess.run([program, "-q", *line.split()], env=KEY | settings | {"HOME": os.getcwd()}, check=True, stdout=subprocess.DEVNULL)
+
+    random_file("file", mib * MIB)
+    restic(s3.endpoint, "init")
+    restic(s3.endpoint, "backup --pack-size 4 --compression off file")
+
+    front = Front(s3)
+    restic(front.endpoint, "check --no-lock")
+    return len(s3.objects("restic/data/", "")), len(front.requests)
+
+
+def check(s3: Garage, mib: int, packs: int) -> None:
+    few, theirs = restic_requests(s3, mib)
+    print(f"| check as many packs as restic has ({few}), requests | {check_requests(s3, few)[0]} | {theirs} | restic check --no-lock |")
+
+    requests, listings = check_requests(s3, packs)
+    print(f"| check {packs:,} packs, requests | {requests} | | |")
+    print(f"| its listings | {listings} | | |")
+
+
 def cache(reads: int) -> None:
     items, slots = reads // 6, reads // 30
     source, node = Node("source").start(), Node("node", cache_disk_size=slots * ITEM_BYTES).start()
@@ -83,7 +131,7 @@ def cache(reads: int) -> None:
 
 
 if __name__ == "__main__":
-    FILES, SIZE, READS = [*map(int, sys.argv[1:]), *[100_000, 1024, 6000][len(sys.argv) - 1 :]]
+    FILES, SIZE, READS, PACKS = [*map(int, sys.argv[1:]), *[100_000, 1024, 6000, 5000][len(sys.argv) - 1 :]]
     print("| work | ipfs-kit | other | which |\n|---|---|---|---|")
     with scope():
         server = Garage()
@@ -91,4 +139,6 @@ if __name__ == "__main__":
             archive(server, FILES)
         with scope():
             read(server, SIZE)
+        with scope():
+            check(server, SIZE, PACKS)
         cache(READS)
