@@ -111,7 +111,7 @@ def one_damaged_block_affects_only_its_pin(s3: Bucket) -> None:
     report = node.failure("tier check")
     [damaged] = report["damaged"]
     assert damaged["tier"] == "cold" and damaged["object"].endswith(Path(pack).name) and damaged["blocks"] == 1, report
-    assert report["affected"] == [{"cid": root, "name": "photos", "missing": [f"{root}/dir/bad"]}], report
+    assert missing_paths(report["affected"]) == {root: [f"{root}/dir/bad"]} and report["affected"][0]["name"] == "photos", report
     node.fails("tier check", f"{root}/dir/bad")
     reads(node, f"{root}/dir/good", *others)
 
@@ -135,13 +135,26 @@ def the_alert_closes_when_the_lost_content_is_collected(s3: Bucket) -> None:
 
 
 @CASES.add
-def a_check_rewrites_a_lost_index_and_a_lost_or_old_list(s3: Bucket) -> None:
+def a_lost_index_loses_nothing_and_is_rewritten(s3: Bucket) -> None:
     node = Tiered(s3)
-    first, pack = node.add_archived()
+    cid, _ = node.add_archived()
+    [index] = s3.objects(node.folder, ".index")
+    saved = s3.contents(index)
+    s3.delete(index)
+    recovered(s3, node).is_sound(cid)
+
+    assert node.json("tier check --read-data 100")["repaired"]
+    assert s3.contents(index) == saved
+
+
+@CASES.add
+def a_check_rewrites_a_lost_or_old_list_of_pins(s3: Bucket) -> None:
+    node = Tiered(s3)
+    first, _ = node.add_archived()
     old_list = s3.contents(f"{node.folder}/pins")
     second, _ = node.add_archived()
 
-    s3.delete(pack.replace(".car", ".index"), *old_list)
+    s3.delete(*old_list)
     assert node.json("tier check")["repaired"]
     recovered(s3, node).is_sound(first, second)
 

@@ -156,14 +156,14 @@ def a_running_daemon_notices_that_its_clone_has_written(s3: Bucket) -> None:
 
 
 @CASES.add
-def the_owner_rewrites_a_deleted_or_old_owner_object(s3: Bucket) -> None:
+def the_owner_rewrites_a_deleted_old_or_garbled_owner_object(s3: Bucket) -> None:
     node = Tiered(s3)
     first, _ = node.add_archived()
     key = f"{node.folder}/owner"
     old = {key: s3.call("GET", key).read()}
     node.snapshot("snapshot")
 
-    for damage in (lambda: s3.delete(key), lambda: s3.put(old)):
+    for damage in (lambda: s3.delete(key), lambda: s3.put(old), lambda: s3.put({key: b"garbled"})):
         damage()
         node.add_archived()
         damage()
@@ -175,13 +175,27 @@ def the_owner_rewrites_a_deleted_or_old_owner_object(s3: Bucket) -> None:
 
 
 @CASES.add
-def a_snapshot_without_an_owner_object_loses_nothing_silently(s3: Bucket) -> None:
+def a_snapshot_only_reads_also_without_an_owner_object(s3: Bucket) -> None:
     node, older, newer = rolled_back(s3)
     s3.delete(f"{node.folder}/owner")
+    node.fails(f"tier archive {add(node, 9)}", "newer")
+    recovered(s3, node).is_sound(older, newer)
+
+
+@CASES.add
+def a_snapshot_with_the_owner_object_of_its_day_deletes_no_newer_pack(s3: Bucket) -> None:
+    node = Tiered(s3)
+    older, _ = node.add_archived()
+    node.snapshot("snapshot")
+    old_owner = s3.contents(f"{node.folder}/owner")
+    newer, _ = node.add_archived()
+
+    node.roll_back("snapshot")
+    s3.put(old_owner)
     node.run(f"tier archive {add(node, 9)}")
     node.run("repo gc")
 
     new = Tiered(s3, "new")
     report = json.loads(new.run("tier recover cold --format json").stdout)
-    assert newer in new.pins() or report.get("unlisted_blocks") == 4, report
+    assert newer in new.pins() or report["unlisted_blocks"] == 4, report
     reads(new, older, newer)

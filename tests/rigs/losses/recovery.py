@@ -73,7 +73,7 @@ def with_lazy_entry(s3: Bucket) -> tuple[Tiered, str]:
     remote = add(node, FILE_BYTES, "--no-pin")
     node.ok(f"block rm {node.ok(f'refs {remote}')}")
     node.ok(f"files cp /ipfs/{remote} /lazy")
-    node.run("tier archive --all")
+    node.ok("tier archive --all")
 
     root = node.ok("files stat --hash /")
     DIGESTS[f"{root}/mine"] = digest
@@ -85,7 +85,7 @@ def a_files_tree_with_a_lazy_entry_is_recovered_as_incomplete(s3: Bucket) -> Non
     _, root = with_lazy_entry(s3)
     new = Tiered(s3, "new")
     report = new.failure("tier recover cold")
-    assert report["missing"] == [{"cid": root, "name": "files", "missing": [f"{root}/lazy"]}], report
+    assert missing_paths(report["missing"]) == {root: [f"{root}/lazy"]} and report["missing"][0]["name"] == "files", report
     new.ok("repo gc")
     reads(new, f"{root}/mine")
 

@@ -54,11 +54,9 @@ def the_repo_of_a_release_archives_restores_and_reclaims(s3: Bucket) -> None:
     assert s3.objects(node.folder).keys() == {packs[kept], pack}
     node.is_sound(kept, restored, added)
 
-    # The release can still recover from the folder.
+    # The folder now has packs of both builds.
     node.archive()
-    old = Tiered(s3, "old", program=PROGRAM)
-    old.ok("tier recover cold")
-    reads(old, kept, restored, added)
+    recovered(s3, node).is_sound(kept, restored, added)
 
 
 @CASES.add

@@ -1,6 +1,8 @@
 """The members' S3 tiers on one Garage. Each has its own bucket, so that a bucket counts as a part of one disk."""
 
 import random
+from collections.abc import Iterable
+from pathlib import PurePath
 
 from garage import Bucket
 
@@ -8,13 +10,14 @@ from .checks import Checks
 from .harness import Node, expect, history, until
 
 
-def index_of(pack: str) -> str:
-    return pack.removesuffix(".car") + ".index"
+def indexes_of(packs: list[str], keys: Iterable[str]) -> set[str]:
+    names = {PurePath(pack).stem + ".index" for pack in packs}
+    return {key for key in keys if PurePath(key).name in names}
 
 
 def packs_in(contents: dict[str, bytes]) -> list[str]:
     """Those with an index: the upload of any other is not confirmed, or its deletion has begun."""
-    return [key for key in contents if key.endswith(".car") and index_of(key) in contents]
+    return [key for key in contents if key.endswith(".car") and indexes_of([key], contents)]
 
 
 def bucket_of(node: Node) -> Bucket:
@@ -55,7 +58,9 @@ class BucketFaults:
         packs = packs_in(contents)
         for key in packs + [key for key in contents if key.endswith("/pins")]:
             self.damage(node, key, contents[key])
-        if self.random.random() < 0.5:
+
+        # Without `owner`, a deleted pack that has come back looks like that of a clone, and the member would only read.
+        if self.random.random() < 0.5 and not indexes_of(packs, self.written):
             bucket_of(node).delete(*(key for key in contents if key.endswith("/owner")))
 
         self.await_repair(node, packs)
@@ -99,10 +104,9 @@ class BucketFaults:
 
     def await_repair(self, node: Node, packs: list[str]) -> None:
         """A read proves nothing, because memory may serve it. But a pack's index is deleted only when no block needs the pack."""
-        indexes = set(map(index_of, packs)) - self.written
 
         def has_replaced_them() -> None:
-            left = indexes & bucket_of(node).objects("", ".index").keys()
+            left = indexes_of(packs, bucket_of(node).objects("", ".index")) - self.written
             expect(not left, f"it still has {left}")
 
         until(f"check 1: {node} replaces its damaged packs by itself", has_replaced_them)
