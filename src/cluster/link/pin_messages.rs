@@ -26,6 +26,9 @@ pub struct GroupVersion {
     pub version: u64,
 }
 
+/// The end of the reason for a failed copy that was complete once. Released leaders refuse a report with a new field.
+pub(crate) const KEEPS_REST: &str = "; the member keeps the rest of its copy";
+
 /// A member's report of its copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::{buckets::MemberBuckets, census::Census, groups::Groups, origins::Origins, placement::Fitness};
 use crate::base::NodeId;
-use crate::cluster::link::pin_messages::{GroupVersion, MAX_FAILED, ReplicaReport};
+use crate::cluster::link::pin_messages::{GroupVersion, KEEPS_REST, MAX_FAILED, ReplicaReport};
 use crate::cluster::local::lock;
 use crate::cluster::model::{
     Member,
@@ -110,7 +110,9 @@ impl Progress {
         let reports = lock(&self.reports);
         let mut failed: BTreeMap<PinId, Vec<NodeId>> = BTreeMap::new();
         for (node, (_, report)) in reports.iter().filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS) {
-            report.failed.iter().for_each(|(pin, _)| failed.entry(*pin).or_default().push(*node));
+            // The rest of a damaged copy may be all that there is, and its lost blocks may come back.
+            let without_copy = report.failed.iter().filter(|(_, reason)| !reason.ends_with(KEEPS_REST));
+            without_copy.for_each(|(pin, _)| failed.entry(*pin).or_default().push(*node));
         }
         let is = |node, fitness| members.get(node) == Some(&fitness);
         failed.retain(|pin, nodes| {

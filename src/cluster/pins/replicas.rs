@@ -7,7 +7,9 @@ use std::{
 
 use super::queue::CopyQueue;
 use crate::base::{Cid, PeerId};
-use crate::cluster::link::pin_messages::{GroupVersion, MAX_FAILED, MAX_LISTED, MAX_REASON_BYTES, PAGE, ReplicaReport};
+use crate::cluster::link::pin_messages::{
+    GroupVersion, KEEPS_REST, MAX_FAILED, MAX_LISTED, MAX_REASON_BYTES, PAGE, ReplicaReport,
+};
 use crate::cluster::local::options::CopyError;
 use crate::cluster::state::{PinId, group::Group};
 
@@ -33,6 +35,13 @@ struct Missing {
     /// It was unpinned while it was being copied: the copy is aborted and dropped.
     unpinned: bool,
     stored: Stored,
+}
+
+impl Missing {
+    fn reported_reason(&self) -> Option<String> {
+        let reason = &self.error.as_ref()?.reason;
+        Some(if self.stored == Stored::NoCopy { reason.clone() } else { shortened(format!("{reason}{KEEPS_REST}")) })
+    }
 }
 
 /// What the member has of a missing pin.
@@ -204,7 +213,7 @@ impl Replicas {
         let full = failed.iter().any(|(_, missing)| missing.error.as_ref().is_some_and(|error| error.full));
         let cut_off = failed.split_off(failed.len().min(MAX_FAILED));
         let failed: Vec<_> =
-            failed.into_iter().filter_map(|(pin, missing)| Some((*pin, missing.error.clone()?.reason))).collect();
+            failed.into_iter().filter_map(|(pin, missing)| Some((*pin, missing.reported_reason()?))).collect();
         let (rest, mut unlisted) = (MAX_LISTED - failed.len(), BTreeMap::new());
         // Not while many are being copied: each group that they complete would cost a log entry.
         for (pin, missing) in cut_off.into_iter().filter(|_| missing.len() <= rest) {

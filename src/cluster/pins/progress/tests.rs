@@ -46,6 +46,24 @@ fn a_holder_that_was_taken_back_is_not_shown_as_pinned_by_its_old_report() {
     assert_eq!([states(5), states(7)], [["pinned", "copying"], ["pinned", "pinned"]]);
 }
 
+/// Otherwise new holders would count as complete without the pin, and the old one release what is left of it.
+#[test]
+fn a_pin_whose_only_copy_is_damaged_keeps_its_group_from_moving() {
+    use crate::cluster::{local::options::CopyError, pins::replicas::Replicas};
+
+    let mut replicas = Replicas::default();
+    replicas.add_damaged(PIN, crate::base::Cid::default());
+    replicas.due(0);
+    replicas.done(&PIN, Some(Err(CopyError { reason: "no peer has it ".repeat(99), full: false })), 0, 0.0);
+    assert_eq!(replicas.report().failed.len(), 1);
+
+    let leader = Progress::default();
+    let holder = NodeId(1);
+    leader.groups.send_modify(|groups| groups.set_holders(0, 1, [(group(), vec![holder])].into()));
+    leader.report(holder, replicas.report(), 0);
+    assert_eq!(leader.unavailable(&[(holder, Fitness::Leaving)].into(), 0), BTreeSet::new());
+}
+
 /// Otherwise the others would count as complete, and the lost holder be dropped with the only copy.
 #[test]
 fn a_lost_holder_may_have_a_failed_pin_unless_another_holder_is_leaving() {
