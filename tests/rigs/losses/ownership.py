@@ -79,6 +79,8 @@ def a_restored_snapshot_recovers_what_was_repacked(s3: Bucket) -> None:
     node.snapshot("snapshot")
     node.ok("repo gc")
     assert pack not in s3.objects(node.folder)
+    # Without a daemon, `pin rm` does not save the list of pins.
+    node.ok("tier archive --all")
 
     node.roll_back("snapshot")
     before = s3.contents(node.folder)

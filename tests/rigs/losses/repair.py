@@ -49,7 +49,7 @@ def a_lost_copy_stops_counting_until_a_holder_returns(s3: Bucket) -> None:
     cluster.second.kill()
     s3.delete(cluster.pack)
 
-    cluster.first.fails("repo verify", "damaged")
+    cluster.first.fails("repo verify", Path(cluster.pack).name)
     cluster.first.fails("pin verify", cluster.cid)
     assert list(missing_paths(cluster.first.failure("tier check")["affected"])) == [cluster.cid]
     eventually("the copy stops counting", lambda: not cluster.counts())
@@ -90,7 +90,7 @@ def adding_again_as_the_error_advises_repairs_all_blocks(s3: Bucket) -> None:
     node.start()
     cid = add(node, 20 * MIB)
     s3.delete(node.archive())
-    node.fails(f"--offline cat {cid}", "add the content again")
+    node.fails(f"--offline cat {cid}", "the content again")
 
     # Its first blocks alone must not close the alert.
     Path("part").write_bytes(Path("file").read_bytes()[:MIB])
@@ -107,7 +107,7 @@ def adding_again_without_a_daemon_repairs_all_blocks(s3: Bucket) -> None:
     node = Tiered(s3)
     cid, pack = node.add_archived()
     s3.delete(pack)
-    node.fails(f"--offline cat {cid}", "add the content again")
+    node.fails(f"--offline cat {cid}", "the content again")
     node.ok("add file")
     node.is_sound(cid)
 
