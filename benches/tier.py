@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures the S3 tier beside plain requests and restic on the same Garage, and the disk cache beside LRU on the same trace.
 
-tier.py [FILES [MIB [READS [PACKS]]]]     default 100000 1024 6000 5000; IPFS_KIT_BIN names the binary
+tier.py [FILES [MIB [READS [PACKS]]]]     default 100000 1024 6000 2000; IPFS_KIT_BIN names the binary
 """
 
 import json
@@ -131,7 +131,7 @@ def cache(reads: int) -> None:
 
 
 if __name__ == "__main__":
-    FILES, SIZE, READS, PACKS = [*map(int, sys.argv[1:]), *[100_000, 1024, 6000, 5000][len(sys.argv) - 1 :]]
+    FILES, SIZE, READS, PACKS = [*map(int, sys.argv[1:]), *[100_000, 1024, 6000, 2000][len(sys.argv) - 1 :]]
     print("| work | ipfs-kit | other | which |\n|---|---|---|---|")
     with scope():
         server = Garage()
