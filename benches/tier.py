@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures the S3 tier beside plain requests and restic on the same Garage, and the disk cache beside LRU on the same trace.
 
-tier.py [FILES [MIB [READS [PACKS]]]]     default 100000 1024 6000 2000; IPFS_KIT_BIN names the binary
+tier.py [FILES [MIB [READS [PACKS]]]]     default 100000 1024 6000 100000; IPFS_KIT_BIN names the binary
 """
 
 import json
@@ -12,6 +12,7 @@ import sys
 import time
 from collections import OrderedDict
 from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPResponse
 from pathlib import Path
 
@@ -20,6 +21,8 @@ from garage import KEY, MIB, Garage, Node, installed, random_file, request, scop
 from s3_servers import Front  # type: ignore[import-not-found]  # noqa: E402
 
 ITEM_BYTES = 16 << 10
+# Each takes a call and several syncs.
+REAL_PACKS = 1_200
 RESTIC_VERSION = "0.18.1"
 
 
@@ -66,8 +69,11 @@ def read(s3: Garage, mib: int) -> None:
     print(f"| read {mib} MiB, MiB/s | {sorted(ours)[1]:.0f} | {sorted(plain)[1]:.0f} | plain download |")
 
 
-def check_requests(s3: Garage, packs: int) -> tuple[int, int]:
-    """All requests, and the listings among them, that the server gets for a check of so many packs with a block each."""
+def check_requests(s3: Garage, packs: int, padding: int = 0) -> tuple[int, int]:
+    """All requests, and the listings among them, that the server gets for a check of so many packs with a block each.
+
+    `padding` more objects are only named like packs: they are listed, but the catalog does not have them.
+    """
     node = Node(f"node-{os.urandom(4).hex()}").start().add_tier(s3.address)
     *cids, root = add_files(node, packs, 64)
     # The blocks of a pinned folder would be archived too, and walked for each pack.
@@ -79,8 +85,11 @@ def check_requests(s3: Garage, packs: int) -> tuple[int, int]:
 
     front = Front(s3)
     node.add_tier(front.address)
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda number: s3.call("PUT", f"{node.folder}/{number:016x}.car", b"?").read(), range(padding)))
+
     front.requests.clear()
-    assert node.json("--timeout 0 tier check")["packs"] == len(s3.objects(node.folder)) == packs
+    assert node.json("--timeout 0 tier check")["packs"] == len(s3.objects(node.folder)) - padding == packs
     return len(front.requests), sum("list-type" in line for line in front.requests)
 
 
@@ -105,7 +114,7 @@ def check(s3: Garage, mib: int, packs: int) -> None:
     few, theirs = restic_requests(s3, mib)
     print(f"| check as many packs as restic has ({few}), requests | {check_requests(s3, few)[0]} | {theirs} | restic check --no-lock |")
 
-    requests, listings = check_requests(s3, packs)
+    requests, listings = check_requests(s3, min(packs, REAL_PACKS), max(packs - REAL_PACKS, 0))
     print(f"| check {packs:,} packs, requests | {requests} | | |")
     print(f"| its listings | {listings} | | |")
 
@@ -131,7 +140,7 @@ def cache(reads: int) -> None:
 
 
 if __name__ == "__main__":
-    FILES, SIZE, READS, PACKS = [*map(int, sys.argv[1:]), *[100_000, 1024, 6000, 2000][len(sys.argv) - 1 :]]
+    FILES, SIZE, READS, PACKS = [*map(int, sys.argv[1:]), *[100_000, 1024, 6000, 100_000][len(sys.argv) - 1 :]]
     print("| work | ipfs-kit | other | which |\n|---|---|---|---|")
     with scope():
         server = Garage()

@@ -105,8 +105,9 @@ impl Reclaimer {
         if self.pins().may_reclaim()? {
             self.content.compact_for(0).await?;
         }
-        if std::mem::take(&mut self.has_archived_garbage) {
+        if self.has_archived_garbage {
             self.content.reclaim_packs().await?;
+            self.has_archived_garbage = false;
         }
         Ok(())
     }

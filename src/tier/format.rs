@@ -62,6 +62,8 @@ pub(super) struct Generation {
     pub token: u64,
     /// Whether the folder may have content whose pin is not in its list yet.
     pub is_list_outdated: bool,
+    /// The [`fingerprint`] of the latest list of pins, which shows that an older one has come back.
+    pub list: Option<u64>,
 }
 
 pub(super) fn encode_owner(generation: Generation) -> Bytes {
@@ -175,6 +177,11 @@ pub(super) fn decode_pins(bytes: &[u8]) -> Option<Vec<Pin>> {
 /// The start of an encoded list, which differs between lists.
 pub(super) fn digest(sealed: &[u8]) -> &[u8] {
     &sealed[..MAGIC.len() + 32]
+}
+
+/// The first eight bytes of an encoded list's SHA-256, big-endian.
+pub(super) fn fingerprint(sealed: &[u8]) -> Option<u64> {
+    sealed.strip_prefix(MAGIC)?.first_chunk().copied().map(u64::from_be_bytes)
 }
 
 fn binary(cid: &Cid) -> ByteBuf {

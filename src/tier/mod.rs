@@ -27,7 +27,7 @@ mod transport;
 use std::collections::HashMap;
 use std::sync::{
     Arc, Mutex, MutexGuard, PoisonError, Weak,
-    atomic::{AtomicU64, Ordering},
+    atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
 use bytes::Bytes;
@@ -78,6 +78,7 @@ pub(crate) struct Tiers {
     /// The damaged packs that a check has read, with their objects at the time.
     read_in_vain: Mutex<HashMap<u64, ObjectInfo>>,
     moves: AtomicU64,
+    has_written: AtomicBool,
     requests: Arc<AtomicU64>,
     exist: watch::Sender<bool>,
 }
@@ -118,6 +119,7 @@ impl Tiers {
             answers: Default::default(),
             read_in_vain: Default::default(),
             moves: Default::default(),
+            has_written: Default::default(),
             exist: Default::default(),
         });
         tiers.attach();
@@ -275,6 +277,11 @@ impl Tiers {
     /// A number that rises from 0 when blocks have moved to a tier, or packs were lost or have come back.
     pub fn moves(&self) -> u64 {
         self.moves.load(Ordering::Acquire)
+    }
+
+    /// Whether this process has changed a bucket.
+    pub fn has_written(&self) -> bool {
+        self.has_written.load(Ordering::Relaxed)
     }
 
     fn note_move(&self) {

@@ -4,7 +4,12 @@
 //! The object `owner` has a generation, which the repo raises with each change. A repo that finds one that it has not
 //! written never changes that folder again. It can move to a new one. All callers hold the lock `work`.
 
-use std::{os::unix::fs::MetadataExt, path::Path, sync::Arc, time::UNIX_EPOCH};
+use std::{
+    os::unix::fs::MetadataExt,
+    path::Path,
+    sync::{Arc, atomic::Ordering},
+    time::UNIX_EPOCH,
+};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -112,11 +117,11 @@ impl Tiers {
 
     /// Raises the generation, which shuts out every other repo that knows this folder. Fails if one was faster.
     pub(super) async fn advance(&self, bucket: &Bucket) -> Result<()> {
-        self.advance_to(bucket, self.catalog.ownership(bucket)?.generation.is_list_outdated).await
+        self.advance_with(bucket, &|_| ()).await
     }
 
-    /// As [`Tiers::advance`], with a new value of [`Generation::is_list_outdated`].
-    pub(super) async fn advance_to(&self, bucket: &Bucket, is_list_outdated: bool) -> Result<()> {
+    /// As [`Tiers::advance`], and changes what the generation says about the list of pins.
+    pub(super) async fn advance_with(&self, bucket: &Bucket, change: &(dyn Fn(&mut Generation) + Sync)) -> Result<()> {
         self.check_owner(bucket)?;
 
         for _ in 0..MAX_ATTEMPTS {
@@ -134,8 +139,10 @@ impl Tiers {
                 own.generation = found;
             }
 
+            let mut next = Generation { number: own.generation.number + 1, token: random::u64(), ..own.generation };
+            change(&mut next);
+
             // The token is durable first, so that this repo knows its own write after a crash.
-            let next = Generation { number: own.generation.number + 1, token: random::u64(), is_list_outdated };
             own.tokens.insert(0, next.token);
             own.tokens.truncate(MAX_TOKENS);
             self.catalog.set_ownership(bucket, &own).await?;
@@ -147,6 +154,7 @@ impl Tiers {
                 self.read_owner(bucket).await?.generation == Some(next)
             };
             if is_written {
+                self.has_written.store(true, Ordering::Relaxed);
                 return self.catalog.set_ownership(bucket, &Ownership { generation: next, ..own }).await;
             }
         }

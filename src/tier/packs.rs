@@ -42,7 +42,7 @@ impl Tiers {
         }
 
         if !self.catalog.ownership(&bucket)?.generation.is_list_outdated {
-            self.advance_to(&bucket, true).await?;
+            self.advance_with(&bucket, &|next| next.is_list_outdated = true).await?;
         }
         let stored = self.store(&bucket, pack).await;
         self.note_move();

@@ -29,6 +29,8 @@ pub(crate) struct Adopted {
     pub pins: Vec<Pin>,
     /// Whether content was archived after the list of pins was written.
     pub is_list_outdated: bool,
+    /// Whether the generation names another list than the one that is there.
+    pub is_list_replaced: bool,
     /// Why objects were skipped.
     pub damaged: Vec<String>,
 }
@@ -69,10 +71,10 @@ impl Tiers {
                 Some(true) => bucket.version_of(PINS).await?,
                 _ => Expected::Any,
             };
-            self.advance(bucket).await?;
 
             // After a crash the bucket may have either list.
             self.catalog.set_saved_pins(bucket, None).await?;
+            self.advance_with(bucket, &|next| next.list = format::fingerprint(list)).await?;
             if !bucket.put_if(PINS, list.clone(), expected).await?
                 && unless_damaged(bucket.get(&bucket.folder, PINS, None).await)?.as_ref() != Some(list)
             {
@@ -83,7 +85,7 @@ impl Tiers {
         }
 
         if is_complete && self.catalog.ownership(bucket)?.generation.is_list_outdated {
-            self.advance_to(bucket, false).await?;
+            self.advance_with(bucket, &|next| next.is_list_outdated = false).await?;
         }
         Ok(())
     }
@@ -150,7 +152,7 @@ impl Adoption<'_> {
         let owner = unless_damaged(self.bucket.get(folder, OWNER, Some(0..MAX_OWNER_BYTES)).await)?;
         let list = unless_damaged(self.bucket.get(folder, PINS, None).await)?;
 
-        match list.and_then(|list| format::decode_pins(&list)) {
+        match list.as_deref().and_then(format::decode_pins) {
             Some(pins) => self.adopted.pins = pins,
             None => self.adopted.damaged.push(format!("the list of pins, {folder}/{PINS}, is missing or damaged")),
         }
@@ -158,6 +160,8 @@ impl Adoption<'_> {
         // Earlier releases wrote no generation.
         let generation = owner.and_then(|owner| format::decode_owner(&owner));
         self.adopted.is_list_outdated = generation.map_or(self.adopted.pins.is_empty(), |found| found.is_list_outdated);
+        let fingerprints = generation.and_then(|found| found.list).zip(list.as_deref().and_then(format::fingerprint));
+        self.adopted.is_list_replaced = fingerprints.is_some_and(|(latest, stored)| latest != stored);
         Ok(())
     }
 
@@ -234,7 +238,7 @@ impl Adoption<'_> {
     async fn put_stubs(&mut self, stubs: &[ArchivedBlock]) -> Result<()> {
         self.tiers.blocks().put_stubs(stubs).await?;
         stubs.iter().for_each(|stub| self.adopted.added.count(stub.size));
-        self.tiers.advance_to(self.bucket, true).await
+        self.tiers.advance_with(self.bucket, &|next| next.is_list_outdated = true).await
     }
 }
 

@@ -331,7 +331,7 @@ fn report(done: &TierRecovery, context: &Context) -> Result<(), Failure> {
     }
     if done.is_list_outdated {
         failures.push(
-            "the list of pins is older than the newest pack, so the latest pins may be missing; keep the old folder, and \
+            "the list of pins is older than the rest of the folder, so the latest pins may be missing; keep the old folder, and \
              'ipfs-kit pin add' those whose CIDs you know",
         );
     }

@@ -123,7 +123,7 @@ pub(crate) struct TierRecovery {
     /// Blocks of the folder that no pin leads to; garbage collection removes them
     #[serde(default)]
     pub unlisted_blocks: u64,
-    /// Whether these may belong to pins that are newer than the folder's list
+    /// Whether the folder's list may lack the latest pins
     #[serde(default)]
     pub is_list_outdated: bool,
 }
@@ -247,7 +247,7 @@ async fn recover(State(node): State<Node>, Json(request): Json<RecoverTier>) -> 
         damaged: adopted.damaged,
         missing: incomplete,
         unlisted_blocks: recovered.unlisted_blocks,
-        is_list_outdated: adopted.is_list_outdated && recovered.unlisted_blocks > 0,
+        is_list_outdated: adopted.is_list_replaced || (adopted.is_list_outdated && recovered.unlisted_blocks > 0),
     }))
 }
 

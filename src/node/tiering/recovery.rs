@@ -59,9 +59,9 @@ impl Tiering {
         Ok(took)
     }
 
-    /// Before the node stops: makes what it has archived recoverable.
+    /// Before the node stops: makes the list match what it has archived and deleted.
     pub(in crate::node) async fn finish(&self) {
-        if self.tiers.moves() == 0 || !self.tiers.needs_list() {
+        if !self.tiers.has_written() || !self.tiers.has_packs() {
             return;
         }
 
