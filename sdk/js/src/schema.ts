@@ -421,6 +421,8 @@ export interface components {
     }
     /** A member's copy of a pin. */
     CopyReply: {
+      /** The S3 buckets on which a complete copy depends; null if the member was not asked or did not tell */
+      buckets: string[] | null
       /** Peer ID of the member */
       peer: string
       /** Why it is not pinned there, as far as known; or until when it stays */
@@ -484,6 +486,17 @@ export interface components {
       NumBlocks?: number
       /** Bytes of its blocks. */
       Size?: number
+    }
+    /** A pack whose blocks count as absent. */
+    DamagedPack: {
+      /** The blocks that this node has nowhere else */
+      blocks: number
+      /** The URL of its object */
+      object: string
+      /** What is wrong with it */
+      reason: string
+      /** The tier's name */
+      tier: string
     }
     DhtBucket: {
       Peers: components['schemas']['DhtServer'][]
@@ -681,6 +694,16 @@ export interface components {
       holds: components['schemas']['ClusterHold'][]
       /** The held root that contains the CID; null if the CID itself is held */
       inside: string | null
+      /**
+       * That risk in words, and the members that did not tell their buckets
+       * @default []
+       */
+      notes: string[]
+      /**
+       * The buckets on which every complete copy depends
+       * @default []
+       */
+      shared_buckets: string[]
       /** The number of copies that the cluster keeps: the largest of its holds */
       target: number
     }
@@ -754,6 +777,17 @@ export interface components {
       BlockBytesCount: number
       /** Number of blocks, repeated ones counted each time. */
       BlockCount: number
+    }
+    /** Content of which blocks are missing. */
+    Incomplete: {
+      /** Its root */
+      cid: string
+      /** Whether more paths lack blocks */
+      has_more: boolean
+      /** The files and folders that lack blocks, as `ROOT/PATH`; at most 100 */
+      missing: string[]
+      /** The name of its pin; `cluster` for a copy of a cluster pin, `files` for the files tree */
+      name: string | null
     }
     /** A multibase. */
     InspectedBase: {
@@ -1439,6 +1473,11 @@ export interface components {
       me: components['schemas']['NamedMeReply']
       /** The masters and workers, lost ones too. */
       members: components['schemas']['NamedMemberReply'][]
+      /**
+       * Risks that leave it healthy, such as members that archive to one bucket
+       * @default []
+       */
+      notes: string[]
       /** Raft term */
       term: number
       /**
@@ -2030,8 +2069,18 @@ export interface components {
       entries: components['schemas']['ClusterPinEntry'][]
       /** Its minimum of copies */
       min: number
+      /**
+       * That risk in words, and the members that did not tell their buckets
+       * @default []
+       */
+      notes: string[]
       /** Whether at least the minimum of copies is complete */
       replicated: boolean
+      /**
+       * The buckets on which every complete copy depends
+       * @default []
+       */
+      shared_buckets: string[]
       /** The number of copies that the cluster keeps of it */
       target: number
     }
@@ -2573,6 +2622,16 @@ export interface components {
     Tier: {
       /** Their bytes */
       bytes: number
+      /**
+       * Whether uploads have a checksum header, as Object Lock needs; detected, and ignored in a request
+       * @default false
+       */
+      checksums: boolean
+      /**
+       * Whether the server honours conditional writes; null before the test
+       * @default null
+       */
+      conditional_writes: boolean | null
       /** A file on the node with the access key; null for the node's environment */
       credentials_file: string | null
       /** The server's URL; null for Amazon S3 */
@@ -2583,10 +2642,30 @@ export interface components {
       name: string
       /** Its CAR objects */
       packs: number
-      /** The bucket's region; null for `us-east-1` */
+      /** The profile in that file, or else in the node's `~/.aws/credentials` */
+      profile: string | null
+      /** The URL of an HTTP proxy */
+      proxy: string | null
+      /** The bucket's region; null for `us-east-1`, and in a request for the default of `tier add` */
       region: string | null
+      /** Server-side encryption: `AES256`, `aws:kms` or `aws:kms:dsse`; in a request null keeps it, and `none` removes it */
+      sse: string | null
+      /** The KMS key for it; in a request null keeps it, and `none` removes it */
+      sse_kms_key: string | null
+      /** The storage class of new packs; in a request null keeps it, and `none` removes it */
+      storage_class: string | null
       /** `s3://BUCKET` or `s3://BUCKET/PREFIX` */
       url: string
+      /**
+       * Whether the bucket keeps deleted objects as old versions; detected, and ignored in a request
+       * @default false
+       */
+      versioned: boolean
+      /**
+       * Whether the bucket is named in the host instead of the path
+       * @default false
+       */
+      virtual_hosts: boolean
     }
     /** A problem of a tier. */
     TierAlert: {
@@ -2596,6 +2675,25 @@ export interface components {
       name: string
       /** The tier's name */
       tier: string
+    }
+    /** The result of a check. */
+    TierCheck: {
+      /** The kept content that has blocks in them */
+      affected: components['schemas']['Incomplete'][]
+      /** The packs whose blocks count as absent */
+      damaged: components['schemas']['DamagedPack'][]
+      /** Packs that were looked for in a listing */
+      packs: number
+      /** Why a tier could not be checked or repaired */
+      problems: string[]
+      /** Their bytes */
+      read_bytes: number
+      /** Packs whose blocks were hashed */
+      read_packs: number
+      /** What the check has repaired */
+      repaired: string[]
+      /** S3 requests of the node during the check */
+      requests: number
     }
     /** The tiers of a node. */
     TierList: {
@@ -2614,8 +2712,23 @@ export interface components {
       folder: string
       /** CIDs of the other pins, of which the folder lacks blocks */
       incomplete: string[]
+      /**
+       * Whether these may belong to pins that are newer than the folder's list
+       * @default false
+       */
+      is_list_outdated: boolean
+      /**
+       * What the incomplete pins lack
+       * @default []
+       */
+      missing: components['schemas']['Incomplete'][]
       /** Pins of the folder that this node has now */
       pins: number
+      /**
+       * Blocks of the folder that no pin leads to; garbage collection removes them
+       * @default 0
+       */
+      unlisted_blocks: number
     }
     /** Where blocks are. */
     TierStatus: {
@@ -2629,6 +2742,11 @@ export interface components {
       local_blocks: number
       /** Their bytes */
       local_bytes: number
+      /**
+       * Blocks in missing or damaged packs
+       * @default 0
+       */
+      lost_blocks: number
       /** S3 requests since the node's start */
       requests: number
     }
@@ -5634,7 +5752,7 @@ export interface components {
           query: {
             /** The pin's root */
             cid: string
-            /** How long to wait for its minimum of copies */
+            /** How long to wait for its minimum of copies; with it, no buckets are looked up */
             wait_ms?: number
           }
         }
@@ -6960,16 +7078,41 @@ export interface components {
         request: {
           /** An S3 bucket. */
           body: {
+            /**
+             * Whether uploads have a checksum header, as Object Lock needs; detected, and ignored in a request
+             * @default false
+             */
+            checksums?: boolean
             /** A file on the node with the access key; null for the node's environment */
             credentials_file?: string | null
             /** The server's URL; null for Amazon S3 */
             endpoint?: string | null
             /** The tier's name */
             name: string
-            /** The bucket's region; null for `us-east-1` */
+            /** The profile in that file, or else in the node's `~/.aws/credentials` */
+            profile?: string | null
+            /** The URL of an HTTP proxy */
+            proxy?: string | null
+            /** The bucket's region; null for `us-east-1`, and in a request for the default of `tier add` */
             region?: string | null
+            /** Server-side encryption: `AES256`, `aws:kms` or `aws:kms:dsse`; in a request null keeps it, and `none` removes it */
+            sse?: string | null
+            /** The KMS key for it; in a request null keeps it, and `none` removes it */
+            sse_kms_key?: string | null
+            /** The storage class of new packs; in a request null keeps it, and `none` removes it */
+            storage_class?: string | null
             /** `s3://BUCKET` or `s3://BUCKET/PREFIX` */
             url: string
+            /**
+             * Whether the bucket keeps deleted objects as old versions; detected, and ignored in a request
+             * @default false
+             */
+            versioned?: boolean
+            /**
+             * Whether the bucket is named in the host instead of the path
+             * @default false
+             */
+            virtual_hosts?: boolean
           }
         }
         json: components['schemas']['Tier']
@@ -6994,6 +7137,20 @@ export interface components {
           }
         }
         json: components['schemas']['BlockTotal']
+      }
+      /** Compare the buckets with what they should have */
+      'POST /api/v2/tiers/check': {
+        request: {
+          /** How much a check reads. */
+          body: {
+            /**
+             * The share of the packs that is downloaded and hashed, in percent
+             * @default 0
+             */
+            read_data?: number
+          }
+        }
+        json: components['schemas']['TierCheck']
       }
       /** Take over a node's content and pins from a tier */
       'POST /api/v2/tiers/recover': {
