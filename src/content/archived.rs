@@ -49,6 +49,13 @@ impl Incomplete {
     }
 }
 
+/// See [`Content::branches_outside`].
+#[derive(Default)]
+pub(crate) struct Branches {
+    pub roots: CidSet,
+    pub blocks: Vec<Cid>,
+}
+
 /// The blocks that make a DAG incomplete.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lack {
@@ -100,25 +107,46 @@ impl Content {
         Ok(self.repo.blocks().sync().await?)
     }
 
-    /// The blocks on the disk that lead from these roots to archived ones, each with the pack of one of those.
-    pub(crate) async fn branches_above_archive(&self, roots: &[Cid]) -> Result<Vec<(Cid, u64)>, ContentError> {
+    /// Those of these DAGs of which a tier has blocks, but not all that have links, and the latter blocks.
+    pub(crate) async fn branches_outside(
+        &self,
+        roots: &[Cid],
+        is_in_tier: &(dyn Fn(u64) -> bool + Sync),
+    ) -> Result<Branches, ContentError> {
         let blocks = self.repo.blocks();
-        let reader = &StoredBlocks::new(self).ignoring(is_invalid_block);
-        let inspect = move |cid: Cid| async move {
-            Ok(match blocks.pack_of(&cid).await? {
-                Some(pack) if !blocks.is_broken(&cid) => Inspected::Found(pack),
-                _ => Inspected::Links(reader.read(cid).await?.links),
+        let new_walk = || StoredBlocks::new(self).through_broken().ignoring(is_invalid_block);
+        let reader = &new_walk();
+
+        let is_inside =
+            move |cid: Cid| async move { blocks.pack_of(&cid).await.map(|pack| pack.is_some_and(is_in_tier)) };
+        let find_inside = move |cid: Cid| async move {
+            Ok(if is_inside(cid).await? {
+                Inspected::Found(())
+            } else {
+                Inspected::Links(reader.read(cid).await?.links)
             })
         };
+        let find_branch = move |cid: Cid| async move {
+            let links = reader.read(cid).await?.links;
+            Ok(if links.is_empty() || is_inside(cid).await? { Inspected::Links(links) } else { Inspected::Found(()) })
+        };
 
-        let mut search = DagSearch::new(1);
-        let mut walk = StoredBlocks::new(self).ignoring(is_invalid_block);
-        let mut found = Vec::new();
+        let mut inside = DagSearch::new(1);
+        let mut outside = DagSearch::new(1);
+        let mut walk = new_walk();
+        let mut found = Branches::default();
         for root in roots {
+            if inside.below(*root, find_inside).await?.is_empty() || outside.below(*root, find_branch).await?.is_empty()
+            {
+                continue;
+            }
+
+            found.roots.insert(root);
             walk.add_root(*root);
             while let Some(block) = walk.next().await? {
-                if !block.links.is_empty() && !blocks.is_archived(&block.cid) {
-                    found.extend(search.below(block.cid, inspect).await?.pop().map(|pack| (block.cid, pack)));
+                let has_data = block.cid.hash().code() != 0 && !blocks.is_broken(&block.cid);
+                if !block.links.is_empty() && has_data && !is_inside(block.cid).await? {
+                    found.blocks.push(block.cid);
                 }
             }
         }

@@ -68,6 +68,7 @@ async fn check_block(source: &BlockSource, cid: Cid) -> Result<Inspected<BadBloc
         Ok(bytes) => bytes,
         Err(ContentError::NotFoundOffline { .. }) => return Ok(bad("the block is missing or damaged".into())),
         Err(error) if matches!(error.kind(), Kind::Corrupt | Kind::Invalid) => return Ok(bad(error.to_string())),
+        Err(error) if source.blocks.is_broken(&cid) => return Ok(bad(error.to_string())),
         Err(error) => return Err(error),
     };
 

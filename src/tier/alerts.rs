@@ -43,7 +43,7 @@ impl Tiers {
             {
                 let message = format!(
                     "the tier {tier} has lost {count} block(s) in {} pack(s), such as {object} ({reason}): 'ipfs-kit tier \
-                     check' names the pins; {REPAIR}",
+                     check' names the pins; {REPAIR}. If no pin needs them, run 'ipfs-kit repo gc'",
                     damaged.len()
                 );
                 alerts.push(TierAlert { name: DAMAGED.into(), tier, message });

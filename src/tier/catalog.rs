@@ -8,7 +8,10 @@ use std::{
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{Result, TierSpec, bucket::Bucket, damage::Damage, format::IndexPlace, lock, ownership::Ownership};
+use super::{
+    Result, TierSpec, branches::BranchObjects, bucket::Bucket, damage::Damage, format::IndexPlace, lock,
+    ownership::Ownership,
+};
 use crate::{
     base::{Kind, cbor, spawn_blocking},
     store::{Batch, Durability, Kv, StoreError},
@@ -24,6 +27,8 @@ const SAVED_PINS: &str = "tier_pins";
 const OWNERS: &str = "tier_owners";
 /// By folder, its [`Ownership`].
 const GENERATIONS: &str = "tier_generations";
+/// By folder, its [`BranchObjects`].
+const BRANCHES: &str = "tier_links";
 /// By pack, its [`Damage`].
 const DAMAGE: &str = "tier_damage";
 
@@ -108,8 +113,10 @@ impl Catalog {
         self.packs(&|pack| pack.tier == bucket.spec.name && pack.is_complete)
     }
 
-    pub fn has_packs(&self, bucket: &Bucket) -> bool {
+    /// Whether the folder has packs, or copies of blocks with links.
+    pub fn has_content(&self, bucket: &Bucket) -> bool {
         lock(&self.packs).values().any(|pack| pack.tier == bucket.spec.name && pack.is_complete)
+            || self.branch_objects(bucket).is_ok_and(|objects| !objects.is_empty())
     }
 
     pub fn pack(&self, id: u64) -> Option<Pack> {
@@ -164,6 +171,14 @@ impl Catalog {
 
         lock(&self.damage).retain(|id, _| !packs.contains(id));
         Ok(())
+    }
+
+    pub fn branch_objects(&self, bucket: &Bucket) -> Result<BranchObjects> {
+        self.state.get(BRANCHES, bucket.folder.as_bytes())?.map_or(Ok(BranchObjects::new()), |row| decode(&row))
+    }
+
+    pub async fn set_branch_objects(&self, bucket: &Bucket, objects: &BranchObjects) -> Result<()> {
+        self.commit(BRANCHES, bucket.folder.as_bytes(), Some(cbor::to_vec(objects))).await
     }
 
     pub fn ownership(&self, bucket: &Bucket) -> Result<Ownership> {

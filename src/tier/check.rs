@@ -23,8 +23,6 @@ use crate::{
 
 /// The most damaged packs that a routine check asks for in vain. All packs of a bucket may be frozen.
 const MAX_ROUTINE_FAILURES: usize = 100;
-/// The most stubs that are in memory while packs are read.
-const MAX_LISTED_STUBS: u64 = 1 << 19;
 /// Of a longer list of pins only the digest is compared, unless data is read.
 const MAX_COMPARED_BYTES: u64 = 1 << 20;
 
@@ -71,6 +69,12 @@ impl Tiers {
             if let Err(error) = Box::pin(check.run()).await {
                 done.failures.push(error);
             }
+        }
+
+        match Box::pin(self.blocks().repair_from_cache()).await {
+            Ok(0) => {}
+            Ok(blocks) => done.repaired.push(format!("{blocks} lost block(s) were taken from the disk cache")),
+            Err(error) => done.obstacles.push(error),
         }
         done
     }
@@ -217,6 +221,13 @@ impl Check<'_> {
             }
         }
 
+        if repair.is_ok() {
+            let lost = tiers.check_branches(bucket, listing, self.read_percent() > 0.0).await?;
+            repaired.extend(
+                lost.iter().map(|name| format!("{} was lost or damaged, and is written again", self.url(name))),
+            );
+        }
+
         drop(work);
         self.done.repaired.extend(repaired);
         self.done.obstacles.extend(repair.err());
@@ -281,7 +292,7 @@ impl Check<'_> {
         while !unread.is_empty() {
             // Under the lock, no pack has only some of its stubs.
             let work = self.lock_work().await?;
-            let batch = self.tiers.blocks().stubs_of_some(unread.clone(), MAX_LISTED_STUBS).await?;
+            let batch = self.tiers.blocks().stubs_of_some(unread.clone()).await?;
             drop(work);
 
             for (id, stubs) in batch {

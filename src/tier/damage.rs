@@ -141,7 +141,8 @@ impl Tiers {
         };
         match damage {
             Some(damage) => self.record_damage(vec![(id, damage)]).await.map(|()| false),
-            None => Ok(true),
+            // The owner of the folder may delete the pack at any time.
+            None => Ok(self.check_owner(&bucket).is_ok()),
         }
     }
 }

@@ -19,6 +19,8 @@ pub(super) const PINS: &str = "pins";
 pub(super) const OWNER: &str = "owner";
 pub(super) const PROBE: &str = "probe";
 pub(super) const INDEXES: &str = "index";
+/// The ending of the objects with copies of blocks with links.
+pub(super) const LINKS: &str = ".links";
 const MAGIC: &[u8] = b"IPKTIER1";
 
 /// A block's CID, the offset and size of its data, and its links.
@@ -72,6 +74,11 @@ pub(super) fn encode_owner(generation: Generation) -> Bytes {
 
 pub(super) fn decode_owner(bytes: &[u8]) -> Option<Generation> {
     unseal(bytes)?.pop()
+}
+
+pub(super) fn links_name(cids: &[Cid]) -> String {
+    let digest = cids.iter().fold(Sha256::new(), |digest, cid| digest.chain_update(cid.hash().to_bytes())).finalize();
+    format!("{}{LINKS}", data_encoding::HEXLOWER.encode(&digest[..16]))
 }
 
 pub(super) fn pack_of_car(name: &str) -> Option<u64> {

@@ -6,6 +6,7 @@
 //! `check.rs` and `ownership.rs`.
 
 mod alerts;
+mod branches;
 mod bucket;
 mod catalog;
 mod check;
@@ -232,6 +233,7 @@ impl Tiers {
     async fn empty_folder(&self, bucket: &Bucket) -> Result<()> {
         self.advance(bucket).await?;
         self.purge(bucket).await?;
+        self.delete_branches(bucket, self.catalog.branch_objects(bucket)?.into_keys().collect()).await?;
         bucket.delete(format::PINS).await?;
         bucket.delete(format::OWNER).await
     }
@@ -249,8 +251,8 @@ impl Tiers {
         Ok(self.describe(&*self.catalog.bucket(Some(name))?))
     }
 
-    pub fn has_packs(&self) -> bool {
-        self.catalog.buckets().iter().any(|bucket| self.catalog.has_packs(bucket))
+    pub fn is_pack_in(&self, pack: u64, tier: &str) -> bool {
+        self.catalog.pack(pack).is_some_and(|pack| pack.tier == tier)
     }
 
     fn describe(&self, bucket: &Bucket) -> Tier {
@@ -274,7 +276,7 @@ impl Tiers {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// A number that rises from 0 when blocks have moved to a tier, or packs were lost or have come back.
+    /// A number that rises from 0 when blocks have moved to or from a tier, or packs were lost or have come back.
     pub fn moves(&self) -> u64 {
         self.moves.load(Ordering::Acquire)
     }

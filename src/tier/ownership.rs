@@ -196,6 +196,7 @@ impl Tiers {
         self.catalog.set_ownership(&new, &ownership).await?;
         self.catalog.set_owner(&new, self.folder_id.clone()).await?;
         self.catalog.put_bucket(new.clone()).await?;
+        self.note_move();
         Ok(new)
     }
 

@@ -51,21 +51,6 @@ impl Tiers {
         Ok(())
     }
 
-    /// Archives blocks with links, each in the tier of the given pack. Tiers that this repo only reads are left out.
-    pub async fn archive_branches(&self, branches: Vec<(Cid, u64)>) -> Result<()> {
-        let _work = self.work.lock().await;
-        for bucket in self.catalog.buckets() {
-            let is_here = |id: u64| self.catalog.pack(id).is_some_and(|pack| pack.tier == bucket.spec.name);
-            let cids: Vec<Cid> = branches.iter().filter(|(_, pack)| is_here(*pack)).map(|(cid, _)| *cid).collect();
-
-            let mut rest = &cids[..];
-            while !rest.is_empty() && self.check_owner(&bucket).is_ok() {
-                self.pack(&bucket, &mut rest, false).await?;
-            }
-        }
-        Ok(())
-    }
-
     /// Packs the first blocks of `cids`: the `archived` ones, or the others. Damaged ones stay where they are.
     pub(super) async fn pack(&self, bucket: &Bucket, cids: &mut &[Cid], archived: bool) -> Result<Vec<ArchivedBlock>> {
         self.check_owner(bucket)?;
@@ -139,6 +124,7 @@ impl Tiers {
             left.extend(packs);
             blocks.iter().for_each(|new| moved.count(new.block.data().len() as u32));
             self.blocks().restore(blocks).await?;
+            self.note_move();
         }
         self.blocks().sync().await
     }

@@ -1,13 +1,16 @@
 //! What a new node needs from the bucket: the list of pins, and copies of another node's packs.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 
 use super::{
     Depth, Result, Tiers,
     bucket::Bucket,
-    format::{self, INDEXES, IndexPlace, NewPack, OWNER, PINS, car_name},
+    format::{self, INDEXES, IndexPlace, LINKS, NewPack, OWNER, PINS, car_name},
     objects::{Expected, Listing, unless_damaged},
     ownership::MAX_OWNER_BYTES,
     packs::Car,
@@ -36,30 +39,50 @@ pub(crate) struct Adopted {
 }
 
 impl Tiers {
-    /// Writes the list of pins to each tier that has packs and another list. `complete_at` is the value of
-    /// [`Tiers::moves`] before the pins were read; `None` if content was being added, whose root they may lack.
-    pub async fn save_pins(&self, pins: Vec<Pin>, complete_at: Option<u64>) -> Result<()> {
+    /// Writes the list of pins, and copies of the blocks in `branches`, to the tiers that are its keys. `complete_at` is
+    /// the value of [`Tiers::moves`] before the pins were read; `None` if content was being added, whose root they may lack.
+    pub async fn save_pins(
+        &self,
+        pins: Vec<Pin>,
+        mut branches: BTreeMap<String, Vec<Cid>>,
+        complete_at: Option<u64>,
+    ) -> Result<()> {
         let list = spawn_blocking(move || format::encode_pins(pins)).await.map_err(|_| StoreError::Closed)?;
 
         let _work = self.work.lock().await;
         let mut result = Ok(());
         for bucket in self.buckets_with_lists() {
-            result = result.and(self.save_list(&bucket, &list, complete_at == Some(self.moves())).await);
+            let Some(cids) = branches.remove(&bucket.spec.name) else { continue };
+
+            // The list is of use without the copies too. The old list needs the old ones.
+            let uploaded = self.upload_branches(&bucket, cids).await;
+            let is_complete = uploaded.is_ok() && complete_at == Some(self.moves());
+            match self.save_list(&bucket, &list, is_complete).await.and(uploaded) {
+                // A bucket that refuses deletions has its alert.
+                Ok(unneeded) => _ = self.delete_branches(&bucket, unneeded).await,
+                Err(error) => result = Err(error),
+            }
         }
         result
     }
 
-    /// Whether a tier lacks its list of pins, or has packs that are newer.
+    /// Whether a tier lacks its list of pins or copies of blocks with links, or has packs that are newer.
     pub fn needs_list(&self) -> bool {
         self.buckets_with_lists().iter().any(|bucket| {
             matches!(self.catalog.saved_pins(bucket), Ok(None))
+                || self.catalog.branch_objects(bucket).is_ok_and(|objects| objects.values().any(Option::is_none))
                 || self.catalog.ownership(bucket).is_ok_and(|own| own.generation.is_list_outdated)
         })
     }
 
+    /// The tiers that have content, and that this repo may change.
+    pub fn with_lists(&self) -> Vec<String> {
+        self.buckets_with_lists().iter().map(|bucket| bucket.spec.name.clone()).collect()
+    }
+
     fn buckets_with_lists(&self) -> Vec<Arc<Bucket>> {
         let mut buckets = self.catalog.buckets();
-        buckets.retain(|bucket| self.catalog.has_packs(bucket) && self.check_owner(bucket).is_ok());
+        buckets.retain(|bucket| self.catalog.has_content(bucket) && self.check_owner(bucket).is_ok());
         buckets
     }
 
@@ -117,6 +140,7 @@ impl Tiers {
             adopted: Adopted { folder, ..Adopted::default() },
         };
         adoption.take_packs().await?;
+        adoption.take_branches().await?;
         adoption.take_list().await?;
 
         self.note_move();
@@ -163,6 +187,24 @@ impl Adoption<'_> {
         let fingerprints = generation.and_then(|found| found.list).zip(list.as_deref().and_then(format::fingerprint));
         self.adopted.is_list_replaced = fingerprints.is_some_and(|(latest, stored)| latest != stored);
         Ok(())
+    }
+
+    /// Stores the copies of blocks with links on the disk. The pins that need a damaged one are incomplete.
+    async fn take_branches(&mut self) -> Result<()> {
+        let blocks = self.tiers.blocks();
+        let names: Vec<String> = self.listing.keys().filter(|name| name.ends_with(LINKS)).cloned().collect();
+
+        for name in names {
+            let Some(car) = unless_damaged(self.bucket.get(&self.adopted.folder, &name, None).await)? else { continue };
+            let (mut lacking, _) =
+                spawn_blocking(move || format::read_car(car)).await.map_err(|_| StoreError::Closed)?;
+            lacking.retain(|found| blocks.claim(found.block.cid()).is_none());
+            lacking.iter().for_each(|found| self.adopted.added.count(found.block.data().len() as u32));
+
+            // A put that waited for space would wait for the lock `work`.
+            blocks.put_needed(lacking).await?;
+        }
+        blocks.sync().await
     }
 
     async fn take_packs(&mut self) -> Result<()> {

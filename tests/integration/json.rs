@@ -69,6 +69,10 @@ fn flatten(value: &Value, path: &str, known: &Keys, out: &mut Keys) {
             items.iter().for_each(|item| flatten(item, &path, known, out));
             return;
         }
+        // The page has the type of a list's items, and says in words when the list is null.
+        Value::Null if !known.contains_key(path) && known.contains_key(&format!("{path}[]")) => {
+            return flatten(&Value::Array(Vec::new()), path, known, out);
+        }
         Value::Null => "null",
         Value::Bool(_) => "boolean",
         Value::Number(_) => "number",

@@ -31,6 +31,12 @@ impl Names {
     /// Replaces the peer IDs in sentences by names that are unique, and so work in the commands that they advise.
     pub fn substitute(&self, text: &str) -> String {
         let unique = self.found(text).filter(|(_, name)| self.0.values().filter(|other| other == name).count() == 1);
-        unique.fold(text.to_owned(), |text, (peer, name)| text.replace(peer, name))
+        unique.fold(text.to_owned(), |text, (peer, name)| replace_outside_paths(&text, peer, name))
     }
+}
+
+/// In an address or the key of an object, a name would not work.
+fn replace_outside_paths(text: &str, peer: &str, name: &str) -> String {
+    let in_path = format!("/{peer}");
+    text.split(&in_path).map(|part| part.replace(peer, name)).collect::<Vec<_>>().join(&in_path)
 }

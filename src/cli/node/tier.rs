@@ -273,6 +273,12 @@ fn summary(status: &TierStatus) -> String {
         format!("requests  {}", status.requests),
     ];
     lines.extend((status.lost_blocks > 0).then(|| format!("lost      {} block(s)", status.lost_blocks)));
+    lines.extend(
+        status
+            .incomplete
+            .iter()
+            .map(|cid| format!("partial   {cid} was recovered in part; 'ipfs-kit pin add' completes it")),
+    );
     lines.extend(status.alerts.iter().map(|alert| format!("alert     {}: {}", alert.name, alert.message)));
     lines.join("\n")
 }
@@ -296,7 +302,8 @@ fn report_check(done: &TierCheck, context: &Context) -> Result<(), Failure> {
     if !done.affected.is_empty() {
         failures.push(format!(
             "{} pin(s) have lost blocks; put the objects back, add or import the content again, or run 'ipfs-kit repo \
-             verify --heal' while a peer has it. A cluster repairs its copies by itself",
+             verify --heal' while a peer has it. A cluster repairs its copies by itself. 'ipfs-kit why CID' names \
+             the pin, dataset or model to remove if the content is lost for good",
             done.affected.len()
         ));
     } else if !done.damaged.is_empty() {
@@ -322,11 +329,13 @@ fn report(done: &TierRecovery, context: &Context) -> Result<(), Failure> {
     context
         .note("copied packs were not read; run 'ipfs-kit tier check --read-data 100' before you delete the old folder");
 
+    context.note("content comes back as plain pins; datasets, models, names and metadata need 'ipfs-kit repo import' of a backup");
+
     let mut failures = Vec::new();
     if !done.incomplete.is_empty() || !done.damaged.is_empty() {
         failures.push(
             "the bucket does not have everything. What can be reached of an incomplete pin is kept until 'ipfs-kit pin rm \
-             CID'; 'ipfs-kit pin add CID' fetches the rest from peers",
+             CID'; 'ipfs-kit pin add CID' fetches the rest from peers. If the node had other tiers, recover those too",
         );
     }
     if done.is_list_outdated {

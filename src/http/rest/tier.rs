@@ -12,7 +12,7 @@ use crate::{
     content::Incomplete,
     http::{HttpError, Route, Scope, params::Params},
     node::Node,
-    store::blocks::Amount,
+    store::{blocks::Amount, pins::OwnerKind},
     tier::{ALERTS, DamagedPack, Tier, TierAlert, TierSpec},
 };
 
@@ -63,6 +63,9 @@ pub(crate) struct TierStatus {
     /// Blocks in missing or damaged packs
     #[serde(default)]
     pub lost_blocks: u64,
+    /// The roots of the pins that a recovery has left incomplete
+    #[serde(default)]
+    pub incomplete: Vec<String>,
     /// S3 requests since the node's start
     pub requests: u64,
     /// The open alerts
@@ -190,7 +193,14 @@ impl MoveContent {
         if self.all != self.cids.is_empty() {
             return Err(HttpError::invalid("give either 'cids' or 'all'"));
         }
-        self.cids.iter().map(|text| Ok(cid::parse(text.strip_prefix("/ipfs/").unwrap_or(text))?)).collect()
+
+        let parse = |text: &String| match text.strip_prefix("/ipfs/").unwrap_or(text) {
+            path if path.contains('/') => {
+                Err(HttpError::invalid("give a CID without a path; 'ipfs-kit resolve' finds it"))
+            }
+            root => Ok(cid::parse(root)?),
+        };
+        self.cids.iter().map(parse).collect()
     }
 }
 
@@ -214,11 +224,14 @@ async fn remove(State(node): State<Node>, Json(request): Json<RemoveTier>) -> Re
 async fn status(State(node): State<Node>, params: Params) -> Reply<TierStatus> {
     let cid = params.args().next().map(|_| params.cid()).transpose()?;
     let (found, tiers) = (node.tiering().placement(cid).await?, &node.tiering().tiers);
+    let incomplete = node.repo().pins().holds_of(OwnerKind::Recovery)?;
+
     Ok(axum::Json(TierStatus {
         local_blocks: found.local.blocks,
         local_bytes: found.local.bytes,
         archived_blocks: found.archived.blocks,
         archived_bytes: found.archived.bytes,
+        incomplete: incomplete.iter().map(|hold| hold.root.to_string()).collect(),
         lost_blocks: found.lost_blocks,
         requests: tiers.requests(),
         alerts: tiers.alerts(),
@@ -283,6 +296,10 @@ async fn clear(State(node): State<Node>) -> Reply<BlockTotal> {
     let Some(cache) = node.repo().blocks().disk_cache() else { return total(Amount::default()) };
     // Blocks of the files tree that were read by their CID may be in the cache only.
     let _files = node.content().hold(node.content().files().root()?).await?;
+
+    // So may pinned blocks that a tier has lost.
+    node.repo().blocks().check_archive().await;
+    node.repo().blocks().repair_from_cache().await?;
 
     let before = cache.stat().await.stored;
     cache.clear().await;

@@ -120,7 +120,7 @@ impl Tiering {
         self.tiers.require(None)?;
         let mut checked = self.tiers.check(Depth::Requested(percent)).await;
 
-        if checked.failures.is_empty() && self.tiers.has_packs() {
+        if checked.failures.is_empty() {
             match self.publish().await {
                 Err(ContentError::Store(error)) => checked.obstacles.push(error),
                 published => _ = published?,
@@ -192,12 +192,9 @@ impl Tiering {
         let mut walk = self.content.blocks_of(&roots).skipping_missing();
         let mut moved = Amount::default();
         let mut left = HashSet::new();
-        // Otherwise the blocks with links would be archived again while those below them are on their way.
-        let settled = self.settled.lock().await;
         while let Some(page) = walk.next_page().await? {
             Box::pin(self.tiers.restore(page, &mut moved, &mut left)).await?;
         }
-        drop(settled);
 
         if let Err(error) = Box::pin(self.tiers.reclaim_packs(Some(&left))).await {
             tracing::warn!(%error, "the packs of restored content stay until garbage is collected");

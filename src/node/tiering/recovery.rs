@@ -1,7 +1,7 @@
 //! Keeps in the bucket what a recovery needs, and recovers from it: the list of pins, and the blocks that lead from
 //! their roots to archived data.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::try_join_all;
 
@@ -16,7 +16,7 @@ use crate::{
 /// How long a stopping node tries to save its list.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The roots whose blocks with links are archived as far as a recovery needs them.
+/// The roots of which no tier needs copies of blocks with links, as it has all of these or nothing.
 #[derive(Default)]
 pub(super) struct SettledRoots {
     roots: CidSet,
@@ -32,36 +32,46 @@ pub(crate) struct Recovered {
 }
 
 impl Tiering {
-    /// Archives the blocks that lead to archived ones, and saves the list of pins. Returns how long it took to find both.
+    /// Saves the list of pins, and copies of the blocks with links of partly archived ones. Returns how long it took to
+    /// find both.
     pub(super) async fn publish(&self) -> Result<Duration, ContentError> {
         let mut settled = self.settled.lock().await;
         let began = time::now();
         let moves = self.tiers.moves();
-        let is_adding = self.blocks().is_adding();
-        let pins = self.roots(&[]).await?;
-
-        let mut roots = CidSet::default();
-        let mut unsettled = Vec::new();
-        for pin in pins.iter().filter(|pin| pin.kind == PinKind::Recursive) {
-            if roots.insert(&pin.cid) && !(settled.moves == moves && settled.roots.contains(&pin.cid)) {
-                unsettled.push(pin.cid);
-            }
+        let tiers = self.tiers.with_lists();
+        if tiers.is_empty() {
+            return Ok(Duration::ZERO);
         }
-        let branches = Box::pin(self.content.branches_above_archive(&unsettled)).await;
+
+        let is_adding = self.blocks().is_adding();
+        let is_damaged = self.blocks().has_broken();
+        let pins = self.roots(&[]).await?;
+        let mut roots: Vec<Cid> = pins.iter().filter(|pin| pin.kind == PinKind::Recursive).map(|pin| pin.cid).collect();
+        let mut unsettled = roots.clone();
+        unsettled.retain(|root| settled.moves != moves || !settled.roots.contains(root));
+
+        let mut branches = BTreeMap::new();
+        for tier in tiers {
+            let found =
+                Box::pin(self.content.branches_outside(&unsettled, &|pack| self.tiers.is_pack_in(pack, &tier))).await?;
+            roots.retain(|root| !found.roots.contains(root));
+            branches.insert(tier, found.blocks);
+        }
+
+        // A repair brings blocks to the disk at any time.
+        *settled = SettledRoots { roots: CidSet::default(), moves };
+        if !is_damaged {
+            roots.iter().for_each(|root| _ = settled.roots.insert(root));
+        }
+
         let took = began.elapsed();
-
-        // The list is of use without the branches too.
-        let archived = async { Ok::<_, ContentError>(Box::pin(self.tiers.archive_branches(branches?)).await?) }.await;
-        Box::pin(self.tiers.save_pins(pins, (archived.is_ok() && !is_adding).then_some(moves))).await?;
-        archived?;
-
-        *settled = SettledRoots { roots, moves };
+        Box::pin(self.tiers.save_pins(pins, branches, (!is_adding).then_some(moves))).await?;
         Ok(took)
     }
 
     /// Before the node stops: makes the list match what it has archived and deleted.
     pub(in crate::node) async fn finish(&self) {
-        if !self.tiers.has_written() || !self.tiers.has_packs() {
+        if !self.tiers.has_written() {
             return;
         }
 

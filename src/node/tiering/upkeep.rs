@@ -93,7 +93,7 @@ impl Tiering {
         loop {
             let changes = repo.pins().subscribe();
             let saved = state();
-            let published = if self.tiers.has_packs() { self.publish().await } else { Ok(Duration::ZERO) };
+            let published = self.publish().await;
             let ended = time::now();
 
             match published {

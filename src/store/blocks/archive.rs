@@ -26,6 +26,8 @@ use crate::{
 
 /// Stubs that one job writes: a concurrent put waits for no more than that.
 const STUBS_PER_JOB: usize = 4096;
+/// The most stubs that are in memory while packs are read.
+const MAX_LISTED_STUBS: u64 = 1 << 19;
 
 /// Where the data of an archived block begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,7 +70,7 @@ impl Amount {
 pub(crate) trait Archive: Send + Sync {
     /// Reads a block. [`Kind::Corrupt`] means that the pack is missing or has other bytes; its stubs are broken then.
     fn read(&self, cid: Cid, at: PackOffset, size: u32) -> BoxFuture<'_, Result<Block, StoreError>>;
-    /// Whether a pack can be read now, by a cheap request or a recent answer. A loss breaks its stubs.
+    /// Whether this repo owns a pack and can read it now, by a cheap request or a recent answer. A loss breaks its stubs.
     fn has_pack(&self, pack: u64) -> BoxFuture<'_, bool>;
     /// Compares the archive with what it should hold, without reading intact packs.
     fn check(&self) -> BoxFuture<'_, Result<(), StoreError>>;
@@ -253,12 +255,8 @@ impl Blocks {
         if is_exact { Ok(census) } else { Err(inexact()) }
     }
 
-    /// The readable stubs of as many of these packs as have `limit` together, and of one at least, by their offsets.
-    pub(crate) async fn stubs_of_some(
-        &self,
-        packs: HashSet<u64>,
-        limit: u64,
-    ) -> Result<BTreeMap<u64, Vec<Stub>>, StoreError> {
+    /// The readable stubs of as many of these packs as have [`MAX_LISTED_STUBS`] together, and of one at least, by their offsets.
+    pub(crate) async fn stubs_of_some(&self, packs: HashSet<u64>) -> Result<BTreeMap<u64, Vec<Stub>>, StoreError> {
         let core = Arc::clone(&self.inner.core);
         let list = move || {
             let mut listed: BTreeMap<u64, Vec<Stub>> = packs.into_iter().map(|pack| (pack, Vec::new())).collect();
@@ -267,7 +265,7 @@ impl Blocks {
                 let Some(stubs) = listed.get_mut(&stub.at.pack) else { continue };
                 stubs.push(stub);
                 count += 1;
-                while count > limit && listed.len() > 1 {
+                while count > MAX_LISTED_STUBS && listed.len() > 1 {
                     count -= listed.pop_last().map_or(0, |(_, stubs)| stubs.len() as u64);
                 }
             }

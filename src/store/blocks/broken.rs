@@ -6,9 +6,9 @@ use std::{
     sync::Arc,
 };
 
-use super::{Blocks, NewBlock, core::Core, locations::BlockKey, record};
+use super::{Blocks, NewBlock, Stub, core::Core, locations::BlockKey, record};
 use crate::{
-    base::{Cid, spawn_blocking},
+    base::{Block, Cid, spawn_blocking},
     store::StoreError,
 };
 
@@ -86,7 +86,7 @@ impl Blocks {
         broken.counts.retain(|pack, _| !packs.contains(pack));
     }
 
-    /// Whether the block is archived, and its pack is lost or cannot be reached now. A loss that this finds breaks the
+    /// Whether the block is archived, and its pack is lost, out of reach or another repo's. A loss that this finds breaks the
     /// stubs of the pack.
     pub(crate) async fn is_in_doubt(&self, cid: &Cid) -> Result<bool, StoreError> {
         let Some(archive) = self.archive() else { return Ok(false) };
@@ -94,7 +94,32 @@ impl Blocks {
         Ok(self.is_broken(cid) || !archive.has_pack(pack).await)
     }
 
-    /// Before a put relies on stubs: stores the data in place of those whose packs cannot be reached.
+    /// Stores the lost blocks that the disk cache has, and returns their number.
+    pub(crate) async fn repair_from_cache(&self) -> Result<u64, StoreError> {
+        let Some(cache) = self.disk_cache() else { return Ok(0) };
+        let mut packs: HashSet<u64> = self.broken_packs().into_keys().collect();
+        let mut repaired = 0;
+
+        while !packs.is_empty() {
+            for (pack, stubs) in self.stubs_of_some(packs.clone()).await? {
+                packs.remove(&pack);
+                for Stub { cid, .. } in stubs {
+                    let cached = cache.get(&cid, None).await.and_then(|data| Block::verify(cid, data).ok());
+                    let Some(block) = cached else { continue };
+
+                    // The links are those of the stub only if that is still there.
+                    let links = self.recorded_links(&cid).await?;
+                    if self.is_broken(&cid) {
+                        self.restore_when_it_fits(vec![NewBlock { block, links }]).await?;
+                        repaired += 1;
+                    }
+                }
+            }
+        }
+        self.sync().await.map(|()| repaired)
+    }
+
+    /// Before a put relies on stubs: stores the data in place of those that are in doubt.
     pub(super) async fn replace_doubtful(&self, blocks: &[NewBlock]) -> Result<(), StoreError> {
         let mut unreachable = Vec::new();
         for new in blocks {
@@ -107,8 +132,12 @@ impl Blocks {
             return Ok(());
         }
 
-        self.wait_for_space(unreachable.iter().map(super::disk_size).sum()).await?;
-        self.restore(unreachable).await
+        self.restore_when_it_fits(unreachable).await
+    }
+
+    async fn restore_when_it_fits(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
+        self.wait_for_space(blocks.iter().map(super::disk_size).sum()).await?;
+        self.restore(blocks).await
     }
 }
 

@@ -1,6 +1,7 @@
 """Recovery and restore of content of which the bucket has only a part."""
 
 import json
+from pathlib import Path
 
 from garage import MIB, Bucket, eventually, random_file, request
 from tier_steps import DIGESTS, add, reads
@@ -103,10 +104,7 @@ def with_lost_file(s3: Bucket) -> tuple[Tiered, str]:
     node = Tiered(s3)
     root = node.add_folder(["dir/lost", "dir/kept"])
     leaf = node.ok(f"refs {root}/dir/lost").split()[0]
-    # While it is pinned, the blocks above the leaf would be archived with it.
-    node.ok(f"pin rm {root}")
     pack = node.archive(leaf)
-    node.ok(f"pin add {root}")
     node.ok("tier archive --all")
     s3.delete(pack)
     return node, root
@@ -135,3 +133,80 @@ def a_restore_names_the_file_of_a_lost_pack_and_restores_the_rest(s3: Bucket) ->
     reply = request(node.api, "POST", "/api/v1/tiers/restore", json.dumps({"cids": [root]}), {"Content-Type": "application/json"})
     error = reply.read().decode()
     assert reply.status >= 400 and f"{root}/dir/lost" in error and "dir/kept" not in error, error
+
+
+@CASES.add
+def a_loss_in_the_bucket_spares_the_paths_of_local_files(s3: Bucket) -> None:
+    node = Tiered(s3)
+    root = node.add_folder(["dir/archived", "dir/local"])
+    node.ok(f"files cp /ipfs/{root} /tree")
+    node.archive(node.ok(f"resolve /ipfs/{root}/dir/archived"))
+    s3.delete(*s3.objects(node.folder, ""))
+
+    assert missing_paths(node.failure("tier check")["affected"])[root] == [f"{root}/dir/archived"]
+    reads(node, f"{root}/dir/local")
+    node.ok("files mkdir /tree/new")
+
+
+@CASES.add
+def a_check_replaces_lost_copies_of_a_sharded_folder(s3: Bucket) -> None:
+    node = Tiered(s3)
+    Path("folder").mkdir()
+    for number in range(1200):
+        Path("folder", f"{number:0200}").write_text("local")
+    root = node.add_folder(["archived"])
+    node.archive(node.ok(f"resolve /ipfs/{root}/archived"))
+    s3.delete(*s3.objects(node.folder, ".links"))
+    assert node.json("tier check")["repaired"]
+
+    new = Tiered(s3, "new")
+    [pin] = new.failure("tier recover cold")["missing"]
+    assert len(pin["missing"]) == 100 and pin["has_more"], pin
+    assert new.json("tier status")["incomplete"] == [root]
+    reads(new, f"{root}/archived")
+
+    node.ok(f"pin rm {root}")
+    node.ok("repo gc")
+    assert not s3.objects(node.folder, ".links")
+
+
+@CASES.add
+def a_folder_in_two_tiers_is_recovered_in_either_order(s3: Bucket) -> None:
+    node = Tiered(s3)
+    root = node.add_folder(["one", "two"])
+    node.archive(node.ok(f"resolve /ipfs/{root}/one"))
+    add_warm = node.tier_add(s3).replace("cold", "warm", 1).replace(node.prefix, f"{node.prefix}-warm")
+    node.ok(add_warm)
+    node.ok("tier archive --all")
+    folders = {tier["name"]: tier["folder"] for tier in node.json("tier ls")["tiers"]}
+
+    for first, second in [("cold", "warm"), ("warm", "cold")]:
+        new = Tiered(s3, first)
+        new.ok(add_warm)
+        new.failure(f"tier recover {first} --from {folders[first]}")
+        new.ok("repo gc")
+        new.ok(f"tier recover {second} --from {folders[second]}")
+        new.is_sound(f"{root}/one", f"{root}/two")
+
+
+@CASES.add
+def clearing_the_cache_keeps_the_last_copy_of_a_lost_block(s3: Bucket) -> None:
+    node = Tiered(s3, cache_disk_size="16MiB")
+    cid, pack = node.add_archived()
+    reads(node, cid)
+    s3.delete(pack)
+
+    node.ok("cache clear")
+    node.is_sound(cid)
+
+
+@CASES.add
+def an_add_on_a_copy_of_a_repo_does_not_rely_on_the_packs_of_the_original(s3: Bucket) -> None:
+    node = Tiered(s3)
+    cid, pack = node.add_archived()
+    node.snapshot("copy")
+    node.env["IPFS_KIT_PATH"] = str(Path("copy").absolute())
+
+    node.ok("add file")
+    s3.delete(pack)
+    reads(node, cid)

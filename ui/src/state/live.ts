@@ -133,7 +133,7 @@ export function useLiveSource() {
   const nameOf = (id: string) => names.get(id) ?? short(id)
   /** A message with names for its peer IDs, but for those in quoted commands. */
   const withNames = (text: string) =>
-    text.replace(/'ipfs-kit [^']*'|\b\w{46,}\b/g, (id) => (id.startsWith("'") ? id : nameOf(id)))
+    text.replace(/'ipfs-kit [^']*'|(?<!\/)\b\w{46,}\b/g, (id) => (id.startsWith("'") ? id : nameOf(id)))
   return { status, cluster, hasNoLeader: leader === null, members, nameOf, withNames, samples, activity, loads }
 }
 
