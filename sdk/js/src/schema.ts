@@ -2713,7 +2713,7 @@ export interface components {
       /** CIDs of the other pins, of which the folder lacks blocks */
       incomplete: string[]
       /**
-       * Whether these may belong to pins that are newer than the folder's list
+       * Whether the folder's list may lack the latest pins
        * @default false
        */
       is_list_outdated: boolean
@@ -2738,6 +2738,11 @@ export interface components {
       archived_blocks: number
       /** Their bytes */
       archived_bytes: number
+      /**
+       * The roots of the pins that a recovery has left incomplete
+       * @default []
+       */
+      incomplete: string[]
       /** Blocks on the disk */
       local_blocks: number
       /** Their bytes */
