@@ -7,4 +7,12 @@ impl Cluster {
     pub(crate) fn api_tokens(&self) -> Result<ApiTokens, ClusterError> {
         self.link().map(ApiTokens)
     }
+
+    /// For a node without a running membership: fails if it has one all the same, as between two roles.
+    pub(crate) fn check_not_between_roles(&self) -> Result<(), ClusterError> {
+        match Cluster::role_on_disk(self.inner.parts.repo.dir()) {
+            Ok(Some(_)) => Err(ClusterError::Busy { what: "a member that starts or switches its role" }),
+            _ => Ok(()),
+        }
+    }
 }

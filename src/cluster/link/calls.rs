@@ -16,6 +16,7 @@ use crate::cluster::local::lock;
 use crate::cluster::model::ClusterError;
 use crate::cluster::raft::{ProposeError, RaftStatus};
 use crate::cluster::state::{Command, FEATURE_LEVEL, Reply, Request};
+use crate::net::NetError;
 
 /// Time limit of a call to one master, after which the next one is called.
 const ASK_LIMIT: Duration = Duration::from_secs(3);
@@ -227,9 +228,13 @@ impl Link {
     pub async fn call_leader(&self, request: RpcRequest, limit: Duration) -> Response {
         let reason = match self.call_any_master(request.clone(), limit).await? {
             RpcResponse::Elsewhere { leader: Some(leader), .. } if leader != self.peer => {
-                match self.call(leader, request, limit).await? {
-                    RpcResponse::Elsewhere { .. } => "the leader has changed",
-                    response => return Ok(response),
+                match self.call(leader, request, limit).await {
+                    Ok(RpcResponse::Elsewhere { .. }) => "the leader has changed",
+                    // Callers must not take this for an earlier release, and skip what that cannot do.
+                    Err(ClusterError::Net(error)) if matches!(*error, NetError::Unsupported { .. }) => {
+                        "the last leader is starting, or has left the cluster"
+                    }
+                    response => return response,
                 }
             }
             RpcResponse::Elsewhere { .. } => "no leader is elected yet",

@@ -519,7 +519,12 @@ pub(crate) async fn send_call(net: &Net, peer: PeerId, call: &Call) -> Result<St
         Err(NetError::Unsupported { .. }) if !protocols.contains(&PROTOCOL) => {
             // A daemon that is starting, or is no member, speaks neither version.
             Box::pin(streams.open(peer, &[PROTOCOL], Class::Control)).await?;
-            return Err(ClusterError::Outdated { peer });
+
+            // It may have begun to speak all versions between the two attempts.
+            match Box::pin(streams.open(peer, protocols, Class::Control)).await {
+                Err(NetError::Unsupported { .. }) => return Err(ClusterError::Outdated { peer }),
+                opened => opened?,
+            }
         }
         opened => opened?,
     };

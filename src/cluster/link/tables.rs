@@ -32,8 +32,17 @@ impl Link {
         let mut rows: Vec<Write> = Vec::new();
         loop {
             let from = rows.last().map(|last| format!("{}\0", last.path)).unwrap_or_default();
-            let response = match self.wait_for_leader(RpcRequest::Rows { prefix: prefix.into(), from }, limit).await {
-                Err(ClusterError::Outdated { .. }) => self.wait_for_leader(RpcRequest::Settings, limit).await?,
+            let request = RpcRequest::Rows { prefix: prefix.into(), from };
+            let response = match self.wait_for_leader(request.clone(), limit).await {
+                Err(ClusterError::Outdated { .. }) => {
+                    let strings = self.wait_for_leader(RpcRequest::Settings, limit).await?;
+
+                    // A newer leader may have answered, whose strings lack the rows.
+                    match self.wait_for_leader(request, limit).await {
+                        Err(ClusterError::Outdated { .. }) => strings,
+                        response => response?,
+                    }
+                }
                 response => response?,
             };
             match response {

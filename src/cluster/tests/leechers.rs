@@ -191,3 +191,26 @@ async fn a_removed_master_does_not_pass_its_refusal_on_to_a_worker() {
         node.stop().await;
     }
 }
+
+/// Callers fall back to what an earlier release can do, such as reading tables from strings that no longer exist.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_master_that_is_starting_is_not_taken_for_an_earlier_release() {
+    let caller = Node::start().await;
+    let tasks = Tasks::new();
+    let (peer, _) = gossip::unauthenticated_peer(&tasks).await;
+    caller.net.peers().add_address(peer.local_peer(), peer.peers().listen_addrs());
+    let call = rpc::Call { certificate: None, ask: rpc::RpcRequest::Level };
+
+    // The start falls into each step of the call.
+    for delay_ms in 0..30 {
+        let starting = async {
+            tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+            peer.streams().accept(rpc::PROTOCOLS, Class::Control, 8)
+        };
+        let (sent, _inbound) = tokio::join!(rpc::send_call(&caller.net, peer.local_peer(), &call), starting);
+        assert!(!matches!(sent, Err(ClusterError::Outdated { .. })), "after {delay_ms} ms");
+    }
+
+    assert!(tasks.shutdown(Duration::from_secs(20)).await);
+    caller.stop().await;
+}

@@ -116,6 +116,7 @@ impl ClusterTokens {
         let as_secret = credentials::hash(name.as_bytes());
         let is_meant = |record: &ApiTokenRecord| record.name == name || record.sha256 == as_secret;
         let Ok(table) = self.cluster.api_tokens() else {
+            self.cluster.check_not_between_roles()?;
             return if self.first.as_ref().is_some_and(is_meant) { Err(TokenError::FromFile) } else { Ok(None) };
         };
         let Some(record) = table.all().await?.into_values().find(is_meant) else { return Ok(None) };
