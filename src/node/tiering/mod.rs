@@ -7,6 +7,7 @@ mod upkeep;
 use std::{
     collections::{BTreeSet, HashSet},
     sync::Arc,
+    time::Duration,
 };
 
 use data_encoding::HEXLOWER;
@@ -16,7 +17,7 @@ use tokio::sync::{Mutex, watch};
 use self::recovery::SettledRoots;
 use super::Node;
 use crate::{
-    base::{Cid, Kind, Tasks},
+    base::{Cid, Kind, Tasks, time},
     config::Storage,
     content::{Content, ContentError, Incomplete, Lack, PinnedBlocks},
     events::Events,
@@ -30,6 +31,8 @@ use crate::{
 
 /// The share of garbage at which a segment is compacted after archiving, in percent.
 const COMPACT_PERCENT: u8 = 25;
+/// How long archiving holds the list of pins back, which would copy blocks with links that are about to move.
+const MAX_LIST_DELAY: Duration = Duration::from_secs(60);
 /// The most incomplete roots that an error names.
 const MAX_NAMED_ROOTS: usize = 100;
 
@@ -157,12 +160,16 @@ impl Tiering {
 
         let mut walk = self.content.blocks_of(&roots).skipping_missing();
         let mut moved = Amount::default();
+        let mut delaying = Some(self.settled.lock().await);
+        let began = time::now();
         while let Some(page) = walk.next_page().await? {
             let mut rest = &page[..];
             while !rest.is_empty() {
                 Box::pin(self.tiers.archive_pack(tier, &mut rest, &mut moved)).await?;
+                drop(delaying.take_if(|_| began.elapsed() > MAX_LIST_DELAY));
             }
         }
+        drop(delaying);
 
         self.publish().await?;
         self.blocks().compact(COMPACT_PERCENT).await?;
