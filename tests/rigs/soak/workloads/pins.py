@@ -85,6 +85,13 @@ class Pins(Workload):
             self.move(pin, content.cid)
             self.keep(pin.owner, pin.name, content, pin.hold.copies)
 
+        def is_committed() -> None:
+            entries = self.member().get(f"cluster/pins/status?cid={content.cid}")["entries"]
+            expect(not any(entry["replaces"] for entry in entries if entry["owner"] == pin.owner), entries)
+
+        # Until then, removing the new pin withdraws the update, and rightly brings the old one back.
+        until(f"the end of the update to {content.cid}", is_committed)
+
     def withdraw_update(self) -> None:
         """Updates to content that no node has, and takes that back. The old content stays promised throughout."""
         pin = self.random.choice(self.changeable())
