@@ -185,7 +185,7 @@ impl Link {
                         // The announcement is newer than a redirect, and masters that have failed may answer now.
                         Ok(RpcResponse::Elsewhere { .. }) if elections.any() => continue 'rounds,
                         Ok(RpcResponse::Elsewhere { leader, masters }) => {
-                            self.update_masters(masters);
+                            self.learn_masters(peer, masters);
                             self.set_leader(leader);
                             round.named = leader;
                         }

@@ -131,7 +131,7 @@ pub async fn refresh(link: Arc<Link>) {
         for peer in link.candidates(None).into_iter().filter(|p| link.net.peers().is_connected(p)) {
             match link.call(peer, hello(&link), HEARTBEAT_LIMIT).await {
                 Ok(RpcResponse::Hello { leader, masters, certificate }) => {
-                    link.update_masters(masters);
+                    link.learn_masters(peer, masters);
                     link.set_leader(leader);
                     if let Some(Err(e)) = certificate.map(|c| link.renew(*c)) {
                         tracing::warn!("the renewed certificate cannot be used: {e}");
@@ -247,6 +247,7 @@ pub async fn heartbeats(link: Arc<Link>) {
 pub async fn save_addresses(link: Arc<Link>) {
     let Some(side) = &link.master else { return };
     let mut status = side.raft.watch();
+    let mut has_joined = false;
     loop {
         let group: Vec<(NodeId, MasterInfo)> = {
             let status = status.borrow_and_update();
@@ -254,7 +255,13 @@ pub async fn save_addresses(link: Arc<Link>) {
         };
         // A removed master may stay in the Raft membership for a while.
         let removed = |node: &NodeId| side.raft.state().is_removed(*node).unwrap_or(false);
-        link.update_masters(group.into_iter().filter(|(node, _)| !removed(node)).map(|(_, info)| info).collect());
+
+        // A membership from before this master's own is older than the list that it got with its admission.
+        has_joined |= group.iter().any(|(node, _)| Some(*node) == link.node);
+        if has_joined {
+            link.update_masters(group.into_iter().filter(|(node, _)| !removed(node)).map(|(_, info)| info).collect());
+        }
+
         // The status changes with every entry.
         tokio::time::sleep(UPDATE_PAUSE).await;
         if status.changed().await.is_err() {

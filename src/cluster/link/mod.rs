@@ -268,7 +268,21 @@ impl Link {
         self.masters_changed.subscribe()
     }
 
-    /// Replaces the list of masters by one that a master sent, and saves it.
+    /// Takes the list of masters that a member sent. One that lacks its sender only adds to the other known masters: the
+    /// sender is no master, or is replaying an old part of the log, whose masters may all be gone.
+    pub fn learn_masters(&self, sender: PeerId, mut masters: Vec<MasterInfo>) {
+        if !masters.iter().any(|master| master.peer == sender) {
+            let mut known = self.masters();
+            if known.len() > 1 {
+                known.retain(|master| master.peer != sender);
+            }
+            known.retain(|master| !masters.iter().any(|listed| listed.peer == master.peer));
+            masters.extend(known);
+        }
+        self.update_masters(masters);
+    }
+
+    /// Replaces the list of masters by a current one, and saves it.
     pub fn update_masters(&self, mut masters: Vec<MasterInfo>) {
         masters.truncate(MAX_MASTERS);
         for info in &mut masters {

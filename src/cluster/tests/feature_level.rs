@@ -23,7 +23,8 @@ async fn join_as_first_release(node: &Node, master: &Node, role: Role) -> Result
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_level_rises_by_itself_and_older_masters_are_told_to_upgrade() {
-    let first = Node::founder().await;
+    let first = Node::start().await;
+    first.cluster.init().await.unwrap();
     let second = Node::joined(&first, Role::Master).await;
     for node in [&first, &second] {
         let raft = node.cluster.raft().unwrap();

@@ -13,6 +13,7 @@ mod leader_failure;
 mod leechers;
 mod malformed_streams;
 mod manage;
+mod master_lists;
 mod old_outputs;
 mod pipeline;
 mod prefetch;
@@ -225,10 +226,14 @@ impl Node {
         Node::start_in(Arc::new(tempfile::tempdir().unwrap())).await
     }
 
-    /// Starts the first master of a new cluster.
+    /// Starts the first master of a new cluster. It waits for the feature level, which a joining master would hold back.
     async fn founder() -> Node {
         let node = Node::start().await;
         node.cluster.init().await.unwrap();
+
+        let raft = node.cluster.raft().unwrap();
+        poll("the feature level rises", async || (raft.state().level().unwrap() == state::FEATURE_LEVEL).then_some(()))
+            .await;
         node
     }
 

@@ -316,7 +316,9 @@ async fn attempt(
                 runner.guard().extend(lease_extension_ms);
             }
             HelloResponse::Redirect { leader, masters } => {
-                update_masters(&worker.link, masters);
+                if worker.link.master.is_none() {
+                    worker.link.learn_masters(peer, masters);
+                }
                 return Ok(SessionEnd::Redirect(leader));
             }
             HelloResponse::Refused(e) => {
