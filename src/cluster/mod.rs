@@ -58,7 +58,7 @@ pub(crate) use api::{
     founding::Enrolment,
 };
 pub(crate) use api::{catalog, holds};
-pub(crate) use api::{changes, job_leader, space, versions};
+pub(crate) use api::{changes, job_leader, rollout, space, versions};
 pub use compat::{plan, replication, rpc, session};
 pub use error::ClusterError;
 pub(crate) use founding::{FoundingOptions, read_secrets};
@@ -361,6 +361,7 @@ impl Cluster {
             member_file::save_key(repo.dir(), key)?;
         }
         let mut file = MemberFile::new(joined.admission.certificate, joined.admission.masters);
+        file.is_new = file.node.is_some();
         file.timing = joined.admission.timing;
         member_file::save(repo.dir(), &file)?;
         self.begin_detached(file, guard).await

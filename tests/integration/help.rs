@@ -30,6 +30,7 @@ const ELSEWHERE: &[&str] = &[
     "tier recover",
     "tier rm",
     "cluster gc",
+    "cluster ok-to-stop",
     "cluster drain",
     "cluster undrain",
     "cluster remove",

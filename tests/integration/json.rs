@@ -600,6 +600,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     run(leecher, "pubsub pub", &["news"]);
     printed.take("pubsub sub", &subscriber.output());
 
+    printed.run(&["--api-url", &master.api], "cluster ok-to-stop", &[&master.peer, &worker.peer]);
     worker.ok(&["shutdown"]);
     eventually("a member cannot collect", || {
         printed.run(&["--api-url", &master.api], "cluster gc", &[])["failed"].get(0).cloned()

@@ -3,6 +3,7 @@
 mod gc;
 mod members;
 pub mod names;
+mod ok_to_stop;
 pub mod pins;
 mod recovery;
 mod secret;
@@ -107,6 +108,8 @@ Examples:
 Examples:
   ipfs-kit cluster usage"))]
     Usage,
+    /// Check that members can be stopped, or their disks destroyed
+    OkToStop(ok_to_stop::OkToStopArgs),
     #[command(flatten)]
     Members(MemberCommand),
     #[command(flatten)]
@@ -230,6 +233,7 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
                 )
             })
         }
+        ClusterCommand::OkToStop(args) => ok_to_stop::run(args, client, context).await,
         ClusterCommand::Gc => gc::run(client, context).await,
         ClusterCommand::Status { check } => status::run(check, client, context).await,
         ClusterCommand::Usage => usage::run(client, context).await,

@@ -11,7 +11,7 @@ use crate::{
     base::time,
     cli::{Context, Failure, Need, json_help, output, reach},
     http::{
-        monitor::Ready,
+        monitor::{Ready, Settled},
         rest::process::{DaemonStatus, ProcessHealth},
     },
 };
@@ -28,6 +28,9 @@ pub struct StatusArgs {
     /// Fail unless the daemon is ready: it has started and, in a cluster, reaches a leader
     #[arg(long)]
     ready: bool,
+    /// As --ready, and on a new master or worker fail until the cluster has its copies back
+    #[arg(long)]
+    settled: bool,
 }
 
 /// Stops the daemon, as SIGTERM does. On the daemon's machine it waits until the repo is free.
@@ -47,6 +50,9 @@ struct ShutdownOutput {
 pub async fn run(args: StatusArgs, context: &Context) -> Result<(), Failure> {
     if args.ready {
         let _: Ready = reach::node(context, Need::Daemon).await?.client().get_json("/ready", &[]).await?;
+    }
+    if args.settled {
+        let _: Settled = reach::node(context, Need::Daemon).await?.client().get_json("/settled", &[]).await?;
     }
     show(context).await
 }

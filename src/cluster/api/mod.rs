@@ -14,6 +14,7 @@ mod members;
 mod pins;
 mod probes;
 mod recovery;
+pub mod rollout;
 mod settings;
 pub mod space;
 mod tasks;

@@ -12,6 +12,7 @@ mod own_addresses;
 pub mod pin_messages;
 pub mod pipeline;
 pub mod registry_messages;
+pub mod rollout_messages;
 pub mod rpc;
 pub mod server;
 pub mod session;
@@ -196,6 +197,20 @@ impl Link {
     pub fn set_next_role(&self, next: Option<NextRole>) -> Result<(), ClusterError> {
         let mut file = lock(&self.file);
         file.next = next;
+        member_file::save(self.repo.dir(), &file)
+    }
+
+    /// Whether this member has yet to see the cluster with all its copies.
+    pub fn is_new(&self) -> bool {
+        lock(&self.file).is_new
+    }
+
+    pub fn mark_settled(&self) -> Result<(), ClusterError> {
+        let mut file = lock(&self.file);
+        if self.removed.is_cancelled() {
+            return Err(ClusterError::Stopped);
+        }
+        file.is_new = false;
         member_file::save(self.repo.dir(), &file)
     }
 

@@ -11,6 +11,7 @@ use super::catalog_messages::{CatalogRequest, CatalogResponse};
 use super::hold_messages::{self, HoldsRequest, HoldsResponse};
 use super::pin_messages::{CopiesRequest, CopiesResponse, HeldGroups, PinStatus, PinsPage, ReplicaReport};
 use super::registry_messages::{RegistryPage, RegistryRequest};
+use super::rollout_messages::{self, RolloutRequest, RolloutResponse};
 use super::space_messages::{SpaceRequest, SpaceResponse};
 use super::worker_messages::{WorkerRequest, WorkerResponse};
 use crate::base::{Cid, Multiaddr, NodeId, PeerId, Role, cbor, frame, time};
@@ -152,6 +153,8 @@ pub enum RpcRequest {
     RetryPins,
     /// About the disk space of members.
     Space(SpaceRequest),
+    /// To the leader: about stopping and replacing members.
+    Rollout(RolloutRequest),
     /// About the names, labels and owners of pins.
     Catalog(Box<CatalogRequest>),
     /// About what keeps a root, and the space that it takes.
@@ -260,7 +263,7 @@ impl RpcRequest {
             RpcRequest::Join(_) | RpcRequest::Hello { .. } => &[PROTOCOL_1_1, PROTOCOL],
             RpcRequest::Members(_) => &[PROTOCOL_1_3],
             RpcRequest::Registry(_) => &[PROTOCOL_1_4],
-            RpcRequest::Space(_) => &[PROTOCOL_1_4],
+            RpcRequest::Space(_) | RpcRequest::Rollout(_) => &[PROTOCOL_1_4],
             RpcRequest::Worker(_) => &[PROTOCOL_1_3],
             RpcRequest::Jobs { .. } => &[PROTOCOL_1_3],
             RpcRequest::Submit(_) | RpcRequest::Task(_) | RpcRequest::Outcome { .. } => &[PROTOCOL],
@@ -295,6 +298,7 @@ impl RpcRequest {
             RpcRequest::PinStatus(_) => "pin_status",
             RpcRequest::RetryPins => "retry_pins",
             RpcRequest::Space(_) => "space",
+            RpcRequest::Rollout(_) => "rollout",
             RpcRequest::Catalog(_) => "catalog",
             RpcRequest::Holds(_) => "holds",
             RpcRequest::CopiesElsewhere(_) => "copies_elsewhere",
@@ -341,6 +345,7 @@ impl RpcRequest {
                     | RpcRequest::Pins { .. }
                     | RpcRequest::PinStatus(_)
                     | RpcRequest::Space(_)
+                    | RpcRequest::Rollout(_)
                     | RpcRequest::Catalog(_)
                     | RpcRequest::Holds(_)
                     | RpcRequest::Copies(_)
@@ -362,6 +367,7 @@ impl RpcRequest {
             | RpcRequest::Run { wait_ms, .. }
             | RpcRequest::Output { wait_ms, .. } => Some(*wait_ms),
             RpcRequest::Holds(request) if request.walks() => Some(hold_messages::WAIT_MS),
+            RpcRequest::Rollout(_) => Some(rollout_messages::WAIT_MS),
             _ => None,
         }
     }
@@ -498,6 +504,8 @@ pub enum RpcResponse {
     Copies(CopiesResponse),
     /// Answers [`RpcRequest::Space`].
     Space(SpaceResponse),
+    /// Answers [`RpcRequest::Rollout`].
+    Rollout(RolloutResponse),
     /// Answers [`RpcRequest::Catalog`].
     Catalog(Box<CatalogResponse>),
     /// Answers [`RpcRequest::Holds`].

@@ -40,6 +40,9 @@ pub struct MemberFile {
     /// The role that this node is switching to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<NextRole>,
+    /// Set from the admission of a master or worker until `/settled` first succeeds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
 }
 
 /// A switch of roles that is not complete.
@@ -57,7 +60,7 @@ impl MemberFile {
     /// Creates the record of a membership.
     pub fn new(certificate: Certificate, masters: Vec<MasterInfo>) -> Self {
         let (cluster, node, role) = (certificate.cluster(), certificate.node, certificate.role);
-        MemberFile { v: VERSION, cluster, node, role, certificate, masters, timing: None, next: None }
+        MemberFile { v: VERSION, cluster, node, role, certificate, masters, timing: None, next: None, is_new: false }
     }
 }
 

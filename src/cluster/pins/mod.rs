@@ -6,7 +6,8 @@
 //! [`leader`] decides the next holders of the [`groups`], and [`status`] and [`census`] tell which pins lack copies.
 //! [`superseded`] moves pins between pools, and [`server`] answers the calls of members. [`catalog`] and [`listing`] serve
 //! names, labels and owners; [`sites`] has the zones and capacities, and [`holds`] answers `why` and `cluster usage`.
-//! [`space`] tells what members may reclaim, and [`buckets`] which copies share an S3 bucket.
+//! [`space`] tells what members may reclaim, [`buckets`] which copies share an S3 bucket, and [`rollout`] whether members
+//! can be stopped or replaced.
 
 mod audit;
 pub mod buckets;
@@ -23,6 +24,8 @@ pub mod progress;
 mod queue;
 mod replicas;
 pub mod replicator;
+mod roll_call;
+pub mod rollout;
 pub mod server;
 mod sites;
 pub mod space;

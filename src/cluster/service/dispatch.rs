@@ -191,6 +191,7 @@ impl Services {
                 }
                 registry::answer(link, raft, from, request).boxed().await
             }
+            RpcRequest::Rollout(request) => pins::rollout::answer(pins, from, request).boxed().await,
             RpcRequest::CopiesElsewhere(node) => pins::server::check_copies_elsewhere(pins, node),
             RpcRequest::Jobs { request, .. } => self.jobs.answer(from, request).await.map(RpcResponse::Jobs),
             RpcRequest::Copies(CopiesRequest::List { state, leaving, after }) => {

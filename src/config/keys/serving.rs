@@ -76,7 +76,7 @@ pub(super) const KEYS: &[Key] = &[
         "monitor.address",
         "IPFS_KIT_MONITOR_ADDRESS",
         Shape::Text("HOST:PORT or a multiaddress"),
-        "where /health, /ready and /metrics are served without a token, and nothing else",
+        "where /health, /ready, /settled and /metrics are served without a token, and nothing else",
     )
     .unset("only on the API")
     .check(|value| address::api_listen(text(value)?).map(drop).map_err(unusable)),

@@ -1,12 +1,13 @@
-//! Probes and metrics: the listener of `monitor.address`, the route `/ready`, and the history for charts.
+//! Probes and metrics: the listener of `monitor.address`, the routes `/ready` and `/settled`, and the history for charts.
 //!
-//! Invariants: the listener takes no token, so it serves only `/health`, `/ready` and `/metrics`; liveness depends on no
+//! Invariants: the listener takes no token, so it serves only the probes and `/metrics`; liveness depends on no
 //! other node. Start reading at [`serve`].
 
 mod history;
 mod operations;
 mod readiness;
 mod samples;
+mod settling;
 
 use std::sync::Arc;
 
@@ -22,6 +23,7 @@ use tokio::net::TcpListener;
 pub(crate) use history::History;
 pub(super) use operations::{BodySize, OperationMetrics};
 pub(crate) use readiness::{Readiness, Ready};
+pub(crate) use settling::Settled;
 
 use super::{
     HttpError, Route, Scope, rest,
@@ -42,6 +44,10 @@ pub(super) fn rows() -> Vec<Route> {
         Route::get("/ready", Scope::Read, "Check that the node can take requests", ready)
             .note("503 while the daemon starts or stops, and on a member that reaches no leader.")
             .json::<Ready>()
+            .public(),
+        Route::get("/settled", Scope::Read, "Check that a rollout may go on to the next member", settled)
+            .note("As `/ready`, and 503 on a new master or worker until the cluster has its copies back.")
+            .json::<Settled>()
             .public(),
         Route::get("/metrics", Scope::Read, "Read the metrics, as OpenMetrics text", metrics)
             .bytes("application/openmetrics-text"),
@@ -65,13 +71,14 @@ pub(crate) fn serve(listener: TcpListener, node: &Node, serving: &Arc<Serving>) 
 
 async fn respond(request: Parts, node: Node, daemon: Daemon) -> Response {
     match request.uri.path() {
-        "/health" | "/ready" | "/metrics" if ![Method::GET, Method::HEAD].contains(&request.method) => {
+        "/health" | "/ready" | "/settled" | "/metrics" if ![Method::GET, Method::HEAD].contains(&request.method) => {
             (StatusCode::METHOD_NOT_ALLOWED, [(header::ALLOW, "GET, HEAD")]).into_response()
         }
         "/health" => Json(json!({"status": "ok"})).into_response(),
         "/ready" => ready(State(node), Ok(daemon)).await,
+        "/settled" => settled(State(node), Ok(daemon)).await,
         "/metrics" => metrics(State(node), Ok(daemon)).await.into_response(),
-        _ => (StatusCode::NOT_FOUND, "this port serves /health, /ready and /metrics\n").into_response(),
+        _ => (StatusCode::NOT_FOUND, "this port serves /health, /ready, /settled and /metrics\n").into_response(),
     }
 }
 
@@ -85,11 +92,27 @@ async fn verdict(node: &Node, daemon: Option<&Daemon>) -> Result<(), &'static st
 async fn ready(State(node): State<Node>, daemon: Result<Daemon, HttpError>) -> Response {
     match verdict(&node, daemon.as_ref().ok()).await {
         Ok(()) => Json(Ready { ready: true }).into_response(),
-        Err(why) => {
-            let error = HttpError::new(Kind::Offline, format!("not ready: {why}"));
-            (StatusCode::SERVICE_UNAVAILABLE, error).into_response()
-        }
+        Err(why) => unavailable(format!("not ready: {why}")),
     }
+}
+
+async fn settled(State(node): State<Node>, daemon: Result<Daemon, HttpError>) -> Response {
+    if let Err(why) = verdict(&node, daemon.as_ref().ok()).await {
+        return unavailable(format!("not ready: {why}"));
+    }
+
+    let verdict = match daemon {
+        Ok(daemon) => daemon.serving.readiness.settling.check(&node).await,
+        Err(_) => settling::SettlingProbe::default().check(&node).await,
+    };
+    match verdict {
+        Ok(()) => Json(Settled { settled: true }).into_response(),
+        Err(why) => unavailable(format!("not settled: {why}")),
+    }
+}
+
+fn unavailable(message: String) -> Response {
+    (StatusCode::SERVICE_UNAVAILABLE, HttpError::new(Kind::Offline, message)).into_response()
 }
 
 async fn metrics(State(node): State<Node>, daemon: Result<Daemon, HttpError>) -> Result<Response, HttpError> {

@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
+use super::settling::SettlingProbe;
 use crate::{base::time, cluster::ClusterError, node::Node};
 
 /// Probes share an answer for so long, so that callers without a token cannot keep the leader busy.
@@ -28,6 +29,7 @@ pub(crate) struct Readiness {
     has_started: AtomicBool,
     is_stopping: AtomicBool,
     last: Mutex<Option<(Instant, Verdict)>>,
+    pub(super) settling: SettlingProbe,
 }
 
 impl Readiness {

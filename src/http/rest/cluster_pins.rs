@@ -189,6 +189,7 @@ pub(super) fn rows() -> Vec<Route> {
         Route::post("/api/v1/cluster/pins/recover", Scope::Write, "Retry failed copies", recover)
             .note("Members also check their copies for missing blocks. `cids` of the reply is empty."),
         super::cluster_gc::row(),
+        super::ok_to_stop::row(),
     ]
 }
 

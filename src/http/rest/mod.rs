@@ -17,6 +17,7 @@ mod local_pins;
 pub(crate) mod member_names;
 pub mod members;
 pub mod metadata;
+pub(crate) mod ok_to_stop;
 pub mod operations;
 pub mod peers;
 pub(crate) mod pin_catalog;

@@ -39,11 +39,12 @@ fn metric(daemon: &Daemon, series: &str) -> Option<f64> {
 }
 
 #[test]
-fn the_monitor_serves_three_paths_without_a_token_and_counts_operations() {
+fn the_monitor_serves_its_paths_without_a_token_and_counts_operations() {
     let folder = tempfile::tempdir().unwrap();
     let (daemon, file) = (start(folder.path(), &MONITORED), folder.path().join("file"));
     let requests = ["GET /health", "HEAD /ready", "POST /metrics", "POST /api/v0/id", "GET /status", "GET /"];
     assert_eq!(requests.map(|request| probe(&daemon, request).0), [200, 200, 405, 404, 404, 404]);
+    assert_eq!(probe(&daemon, "GET /settled").0, 200);
 
     fs::write(&file, [7; 5_000]).unwrap();
     let cid = local(&daemon.repo, &format!("add -q {}", file.display())).unwrap();

@@ -52,6 +52,8 @@ fn every_route_admits_its_scopes_and_no_other_caller() {
             let (status, head, reply) = call(&daemon, token, &request, &body);
             if request == "GET /ready" {
                 assert_eq!((status, &*reply), (200, r#"{"ready":true}"#), "{caller}");
+            } else if request == "GET /settled" {
+                assert_eq!((status, &*reply), (200, r#"{"settled":true}"#), "{caller}");
             } else if request == "GET /health" && expected != 413 {
                 assert_eq!((status, &*reply), (200, r#"{"status":"ok"}"#), "{caller}");
             } else {

@@ -9,6 +9,7 @@ mod import;
 mod lists;
 mod losses;
 mod remote;
+mod rollout;
 mod service;
 mod space;
 mod unfinished;

@@ -17,7 +17,7 @@ pub(super) async fn listen(node: &Node, serving: &Arc<Serving>) -> Result<(), Fa
     let failed = |error| Failure::new(format!("cannot listen on {address}: {error}; see the setting monitor.address"));
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
-    tracing::info!(%address, "serving /health, /ready and /metrics");
+    tracing::info!(%address, "serving /health, /ready, /settled and /metrics");
     monitor::serve(listener, node, serving);
     Ok(())
 }

@@ -1,0 +1,39 @@
+//! Sans-IO: questions to the leader that pace the restart and replacement of members.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::PeerId;
+use crate::cluster::state::PinId;
+
+/// The most members of one [`RolloutRequest::Stop`].
+pub const MAX_STOPPED: usize = 256;
+/// The time that the leader gets to call all members and read the pins, in milliseconds.
+pub const WAIT_MS: u32 = 15_000;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RolloutRequest {
+    /// From a new member: whether the cluster is whole again. The pins up to `after` were seen with their copies before.
+    Settle { after: Option<PinId> },
+    /// What speaks against stopping these members together, or against destroying their disks.
+    Stop { members: Vec<PeerId>, destroy: bool },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RolloutResponse {
+    Settle(Settling),
+    Objections(Vec<String>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Settling {
+    Done,
+    /// A voter does not answer, or the calling master has yet to get its vote.
+    Voters,
+    /// The pin that follows `after` lacks copies.
+    Copies {
+        after: Option<PinId>,
+    },
+}

@@ -1,0 +1,116 @@
+//! Which members answer the leader now. Their reports and their state in the log outlast a crash by seconds, in which a
+//! replacement can start.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures::{StreamExt, stream};
+
+use super::{PinTracker, server::is_away};
+use crate::base::{Cid, NodeId, PeerId};
+use crate::cluster::link::{
+    Response, RpcRequest, RpcResponse,
+    pin_messages::{CopiesRequest, CopiesResponse, PinStatus},
+};
+use crate::cluster::local::boot_ms;
+use crate::cluster::model::{ClusterError, Member, MemberState, storage};
+use crate::cluster::settings;
+use crate::cluster::state::group::Group;
+
+const CONCURRENT_CALLS: usize = 64;
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Masters and workers that have just answered.
+pub(super) struct RollCall<'a> {
+    tracker: &'a PinTracker,
+    members: Vec<Member>,
+}
+
+impl<'a> RollCall<'a> {
+    pub async fn take(tracker: &'a PinTracker) -> Result<Self, ClusterError> {
+        let mut members = tracker.raft.state().members().map_err(storage)?;
+        members.retain(|member| !is_away(tracker, member));
+        let expected = RollCall { tracker, members };
+
+        let answers = expected.ask(&[]).await;
+        let has_answered = |answer: &Response| matches!(answer, Ok(_) | Err(ClusterError::Outdated { .. }));
+        let answered = expected.members.into_iter().zip(answers).filter(|(_, answer)| has_answered(answer));
+        Ok(RollCall { tracker, members: answered.map(|(member, _)| member).collect() })
+    }
+
+    /// Moves these members to a list of their own.
+    pub fn split_off(&mut self, peers: &[PeerId]) -> Self {
+        let members = self.members.extract_if(.., |member| peers.contains(&member.peer)).collect();
+        RollCall { tracker: self.tracker, members }
+    }
+
+    pub fn has(&self, node: NodeId) -> bool {
+        self.members.iter().any(|member| member.node == node)
+    }
+
+    /// The number of members that take new copies. The one that asks counts even if its answer was late.
+    pub fn possible_holders(&self, caller: PeerId) -> usize {
+        let takes_copies =
+            |member: &&Member| member.state == MemberState::Alive && !self.tracker.members.is_outdated(member.node);
+        let is_caller_late = !self.members.iter().any(|member| member.peer == caller);
+        self.members.iter().filter(takes_copies).count() + usize::from(is_caller_late)
+    }
+
+    /// The number of a pin's complete copies on these members.
+    pub fn copies(&self, status: &PinStatus) -> usize {
+        status.replicas.iter().filter(|copy| copy.state == "pinned" && self.has(copy.node)).count()
+    }
+
+    /// The groups that are complete on fewer of these members than their target, and than `enough`.
+    pub fn short_groups(&self, enough: usize) -> Result<Vec<Group>, ClusterError> {
+        let state = self.tracker.raft.state();
+        let (copies, _) = settings::placement(state).map_err(storage)?;
+        let groups = self.tracker.progress.groups.borrow().clone();
+        for byte in 0..=u8::MAX {
+            if !groups.is_current(state, byte).map_err(storage)? {
+                return Err(ClusterError::NoLeader {
+                    reason: "the leader has yet to read the placement of pins".into(),
+                });
+            }
+        }
+
+        let complete = self.tracker.progress.complete(boot_ms());
+        let is_short = |group: &Group| {
+            let holders = complete.of(*group).iter().filter(|node| self.has(**node)).count();
+            holders < group.pool.copies(copies).target.min(enough)
+        };
+        Ok(groups.all().filter(is_short).collect())
+    }
+
+    /// Those of the roots that one of these members stores, or may store because it does not tell.
+    pub async fn stored(&self, roots: Vec<Cid>) -> BTreeSet<Cid> {
+        let mut stored = BTreeSet::new();
+        if roots.is_empty() {
+            return stored;
+        }
+
+        for answer in self.ask(&roots).await {
+            match answer {
+                Ok(RpcResponse::Copies(CopiesResponse::Stored(has))) => {
+                    stored.extend(roots.iter().zip(has).filter(|(_, has)| *has).map(|(root, _)| *root));
+                }
+                _ => stored.extend(roots.iter().copied()),
+            }
+        }
+        stored
+    }
+
+    /// Asks each member which of these roots it stores.
+    async fn ask(&self, roots: &[Cid]) -> Vec<Response> {
+        let link = &self.tracker.link;
+        let peers: Vec<PeerId> = self.members.iter().map(|member| member.peer).collect();
+
+        let calls = stream::iter(peers).map(|peer| async move {
+            let request = RpcRequest::Copies(CopiesRequest::Stored(roots.to_vec()));
+            match peer == link.peer {
+                true => link.call_any_master(request, TIMEOUT).await,
+                false => link.call_member(peer, request, TIMEOUT).await,
+            }
+        });
+        calls.buffered(CONCURRENT_CALLS).collect().await
+    }
+}

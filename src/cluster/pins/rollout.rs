@@ -1,0 +1,165 @@
+//! On the leader: whether a new member has made up for the one that it replaces, and whether members can be stopped.
+
+use super::{
+    PinTracker,
+    roll_call::RollCall,
+    status::{Row, page, statuses},
+};
+use crate::base::{Kind, NodeId, PeerId, Role};
+use crate::cluster::link::{
+    Response, RpcResponse,
+    pin_messages::{PinStatus, ReplicaStatus},
+    rollout_messages::{RolloutRequest, RolloutResponse, Settling},
+};
+use crate::cluster::membership::voters::MAX_VOTERS;
+use crate::cluster::model::{Certificate, ClusterError, refused, storage};
+use crate::cluster::settings;
+use crate::cluster::state::PinId;
+
+/// The most pins that one answer names.
+const MAX_NAMED: usize = 5;
+
+/// Answers after a read barrier.
+pub async fn answer(tracker: &PinTracker, from: &Certificate, request: RolloutRequest) -> Response {
+    let response = match request {
+        RolloutRequest::Settle { after } => RolloutResponse::Settle(settling(tracker, from, after).await?),
+        RolloutRequest::Stop { members, destroy } => {
+            RolloutResponse::Objections(objections(tracker, &members, destroy).await?)
+        }
+    };
+    Ok(RpcResponse::Rollout(response))
+}
+
+/// Each call continues where the last one had to wait, because in a busy cluster some new pin always lacks copies.
+async fn settling(
+    tracker: &PinTracker,
+    from: &Certificate,
+    mut after: Option<PinId>,
+) -> Result<Settling, ClusterError> {
+    let present = RollCall::take(tracker).await?;
+    if from.role == Role::Master && !has_all_voters(tracker, &present, from.node) {
+        return Ok(Settling::Voters);
+    }
+
+    let possible = present.possible_holders(from.peer);
+    let groups = present.short_groups(possible)?;
+    loop {
+        let (rows, next) = page(tracker, &groups, after)?;
+        let mut short = copied_pins(tracker, rows.clone()).await?;
+        short.retain(|pin| present.copies(pin) < possible.min(pin.target as usize));
+
+        // A pin without a copy is worth waiting for only while it is being fetched from a member.
+        let being_fetched = short.iter().filter(|pin| present.copies(pin) == 0 && !has_failed(pin, &present));
+        let roots = being_fetched.map(|pin| pin.cid).collect();
+        let stored = present.stored(roots).await;
+
+        if let Some(awaited) = short.iter().find(|pin| present.copies(pin) > 0 || stored.contains(&pin.cid)) {
+            let last_whole = rows.iter().take_while(|(_, pin)| pin.cid != awaited.cid).last();
+            return Ok(Settling::Copies { after: last_whole.map(|(id, _)| *id).or(after) });
+        }
+        if next.is_none() {
+            return Ok(Settling::Done);
+        }
+        after = next;
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Whether all voters answer, and a new master votes unless it is a spare one.
+fn has_all_voters(tracker: &PinTracker, present: &RollCall<'_>, master: Option<NodeId>) -> bool {
+    let raft = tracker.raft.status();
+    let votes = raft.voters.iter().any(|(node, _)| Some(*node) == master);
+
+    // Voters are added up to an odd number.
+    let has_partner = raft.learners.iter().any(|(node, _)| Some(*node) != master && present.has(*node));
+    let is_needed = raft.voters.len() < MAX_VOTERS && (raft.voters.len().is_multiple_of(2) || has_partner);
+
+    raft.voters.iter().all(|(node, _)| present.has(*node)) && (votes || !is_needed)
+}
+
+/// Whether all present holders have tried to copy a pin, and failed.
+fn has_failed(pin: &PinStatus, present: &RollCall<'_>) -> bool {
+    let mut copies = pin.replicas.iter().filter(|copy| present.has(copy.node)).peekable();
+    copies.peek().is_some() && copies.all(|copy| copy.state == "failed")
+}
+
+/// The status of these records, without the results of tasks unless the cluster copies them.
+async fn copied_pins(tracker: &PinTracker, mut rows: Vec<Row>) -> Result<Vec<PinStatus>, ClusterError> {
+    let copies_results = settings::copy_results(tracker.raft.state()).map_err(storage)?;
+    rows.retain(|(_, pin)| pin.task.is_none() || copies_results);
+    Ok(statuses(tracker, rows).await?.into_iter().map(|(_, status)| status).collect())
+}
+
+async fn objections(tracker: &PinTracker, peers: &[PeerId], destroy: bool) -> Result<Vec<String>, ClusterError> {
+    if let Some(unknown) = peers.iter().find(|peer| !tracker.link.is_member(peer)) {
+        return Err(refused(Kind::NotFound, format!("{unknown} is not a master or worker of this cluster")));
+    }
+
+    let mut staying = RollCall::take(tracker).await?;
+    let stopping = staying.split_off(peers);
+    let stop = Stop { tracker, peers, staying, stopping, destroy };
+
+    let mut objections = Vec::from_iter(stop.lost_majority());
+    let endangered = stop.endangered_pins().await?;
+    for pin in endangered.iter().take(MAX_NAMED) {
+        objections.push(format!("{} would have {} of {} copies", pin.cid, stop.staying.copies(pin), pin.target));
+    }
+    if endangered.len() > MAX_NAMED {
+        objections.push(format!("at least {} more would lack copies", endangered.len() - MAX_NAMED));
+    }
+    Ok(objections)
+}
+
+/// The cluster as it would be without some members.
+struct Stop<'a> {
+    tracker: &'a PinTracker,
+    peers: &'a [PeerId],
+    staying: RollCall<'a>,
+    /// Those of the peers that still run.
+    stopping: RollCall<'a>,
+    destroy: bool,
+}
+
+impl Stop<'_> {
+    fn lost_majority(&self) -> Option<String> {
+        let voters = self.tracker.raft.status().voters;
+        let staying = voters.iter().filter(|(node, _)| self.staying.has(*node)).count();
+        let is_lost = staying * 2 <= voters.len();
+        is_lost.then(|| format!("{staying} of {} voting masters would run, which is not a majority", voters.len()))
+    }
+
+    /// The pins that need the members, up to the first page that has more than can be named.
+    async fn endangered_pins(&self) -> Result<Vec<PinStatus>, ClusterError> {
+        let enough = if self.destroy { usize::MAX } else { 1 };
+        let groups = self.staying.short_groups(enough)?;
+        let mut endangered = Vec::new();
+        let mut after = None;
+
+        loop {
+            let (rows, next) = page(self.tracker, &groups, after)?;
+            let mut short = copied_pins(self.tracker, rows).await?;
+            short.retain(|pin| self.staying.copies(pin) < enough.min(pin.target as usize));
+
+            // A member also has content without being its holder: an upload, or a copy from before a restore.
+            let roots = short.iter().filter(|pin| self.staying.copies(pin) == 0).map(|pin| pin.cid).collect();
+            let stored = self.stopping.stored(roots).await;
+            short.retain(|pin| stored.contains(&pin.cid) || pin.replicas.iter().any(|copy| self.takes_away(copy)));
+            endangered.extend(short);
+
+            if next.is_none() || endangered.len() > MAX_NAMED {
+                return Ok(endangered);
+            }
+            after = next;
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// The disk of a stopped member may have any copy that was placed there, whatever it has last reported.
+    fn takes_away(&self, copy: &ReplicaStatus) -> bool {
+        match self.stopping.has(copy.node) {
+            true if self.destroy => copy.state != "failed",
+            true => copy.state == "pinned",
+            false => self.destroy && self.peers.contains(&copy.peer),
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! `/api/v1/cluster/ok-to-stop`: whether the cluster can do without some members.
+
+use axum::extract::State;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Json;
+use crate::{
+    http::{HttpError, Route, Scope},
+    node::Node,
+};
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct OkToStopRequest {
+    /// Names, peer IDs or node IDs of 1 to 256 masters and workers
+    pub members: Vec<String>,
+    /// Whether their disks will be lost too
+    #[serde(default)]
+    pub destroy: bool,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct OkToStopReply {
+    /// Whether the cluster can do without all of the members at once
+    pub ok: bool,
+    /// Why it cannot
+    pub reasons: Vec<String>,
+}
+
+pub(super) fn row() -> Route {
+    Route::post("/api/v1/cluster/ok-to-stop", Scope::Read, "Check that members can be stopped", check)
+        .note("Changes nothing. The status is 200 also if `ok` is false.")
+}
+
+async fn check(
+    State(node): State<Node>,
+    Json(request): Json<OkToStopRequest>,
+) -> Result<axum::Json<OkToStopReply>, HttpError> {
+    let reasons = node.online()?.cluster.objections_to_stop(&request.members, request.destroy).await?;
+    Ok(axum::Json(OkToStopReply { ok: reasons.is_empty(), reasons }))
+}

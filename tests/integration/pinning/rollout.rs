@@ -1,0 +1,101 @@
+//! `/settled` and `cluster ok-to-stop`.
+
+use super::{
+    space::{pin, worker},
+    *,
+};
+
+fn succeeds(daemon: &Daemon, line: &str) -> bool {
+    daemon.run(&Vec::from_iter(line.split_whitespace())).status.success()
+}
+
+/// Waits until the member is ready, and has this reason for not being settled.
+fn await_reason(member: &Daemon, reason: &str) {
+    until(reason, || refusal(member, "status --settled").contains(reason));
+}
+
+fn objections(daemon: &Daemon, arguments: &str) -> String {
+    let output = daemon.run(&Vec::from_iter(format!("cluster ok-to-stop {arguments}").split_whitespace()));
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn a_replacement_settles_when_the_copies_are_back() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[]);
+    let staying = worker(&master, "staying", &[]);
+    let replaced = worker(&master, "replaced", &[]);
+    let cid = add(&staying, "two copies");
+    run(&master, &format!("cluster pin add {cid} {ABSENT}"));
+    until("both workers have a copy", || run(&master, &format!("cluster pin status {cid}"))["complete"] == 2);
+    until("a pin that no one has is not awaited", || succeeds(&staying, "status --settled"));
+
+    // The leader still has the report of the killed worker.
+    let gone = replaced.peer.clone();
+    drop(replaced);
+    let new = member(&master, "new", "worker", &[]);
+    await_reason(&new, "pins lack copies");
+
+    // A restart changes neither answer.
+    let [new, staying] = [new, staying].map(|member| {
+        let repo = member.repo.clone();
+        member.stop();
+        let restarted = lone(&repo, &[]);
+        until("it is ready", || succeeds(&restarted, "status --ready"));
+        restarted
+    });
+    until("a member with its disk is not held", || succeeds(&staying, "status --settled"));
+
+    until("the old worker is removed", || succeeds(&master, &format!("cluster remove {gone} --force")));
+    until("the new one settles", || succeeds(&new, "status --settled"));
+    let holders = [&master, &staying, &new].into_iter().filter(|node| succeeds(node, &format!("--offline cat {cid}")));
+    assert!(holders.count() >= 2);
+}
+
+#[test]
+fn a_new_master_settles_when_all_voters_answer() {
+    let folder = tempfile::tempdir().unwrap();
+    let first = founder(&folder.path().join("first"), &[]);
+    let second = member(&first, "second", "master", &[]);
+    until("a spare master needs no vote", || succeeds(&second, "status --settled"));
+    let third = member(&first, "third", "master", &[]);
+    until("one of three can stop", || succeeds(&second, &format!("cluster ok-to-stop {}", first.peer)));
+
+    let gone = third.peer.clone();
+    until("the last one votes", || succeeds(&third, "status --settled"));
+    drop(third);
+    assert!(objections(&first, &second.peer).contains("of 3 voting masters"));
+    let new = member(&first, "new", "master", &[]);
+    await_reason(&new, "no vote yet");
+
+    until("the old master is removed", || succeeds(&first, &format!("cluster remove {gone}")));
+    until("the new one settles", || succeeds(&new, "status --settled"));
+    until("another can stop", || succeeds(&first, &format!("cluster ok-to-stop {}", second.peer)));
+}
+
+#[test]
+fn stopping_needs_one_copy_elsewhere_and_destroying_needs_all() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[]);
+    let first = worker(&master, "first", &[]);
+    let second = worker(&master, "second", &[]);
+    let cid = add(&first, "two copies");
+    pin(&first, &cid, 2);
+
+    until("one worker can stop", || succeeds(&second, &format!("cluster ok-to-stop {}", first.peer)));
+    assert!(objections(&master, &format!("{} {}", first.peer, second.peer)).contains(&cid));
+    assert!(objections(&master, &format!("{} --destroy", first.peer)).contains(&cid));
+    assert!(objections(&first, &master.peer).contains("0 of 1 voting masters"));
+    assert!(refusal(&master, "cluster ok-to-stop nobody").contains("no member is called nobody"));
+
+    run(&master, &format!("cluster drain {}", first.peer));
+    until("its copy has moved", || succeeds(&master, &format!("cluster ok-to-stop {} --destroy", first.peer)));
+    assert!(succeeds(&master, &format!("--offline cat {cid}")));
+
+    // A crash counts before the leader has missed a heartbeat.
+    let gone = second.peer.clone();
+    drop(second);
+    assert!(objections(&master, &format!("{} {}", master.peer, first.peer)).contains(&cid));
+    assert!(objections(&master, &format!("{gone} --destroy")).contains(&cid));
+}
