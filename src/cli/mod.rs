@@ -17,6 +17,7 @@ mod network;
 mod node;
 mod output;
 mod reach;
+mod runtime;
 mod schema;
 mod several;
 mod tasks;
@@ -88,7 +89,7 @@ pub fn main() -> ExitCode {
     {
         return node::demo::run(demo.clone(), &cli.common);
     }
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let runtime = match runtime::build() {
         Ok(runtime) => runtime,
         Err(error) => {
             output::write_stderr(&format!("error: cannot start the async runtime: {error}\n"));

@@ -36,8 +36,6 @@ use membership::Membership;
 const STOP_LIMIT: Duration = Duration::from_millis(4_700);
 /// The same for a node that did not become ready.
 const GIVE_UP_LIMIT: Duration = Duration::from_secs(2);
-/// How often free memory goes back to the system. The allocator does that by itself only while the daemon is busy.
-const PURGE_INTERVAL: Duration = Duration::from_secs(2);
 
 pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
     if args.status {
@@ -122,7 +120,7 @@ async fn serve(node: &Node, stop: &mut Stop) -> Result<(), Failure> {
             Some(()) = OptionFuture::from(node.online().ok().map(|online| online.net.ended())) => {
                 return Err(Failure::new("the network has stopped by an internal error; see the log, and start the daemon again"));
             }
-            () = tokio::time::sleep(PURGE_INTERVAL) => mimalloc::collect(true),
+            () = tokio::time::sleep(crate::cli::runtime::PURGE_INTERVAL) => mimalloc::collect(true),
         }
     }
 }
