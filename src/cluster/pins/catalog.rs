@@ -43,12 +43,6 @@ pub async fn answer(
         (_, None) => return Ok(member.link.redirect()),
         (CatalogRequest::Change { change, id }, Some(tracker)) => tracker.change(from, change, id).await?,
         (CatalogRequest::Site(site), Some(tracker)) => tracker.set_site(from, site).await?,
-        // A found pin is answered without the barrier's round trip, as its copies are not in the log anyway.
-        (CatalogRequest::Details(cid), Some(tracker))
-            if tracker.leads() && !tracker.raft.state().records_of(&cid).map_err(storage)?.is_empty() =>
-        {
-            CatalogResponse::Details(listing::details(tracker, cid).await?)
-        }
         (_, Some(tracker)) if !tracker.leads() || tracker.raft.read_barrier().await.is_err() => {
             return Ok(member.link.redirect());
         }

@@ -174,12 +174,6 @@ impl Services {
                 pins.progress.retry();
                 Ok(RpcResponse::Done)
             }
-            RpcRequest::PinStatus(cid) => match pins::status::pin_status(pins, cid).await? {
-                // Only a missing pin is worth the barrier's round trip.
-                RpcResponse::PinStatus(None) if raft.read_barrier().await.is_err() => Ok(link.redirect()),
-                RpcResponse::PinStatus(None) => pins::status::pin_status(pins, cid).await,
-                found => Ok(found),
-            },
 
             // The rest needs every change: another master may lead by now, or this one may not have applied them yet.
             _ if raft.read_barrier().await.is_err() => Ok(link.redirect()),
@@ -191,6 +185,7 @@ impl Services {
                 }
                 registry::answer(link, raft, from, request).boxed().await
             }
+            RpcRequest::PinStatus(cid) => pins::status::pin_status(pins, cid).await,
             RpcRequest::Rollout(request) => pins::rollout::answer(pins, from, request).boxed().await,
             RpcRequest::CopiesElsewhere(node) => pins::server::check_copies_elsewhere(pins, node),
             RpcRequest::Jobs { request, .. } => self.jobs.answer(from, request).await.map(RpcResponse::Jobs),
