@@ -43,16 +43,19 @@ impl<'a> RollCall<'a> {
         RollCall { tracker: self.tracker, members }
     }
 
+    pub fn leave_out_drained(&mut self) {
+        self.members.retain(|member| member.state != MemberState::Draining);
+    }
+
     pub fn has(&self, node: NodeId) -> bool {
         self.members.iter().any(|member| member.node == node)
     }
 
-    /// The number of members that take new copies. The one that asks counts even if its answer was late.
-    pub fn possible_holders(&self, caller: PeerId) -> usize {
+    /// The number of members that take new copies.
+    pub fn possible_holders(&self) -> usize {
         let takes_copies =
             |member: &&Member| member.state == MemberState::Alive && !self.tracker.members.is_outdated(member.node);
-        let is_caller_late = !self.members.iter().any(|member| member.peer == caller);
-        self.members.iter().filter(takes_copies).count() + usize::from(is_caller_late)
+        self.members.iter().filter(takes_copies).count()
     }
 
     /// The number of a pin's complete copies on these members.

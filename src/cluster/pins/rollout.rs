@@ -2,6 +2,7 @@
 
 use super::{
     PinTracker,
+    placement::Fitness,
     roll_call::RollCall,
     status::{Row, page, statuses},
 };
@@ -11,6 +12,7 @@ use crate::cluster::link::{
     pin_messages::{PinStatus, ReplicaStatus},
     rollout_messages::{RolloutRequest, RolloutResponse, Settling},
 };
+use crate::cluster::local::boot_ms;
 use crate::cluster::membership::voters::MAX_VOTERS;
 use crate::cluster::model::{Certificate, ClusterError, refused, storage};
 use crate::cluster::settings;
@@ -41,7 +43,8 @@ async fn settling(
         return Ok(Settling::Voters);
     }
 
-    let possible = present.possible_holders(from.peer);
+    let expected = expected_back(tracker, &present)?;
+    let possible = present.possible_holders() + expected.len();
     let groups = present.short_groups(possible)?;
     loop {
         let (rows, next) = page(tracker, &groups, after)?;
@@ -53,7 +56,11 @@ async fn settling(
         let roots = being_fetched.map(|pin| pin.cid).collect();
         let stored = present.stored(roots).await;
 
-        if let Some(awaited) = short.iter().find(|pin| present.copies(pin) > 0 || stored.contains(&pin.cid)) {
+        // A holder that is silent for a moment may have the last copy.
+        let may_return = |pin: &PinStatus| pin.replicas.iter().any(|copy| expected.contains(&copy.node));
+        let can_be_copied = |pin: &&PinStatus| present.copies(pin) > 0 || stored.contains(&pin.cid) || may_return(pin);
+
+        if let Some(awaited) = short.iter().find(can_be_copied) {
             let last_whole = rows.iter().take_while(|(_, pin)| pin.cid != awaited.cid).last();
             return Ok(Settling::Copies { after: last_whole.map(|(id, _)| *id).or(after) });
         }
@@ -63,6 +70,13 @@ async fn settling(
         after = next;
         tokio::task::yield_now().await;
     }
+}
+
+/// The members that do not answer, and that are not lost for longer than `pins.repair_delay`.
+fn expected_back(tracker: &PinTracker, present: &RollCall<'_>) -> Result<Vec<NodeId>, ClusterError> {
+    let (_, mut members) = tracker.fitness_of_members(boot_ms()).map_err(storage)?;
+    members.retain(|node, fitness| !present.has(*node) && matches!(fitness, Fitness::Fit | Fitness::Away));
+    Ok(members.into_keys().collect())
 }
 
 /// Whether all voters answer, and a new master votes unless it is a spare one.
@@ -97,9 +111,14 @@ async fn objections(tracker: &PinTracker, peers: &[PeerId], destroy: bool) -> Re
 
     let mut staying = RollCall::take(tracker).await?;
     let stopping = staying.split_off(peers);
-    let stop = Stop { tracker, peers, staying, stopping, destroy };
+    let mut stop = Stop { tracker, peers, staying, stopping, destroy };
 
     let mut objections = Vec::from_iter(stop.lost_majority());
+
+    // The disks of drained members are about to go too.
+    if destroy {
+        stop.staying.leave_out_drained();
+    }
     let endangered = stop.endangered_pins().await?;
     for pin in endangered.iter().take(MAX_NAMED) {
         objections.push(format!("{} would have {} of {} copies", pin.cid, stop.staying.copies(pin), pin.target));

@@ -14,6 +14,12 @@ fn await_reason(member: &Daemon, reason: &str) {
     until(reason, || refusal(member, "status --settled").contains(reason));
 }
 
+fn restart(member: Daemon) -> Daemon {
+    let repo = member.repo.clone();
+    member.stop();
+    lone(&repo, &[])
+}
+
 fn objections(daemon: &Daemon, arguments: &str) -> String {
     let output = daemon.run(&Vec::from_iter(format!("cluster ok-to-stop {arguments}").split_whitespace()));
     assert_eq!(output.status.code(), Some(1), "{output:?}");
@@ -21,6 +27,7 @@ fn objections(daemon: &Daemon, arguments: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_replacement_settles_when_the_copies_are_back() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
@@ -38,13 +45,9 @@ fn a_replacement_settles_when_the_copies_are_back() {
     await_reason(&new, "pins lack copies");
 
     // A restart changes neither answer.
-    let [new, staying] = [new, staying].map(|member| {
-        let repo = member.repo.clone();
-        member.stop();
-        let restarted = lone(&repo, &[]);
-        until("it is ready", || succeeds(&restarted, "status --ready"));
-        restarted
-    });
+    let new = restart(new);
+    await_reason(&new, "pins lack copies");
+    let staying = restart(staying);
     until("a member with its disk is not held", || succeeds(&staying, "status --settled"));
 
     until("the old worker is removed", || succeeds(&master, &format!("cluster remove {gone} --force")));
@@ -75,6 +78,7 @@ fn a_new_master_settles_when_all_voters_answer() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn stopping_needs_one_copy_elsewhere_and_destroying_needs_all() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
