@@ -79,6 +79,14 @@ class Checks:
 
         require(len(holders) >= COPIES, f"check 1: {hold} was acknowledged while only {list(holders)} stored it")
 
+    def copies_are_back(self, holds: list[Hold]) -> None:
+        """Once a replacement has settled, the next disk may go."""
+        for hold in holds:
+            # A copy that moves can evade one pass.
+            holders = {node for node in self.cluster.members * 2 if stores(node, hold) is not False}
+            is_safe = len(holders) >= COPIES or hold not in self.model.holds
+            require(is_safe, f"check 2: a new member has settled while only {list(holders)} stored {hold}")
+
     def audit_next(self) -> None:
         """Checks 1 and 2 amid the faults: audits the next hold, and those about which the cluster was last wrong."""
         holds = list(self.model.holds)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from .checks import Checks
-from .harness import Cluster, Node, expect, until
+from .harness import Cluster, Node, NoRoute, expect, until
 
 
 class Faults:
@@ -71,9 +71,15 @@ class Faults:
 
     def wipe(self, nodes: list[Node], role: str) -> list[Node]:
         node = self.victim(nodes)
+        holds = list(self.checks.model.holds)
         with self.crashes():
             node.retire()
             self.replace(nodes, node, role)
+
+        # An earlier release has no such probe.
+        with contextlib.suppress(NoRoute):
+            until(f"a settled {nodes[-1]}", lambda: nodes[-1].get("/settled"))
+            self.checks.copies_are_back(holds)
         return [node]
 
     def drain_briefly(self) -> list[Node]:
