@@ -100,6 +100,8 @@ pub struct Founding {
     callers: Mutex<BTreeSet<PeerId>>,
     /// Notified of each new one.
     pub called: Notify,
+    /// The last logged error of the file of secrets.
+    secrets_error: Mutex<Option<String>>,
 }
 
 impl Founding {
@@ -110,12 +112,30 @@ impl Founding {
             Some(bytes) => cbor::from_slice(&bytes, MAX_FILE_BYTES).map_err(|e| member_file::damaged(&path, e))?,
             None => Stage::Voting(None),
         };
-        let founding =
-            Founding { options, net, path, stage: stage.into(), callers: Mutex::default(), called: Notify::new() };
+        let founding = Founding {
+            options,
+            net,
+            path,
+            stage: stage.into(),
+            callers: Mutex::default(),
+            called: Notify::new(),
+            secrets_error: Mutex::default(),
+        };
         if member_file::load(repo)?.is_some() || member_file::is_log_ended(repo) {
             founding.save(Stage::Founded)?;
         }
         Ok(founding)
+    }
+
+    /// The secrets that admit callers. An error is logged once, because any peer can cause this call.
+    fn admitting_secrets(&self) -> Vec<Secret> {
+        let secrets = self.options.secrets();
+        let error = secrets.as_ref().err().map(ToString::to_string);
+        let previous = std::mem::replace(&mut *lock(&self.secrets_error), error.clone());
+        if let Some(error) = error.filter(|error| previous.as_ref() != Some(error)) {
+            tracing::warn!("no node can join by a secret here: {error}");
+        }
+        secrets.unwrap_or_default()
     }
 
     pub fn stage(&self) -> Stage {

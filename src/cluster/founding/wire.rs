@@ -76,7 +76,7 @@ impl Founding {
             {
                 Ok(answer)
             }
-            _ => Err(refused(Kind::Denied, "it has another secret, or is no master")),
+            _ => Err(refused(Kind::Denied, "it has another secret, cannot read its secret file, or is no master")),
         }
     }
 
@@ -100,7 +100,8 @@ impl Founding {
     }
 
     fn reply(&self, peer: PeerId, &Question { role, ref proofs }: &Question, link: Option<Arc<Link>>) -> Reply {
-        let (own, secrets) = (self.net.local_peer(), self.options.secrets().unwrap_or_default());
+        let own = self.net.local_peer();
+        let secrets = self.admitting_secrets();
         let check =
             |proof: &ByteArray<32>| secrets.iter().find_map(|secret| secret.countersign(role, proof, &peer, &own));
         let Some(signature) = proofs.iter().take(MAX_SECRETS).find_map(check) else { return Reply::Denied };

@@ -94,13 +94,27 @@ impl Secret {
         let lines = text.split(['\n', '\r']).map(str::trim).zip(1..);
         let secrets: Vec<Secret> = lines
             .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
-            .map(|(line, number)| line.parse().map_err(|why| format!("line {number} {why}")))
+            .flat_map(|(line, number)| split_joined(line).into_iter().map(move |text| (text, number)))
+            .map(|(text, number)| text.parse().map_err(|why| format!("line {number} {why}")))
             .collect::<Result<_, _>>()?;
         match secrets.len() {
             ..=MAX_SECRETS => Ok(secrets),
             _ => Err(format!("it has more than {MAX_SECRETS} secrets; delete the old ones")),
         }
     }
+}
+
+/// The secrets of a line: appending to a file without a final line break leaves two on one.
+fn split_joined(mut line: &str) -> Vec<&str> {
+    let prefixes = Role::ALL.map(|role| format!("{PREFIX}{role}_"));
+    let mut texts = Vec::new();
+    while let Some(start @ 1..) = prefixes.iter().filter_map(|prefix| line.rfind(prefix.as_str())).max() {
+        texts.push(&line[start..]);
+        line = line[..start].trim_end();
+    }
+    texts.push(line);
+    texts.reverse();
+    texts
 }
 
 impl FromStr for Secret {

@@ -88,13 +88,19 @@ impl ClusterTokens {
         if let Some(token) = fresh(&self.replica.borrow()) {
             return Ok(token);
         }
+
+        // Before the comparison, during which the node may join.
+        let is_first = self.first.as_ref().is_some_and(|first| first.sha256 == *hash);
+        let awaits_cluster = is_first && self.cluster.check_member().is_err();
         self.refresh().await;
+
         let replica = self.replica.borrow();
-        replica.tokens.get(hash).cloned().ok_or(if replica.has_failed {
-            Refusal::Unverified
-        } else {
-            Refusal::InvalidToken
-        })
+        match replica.tokens.get(hash) {
+            Some(token) => Ok(token.clone()),
+            None if awaits_cluster => Err(Refusal::NotJoined),
+            None if replica.has_failed => Err(Refusal::Unverified),
+            None => Err(Refusal::InvalidToken),
+        }
     }
 
     /// All tokens; without a leader, those of the last copy.

@@ -22,6 +22,8 @@ pub(super) enum Refusal {
     InvalidToken,
     #[error("this node does not know the token, and reaches no leader to ask; try again, or use a token of this node")]
     Unverified,
+    #[error("this node has not joined its cluster, which must confirm the token; see the node's log, and try again")]
+    NotJoined,
     #[error("{path} needs the scope {needed}, which the token '{token}' lacks")]
     Scope { path: &'static str, needed: String, token: String },
     #[error("this token may make {0} requests a second; try again in a second")]
@@ -35,7 +37,7 @@ impl Refusal {
         match self {
             Refusal::WebPage(_) | Refusal::Scope { .. } => (StatusCode::FORBIDDEN, Kind::Denied),
             Refusal::NoToken | Refusal::InvalidToken => (StatusCode::UNAUTHORIZED, Kind::Denied),
-            Refusal::Unverified => (StatusCode::SERVICE_UNAVAILABLE, Kind::Offline),
+            Refusal::Unverified | Refusal::NotJoined => (StatusCode::SERVICE_UNAVAILABLE, Kind::Offline),
             Refusal::Rate(_) => (StatusCode::TOO_MANY_REQUESTS, Kind::Busy),
             Refusal::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, Kind::Invalid),
         }
@@ -58,7 +60,7 @@ impl IntoResponse for Refusal {
                     headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
                 }
             }
-            Refusal::Rate(_) | Refusal::Unverified => {
+            Refusal::Rate(_) | Refusal::Unverified | Refusal::NotJoined => {
                 drop(headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1")))
             }
             _ => {}

@@ -66,3 +66,39 @@ fn secrets_are_rotated_without_a_restart_and_members_stay() {
     all[1] = Process::spawn(&mut site.command(1, "new-worker", &["daemon"]));
     one_cluster(&all);
 }
+
+#[test]
+fn a_master_reports_a_damaged_file_and_takes_a_secret_appended_without_a_line_break() {
+    let site = Site::new(1);
+    let master = site.start(0, "master");
+    master.ready();
+    let old = fs::read_to_string(site.path("master")).unwrap();
+    let new = site.secret("new", &[]);
+
+    fs::write(site.path("joined"), format!("{}{new}", old.trim())).unwrap();
+    assert_eq!(site.secret("split", &["--role", "master", "--from", "joined"]), format!("{old}{new}"));
+
+    fs::write(site.path("master"), &old[..40]).unwrap();
+    let worker = site.start(1, "worker");
+    master.logs("line 1 is cut off");
+    worker.waits("cannot read its secret file");
+
+    fs::rename(site.path("joined"), site.path("master")).unwrap();
+    worker.ready();
+}
+
+#[test]
+fn a_master_that_has_not_joined_does_not_call_the_first_token_wrong() {
+    let site = Site::new(3);
+    let new_token = || stdout(binary().args(["auth", "secret"]).output().unwrap());
+    let first = new_token();
+    fs::write(site.path("api-token"), &first).unwrap();
+    let mut command = site.command(0, "master", &["master"]);
+    let master = Process::spawn(command.env("IPFS_KIT_API_FIRST_TOKEN_FILE", site.path("api-token")));
+    let api = eventually("the API listens", || fs::read_to_string(master.repo.join("api")).ok());
+
+    for (token, expected) in [(first, "503 - Service Unavailable: this node has not joined"), (new_token(), "401")] {
+        let said = stderr(binary().env("IPFS_KIT_API_TOKEN", token).args(["--api-url", &api, "id"]).output().unwrap());
+        assert!(said.contains(expected), "{said}");
+    }
+}
