@@ -25,7 +25,7 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::Subcommand;
 
-use crate::work;
+use crate::{config::variables, work};
 
 use args::Cli;
 // Nearly every command imports these, from here.
@@ -97,6 +97,9 @@ pub fn main() -> ExitCode {
     };
     let context = Context::new(cli.common);
     start_log(&cli.command, &context);
+    for name in variables::unknown() {
+        context.note(&format!("warning: {}", variables::describe_unknown(&name)));
+    }
     let outcome = runtime.block_on(cli.command.run(&context));
     match &outcome {
         Err(Failure::Stopped) => runtime.shutdown_timeout(CLEANUP_LIMIT),

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::output::{Context, Failure, waiting::Watch};
 use crate::{
-    config::repo,
+    config::{repo, service},
     http::{
         Client, ClientError,
         access::{read_token, redact},
@@ -53,13 +53,17 @@ impl NodeAccess {
     }
 }
 
+/// The address of `--api-url` or its variable.
+pub fn named_api(context: &Context) -> Option<String> {
+    let named = context.common.api_url.clone();
+    named.or_else(|| std::env::var(repo::API_VARIABLE).ok().filter(|url| !url.is_empty()))
+}
+
 /// Finds a daemon, or opens the repo in this process.
 pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> {
     // Reports wrong settings first.
     context.settings()?;
-    let named = context.common.api_url.clone();
-    let named = named.or_else(|| std::env::var(repo::API_VARIABLE).ok().filter(|url| !url.is_empty()));
-    if let Some(url) = named {
+    if let Some(url) = named_api(context) {
         let client = with_credentials(Client::connect(&url)?, context)?;
         tracing::info!(%url, "using the node of --api-url or its variable");
         return Ok(NodeAccess::remote(client, context));
@@ -68,6 +72,12 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
     if let Some(client) = daemon_on(&folder).await? {
         tracing::info!(repo = %folder.display(), "using the daemon of the repo");
         return Ok(NodeAccess::remote(client, context));
+    }
+    if need == Need::Daemon && folder == Path::new(service::REPO) {
+        return Err(Failure::new("the service is not running: start it with 'sudo systemctl start ipfs-kit'"));
+    }
+    if need == Need::Daemon || !folder.is_dir() {
+        context.note_service();
     }
     if need == Need::Daemon {
         return Err(Failure::new(format!(

@@ -1,12 +1,17 @@
 //! Changes a settings file atomically.
 
 use std::{
-    fs::{self, File},
+    fs::{self, File, Metadata, Permissions},
     io::{self, Write},
+    os::unix::fs::{MetadataExt, PermissionsExt, fchown},
     path::{Path, PathBuf},
 };
 
-use super::{ConfigError, settings::Search};
+use super::{
+    ConfigError, service,
+    settings::{SYSTEM_FOLDER, Search},
+};
+use crate::store::owner::repo_owner;
 
 impl Search {
     /// Replaces the text of the settings file by what `edit` makes of it; returns the file and its new text. It blocks.
@@ -18,7 +23,7 @@ impl Search {
         let path = self.target()?.ok_or_else(|| ConfigError::Setting { reason: nowhere.into() })?;
         // A symbolic link stays; its target is changed.
         let path = path.canonicalize().unwrap_or(path);
-        let failed = |error: io::Error| ConfigError::File { file: path.clone(), reason: error.to_string() };
+        let failed = |error: io::Error| ConfigError::File { file: path.clone(), reason: with_advice(&path, &error) };
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         if !folder.exists() {
             let remedy = "make a repo with 'ipfs-kit init', or name another file with --config";
@@ -42,12 +47,50 @@ impl Search {
     }
 }
 
-/// A new file is readable by its owner only; an existing one keeps its mode.
+fn with_advice(path: &Path, error: &io::Error) -> String {
+    let is_denied = matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem);
+    if is_denied && path.starts_with(SYSTEM_FOLDER) && !rustix::process::geteuid().is_root() {
+        return format!("{}; change it as root, with 'sudo ipfs-kit config set'", error.kind());
+    }
+    error.to_string()
+}
+
+/// Gives `new` the owner, group and mode of the file that it replaces.
+fn keep_access(new: &File, old: &Metadata) -> io::Result<()> {
+    // Only root can give a file away. Without that, the former owner reads it by its group or as anyone does.
+    let has_owner = new.metadata()?.uid() == old.uid() || fchown(new, Some(old.uid()), None).is_ok();
+    let has_group = fchown(new, None, Some(old.gid())).is_ok();
+    let read_bits = if has_group { 0o044 } else { 0o004 };
+    if !has_owner && old.mode() & read_bits == 0 {
+        return Err(io::Error::other(format!("it belongs to user {}; change it as that user", old.uid())));
+    }
+    new.set_permissions(old.permissions())
+}
+
+/// Lets the daemon read a file that root creates in its repo or in the system-wide folder.
+pub(crate) fn share_with_daemon(new: &File, folder: &Path) -> io::Result<()> {
+    if new.metadata()?.uid() != 0 {
+        return Ok(());
+    }
+    if let Some(owner) = repo_owner(folder).filter(|owner| *owner != 0) {
+        return fchown(new, Some(owner), None);
+    }
+    if folder == Path::new(SYSTEM_FOLDER)
+        && let Ok(home) = fs::metadata(service::HOME)
+    {
+        fchown(new, None, Some(home.gid()))?;
+        new.set_permissions(Permissions::from_mode(0o640))?;
+    }
+    Ok(())
+}
+
+/// A new file is private; an existing one keeps its readers.
 fn replace(folder: &Path, path: &Path, text: &str) -> io::Result<()> {
     let mut new = tempfile::Builder::new().prefix(".ipfs-kit-").suffix(".part").tempfile_in(folder)?;
     new.write_all(text.as_bytes())?;
-    if let Ok(old) = fs::metadata(path) {
-        new.as_file().set_permissions(old.permissions())?;
+    match fs::metadata(path) {
+        Ok(old) => keep_access(new.as_file(), &old)?,
+        Err(_) => share_with_daemon(new.as_file(), folder)?,
     }
     new.as_file().sync_all()?;
     new.persist(path)?;

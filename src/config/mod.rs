@@ -18,6 +18,7 @@ pub(crate) mod gateway;
 mod handler_tables;
 pub mod keys;
 pub(crate) mod kubo;
+pub(crate) mod launch;
 mod membership;
 mod names;
 mod origin;
@@ -25,12 +26,14 @@ mod pins;
 mod plugins;
 pub mod repo;
 mod retrieval;
+pub(crate) mod service;
 mod serving;
 pub mod settings;
 mod task_programs;
 mod tiers;
 mod tree;
 pub mod value;
+pub(crate) mod variables;
 
 use std::{
     ffi::OsString,
@@ -42,6 +45,7 @@ use std::{
 pub(crate) use access::AccessOptions;
 pub use cluster_keys::{LIVE, cluster_keys};
 pub use error::ConfigError;
+pub(crate) use file::share_with_daemon;
 pub(crate) use handler_tables::HandlerTable;
 pub(crate) use membership::RoleChoice;
 pub(crate) use pins::PinOptions;

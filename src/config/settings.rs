@@ -66,6 +66,17 @@ impl Search {
         out
     }
 
+    /// The first candidate that exists.
+    pub(crate) fn first_existing(&self) -> Option<PathBuf> {
+        self.candidates().into_iter().find(|path| path.exists())
+    }
+
+    /// Whether `path` is in a working or home folder that cannot be entered, as `sudo -u` leaves them.
+    fn is_out_of_reach(&self, path: &Path) -> bool {
+        let is_required = [self.repo.as_deref(), Some(self.system.as_path())].contains(&path.parent());
+        !is_required && path.symlink_metadata().is_err_and(|e| e.kind() == std::io::ErrorKind::PermissionDenied)
+    }
+
     /// Finds and reads the settings file; `None` if there is none. `passed` gets the reasons for skipped files.
     fn find(&self, passed: &mut Vec<ConfigError>) -> Result<Option<(PathBuf, String)>, ConfigError> {
         let here: Vec<PathBuf> = HERE.iter().map(|name| self.here.join(name)).collect();
@@ -74,6 +85,7 @@ impl Search {
             let file = match std::fs::File::open(&path) {
                 Ok(file) => file,
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound && self.named.is_none() => continue,
+                Err(_) if self.named.is_none() && self.is_out_of_reach(&path) => continue,
                 Err(e) => return Err(failed(e.to_string())),
             };
             if self.named.is_none() && here.contains(&path) && !trusted(&file) {

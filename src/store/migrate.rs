@@ -71,6 +71,7 @@ fn migrate(dir: &Path, steps: &[Step], to: Option<u32>) -> Result<Migration, Sto
     if !dir.join(VERSION_FILE).exists() {
         return Err(layout(dir, "there is no repo in it; make one with 'ipfs-kit init'".into()));
     }
+    super::owner::check_owner(dir)?;
     let _lock = Lock::take(dir)?;
     run(dir, steps, to)
 }

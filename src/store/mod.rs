@@ -16,6 +16,7 @@ mod frames;
 pub mod keys;
 pub mod kv;
 mod migrate;
+pub(crate) mod owner;
 pub mod pins;
 mod remove_tree;
 pub mod repo;

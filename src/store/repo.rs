@@ -16,6 +16,7 @@ use super::{
     files::{Lock, check_name, make_dir, read_small, write_atomic},
     kv::{RedbKv, SledKv, WriteBehind},
     migrate,
+    owner::check_owner,
     verify::names,
     wal::WeakWal,
 };
@@ -156,6 +157,7 @@ impl Repo {
     pub fn init_as(dir: &Path, key: &Keypair) -> Result<InitReport, StoreError> {
         let io = StoreError::io("making the repo");
         if read_small(&dir.join(VERSION_FILE)).map_err(&io)?.is_none() && !dir.join("datastore_spec").exists() {
+            check_owner(dir)?;
             make_dir(dir).map_err(&io)?;
             let _lock = Lock::take(dir)?;
             if read_key(dir)?.is_none() {
@@ -357,6 +359,7 @@ fn prepare(dir: &Path) -> Result<(Lock, Keypair, [u8; 16], bool), StoreError> {
     if dir.join("datastore_spec").exists() {
         return Err(layout(dir, "it is a Kubo repo; choose another folder with --repo".into()));
     }
+    check_owner(dir)?;
     make_dir(dir).map_err(&io)?;
     let lock = Lock::take(dir)?;
     let created = read_small(&dir.join(VERSION_FILE)).map_err(&io)?.is_none();

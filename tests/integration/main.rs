@@ -49,6 +49,7 @@ mod retrieval;
 mod rolling;
 mod rpc;
 mod s3_server;
+mod service;
 mod serving;
 mod several;
 mod stalls;

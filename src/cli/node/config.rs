@@ -14,13 +14,16 @@ use super::config_kubo::{self, KuboArgs};
 use crate::{
     cli::{
         Context, Failure, json_help,
-        output::part_file::{PRIVATE, PartFile},
+        output::part_file::{PRIVATE, PartFile, folder_of},
+        reach,
     },
     config::{
         Config, ConfigError, Settings,
         keys::{self, KEYS, Key},
+        launch::Launch,
         repo::api_file,
         settings::{self, Origin},
+        share_with_daemon, variables,
     },
 };
 
@@ -28,7 +31,8 @@ use crate::{
 ///
 /// A flag overrides the environment variable, which overrides the settings file, which overrides the default. The file
 /// is the first of ./ipfs_config.yaml, ./ipfs_config.json, config.yaml and config.json in the repo, in ~/.ipfs_kit and
-/// in /etc/ipfs_kit; --config FILE names another. Restart a running daemon to apply changes.
+/// in /etc/ipfs_kit; --config FILE names another. Once a daemon has run on the repo, these commands use its file,
+/// variables and flags. Restart a running daemon to apply changes.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit config show                              every setting, its value and where that comes from
@@ -161,13 +165,26 @@ struct CheckOutput {
 }
 
 pub async fn run(args: ConfigArgs, context: &Context) -> Result<(), Failure> {
-    let Some(command) = args.command else { return config_kubo::run(args.kubo, context).await };
+    let is_remote = reach::named_api(context).is_some();
+    if is_remote && args.command.is_none() {
+        return config_kubo::run(args.kubo, context).await;
+    }
+
+    let of_daemon = &context.of_daemon()?;
+    let Some(command) = args.command else { return config_kubo::run(args.kubo, of_daemon).await };
+    if context.common.config.is_none() {
+        of_daemon.note_service();
+        if is_remote {
+            context.note("note: this command uses the settings of the local repo, and does not call --api-url");
+        }
+    }
+
     match command {
-        ConfigCommand::Get { key } => get(&key, context),
-        ConfigCommand::Set { key, value } => set(&key, &value, context),
-        ConfigCommand::Show {} => show(context),
+        ConfigCommand::Get { key } => get(&key, of_daemon),
+        ConfigCommand::Set { key, value } => set(&key, &value, of_daemon),
+        ConfigCommand::Show {} => show(of_daemon),
         ConfigCommand::Save { file } => save(&file, context),
-        ConfigCommand::Check {} => check(context),
+        ConfigCommand::Check {} => check(of_daemon),
     }
 }
 
@@ -183,9 +200,31 @@ fn effective(context: &Context) -> Result<(&Settings, Config), Failure> {
 fn get(name: &str, context: &Context) -> Result<(), Failure> {
     let key = find(name)?;
     let (settings, config) = effective(context)?;
+    if context.launch().is_some() {
+        note_override(&settings.origin(key), context);
+    }
     let origin = settings.origin(key).to_string();
     let output = GetOutput { key: key.name, value: json_of(settings.value(key, &config)), origin };
     context.show(&output, || key.format(settings.value(key, &config)))
+}
+
+/// Says so if a value does not come from the file.
+fn note_override(origin: &Origin, context: &Context) {
+    let note = match (origin, context.launch()) {
+        (Origin::Variable(name), Some(launch))
+            if variables::get(name).is_some_and(|own| launch.variables.get(*name) != Some(&own)) =>
+        {
+            format!("{origin} is set and overrides the file, but the daemon was not started with this value")
+        }
+        (Origin::Variable(_), None) => format!("{origin} is set and overrides the file"),
+        (Origin::Flag("--timeout"), _) if context.common.timeout.is_some() => return,
+        (Origin::Flag("--role"), _) if context.common.role.is_some() => return,
+        (Origin::Variable(_) | Origin::Flag(_), Some(_)) => {
+            format!("the daemon was started with {origin}, which overrides the file")
+        }
+        _ => return,
+    };
+    context.note(&format!("note: {note}"));
 }
 
 fn json_of(value: crate::config::value::Value) -> Value {
@@ -243,7 +282,11 @@ fn save(path: &Path, context: &Context) -> Result<(), Failure> {
         )),
         _ => Failure::new(format!("the settings file {}: {e}", path.display())),
     };
-    let write = |new: PartFile| new.file().write_all(text.as_bytes()).and_then(|()| new.commit(false));
+    let write = |new: PartFile| {
+        new.file().write_all(text.as_bytes())?;
+        share_with_daemon(new.file(), folder_of(path))?;
+        new.commit(false)
+    };
     PartFile::new(path, PRIVATE).and_then(write).map_err(failed)?;
     let output = SaveOutput { file: path.display().to_string(), settings: saved };
     context.show(&output, || match output.settings.is_empty() {
@@ -253,6 +296,11 @@ fn save(path: &Path, context: &Context) -> Result<(), Failure> {
 }
 
 fn check(context: &Context) -> Result<(), Failure> {
+    let unknown = context.launch().into_iter().flat_map(|launch| &launch.unknown_variables);
+    for name in unknown.filter(|name| variables::get(name).is_none()) {
+        context.note(&format!("warning: in the daemon's environment, {}", variables::describe_unknown(name)));
+    }
+
     let mut errors: Vec<ConfigError> = Vec::new();
     let mut file: Option<PathBuf> = None;
     match context.settings() {
@@ -278,8 +326,32 @@ fn check(context: &Context) -> Result<(), Failure> {
     }
 }
 
+/// Fails if the daemon would ignore the change. A file that `--config` names is changed regardless.
+fn check_effect(key: &Key, value: &str, context: &Context) -> Result<(), Failure> {
+    let Some(launch) = context.launch().filter(|_| context.common.config.is_none()) else { return Ok(()) };
+    let file = context.search().target()?.unwrap_or_default();
+    if file == Path::new("/dev/null") {
+        return Err(Failure::new(
+            "the daemon was started with --config /dev/null and reads no file; name one with --config",
+        ));
+    }
+
+    match launch.variables.get(key.variable) {
+        Some(overriding) if key.shape.read(overriding) != key.shape.read(value) => Err(Failure::new(format!(
+            "the daemon was started with ${0}, which overrides {1} in {2}. Change that variable where the daemon is \
+             started, or add '--config {2}' to change the file regardless",
+            key.variable,
+            key.name,
+            file.display()
+        ))),
+        _ => Ok(()),
+    }
+}
+
 fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
     let key = find(name)?;
+    check_effect(key, value, context)?;
+
     let (path, edited) = context.search().change(|path, text| settings::set(path, text, key, value))?;
     let settings = Settings::read(&path, &edited)?;
     let now = settings.config(context.repo().unwrap_or_default());
@@ -290,11 +362,18 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
     if let Err(error) = now {
         context.note(&format!("note: {error}"));
     }
-    // A variable may override the file, and a running daemon has read its settings already.
-    let all = Settings::load(&context.search(), &|name| std::env::var(name).ok());
-    if let Ok(Origin::Variable(name)) = all.map(|all| all.origin(key)) {
-        context.note(&format!("note: ${name} is set and overrides the file"));
+
+    if let Ok(all) = context.load_settings() {
+        note_override(&all.origin(key), context);
     }
+
+    let launch = context.repo().and_then(|repo| Launch::load(&repo)).ok().flatten();
+    if let Some(launch) = launch.filter(|launch| context.launch().is_none() && !launch.reads(&path)) {
+        let read = launch.file().map_or("no file".to_owned(), |file| file.display().to_string());
+        context.note(&format!("note: the daemon of this repo does not read this file; it reads {read}"));
+        return Ok(());
+    }
+
     let is_reloaded = key.name.starts_with("tasks.") && !matches!(key.name, "tasks.parallel" | "tasks.labels");
     if !is_reloaded && context.repo().is_ok_and(|repo| api_file(&repo).exists()) {
         context.note("note: restart the running daemon to apply it");

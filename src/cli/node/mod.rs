@@ -83,9 +83,10 @@ pub enum Command {
 
 pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
     match command {
-        Command::Init(args) => init::run(args, context).await,
-        Command::Daemon(args) => daemon::run(*args, context).await,
-        Command::Role(command) => daemon::roles::run(command, context).await,
+        Command::Init(args) => init::run(args, &context.standalone()).await,
+        Command::Daemon(args) if args.status => status::show(context).await,
+        Command::Daemon(args) => daemon::run(*args, &context.standalone()).await,
+        Command::Role(command) => daemon::roles::run(command, &context.standalone()).await,
         Command::Status(args) => status::run(args, context).await,
         Command::Ui(_) => ui::run(context).await,
         Command::Shutdown(_) => status::shutdown(context).await,

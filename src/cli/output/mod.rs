@@ -5,6 +5,7 @@ pub mod part_file;
 pub mod printable;
 pub mod progress;
 pub mod shape;
+mod sources;
 pub mod waiting;
 
 use std::{
@@ -21,15 +22,11 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Serialize;
 use tracing_subscriber::EnvFilter;
 
-use self::shape::Table;
+use self::{shape::Table, sources::Sources};
 use super::args::{Common, Format};
 use crate::{
     base::{HasKind, cid},
-    config::{
-        Config, ConfigError, DEFAULT_TIMEOUT, Settings, repo,
-        settings::{SYSTEM_FOLDER, Search},
-        value::Value,
-    },
+    config::{Config, ConfigError, DEFAULT_TIMEOUT, Settings},
     dag::cids::CidText,
     http::client::Reply,
 };
@@ -76,54 +73,29 @@ impl<E: HasKind> From<E> for Failure {
 pub struct Context {
     /// The global options.
     pub common: Common,
+    sources: Sources,
     settings: OnceLock<Result<Settings, ConfigError>>,
 }
 
 impl Context {
     /// The context of a command with these global options.
     pub fn new(common: Common) -> Self {
-        Context { common, settings: OnceLock::new() }
+        Context { common, sources: Sources::Discovered, settings: OnceLock::new() }
     }
 
     /// The same context with other settings.
     pub fn with_settings(&self, settings: Settings) -> Self {
-        Context { common: self.common.clone(), settings: OnceLock::from(Ok(settings)) }
-    }
-
-    /// Where settings files are looked for.
-    pub fn search(&self) -> Search {
-        Search {
-            named: self.common.config.clone().filter(|path| !path.as_os_str().is_empty()),
-            here: ".".into(),
-            repo: self.repo().ok(),
-            home: std::env::var_os("HOME").filter(|home| !home.is_empty()).map(PathBuf::from),
-            system: SYSTEM_FOLDER.into(),
-        }
+        Context { common: self.common.clone(), sources: self.sources.clone(), settings: OnceLock::from(Ok(settings)) }
     }
 
     /// The settings from the file, the environment and the global options; read once.
     pub fn settings(&self) -> Result<&Settings, ConfigError> {
-        let load = || {
-            let mut settings = Settings::load(&self.search(), &|name| std::env::var(name).ok())?;
-            if let Some(limit) = self.common.timeout {
-                settings.flag("timeouts.api", "--timeout", Value::Time(limit));
-            }
-            if let Some(role) = self.common.role {
-                settings.flag("role", "--role", Value::Text(role.to_string()));
-            }
-            Ok(settings)
-        };
-        self.settings.get_or_init(load).as_ref().map_err(Clone::clone)
+        self.settings.get_or_init(|| self.load_settings()).as_ref().map_err(Clone::clone)
     }
 
     /// The settings of the repo.
     pub fn config(&self) -> Result<Config, ConfigError> {
         self.settings()?.config(self.repo()?)
-    }
-
-    /// The repo's folder.
-    pub fn repo(&self) -> Result<std::path::PathBuf, ConfigError> {
-        repo::folder(self.common.repo.clone(), std::env::var_os(repo::REPO_VARIABLE), std::env::var_os("HOME"))
     }
 
     /// The time limit: the flag's, else the settings'; `None` for 0. [`Context::settings`] reports wrong settings.

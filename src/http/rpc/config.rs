@@ -11,8 +11,10 @@ use crate::{
     config::{
         ConfigError, Settings, keys,
         kubo::{self, Change},
+        launch::Launch,
         settings::Origin,
         value::Value as Setting,
+        variables,
     },
     http::{HttpError, Route, Scope, params::Params},
     node::Node,
@@ -40,7 +42,11 @@ pub struct ConfigField {
 }
 
 fn load(node: &Node) -> Result<Settings, ConfigError> {
-    Settings::load(&node.settings_search(), &|name| std::env::var(name).ok())
+    // A command that has opened the repo lacks the variables of the stopped daemon.
+    let search = node.settings_search();
+    let launch = Launch::load(node.repo().dir()).ok().flatten();
+    let launch = launch.filter(|launch| node.online().is_err() && launch.file() == search.first_existing());
+    Settings::load(&search, &|name| variables::get(name).or_else(|| launch.as_ref()?.variables.get(name).cloned()))
 }
 
 fn document(node: &Node) -> Result<Value, HttpError> {

@@ -19,7 +19,7 @@ const MONITORED: [(&str, &str); 5] = [
     ("IPFS_KIT_MONITOR_ADDRESS", "127.0.0.1:0"),
     ("IPFS_KIT_LOGGING_FILE", "daemon.log"),
     ("IPFS_KIT_LOGGING_FORMAT", "json"),
-    ("IPFS_KIT_LOGGING_LEVEL", "info"),
+    ("IPFS_KIT_LOG", "info"),
 ];
 
 fn probe(daemon: &Daemon, request: &str) -> (u16, String) {

@@ -3,6 +3,7 @@
 mod api;
 mod args;
 mod joining;
+mod launch;
 mod log;
 mod log_file;
 mod membership;
@@ -97,6 +98,7 @@ async fn become_ready(
     serving: &Arc<Serving>,
     context: &Context,
 ) -> Result<(), Failure> {
+    launch::record(args, node.config(), context)?;
     let api = Api::bind(node, context).await?;
     supervision::listen(node, serving).await?;
     let gateway = context.settings()?.gateway(node.config(), args.gateway.as_deref())?;

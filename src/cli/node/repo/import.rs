@@ -108,6 +108,10 @@ struct SkippedItem {
 pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     let from = source(&args)?;
     let repo = context.repo()?;
+    if args.with_keys {
+        // This process writes the keys, also beside a running daemon.
+        crate::store::owner::check_owner(&repo)?;
+    }
     if args.with_identity {
         init_identity(&identity(&from)?, &repo)?;
     }

@@ -1,0 +1,134 @@
+//! Which repo and which settings a command uses: those that it names, else those of the daemon or the service.
+
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+};
+
+use super::Context;
+use crate::config::{
+    ConfigError, Settings,
+    launch::Launch,
+    repo, service,
+    settings::{SYSTEM_FOLDER, Search},
+    value::Value,
+};
+
+/// Where a command's settings come from.
+#[derive(Clone)]
+pub(super) enum Sources {
+    /// Its own options and environment only.
+    Own,
+    /// Also the service's repo and the daemon's file, where it has none of its own.
+    Discovered,
+    /// The daemon's file, variables and flags.
+    Daemon(Box<Launch>, Search),
+}
+
+impl Context {
+    /// The context of a command that sets up a node, and so must not depend on an earlier daemon or the service.
+    pub fn standalone(&self) -> Context {
+        Context { sources: Sources::Own, ..Context::new(self.common.clone()) }
+    }
+
+    /// The context with the settings that the repo's daemon reads, unless `--config` names another file.
+    pub fn of_daemon(&self) -> Result<Context, ConfigError> {
+        let mut context = Context::new(self.common.clone());
+        let own = self.own_search();
+
+        // The service can be configured before its first start.
+        if self.may_use_service() && Path::new(service::FILE).exists() && own.first_existing().is_none() {
+            context.common.repo = Some(service::REPO.into());
+        }
+        let Ok(repo) = context.repo() else { return Ok(context) };
+
+        if let Some(named) = &own.named {
+            if let Some(launch) = Launch::load(&repo).ok().flatten().filter(|launch| launch.reads(named)) {
+                context.sources = Sources::Daemon(Box::new(launch), own);
+            }
+        } else if let Some(launch) = Launch::load(&repo)? {
+            let search = launch.search()?;
+            if let Some(unread) = own.first_existing().filter(|file| !launch.reads(file)) {
+                self.note(&format!("note: the daemon does not read {}; --config selects that file", unread.display()));
+            }
+            context.sources = Sources::Daemon(Box::new(launch), search);
+        }
+        Ok(context)
+    }
+
+    /// The daemon whose settings [`Context::of_daemon`] has taken.
+    pub(crate) fn launch(&self) -> Option<&Launch> {
+        match &self.sources {
+            Sources::Daemon(launch, _) => Some(launch),
+            Sources::Own | Sources::Discovered => None,
+        }
+    }
+
+    /// The repo's folder.
+    pub fn repo(&self) -> Result<PathBuf, ConfigError> {
+        if service::has_run() && self.may_use_service() { Ok(service::REPO.into()) } else { self.own_repo() }
+    }
+
+    fn own_repo(&self) -> Result<PathBuf, ConfigError> {
+        repo::folder(self.common.repo.clone(), std::env::var_os(repo::REPO_VARIABLE), std::env::var_os("HOME"))
+    }
+
+    fn names_repo(&self) -> bool {
+        repo::folder(self.common.repo.clone(), std::env::var_os(repo::REPO_VARIABLE), None).is_ok()
+    }
+
+    fn may_use_service(&self) -> bool {
+        !matches!(self.sources, Sources::Own)
+            && !self.names_repo()
+            && service::replaces(self.own_repo().ok().as_deref())
+    }
+
+    /// Names the service, if there is one and this command uses another repo by default.
+    pub fn note_service(&self) {
+        if service::has_run() && !self.names_repo() && !self.repo().is_ok_and(|repo| repo == Path::new(service::REPO)) {
+            self.note(&format!("note: for this machine's service, use 'sudo ipfs-kit --repo {} …'", service::REPO));
+        }
+    }
+
+    /// Where settings files are looked for.
+    pub fn search(&self) -> Search {
+        let own = self.own_search();
+        match &self.sources {
+            Sources::Daemon(_, search) => search.clone(),
+            Sources::Discovered if own.named.is_none() => Search { named: daemon_file(&own), ..own },
+            Sources::Discovered | Sources::Own => own,
+        }
+    }
+
+    fn own_search(&self) -> Search {
+        Search {
+            named: self.common.config.clone().filter(|path| !path.as_os_str().is_empty()),
+            here: ".".into(),
+            repo: self.repo().ok(),
+            home: std::env::var_os("HOME").filter(|home| !home.is_empty()).map(PathBuf::from),
+            system: SYSTEM_FOLDER.into(),
+        }
+    }
+
+    /// Reads the settings from the file, the environment and the global options.
+    pub fn load_settings(&self) -> Result<Settings, ConfigError> {
+        let mut settings = match self.launch() {
+            Some(launch) => launch.settings(&self.search())?,
+            None => Settings::load(&self.search(), &|name| std::env::var(name).ok())?,
+        };
+        if let Some(limit) = self.common.timeout {
+            settings.flag("timeouts.api", "--timeout", Value::Time(limit));
+        }
+        if let Some(role) = self.common.role {
+            settings.flag("role", "--role", Value::Text(role.to_string()));
+        }
+        Ok(settings)
+    }
+}
+
+/// The daemon's `--config` file, if it is readable and the working folder has no settings file.
+fn daemon_file(own: &Search) -> Option<PathBuf> {
+    let file = Launch::load(own.repo.as_ref()?).ok()??.search().ok()?.named?;
+    let has_own = own.first_existing().is_some_and(|found| found.parent() == Some(own.here.as_path()));
+    (!has_own && file.is_file() && File::open(&file).is_ok()).then_some(file)
+}

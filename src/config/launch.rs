@@ -1,0 +1,169 @@
+//! Where the last daemon of a repo took its settings from, so that commands read and change the same ones.
+//!
+//! A daemon writes this record once it has locked its repo, and never takes settings from it.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    ConfigError, Settings,
+    keys::{self, KEYS},
+    service,
+    settings::{DEBUG_VARIABLE, Origin, SYSTEM_FOLDER, Search},
+    variables,
+};
+use crate::store::{owner::repo_owner, write_atomic};
+
+const FILE: &str = "launch.json";
+
+/// The sources of a daemon's settings. All paths are absolute.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Launch {
+    /// Tells the repo from a copy, whose commands must not change the settings of the original.
+    repo: PathBuf,
+    /// The file of `--config`.
+    named: Option<PathBuf>,
+    working_folder: PathBuf,
+    home: Option<PathBuf>,
+    /// The variables that set a setting.
+    pub variables: BTreeMap<String, String>,
+    /// Without their values, which may be secrets.
+    pub unknown_variables: Vec<String>,
+    flags: Vec<Flag>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Flag {
+    name: String,
+    setting: String,
+    value: String,
+}
+
+impl Launch {
+    /// The record of this process.
+    pub fn current(repo: &Path, search: &Search, settings: &Settings) -> io::Result<Launch> {
+        let names = KEYS.iter().map(|key| key.variable).chain([DEBUG_VARIABLE]);
+        let variables = names.filter_map(|name| Some((name.to_owned(), variables::get(name)?)));
+
+        let flags = settings.chosen.iter().filter_map(|(index, value, origin)| {
+            let Origin::Flag(name) = *origin else { return None };
+            let setting = KEYS[*index].name;
+            // The defaults of a role have such an origin too, but yield to the file.
+            let is_default = matches!(name, "--role" | "master") && setting != "role";
+            (!is_default).then(|| Flag { name: name.into(), setting: setting.into(), value: value.to_string() })
+        });
+
+        let repo = repo.canonicalize()?;
+        Ok(Launch {
+            named: search.named.as_ref().map(std::path::absolute).transpose()?,
+            working_folder: std::env::current_dir().unwrap_or_else(|_| repo.clone()),
+            home: search.home.as_ref().map(std::path::absolute).transpose()?,
+            variables: variables.collect(),
+            unknown_variables: variables::unknown(),
+            flags: flags.collect(),
+            repo,
+        })
+    }
+
+    pub fn save(&self) -> io::Result<()> {
+        write_atomic(&self.repo.join(FILE), &serde_json::to_vec_pretty(self)?)
+    }
+
+    /// The record of `repo`; `None` if no daemon has run at this path.
+    pub fn load(repo: &Path) -> Result<Option<Launch>, ConfigError> {
+        let path = repo.join(FILE);
+        let read = || -> io::Result<Launch> { Ok(serde_json::from_slice(&fs::read(&path)?)?) };
+        match read() {
+            Ok(launch) if repo.canonicalize().is_ok_and(|repo| repo == launch.repo) => Ok(Some(launch)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(ConfigError::Setting {
+                reason: format!(
+                    "cannot read {}, which says where the daemon's settings are: {error}; name their file with --config",
+                    path.display()
+                ),
+            }),
+            _ => Ok(Launch::of_service(repo)),
+        }
+    }
+
+    /// The unit's sources, for a service that this release has not started yet.
+    fn of_service(repo: &Path) -> Option<Launch> {
+        let (name, value) = service::VARIABLE;
+        (repo == Path::new(service::REPO) && Path::new(service::FILE).exists()).then(|| Launch {
+            repo: repo.into(),
+            named: Some(service::FILE.into()),
+            variables: [(name.to_owned(), value.to_owned())].into(),
+            ..Launch::default()
+        })
+    }
+
+    fn recorded_search(&self) -> Search {
+        Search {
+            named: self.named.clone(),
+            here: self.working_folder.clone(),
+            repo: Some(self.repo.clone()),
+            home: self.home.clone(),
+            system: SYSTEM_FOLDER.into(),
+        }
+    }
+
+    /// The file that the daemon reads, if there is one.
+    pub fn file(&self) -> Option<PathBuf> {
+        self.named.clone().or_else(|| self.recorded_search().first_existing())
+    }
+
+    /// Whether the daemon reads the file at `path`.
+    pub fn reads(&self, path: &Path) -> bool {
+        let own = self.file().and_then(|file| file.canonicalize().ok());
+        own.is_some() && own == path.canonicalize().ok()
+    }
+
+    /// The search that finds the daemon's file from this process.
+    pub fn search(&self) -> Result<Search, ConfigError> {
+        let search = self.recorded_search();
+        let Some(file) = self.file().filter(|file| file != Path::new("/dev/null")) else { return Ok(search) };
+        let unusable = |why: &str| ConfigError::Setting {
+            reason: format!("the daemon's settings are in {}, {why}; name a file with --config", file.display()),
+        };
+
+        // A path such as /dev/stdin means another file in each process.
+        let is_descriptor = ["/dev/stdin", "/dev/fd", "/proc"].iter().any(|prefix| file.starts_with(prefix));
+        let found = file.metadata().map_err(|error| unusable(&format!("which cannot be read: {error}")))?;
+        if is_descriptor || !found.is_file() {
+            return Err(unusable("which is no ordinary file"));
+        }
+
+        let user = rustix::process::geteuid().as_raw();
+        let Some(owner) = repo_owner(&self.repo).filter(|owner| *owner != user) else { return Ok(search) };
+
+        // The repo's owner writes the record, and must not be able to point root at any file.
+        let is_expected = file.parent() == Some(Path::new(SYSTEM_FOLDER))
+            || file.canonicalize().is_ok_and(|real| real.starts_with(&self.repo));
+        if found.uid() != owner && !is_expected {
+            return Err(unusable(&format!("which is neither in {SYSTEM_FOLDER} nor a file of the repo's owner")));
+        }
+        Ok(Search { named: Some(file), ..search })
+    }
+
+    /// The settings that the daemon gets when it is started in the same way again, plus this process's variables.
+    pub fn settings(&self, search: &Search) -> Result<Settings, ConfigError> {
+        let variable = |name: &str| variables::get(name).or_else(|| self.variables.get(name).cloned());
+        let mut settings = Settings::load(search, &variable)?;
+
+        for flag in &self.flags {
+            // Another release may have written the record.
+            let Some(key) = keys::find(&flag.setting) else { continue };
+            let Ok(value) = key.shape.read(&flag.value) else { continue };
+            // `Origin` needs a static name, and only short commands get here.
+            settings.flag(key.name, flag.name.clone().leak(), value);
+        }
+        settings.apply_preset()?;
+        Ok(settings)
+    }
+}

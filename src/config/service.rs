@@ -1,0 +1,20 @@
+//! Finds the service of `deploy/systemd/ipfs-kit.service` on this machine.
+
+use std::path::Path;
+
+pub(crate) use crate::store::owner::{SERVICE_HOME as HOME, SERVICE_REPO as REPO};
+
+/// The settings file that the unit names.
+pub(crate) const FILE: &str = "/etc/ipfs_kit/daemon.yaml";
+/// The setting that the unit overrides.
+pub(super) const VARIABLE: (&str, &str) = ("IPFS_KIT_API_AUTH", "required");
+
+/// Whether the service was ever started: systemd makes its home folder then.
+pub(crate) fn has_run() -> bool {
+    Path::new(HOME).is_dir()
+}
+
+/// Whether commands use the service's repo in place of `default_repo`. Only root can enter it.
+pub(crate) fn replaces(default_repo: Option<&Path>) -> bool {
+    rustix::process::geteuid().is_root() && !default_repo.is_some_and(Path::exists)
+}

@@ -1,0 +1,39 @@
+//! Keeps root from writing into the repo of another user, whose daemon could not open the new files.
+
+use std::{os::unix::fs::MetadataExt, path::Path};
+
+use super::{
+    StoreError,
+    repo::{KEY_FILE, layout},
+};
+
+/// The home folder of the user of `deploy/systemd/ipfs-kit.service`.
+pub(crate) const SERVICE_HOME: &str = "/var/lib/ipfs-kit";
+/// The repo of that service.
+pub(crate) const SERVICE_REPO: &str = "/var/lib/ipfs-kit/.ipfs_kit";
+
+/// The user who made the repo. The folder does not tell: root in a container may use a folder of the host's user.
+pub(crate) fn repo_owner(dir: &Path) -> Option<u32> {
+    let owner = |path: &Path| path.metadata().ok().map(|found| found.uid());
+    let is_service = dir == Path::new(SERVICE_REPO);
+    owner(&dir.join(KEY_FILE)).or_else(|| owner(Path::new(SERVICE_HOME)).filter(|_| is_service))
+}
+
+/// Fails if this process is root's and the repo is another user's.
+pub(crate) fn check_owner(dir: &Path) -> Result<(), StoreError> {
+    let is_root = rustix::process::geteuid().is_root();
+    let Some(owner) = repo_owner(dir).filter(|owner| is_root && *owner != 0) else { return Ok(()) };
+
+    // Some file systems give root's files to another user: NFS with root_squash, or FAT.
+    let probe = tempfile::tempfile_in(dir).and_then(|file| file.metadata());
+    if probe.is_ok_and(|new| new.uid() == owner) {
+        return Ok(());
+    }
+
+    let command = match dir == Path::new(SERVICE_REPO) {
+        true => "sudo -Hu ipfs-kit ipfs-kit".to_owned(),
+        false => format!("sudo -u '#{owner}' ipfs-kit --repo {}", dir.display()),
+    };
+    let reason = format!("it belongs to user {owner}, who could not open files that root writes there");
+    Err(layout(dir, format!("{reason}. Run this command as that user: {command} …")))
+}
