@@ -19,6 +19,7 @@ pub mod ids;
 pub(crate) mod ipns;
 pub(crate) mod latencies;
 pub mod pace;
+pub(crate) mod platform;
 pub mod random;
 pub mod role;
 pub mod tasks;

@@ -76,7 +76,7 @@ pub fn span(ms: u64) -> String {
 
 /// Time since boot, including suspend: leases also expire while the machine sleeps.
 pub fn since_boot() -> Duration {
-    let t = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+    let t = rustix::time::clock_gettime(super::platform::BOOT_CLOCK);
     Duration::new(t.tv_sec.max(0) as u64, t.tv_nsec.clamp(0, 999_999_999) as u32)
 }
 

@@ -472,7 +472,7 @@ impl Drop for TreeWriter {
 /// Sets the recorded mode and time. Drops setuid and setgid, which would let untrusted content choose a program's user.
 fn set_attributes(file: impl AsFd, attributes: &Attributes) -> Result<(), Errno> {
     if let Some(mode) = attributes.mode.filter(|mode| mode & 0o7777 != 0) {
-        rfs::fchmod(&file, Mode::from_raw_mode(mode & 0o777))?;
+        rfs::fchmod(&file, Mode::from_raw_mode((mode & 0o777) as rfs::RawMode))?;
     }
     attributes.mtime.map_or(Ok(()), |mtime| rfs::futimens(&file, &timestamps(mtime)))
 }

@@ -3,14 +3,13 @@
 use std::{
     fs::{self, File, Permissions},
     io,
-    os::{
-        fd::AsRawFd,
-        unix::fs::{FileTypeExt, PermissionsExt},
-    },
+    os::unix::fs::{FileTypeExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
 use tokio::net::{UnixListener, UnixStream};
+
+use crate::base::platform;
 
 /// The most bytes of a path in a socket address, on any system.
 const MAX_PATH_BYTES: usize = 103;
@@ -25,9 +24,9 @@ impl ShortPath {
     /// On Linux, a long path is reached through a descriptor of its folder.
     pub fn of(path: &Path) -> io::Result<ShortPath> {
         match (path.parent(), path.file_name()) {
-            (Some(folder), Some(name)) if cfg!(target_os = "linux") && path.as_os_str().len() > MAX_PATH_BYTES => {
+            (Some(folder), Some(name)) if path.as_os_str().len() > MAX_PATH_BYTES => {
                 let folder = File::open(folder)?;
-                let path = Path::new("/proc/self/fd").join(folder.as_raw_fd().to_string()).join(name);
+                let path = platform::short_path(&folder)?.join(name);
                 Ok(ShortPath { path, _folder: Some(folder) })
             }
             _ => Ok(ShortPath { path: path.to_owned(), _folder: None }),

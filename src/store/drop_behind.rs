@@ -5,7 +5,7 @@
 
 use std::{fs::File, num::NonZeroU64};
 
-use rustix::fs::{Advice, fadvise};
+use crate::base::platform;
 
 /// So many bytes of a download stay cached, so that smaller ones are read back from memory.
 const KEPT_BYTES: u64 = 64 << 20;
@@ -26,7 +26,7 @@ impl DropBehind {
     /// Notes `bytes` that end at offset `end` of the file. It starts writes to the disk, but does not wait for them.
     pub(crate) fn wrote(&mut self, file: &File, end: u64, bytes: u64) {
         if let Some((from, length)) = self.advance(end, bytes) {
-            let _ = fadvise(file, from, Some(length), Advice::DontNeed);
+            platform::drop_cached(file, from, Some(length));
         }
     }
 

@@ -7,9 +7,10 @@ use std::{
     path::Path,
 };
 
-use rustix::fs::{Advice, FlockOperation, fadvise, flock, fstatvfs};
+use rustix::fs::{FlockOperation, flock, fstatvfs};
 
 use super::StoreError;
+use crate::base::platform;
 
 /// Most bytes read from a small file (keys, ids, versions).
 const MAX_SMALL_BYTES: u64 = 64 * 1024;
@@ -60,7 +61,7 @@ pub(crate) fn read_small(path: &Path) -> io::Result<Option<Vec<u8>>> {
 /// Drops a file's clean pages from the page cache: after a failed sync they may differ from the disk. Dirty pages stay,
 /// and the next sync reports their errors.
 pub(crate) fn drop_page_cache(file: &File) {
-    let _ = fadvise(file, 0, None, Advice::DontNeed);
+    platform::drop_cached(file, 0, None);
 }
 
 /// Disk space that blocks leave free, in bytes: a full disk must not stop pins, logs and the next start.

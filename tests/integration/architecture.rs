@@ -186,6 +186,27 @@ fn only_the_command_line_prints() {
     check(wrong);
 }
 
+/// Such a read compiles for macOS, and finds nothing there.
+#[test]
+fn only_the_platform_module_reads_proc() {
+    // Programs of tasks are refused on macOS.
+    let exempt = ["src/base/platform/linux/", "src/work/process/"];
+
+    let mut wrong = Vec::new();
+    for file in sources().iter().filter(|file| !exempt.iter().any(|folder| file.path.starts_with(folder))) {
+        for (number, line) in file.product.lines().enumerate() {
+            if ["\"/proc/", "\"/proc\"", "\"/sys/"].iter().any(|path| line.contains(path)) {
+                wrong.push(format!(
+                    "{}:{}: reads a file that only Linux has; use base::platform",
+                    file.path,
+                    number + 1
+                ));
+            }
+        }
+    }
+    check(wrong);
+}
+
 /// A `parse()` whose type is inferred escapes this check; `limits` finds those that a route reaches.
 #[test]
 fn ids_are_decoded_within_a_limit() {

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+use rustix::process::{Pid, getppid};
 
-use crate::cli::Failure;
+use crate::{base::platform, cli::Failure};
 
 /// Prefix of a demo's folder; no other folder is ever removed.
 const DEMO_PREFIX: &str = "ipfs-kit-demo-";
@@ -15,10 +15,9 @@ pub struct ThrowAway {
 }
 
 impl ThrowAway {
-    /// Asks the kernel for SIGTERM when the parent process dies. `parent` must be its ID, and `repo` the daemon's repo.
+    /// Asks for SIGTERM when the parent process dies. `parent` must be its ID, and `repo` the daemon's repo.
     pub fn follow(parent: u32, repo: &Path) -> Result<Self, Failure> {
-        set_parent_process_death_signal(Some(Signal::TERM))
-            .map_err(|e| Failure::new(format!("cannot watch the parent process: {e}")))?;
+        platform::terminate_with_parent().map_err(|e| Failure::new(format!("cannot watch the parent process: {e}")))?;
         let parent = i32::try_from(parent).ok().and_then(Pid::from_raw);
         // If the parent died before the line above, there is no signal.
         match parent {

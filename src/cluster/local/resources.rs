@@ -8,11 +8,13 @@ use std::{
 };
 
 use super::cgroup;
+use crate::base::platform;
 use crate::cluster::model::resources::Resources;
 use crate::store::Repo;
 
-static GROUPS: LazyLock<Vec<PathBuf>> =
-    LazyLock::new(|| cgroup::groups(&read("/proc/self/cgroup".as_ref()), &read("/proc/self/mountinfo".as_ref())));
+static GROUPS: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
+    platform::control_groups().map(|(groups, mounts)| cgroup::groups(&groups, &mounts)).unwrap_or_default()
+});
 
 fn read(path: &Path) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
@@ -22,20 +24,14 @@ fn read(path: &Path) -> String {
 pub(crate) fn measure(repo: &Path, tasks: u32) -> Resources {
     let disk = rustix::fs::statvfs(repo).map(|disk| (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize));
     let (disk_free, disk_total) = disk.unwrap_or_default();
-    let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let bytes = |name: &str| {
-        let line = memory.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        line.and_then(|line| line.trim().split(' ').next()?.parse::<u64>().ok()).unwrap_or_default() * 1024
-    };
-    let (memory_total, memory_free) = cgroup::limit(&GROUPS, &read, (bytes("MemTotal"), bytes("MemAvailable")));
-    let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    let load: f64 = load.split(' ').next().and_then(|load| load.parse().ok()).unwrap_or_default();
+    let memory = platform::memory();
+    let (memory_total, memory_free) = cgroup::limit(&GROUPS, &read, (memory.total, memory.available));
     Resources {
         disk_free,
         disk_total,
         memory_free,
         memory_total,
-        load_percent: (load * 100.0) as u32,
+        load_percent: (platform::load() * 100.0) as u32,
         // It follows CPU quotas and CPU sets.
         cores: available_parallelism().map_or(1, |cores| cores.get() as u32),
         tasks,

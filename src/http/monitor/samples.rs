@@ -17,7 +17,7 @@ pub(super) fn text(node: &Node, serving: Option<&Serving>, is_ready: bool) -> St
     let gauge = |value: u64| ConstGauge::new(value as i64);
     let mut all = Registry::default();
     all.register("process_cpu_seconds", "Processor time", ConstCounter::new(process::cpu_seconds()));
-    if let Some(bytes) = process::resident_bytes() {
+    if let Some(bytes) = crate::base::platform::resident_bytes() {
         all.register("process_resident_memory_bytes", "Resident memory", gauge(bytes));
     }
     let own = all.sub_registry_with_prefix("ipfs_kit");

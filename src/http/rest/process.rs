@@ -141,7 +141,7 @@ async fn performance(Daemon { serving, .. }: Daemon) -> Json<Performance> {
     Json(Performance {
         uptime: serving.uptime().as_secs(),
         cpu_seconds: cpu_seconds(),
-        memory_bytes: resident_bytes(),
+        memory_bytes: crate::base::platform::resident_bytes(),
         requests: serving.statistics(),
         workers: Concurrency {
             api_workers: serving.worker_count(),
@@ -156,11 +156,6 @@ async fn performance(Daemon { serving, .. }: Daemon) -> Json<Performance> {
 pub(in crate::http) fn cpu_seconds() -> f64 {
     let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9
-}
-
-pub(in crate::http) fn resident_bytes() -> Option<u64> {
-    let pages: u64 = std::fs::read_to_string("/proc/self/statm").ok()?.split(' ').nth(1)?.parse().ok()?;
-    Some(pages * rustix::param::page_size() as u64)
 }
 
 async fn shutdown(daemon: Daemon) -> Response {

@@ -10,7 +10,7 @@ use std::{
 use libp2p::multiaddr::Protocol;
 use tokio::{net::UdpSocket, sync::mpsc};
 
-use crate::base::{Multiaddr, random};
+use crate::base::{Multiaddr, platform, random};
 
 /// The port on which routers answer.
 const PORT: u16 = 5351;
@@ -47,18 +47,6 @@ fn port_of(address: &Multiaddr) -> Option<(Transport, u16)> {
         (Protocol::Ip4(_), Protocol::Udp(port)) => Some((Transport::Udp, port)),
         _ => None,
     }
-}
-
-/// The router of the IPv4 default route, from the text of `/proc/net/route`.
-fn router(routes: &str) -> Option<Ipv4Addr> {
-    let gateway = |line: &str| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let [_, "00000000", gateway, ..] = fields[..] else { return None };
-        // In the byte order of the machine.
-        let ip = u32::from_str_radix(gateway, 16).ok().map(|raw| Ipv4Addr::from(raw.to_ne_bytes()))?;
-        (!ip.is_unspecified()).then_some(ip)
-    };
-    routes.lines().skip(1).find_map(gateway)
 }
 
 /// A PCP request to map a port.
@@ -145,9 +133,8 @@ fn external_address(listen: &Multiaddr, external: SocketAddr) -> Multiaddr {
 pub(in crate::net) async fn run(listen_addrs: impl Fn() -> Vec<Multiaddr>, opened: mpsc::Sender<Multiaddr>) {
     loop {
         let listen = listen_addrs();
-        let routes = tokio::fs::read_to_string("/proc/net/route").await.unwrap_or_default();
         let mut renewals = Vec::new();
-        if let Some(router) = router(&routes).filter(|ip| ip.is_private() || ip.is_link_local()) {
+        if let Some(router) = platform::default_router().await.filter(|ip| ip.is_private() || ip.is_link_local()) {
             let mut asked = Vec::new();
             for address in &listen {
                 let Some(port) = port_of(address).filter(|port| !asked.contains(port)) else { continue };
@@ -188,16 +175,6 @@ pub(in crate::net) fn fuzz(answer: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_router_is_that_of_the_default_route() {
-        let routes = |gateway: [u8; 4]| {
-            let gateway = u32::from_ne_bytes(gateway);
-            format!("Iface\tDestination\tGateway\neth0\t0000A8C0\t00000000\t1\neth0\t00000000\t{gateway:08X}\t3\n")
-        };
-        assert_eq!(router(&routes([192, 168, 0, 1])), Some([192, 168, 0, 1].into()));
-        assert_eq!((router(&routes([0; 4])), router("")), (None, None));
-    }
 
     /// A router on loopback that speaks both protocols, or the older one only, which answers PCP with a refusal.
     async fn mock(pcp: bool) -> SocketAddr {

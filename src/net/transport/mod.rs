@@ -101,9 +101,8 @@ fn tcp() -> Map<tcp::tokio::Transport, fn(TcpStream, ConnectedPoint) -> TcpStrea
 /// Makes the kernel end a connection whose data is not acknowledged for ten seconds, as QUIC does. Its own limit is a quarter
 /// of an hour, with pauses that double: a peer with a new address, or after an outage, would stay out of reach.
 fn limit_retransmissions(socket: TcpStream, _: ConnectedPoint) -> TcpStream {
-    #[cfg(target_os = "linux")]
-    if let Err(error) = socket2::SockRef::from(&socket.0).set_tcp_user_timeout(Some(std::time::Duration::from_secs(10)))
-    {
+    let timeout = std::time::Duration::from_secs(10);
+    if let Err(error) = crate::base::platform::limit_retransmissions((&socket.0).into(), timeout) {
         tracing::debug!(%error, "a connection has no limit for its retransmissions");
     }
     socket

@@ -3,7 +3,7 @@
 use std::{
     collections::HashSet,
     fs::{File, OpenOptions},
-    io::{self, IoSliceMut},
+    io,
     num::NonZeroUsize,
     path::{Path, PathBuf},
     sync::{
@@ -14,7 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use lru::LruCache;
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::io::Errno;
 use tokio::sync::{Notify, broadcast, mpsc};
 
 use super::{
@@ -29,7 +29,7 @@ use super::{
     writer::KeyedBlock,
 };
 use crate::{
-    base::{Cid, Codec, cid::Multihash},
+    base::{Cid, Codec, cid::Multihash, platform},
     store::{StoreError, cache::Cache, files::Lock},
 };
 
@@ -290,7 +290,7 @@ impl Core {
             return Ok(false);
         }
         let len = buffer.len();
-        match preadv2(file, &mut [IoSliceMut::new(buffer)], at, ReadWriteFlags::NOWAIT) {
+        match platform::read_cached(file, buffer, at) {
             Ok(n) => Ok(n == len),
             Err(Errno::AGAIN | Errno::INTR) => Ok(false),
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {

@@ -20,6 +20,7 @@ use super::{
     folder,
     supervisor::{End, Job},
 };
+use crate::base::platform;
 
 /// The first argument of a launcher; the second is its [`Job`] in JSON.
 pub const ARGUMENT: &str = "launch-task";
@@ -102,7 +103,7 @@ pub fn command(job: &Job, file: Option<&Path>) -> Command {
     let own = std::env::var(ENVIRONMENT).ok().and_then(|text| serde_json::from_str(&text).ok());
     let own: BTreeMap<String, String> = own.unwrap_or_default();
     // The allocator has disabled them when this process started, and programs inherit that.
-    let _ = rustix::thread::disable_transparent_huge_pages(false);
+    platform::allow_huge_pages();
     let mut command = Command::new(&job.command[0]);
     // A process group of its own: scripts end their children by `kill 0`.
     command.args(arguments).env_remove(ENVIRONMENT).envs(own).stdin(Stdio::null()).process_group(0);

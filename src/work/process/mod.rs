@@ -10,7 +10,6 @@ mod launcher;
 mod printed;
 mod sandbox;
 mod supervisor;
-mod syscalls;
 mod version;
 
 use std::{
@@ -41,6 +40,7 @@ pub(super) use self::{
 };
 use super::{TaskContext, TaskHandler, TaskResult, WorkError};
 use crate::{
+    base::platform,
     cluster::{
         BoxFuture,
         model::handlers::{PROGRAM, SENT_KIND},
@@ -148,8 +148,9 @@ impl ProcessHandler {
         self.sandbox().map(drop)
     }
 
-    /// Its sandbox, if it has one, or why that cannot be enforced. It blocks.
+    /// Its sandbox, if it has one, or why that or its limits cannot be enforced. It blocks.
     fn sandbox(&self) -> Result<Option<Sandbox>, String> {
+        platform::check_supervision()?;
         if !self.table.sandbox {
             return Ok(None);
         }

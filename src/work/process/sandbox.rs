@@ -1,19 +1,14 @@
-//! The sandbox of a task's program. Landlock limits its files and signals; [seccomp](super::syscalls) denies the rest.
+//! The sandbox of a task's program: the paths that it may use. [`platform`] enforces it.
 
 use std::{
     error::Error,
     path::{Path, PathBuf},
 };
 
-use landlock::{
-    ABI, Access, AccessFs, CompatLevel, Compatible, Ruleset, RulesetAttr, RulesetCreated, RulesetCreatedAttr, Scope,
-    path_beneath_rules,
-};
-use rustix::thread::{CapabilitySet, CapabilitySets, set_capabilities};
 use serde::{Deserialize, Serialize};
 
-/// The first version of Landlock that confines signals.
-const LANDLOCK: ABI = ABI::V6;
+use crate::base::platform;
+
 /// Programs and libraries are in these folders of each prefix. Other folders there may have settings or a repo.
 const PREFIXES: [&str; 3] = ["/", "/usr", "/usr/local"];
 const FOLDERS: [&str; 5] = ["bin", "sbin", "lib", "lib64", "libexec"];
@@ -46,18 +41,6 @@ pub struct Sandbox {
     pub write: Vec<PathBuf>,
 }
 
-fn ruleset() -> Result<RulesetCreated, String> {
-    let create = || {
-        let strict = Ruleset::default().set_compatibility(CompatLevel::HardRequirement);
-        strict.handle_access(AccessFs::from_all(LANDLOCK))?.scope(Scope::from_all(LANDLOCK))?.create()
-    };
-    create().map_err(|_| {
-        "this kernel cannot enforce the sandbox, which needs Linux 6.12 or later with Landlock enabled \
-         (see /sys/kernel/security/lsm)"
-            .into()
-    })
-}
-
 impl Sandbox {
     fn readable(&self) -> impl Iterator<Item = PathBuf> {
         let programs = PREFIXES.into_iter().flat_map(|prefix| FOLDERS.map(|folder| Path::new(prefix).join(folder)));
@@ -66,7 +49,7 @@ impl Sandbox {
 
     /// Fails if the kernel cannot enforce it, or if it would show one of the paths `private`. It blocks.
     pub fn check(&self, private: &[PathBuf]) -> Result<(), String> {
-        ruleset()?;
+        platform::check_sandbox()?;
         let private: Vec<PathBuf> = private.iter().filter_map(|path| path.canonicalize().ok()).collect();
         for open in self.readable().chain(self.write.clone()).filter_map(|path| path.canonicalize().ok()) {
             if let Some(inside) = private.iter().find(|path| path.starts_with(&open)) {
@@ -80,13 +63,6 @@ impl Sandbox {
     /// Confines this thread and the processes that it starts, for good.
     pub fn enter(&self) -> Result<(), Box<dyn Error>> {
         let writable = DEVICES.iter().chain(&["."]).map(PathBuf::from).chain(self.write.clone());
-        // This also sets no_new_privs, so that no program regains capabilities.
-        ruleset()?
-            .add_rules(path_beneath_rules(self.readable(), AccessFs::from_read(LANDLOCK)))?
-            .add_rules(path_beneath_rules(writable, AccessFs::from_all(LANDLOCK)))?
-            .restrict_self()?;
-        let none = CapabilitySet::empty();
-        set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
-        super::syscalls::restrict().map_err(|error| format!("the sandbox needs seccomp: {error}").into())
+        platform::enter_sandbox(self.readable(), writable)
     }
 }

@@ -16,7 +16,7 @@ use std::{
 
 use rustix::{
     io::Errno,
-    process::{Pid, Resource, Rlimit, WaitOptions, getpid, set_child_subreaper, setrlimit, wait},
+    process::{Pid, Resource, Rlimit, WaitOptions, setrlimit, wait},
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -33,6 +33,7 @@ use super::{
     printed::Writer,
     sandbox::Sandbox,
 };
+use crate::base::platform;
 
 /// The first argument of a supervisor; the second is its [`Job`] in JSON.
 pub const ARGUMENT: &str = "supervise-task";
@@ -131,7 +132,7 @@ pub fn run_if_asked() -> Option<ExitCode> {
 
 /// Runs the program; `None` when the attempt was cancelled. Afterwards none of its processes is left.
 async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
-    set_child_subreaper(Some(getpid()))?;
+    platform::adopt_orphans()?;
     // Programs can run without it.
     let _ = std::fs::write("/proc/self/comm", NAME);
     // A crash must not fill the disk.

@@ -2,7 +2,7 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::config::Config;
+use crate::{base::platform, config::Config};
 
 /// Enough for the highest `swarm.connections`, which a cluster can set while the daemon runs. Not the hard limit, which may be a
 /// billion: the programs of tasks inherit it, and some close every possible descriptor.
@@ -13,7 +13,7 @@ const RESERVE: u64 = 512;
 /// Raises the soft limit as far as the hard one allows; warns if that is too low for the settings.
 pub fn raise_limit(config: &Config) {
     let Rlimit { current: Some(soft), maximum } = getrlimit(Resource::Nofile) else { return };
-    let wanted = maximum.map_or(WANTED, |hard| hard.min(WANTED));
+    let wanted = [maximum, platform::MAX_OPEN_FILES].into_iter().flatten().fold(WANTED, u64::min);
     let raised = soft < wanted && setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }).is_ok();
     let limit = if raised { wanted } else { soft };
     let needed = u64::from(config.limits.connections) + RESERVE;

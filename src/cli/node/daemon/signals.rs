@@ -2,7 +2,7 @@
 
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cli::Failure;
+use crate::{base::platform, cli::Failure};
 
 /// The signals that stop a process: SIGINT, SIGTERM and SIGHUP.
 pub(in crate::cli) struct Stop {
@@ -18,7 +18,7 @@ impl Stop {
         Ok(Stop {
             signals: [listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?],
             // A handler would replace the ignored state that nohup set.
-            hangup: if ignores_hangup() { None } else { Some(listen(SignalKind::hangup())?) },
+            hangup: if platform::ignores_hangup() { None } else { Some(listen(SignalKind::hangup())?) },
         })
     }
 
@@ -33,12 +33,4 @@ impl Stop {
         };
         tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {}, _ = hangup => {} }
     }
-}
-
-/// Whether this process ignores SIGHUP.
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
-    ignored & 1 << (SignalKind::hangup().as_raw_value() - 1) != 0
 }

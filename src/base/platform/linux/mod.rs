@@ -1,0 +1,139 @@
+//! Linux: its own system calls, and the files of `/proc`.
+
+mod sandbox;
+mod syscalls;
+
+use std::{
+    fs::{self, File},
+    io::{self, IoSliceMut},
+    net::Ipv4Addr,
+    num::NonZeroU64,
+    os::fd::AsRawFd,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use rustix::{
+    fs::{Advice, fadvise},
+    io::{ReadWriteFlags, preadv2},
+    process::{Signal, getpid, set_child_subreaper, set_parent_process_death_signal},
+    time::ClockId,
+};
+pub(crate) use sandbox::{check_sandbox, enter_sandbox};
+use socket2::SockRef;
+
+use super::Memory;
+
+/// The clock that counts from boot, also during suspend.
+pub(crate) const BOOT_CLOCK: ClockId = ClockId::Boottime;
+/// The highest soft limit of open files, if the system has one besides the hard limit.
+pub(crate) const MAX_OPEN_FILES: Option<u64> = None;
+
+/// Drops a file's clean pages from the page cache; without `length`, up to its end.
+pub(crate) fn drop_cached(file: &File, from: u64, length: Option<NonZeroU64>) {
+    let _ = fadvise(file, from, length, Advice::DontNeed);
+}
+
+/// Reads from the page cache only. Fails with `AGAIN` where it would wait for the disk.
+pub(crate) fn read_cached(file: &File, buffer: &mut [u8], at: u64) -> rustix::io::Result<usize> {
+    preadv2(file, &mut [IoSliceMut::new(buffer)], at, ReadWriteFlags::NOWAIT)
+}
+
+/// A short path to a folder, valid while it stays open.
+pub(crate) fn short_path(folder: &File) -> io::Result<PathBuf> {
+    Ok(Path::new("/proc/self/fd").join(folder.as_raw_fd().to_string()))
+}
+
+/// Makes the kernel end a TCP connection whose data is not acknowledged within `timeout`.
+pub(crate) fn limit_retransmissions(socket: SockRef<'_>, timeout: Duration) -> io::Result<()> {
+    socket.set_tcp_user_timeout(Some(timeout))
+}
+
+/// The router of the IPv4 default route.
+pub(crate) async fn default_router() -> Option<Ipv4Addr> {
+    router(&tokio::fs::read_to_string("/proc/net/route").await.ok()?)
+}
+
+fn router(routes: &str) -> Option<Ipv4Addr> {
+    let gateway = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let [_, "00000000", gateway, ..] = fields[..] else { return None };
+        // In the byte order of the machine.
+        let ip = u32::from_str_radix(gateway, 16).ok().map(|raw| Ipv4Addr::from(raw.to_ne_bytes()))?;
+        (!ip.is_unspecified()).then_some(ip)
+    };
+    routes.lines().skip(1).find_map(gateway)
+}
+
+/// The machine's memory; a figure that cannot be read is 0.
+pub(crate) fn memory() -> Memory {
+    let memory = read("/proc/meminfo");
+    let bytes = |name: &str| {
+        let line = memory.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        line.and_then(|line| line.trim().split(' ').next()?.parse::<u64>().ok()).unwrap_or_default() * 1024
+    };
+    Memory { total: bytes("MemTotal"), available: bytes("MemAvailable") }
+}
+
+/// The load average of the last minute, or 0 if it cannot be read.
+pub(crate) fn load() -> f64 {
+    read("/proc/loadavg").split(' ').next().and_then(|load| load.parse().ok()).unwrap_or_default()
+}
+
+/// The kernel's lists of this process's control groups and of its mounts, on a system with control groups.
+pub(crate) fn control_groups() -> Option<(String, String)> {
+    Some((read("/proc/self/cgroup"), read("/proc/self/mountinfo")))
+}
+
+/// The resident memory of this process.
+pub(crate) fn resident_bytes() -> Option<u64> {
+    let pages: u64 = read("/proc/self/statm").split(' ').nth(1)?.parse().ok()?;
+    Some(pages * rustix::param::page_size() as u64)
+}
+
+/// Whether this process ignores SIGHUP.
+pub(crate) fn ignores_hangup() -> bool {
+    let status = read("/proc/self/status");
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+    ignored & 1 << (Signal::HUP.as_raw() - 1) != 0
+}
+
+/// Asks for SIGTERM when the present parent of this process dies.
+pub(crate) fn terminate_with_parent() -> io::Result<()> {
+    Ok(set_parent_process_death_signal(Some(Signal::TERM))?)
+}
+
+/// Fails if this system cannot keep a task's program within its limits.
+pub(crate) fn check_supervision() -> Result<(), String> {
+    Ok(())
+}
+
+/// Makes this process the parent of its descendants that lose theirs.
+pub(crate) fn adopt_orphans() -> io::Result<()> {
+    Ok(set_child_subreaper(Some(getpid()))?)
+}
+
+/// Lets this process and its later children use transparent huge pages.
+pub(crate) fn allow_huge_pages() {
+    let _ = rustix::thread::disable_transparent_huge_pages(false);
+}
+
+fn read(path: &str) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_router_is_that_of_the_default_route() {
+        let routes = |gateway: [u8; 4]| {
+            let gateway = u32::from_ne_bytes(gateway);
+            format!("Iface\tDestination\tGateway\neth0\t0000A8C0\t00000000\t1\neth0\t00000000\t{gateway:08X}\t3\n")
+        };
+        assert_eq!(router(&routes([192, 168, 0, 1])), Some([192, 168, 0, 1].into()));
+        assert_eq!((router(&routes([0; 4])), router("")), (None, None));
+    }
+}

@@ -1,0 +1,116 @@
+//! macOS: figures come from `sysinfo`, and tasks run no programs.
+
+use std::{
+    error::Error, fs::File, io, net::Ipv4Addr, num::NonZeroU64, path::PathBuf, process::Command, thread, time::Duration,
+};
+
+use rustix::{
+    io::Errno,
+    process::{Signal, getpid, getppid, kill_process},
+    time::ClockId,
+};
+use socket2::SockRef;
+use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
+
+use super::Memory;
+
+/// Unlike that of Linux, it continues during sleep.
+pub(crate) const BOOT_CLOCK: ClockId = ClockId::Monotonic;
+/// `OPEN_MAX`: setrlimit(2) may refuse more, even without a hard limit.
+pub(crate) const MAX_OPEN_FILES: Option<u64> = Some(10_240);
+
+const NO_PROGRAMS: &str = "macOS cannot enforce the sandbox or the limits of a task's program; use a worker on Linux";
+const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// macOS has no `fadvise`, so the pages stay until the kernel evicts them.
+pub(crate) fn drop_cached(_file: &File, _from: u64, _length: Option<NonZeroU64>) {}
+
+pub(crate) fn read_cached(_file: &File, _buffer: &mut [u8], _at: u64) -> rustix::io::Result<usize> {
+    Err(Errno::NOSYS)
+}
+
+pub(crate) fn short_path(_folder: &File) -> io::Result<PathBuf> {
+    Err(io::Error::new(io::ErrorKind::InvalidInput, "the path is too long for a socket on macOS; use a shorter one"))
+}
+
+pub(crate) fn limit_retransmissions(_socket: SockRef<'_>, _timeout: Duration) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub(crate) async fn default_router() -> Option<Ipv4Addr> {
+    let route = tokio::process::Command::new("/sbin/route").args(["-n", "get", "default"]).output().await;
+    let route = route.inspect_err(|error| tracing::warn!(%error, "cannot run /sbin/route to find the router")).ok()?;
+
+    let text = String::from_utf8_lossy(&route.stdout);
+    text.lines().find_map(|line| line.trim().strip_prefix("gateway:")?.trim().parse().ok())
+}
+
+pub(crate) fn memory() -> Memory {
+    let Some(mut system) = measured(System::new()) else { return Memory { total: 0, available: 0 } };
+    system.refresh_memory();
+    Memory { total: system.total_memory(), available: system.available_memory() }
+}
+
+pub(crate) fn load() -> f64 {
+    measured(System::load_average()).map_or(0.0, |load| load.one)
+}
+
+pub(crate) fn control_groups() -> Option<(String, String)> {
+    None
+}
+
+pub(crate) fn resident_bytes() -> Option<u64> {
+    let own = measured(sysinfo::get_current_pid())?;
+    let memory = ProcessRefreshKind::nothing().with_memory();
+
+    let mut system = measured(System::new())?;
+    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[own]), false, memory);
+    Some(system.process(own)?.memory())
+}
+
+fn measured<T>(result: Result<T, sysinfo::Error>) -> Option<T> {
+    result.inspect_err(|error| tracing::warn!(%error, "cannot measure memory or load")).ok()
+}
+
+/// `sigaction` needs unsafe code. A child inherits an ignored signal, and so survives it.
+pub(crate) fn ignores_hangup() -> bool {
+    let child = Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).status();
+    let child = child.inspect_err(|error| tracing::warn!(%error, "cannot run /bin/sh to detect nohup"));
+    child.is_ok_and(|status| status.success())
+}
+
+pub(crate) fn terminate_with_parent() -> io::Result<()> {
+    let parent = getppid();
+    let watch = move || {
+        while getppid() == parent {
+            // Waiting with kqueue needs unsafe code.
+            #[allow(clippy::disallowed_methods)]
+            thread::sleep(PARENT_POLL_INTERVAL);
+        }
+        kill_process(getpid(), Signal::TERM)
+    };
+    thread::Builder::new().name("parent-watch".into()).spawn(watch).map(drop)
+}
+
+/// No process can adopt orphans here, so a program's children could outlive its attempt.
+pub(crate) fn check_supervision() -> Result<(), String> {
+    Err(NO_PROGRAMS.into())
+}
+
+pub(crate) fn adopt_orphans() -> io::Result<()> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, NO_PROGRAMS))
+}
+
+/// macOS has no transparent huge pages.
+pub(crate) fn allow_huge_pages() {}
+
+pub(crate) fn check_sandbox() -> Result<(), String> {
+    Err(NO_PROGRAMS.into())
+}
+
+pub(crate) fn enter_sandbox(
+    _readable: impl Iterator<Item = PathBuf>,
+    _writable: impl Iterator<Item = PathBuf>,
+) -> Result<(), Box<dyn Error>> {
+    Err(NO_PROGRAMS.into())
+}

@@ -1,0 +1,23 @@
+//! The calls that differ between Linux and macOS. Both modules have the same items, which `linux` documents.
+//!
+//! Outside this module only `work::process` reads `/proc`, after [`check_supervision`] has passed.
+//! `docs/guides/install.md` lists what macOS lacks.
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(target_os = "macos")]
+mod macos;
+
+#[cfg(target_os = "linux")]
+pub(crate) use linux::*;
+#[cfg(target_os = "macos")]
+pub(crate) use macos::*;
+
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
+compile_error!("ipfs-kit needs Linux or macOS; on Windows, use WSL2");
+
+/// The memory of the machine, in bytes.
+pub(crate) struct Memory {
+    pub total: u64,
+    pub available: u64,
+}
