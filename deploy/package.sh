@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Builds a tarball, a .deb and the context of the container image, for this machine's architecture.
-#   deploy/package.sh [FOLDER]    by default target/packages; IPFS_KIT_BIN names a binary that is built already
-# Needs binutils, and dpkg-dev for the .deb.
+# Builds a wheel, a tarball, a .deb and the context of the container image from one binary, for this machine's architecture.
+#   deploy/package.sh [FOLDER]    by default target/packages
+# IPFS_KIT_BIN names a binary that is built already. No wheel is made then, and the packages need that binary's glibc.
+# Needs binutils, dpkg-dev for the .deb, and what wheel/build.sh needs.
 set -euo pipefail
 umask 022
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -13,6 +14,22 @@ trap 'rm -rf "$WORK"' EXIT
 OPTIMISED_BYTES=90000000
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$ROOT" log -1 --format=%ct 2>/dev/null || date +%s)}
 export SOURCE_DATE_EPOCH
+
+# Compiles, and takes $BIN from the wheel.
+wheel() {
+  local file
+  "$ROOT/deploy/wheel/build.sh" "$WORK/wheel" >&2
+  file=$(basename "$WORK"/wheel/*.whl)
+  python3 -m zipfile -e "$WORK/wheel/$file" "$WORK/wheel"
+  install "$WORK"/wheel/*.data/scripts/ipfs-kit "$BIN"
+  mv "$WORK/wheel/$file" "$OUT"
+  echo "$OUT/$file"
+}
+
+# The newest version of glibc that the symbols of $BIN name; nothing for a static binary. Packed relocations came with 2.36.
+glibc_floor() {
+  LC_ALL=C readelf --version-info "$BIN" | sed -nE 's/GLIBC_ABI_DT_RELR/GLIBC_2.36/; s/.*Name: GLIBC_([0-9.]+) .*/\1/p' | sort -V | tail -n 1
+}
 
 # Lays out $PREFIX as /usr or /usr/local.
 lay_out() {
@@ -49,17 +66,21 @@ deb() {
   # dpkg-gencontrol takes the version from a changelog. In Debian's order a tilde marks a pre-release.
   printf 'ipfs-kit (%s) stable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- %s  %s\n' "${VERSION/-/\~}" \
     "$(sed -n 's/^Maintainer: //p' "$WORK/debian/control")" "$(date -Rud "@$SOURCE_DATE_EPOCH")" >"$WORK/debian/changelog"
-  (cd "$WORK" && dpkg-shlibdeps "$tree/usr/bin/ipfs-kit" && dpkg-gencontrol "-P$tree")
+  (cd "$WORK" && dpkg-shlibdeps "$tree/usr/bin/ipfs-kit")
+  # Its answer for glibc also depends on this machine's.
+  [ -z "$GLIBC" ] || sed -i "s/libc6 (>= [^)]*)/libc6 (>= $GLIBC)/" "$WORK/debian/substvars"
+  (cd "$WORK" && dpkg-gencontrol "-P$tree")
   dpkg-deb --root-owner-group "${DEB_COMPRESSION[@]}" --build "$tree" "$file" >/dev/null
   echo "$file"
 }
 
-[ -n "${IPFS_KIT_BIN:-}" ] || (cd "$ROOT" && cargo build --locked --profile dist --target-dir "$TARGET")
-BIN=${IPFS_KIT_BIN:-$TARGET/dist/ipfs-kit}
+mkdir -p "$OUT"
+BIN=${IPFS_KIT_BIN:-$WORK/ipfs-kit}
+[ -n "${IPFS_KIT_BIN:-}" ] || wheel
+GLIBC=$(glibc_floor)
 VERSION=$("$BIN" --version | cut -d' ' -f2)
 NAME=ipfs-kit-$VERSION-$(uname -m)-linux
 PREFIX=$WORK/$NAME
-mkdir -p "$OUT"
 lay_out
 GZIP_LEVEL=6 DEB_COMPRESSION=(-Zxz -z2)
 [ "$(stat -c %s "$PREFIX/bin/ipfs-kit")" -le $OPTIMISED_BYTES ] || GZIP_LEVEL=1 DEB_COMPRESSION=(-Zgzip -z1)
@@ -67,3 +88,4 @@ tarball
 if command -v dpkg-gencontrol >/dev/null; then deb; else echo "no .deb is built without dpkg-dev" >&2; fi
 "$ROOT/deploy/image/context.sh" "$PREFIX/bin/ipfs-kit" "$OUT/image"
 echo "$OUT/image"
+[ -z "$GLIBC" ] || echo "the packages need glibc $GLIBC or later" >&2

@@ -10,6 +10,12 @@ tarball_runs() {
     "$SCRATCH/local/bin/ipfs-kit" --version && man -M "$SCRATCH/local/share/man" ipfs-kit-auth-create | grep '^ *ipfs-kit auth create ci'
 }
 
+deb_names_its_glibc() {
+  local floor
+  floor=$(objdump -T "$BIN" | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -n 1)
+  dpkg-deb --field "$SCRATCH"/out/*.deb Depends | grep -F "libc6 (>= $floor)"
+}
+
 deb_works() {
   set -exo pipefail
   local layers=$SCRATCH/layers unit=/usr/lib/systemd/system/ipfs-kit.service folder words
@@ -52,6 +58,7 @@ export -f deb_works image_runs
 
 check "one command builds the packages" "$ROOT/deploy/package.sh" "$SCRATCH/out"
 check "the tarball has the binary and its manual" tarball_runs
+check "the .deb asks for the glibc of its binary" deb_names_its_glibc
 check "the .deb installs, runs its service's command and the demo" isolated deb_works
 check "the image builds, and runs without root" isolated image_runs
 verdict packages

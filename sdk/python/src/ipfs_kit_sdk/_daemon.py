@@ -9,6 +9,7 @@ import tempfile
 import threading
 import time
 import warnings
+from importlib import metadata
 from pathlib import Path
 
 import httpx
@@ -33,7 +34,7 @@ def locate(repo: Path, start: bool, settings: dict[str, str]) -> Address:
         return address
     if not start:
         raise OfflineError(f"no daemon runs on {repo}: start 'ipfs-kit daemon', or pass api_url")
-    program = shutil.which(os.environ.get("IPFS_KIT_BIN") or "ipfs-kit")
+    program = shutil.which(os.environ.get("IPFS_KIT_BIN") or _program_of_wheel() or "ipfs-kit")
     if not program:
         raise OfflineError(f"no daemon runs on {repo}, and the program ipfs-kit was not found: set PATH or IPFS_KIT_BIN, or pass api_url")
     with _starting.setdefault(os.getpid(), threading.Lock()):
@@ -43,6 +44,15 @@ def locate(repo: Path, start: bool, settings: dict[str, str]) -> Address:
 def warn_unused(settings: dict[str, str]) -> None:
     if settings:
         warnings.warn(f"the daemon runs already and keeps its settings; start it with {', '.join(settings)} to change them", stacklevel=2)
+
+
+def _program_of_wheel() -> str | None:
+    """The binary of the wheel ipfs-kit-bin, which is not on PATH in a venv that is not activated."""
+    try:
+        files = metadata.files("ipfs-kit-bin") or []
+    except metadata.PackageNotFoundError:
+        return None
+    return next((shutil.which(str(file.locate())) for file in files if file.name == "ipfs-kit"), None)
 
 
 def _find(repo: Path) -> Address | None:
