@@ -1,4 +1,4 @@
-# Runs README's tests and the linters for each change. release.yml calls it before it publishes.
+# Runs README's tests, the linters and a check for macOS for each change. release.yml calls it before it publishes.
 name: check
 
 on:
@@ -42,6 +42,21 @@ jobs:
         with:
           name: logs
           path: target/ci/*.log
+
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      - run: cargo check --locked
+      # macOS is untested, so a failure here does not hold up a release for Linux.
+      - name: Try the demo
+        run: cargo run --locked -- demo --exit
+        continue-on-error: true
+        timeout-minutes: 30
 
   scripts:
     runs-on: ubuntu-24.04

@@ -15,10 +15,9 @@ jobs:
   build:
     strategy:
       matrix:
-        # The oldest runners: the packages need a glibc at least as new as theirs.
         include:
-          - {arch: amd64, runner: ubuntu-22.04}
-          - {arch: arm64, runner: ubuntu-22.04-arm}
+          - {arch: amd64, runner: ubuntu-24.04}
+          - {arch: arm64, runner: ubuntu-24.04-arm}
     runs-on: ${{ matrix.runner }}
     env:
       ARCH: ${{ matrix.arch }}
@@ -29,12 +28,17 @@ jobs:
       - name: Compare the tag with the crate's version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: rustup toolchain install
-      - run: deploy/package.sh packages
+      - name: Build the packages, for glibc 2.28 whichever the runner has
+        run: deploy/package.sh packages
+      - name: Install the wheel, and start its daemon from the client
+        run: |
+          python3 -m venv "$RUNNER_TEMP/venv"
+          "$RUNNER_TEMP/venv/bin/pip" install packages/*.whl ./sdk/python
+          IPFS_KIT_PATH=$RUNNER_TEMP/repo "$RUNNER_TEMP/venv/bin/python" -c 'import ipfs_kit_sdk; print(ipfs_kit_sdk.IPFSClient().status())'
       - name: Install the .deb, and run the service and the demo
         run: |
           sudo apt-get install -y ./packages/*.deb
           sudo systemctl start ipfs-kit
-          cd /
           sudo -Hu ipfs-kit ipfs-kit status
           sudo systemctl stop ipfs-kit
           ipfs-kit demo --exit
@@ -79,6 +83,7 @@ jobs:
         working-directory: packages
         run: |
           helm package ../deploy/helm/ipfs-kit --version "${GITHUB_REF_NAME#v}" --app-version "${GITHUB_REF_NAME#v}"
-          files=(*.tar.gz *.deb *.tgz)
+          python3 -m pip wheel --no-deps ../sdk/python
+          files=(*.whl *.tar.gz *.deb *.tgz)
           sha256sum "${files[@]}" >SHA256SUMS
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file ../CHANGELOG.md "${files[@]}" SHA256SUMS
