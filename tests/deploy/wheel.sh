@@ -20,7 +20,7 @@ install_wheels() {
 
 within_floor() {
   echo "it needs glibc $1"
-  [ -n "$1" ] && dpkg --compare-versions "$1" le $FLOOR
+  [ -n "$1" ] && dpkg --compare-versions "$1" le "$FLOOR"
 }
 
 symbols_fit() { within_floor "$(objdump -T "$1" | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -n 1)"; }
@@ -65,7 +65,7 @@ runs_on_old_glibc() {
   [ -d "$libraries" ] || micromamba create -y -q -p "$OLD_GLIBC" -c conda-forge "sysroot_linux-64=$FLOOR" || return
   cp -a "$libraries/." "$SCRATCH/glibc" || return
 
-  printf '#!/bin/sh\nexec "%s/ld-%s.so" --library-path "%s" "%s" "$@"\n' "$SCRATCH/glibc" $FLOOR "$SCRATCH/glibc" "$BIN" >"$SCRATCH/on-old"
+  printf '#!/bin/sh\nexec "%s/ld-%s.so" --library-path "%s" "%s" "$@"\n' "$SCRATCH/glibc" "$FLOOR" "$SCRATCH/glibc" "$BIN" >"$SCRATCH/on-old"
   chmod +x "$SCRATCH/on-old"
   client_works IPFS_KIT_BIN="$SCRATCH/on-old" "$VENV/bin/python"
 }
