@@ -1,5 +1,5 @@
-# Three masters, workers and Prometheus. In this folder:
-#   ../secrets.sh secrets && docker compose up --wait --scale worker=4
+# Three masters, two workers and Prometheus. In this folder:
+#   ../secrets.sh secrets && docker compose up --wait
 name: ipfs-kit
 
 x-member: &member
@@ -33,6 +33,17 @@ x-master: &master
     IPFS_KIT_API_FIRST_TOKEN_FILE: /run/secrets/api-token
   secrets: [master, api-token]
 
+x-worker: &worker
+  <<: *member
+  command: [worker]
+  environment:
+    <<: *settings
+    IPFS_KIT_CLUSTER_SECRET_FILE: /run/secrets/worker
+  secrets: [worker]
+  # Prometheus finds all workers by this name.
+  networks:
+    default: {aliases: [worker]}
+
 services:
   master1:
     <<: *master
@@ -52,17 +63,16 @@ services:
     volumes: ["master3:/data"]
     ports: ["127.0.0.1:5003:5001"]
 
-  worker:
-    <<: *member
-    command: [worker]
-    environment:
-      <<: *settings
-      IPFS_KIT_CLUSTER_SECRET_FILE: /run/secrets/worker
-    secrets: [worker]
-    # The copies of pins are here. Replicas can only have anonymous volumes: `stop` and `up` keep them, `down` does not.
-    volumes: [/data]
-    deploy:
-      replicas: 2
+  # Each worker is a service: replicas can only have anonymous volumes, which `down` detaches.
+  worker1:
+    <<: *worker
+    hostname: worker1
+    volumes: ["worker1:/data"]
+
+  worker2:
+    <<: *worker
+    hostname: worker2
+    volumes: ["worker2:/data"]
 
   prometheus:
     image: prom/prometheus:v3.5.0
@@ -83,4 +93,6 @@ volumes:
   master1:
   master2:
   master3:
+  worker1:
+  worker2:
   prometheus:

@@ -1,4 +1,5 @@
-{{- range $role := list "master" "worker" }}
+{{- $policy := eq (int .Values.master.replicas) 1 | ternary "IfHealthyBudget" "AlwaysAllow" }}
+{{- range $role := include "ipfs-kit.roles" . | splitList " " }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -7,6 +8,7 @@ metadata:
   labels: {{- include "ipfs-kit.labels" (list $ $role) | nindent 4 }}
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: {{ $.Values.unhealthyPodEvictionPolicy | default $policy }}
   selector:
     matchLabels: {{- include "ipfs-kit.labels" (list $ $role) | nindent 6 }}
 {{- end }}

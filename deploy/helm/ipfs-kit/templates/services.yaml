@@ -27,3 +27,17 @@ spec:
     - {name: swarm, port: 4001, targetPort: swarm}
     - {name: monitor, port: 9464, targetPort: monitor}
 {{- end }}
+{{- if int (.Values.gateway).replicas }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "ipfs-kit.name" . }}-gateway
+  labels: {{- include "ipfs-kit.labels" (list . "gateway") | nindent 4 }}
+  annotations: {{ (.Values.gateway.service).annotations | default dict | toJson }}
+spec:
+  type: {{ (.Values.gateway.service).type | default "ClusterIP" }}
+  selector: {{- include "ipfs-kit.labels" (list . "gateway") | nindent 4 }}
+  ports:
+    - {name: gateway, port: {{ if .Values.gateway.tlsSecret }}443{{ else }}80{{ end }}, targetPort: gateway}
+{{- end }}

@@ -1,7 +1,4 @@
-{{- if not (has (int .Values.master.replicas) (list 1 3 5)) }}
-{{- fail "master.replicas is 1, 3 or 5" }}
-{{- end }}
-{{- range $role := list "master" "worker" }}
+{{- range $role := include "ipfs-kit.roles" . | splitList " " }}
 {{- $own := get $.Values $role }}
 {{- $labels := include "ipfs-kit.labels" (list $ $role) }}
 ---
@@ -10,9 +7,15 @@ kind: StatefulSet
 metadata:
   name: {{ include "ipfs-kit.name" $ }}-{{ $role }}
   labels: {{- $labels | nindent 4 }}
+  {{- if eq $role "master" }}
+  # For the checks of the next upgrade.
+  annotations:
+    ipfs-kit/masters: {{ quote $own.replicas }}
+    ipfs-kit/recovered-master: {{ include "ipfs-kit.recoveredMaster" $ | default (include "ipfs-kit.stillRecovered" $) | quote }}
+  {{- end }}
 spec:
   serviceName: {{ include "ipfs-kit.name" $ }}-{{ $role }}
-  replicas: {{ $own.replicas }}
+  replicas: {{ if and (eq $role "master") ($.Values.recovery).step }}0{{ else }}{{ $own.replicas }}{{ end }}
   # No master is ready before the others run. Upgrades still replace one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
@@ -23,18 +26,16 @@ spec:
     metadata:
       labels: {{- $labels | nindent 8 }}
       annotations:
-        prometheus.io/scrape: "true"
-        prometheus.io/port: "9464"
+        {{- $annotations := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9464" }}
+        {{- range $name, $value := mergeOverwrite $annotations ($own.podAnnotations | default dict) }}
+        {{ quote $name }}: {{ include "ipfs-kit.string" $value }}
+        {{- end }}
+        {{- with $own.settings }}
+        # A daemon reads its settings at the start, so a change has to replace the pods.
+        checksum/settings: {{ toJson . | sha256sum | quote }}
+        {{- end }}
     spec:
-      automountServiceAccountToken: false
-      # The variables of a service named ipfs-kit would be read as settings.
-      enableServiceLinks: false
-      # The pod's first process then reaps the orphans of handlers.
-      shareProcessNamespace: true
-      terminationGracePeriodSeconds: 45
-      imagePullSecrets: {{ toJson $.Values.image.pullSecrets }}
-      nodeSelector: {{ toJson $own.nodeSelector }}
-      tolerations: {{ toJson $own.tolerations }}
+      {{- include "ipfs-kit.pod" (list $ $role) | nindent 6 }}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -43,27 +44,19 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {{- $labels | nindent 20 }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # Otherwise every start opens the repo's keys to the group.
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: ipfs-kit
-          image: {{ $own.image | default (include "ipfs-kit.image" $) | quote }}
-          command: [ipfs-kit, {{ $role }}]
-          env:
-            {{- range $name, $value := mergeOverwrite (include "ipfs-kit.env" (list $ $role) | fromYaml) $own.env }}
-            - name: {{ $name }}
-              value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
-            {{- end }}
+          command: [ipfs-kit, {{ eq $role "gateway" | ternary "daemon" $role }}]
+          {{- include "ipfs-kit.container" (list $ $role) | nindent 10 }}
+          volumeMounts: {{- include "ipfs-kit.mounts" $own | nindent 12 }}
           ports:
             - {name: swarm, containerPort: 4001}
             - {name: quic, containerPort: 4001, protocol: UDP}
+            {{- if eq $role "gateway" }}
+            - {name: gateway, containerPort: 8080}
+            {{- else }}
             - {name: api, containerPort: 5001}
+            {{- end }}
             - {name: monitor, containerPort: 9464}
           startupProbe:
             httpGet: {path: /health, port: monitor}
@@ -75,42 +68,17 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /ready, port: monitor}
+            httpGet: {path: {{ include "ipfs-kit.readinessPath" (list $ $role) }}, port: monitor}
             periodSeconds: 5
             timeoutSeconds: 5
-          {{- if eq $role "master" }}
+          {{- if ne $role "worker" }}
           lifecycle:
             # The service sends requests until every node has heard that the pod ends.
             preStop:
               sleep: {seconds: 5}
           {{- end }}
-          resources: {{ toJson $own.resources }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
-          volumeMounts:
-            - {name: data, mountPath: /data}
-            - {name: tmp, mountPath: /tmp}
-            - {name: secrets, mountPath: /secrets, readOnly: true}
-      volumes:
-        - name: tmp
-          emptyDir: {}
-        - name: secrets
-          secret:
-            secretName: {{ $.Values.secretName | quote }}
-            items:
-              - {key: {{ $role }}.secret, path: {{ $role }}.secret}
-              {{- if eq $role "master" }}
-              - {key: api-token, path: api-token}
-              {{- end }}
+      volumes: {{- include "ipfs-kit.volumes" (list $ $role) | nindent 8 }}
   volumeClaimTemplates:
     - metadata: {name: data}
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with $own.storageClass }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources:
-          requests: {storage: {{ quote $own.storage }}}
+      spec: {{- include "ipfs-kit.claim" $own | nindent 8 }}
 {{- end }}
