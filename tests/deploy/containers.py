@@ -11,6 +11,7 @@ import shlex
 import shutil
 import signal
 import subprocess
+import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -18,9 +19,9 @@ from pathlib import Path
 from specs import Probe, Spec
 
 SUBNET = "10.64.0"
-WAIT_SECONDS = 120
+WAIT_SECONDS = 240
 # On an overloaded machine, IPFS_KIT_CLUSTER_TIMING=wan keeps the leader.
-OVERRIDES = {name: value for name, value in os.environ.items() if name in ("IPFS_KIT_CLUSTER_TIMING", "IPFS_KIT_LOGGING_LEVEL")}
+OVERRIDES = {name: value for name, value in os.environ.items() if name in ("IPFS_KIT_CLUSTER_TIMING", "IPFS_KIT_LOG")}
 FAILURES = (OSError, http.client.HTTPException)
 
 
@@ -84,19 +85,24 @@ class Network:
 
 
 class Container:
+    """A new container has the named volumes of earlier ones, and new anonymous volumes."""
+
     def __init__(self, spec: Spec, network: Network):
         self.spec, self.network, self.name = spec, network, spec.hostname
         folder = network.folder
-        root = self.root = folder / self.name
+        root = self.root = Path(tempfile.mkdtemp(prefix=f"{self.name}.", dir=folder)) / "root"
         shutil.copytree(folder / "image/rootfs", root, copy_function=os.link)
         shutil.copy(folder / "resolv.conf", root / "etc")
-        for path, secret in spec.secrets.items():
-            shell(f"mkdir -p {root}{Path(path).parent}; cp -p {folder}/secrets/{secret} {root}{path}")
+        for path, content in spec.files.items():
+            file = Path(f"{root}{path}")
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.write_bytes(content)
         shell(f"mkdir {root}/proc {root}/dev; mount --bind {root} {root}; mount -t proc none {root}/proc")
         for device in "/dev/null", "/dev/urandom":
             shell(f"touch {root}{device}; mount --bind {device} {root}{device}")
-        for path in spec.volumes:
-            shell(f"mkdir {root}{path}; chown {spec.user} {root}{path}; mount --bind {root}{path} {root}{path}")
+        for path, name in spec.volumes.items():
+            volume = folder / "volumes" / name if name else f"{root}{path}"
+            shell(f"mkdir -p {volume} {root}{path}; chown {spec.user} {volume}; mount --bind {volume} {root}{path}")
         shell(f"mount -o remount,bind,ro {root}")
 
     def inside(self, command: list[str]) -> list[str]:
@@ -108,7 +114,7 @@ class Container:
         for path in self.spec.temporary:
             shell(f"mount -t tmpfs none {self.root}{path}")
         self.address = self.network.attach(self.spec.dns_names)
-        with open(f"{self.root}.log", "a") as log:
+        with open(self.network.folder / f"{self.name}.log", "a") as log:
             self.process = subprocess.Popen(self.inside(self.spec.command), stdout=log, stderr=log)
 
     def stop(self, how: signal.Signals) -> None:
@@ -116,6 +122,23 @@ class Container:
         code = self.process.wait(self.spec.grace_seconds)
         assert code == (0 if how == signal.SIGTERM else -how), f"{self.name} has ended with {code}"
         self.network.detach(self.address)
+
+    def run_to_end(self) -> int:
+        self.start()
+        code = self.process.wait(WAIT_SECONDS)
+        self.network.detach(self.address)
+        return code
+
+    def delete_volumes(self) -> None:
+        for name in filter(None, self.spec.volumes.values()):
+            shutil.rmtree(self.network.folder / "volumes" / name)
+
+    def run(self, *arguments: str, stdin: bytes = b"") -> bytes:
+        """Runs ipfs-kit beside the daemon, as `kubectl exec` does."""
+        done = subprocess.run(self.inside(["ipfs-kit", *arguments]), input=stdin, capture_output=True)
+        if done.returncode != 0:
+            raise ChildProcessError(f"{self.name}: {shlex.join(arguments)}: {(done.stdout[-2000:] + done.stderr).decode(errors='replace')}")
+        return done.stdout
 
     def passes(self, probe: Probe) -> bool:
         assert self.process.poll() is None, f"{self.name} has ended"
@@ -127,6 +150,7 @@ class Container:
             return False
 
     def is_ready(self) -> bool:
+        assert self.spec.readiness
         return self.passes(self.spec.readiness)
 
     def is_alive(self) -> bool:

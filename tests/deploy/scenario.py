@@ -3,39 +3,15 @@
 import contextlib
 import itertools
 import json
-import sys
 import threading
 import time
 from functools import partial
-from pathlib import Path
 from signal import SIGKILL, SIGTERM
-from typing import Any
 
 import monitoring
 import specs
-from containers import FAILURES, Container, Network, request, until
-
-KIND, FOLDER = sys.argv[1], Path(sys.argv[2])
-TOKEN = (FOLDER / "secrets/api-token").read_text().strip()
-BEGAN = time.monotonic()
-# The TTLs and resolver options of Docker's name server and of CoreDNS.
-DEPLOYMENTS = {
-    "compose": (specs.compose, 600, "options ndots:0"),
-    "chart": (specs.chart, 30, f"search {specs.NAMESPACE}.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5"),
-}
-
-
-def passed(what: str) -> None:
-    print(f"ok    {KIND}: {what} ({time.monotonic() - BEGAN:.1f} s)")
-
-
-def call(member: Container, path: str, body: bytes | None, media_type: str = "application/json") -> bytes:
-    port = int(member.spec.env["IPFS_KIT_API_ADDRESS"].split(":")[1])
-    return request(member.address, port, path, body, {"Authorization": f"Bearer {TOKEN}", "Content-Type": media_type})
-
-
-def api(member: Container, path: str, body: object = None) -> Any:
-    return json.loads(call(member, f"/api/v2/{path}", None if body is None else json.dumps(body).encode()))
+from containers import FAILURES, Container, until
+from deployment import FOLDER, KIND, api, await_ready, call, chart, docker_network, kubernetes_network, passed, start, stop
 
 
 class Load:
@@ -70,11 +46,6 @@ class Load:
         self.ended.set()
         for client in self.clients:
             client.join()
-
-
-def await_ready(members: list[Container]) -> None:
-    for member in members:
-        until(f"{member.name} is ready", member.is_ready)
 
 
 def identity(member: Container) -> tuple[str, frozenset[str]]:
@@ -138,11 +109,13 @@ def verify(members: list[Container], load: Load) -> None:
 
 
 def main() -> None:
-    read, ttl_seconds, resolver_options = DEPLOYMENTS[KIND]
-    network = Network(FOLDER, ttl_seconds, resolver_options)
-    members = [Container(spec, network) for spec in read()]
     if KIND == "compose":
+        network = docker_network()
+        members = [Container(spec, network) for spec in specs.compose(FOLDER)]
         monitoring.start(FOLDER)
+    else:
+        network = kubernetes_network()
+        members = [Container(spec, network) for spec in chart().pods()]
     found(members)
     before, load = identity(members[0]), Load(members)
     if KIND == "compose":
@@ -151,6 +124,13 @@ def main() -> None:
     restart_all_masters(members, load)
     load.end()
     until("cluster and members are the same as before", lambda: set(map(identity, members)) == {before})
+    verify(members, load)
+
+    # As `docker compose down` and `up`, or the deletion of all pods.
+    stop(members)
+    members = start([member.spec for member in members], network)
+    until("new containers are the same members", lambda: set(map(identity, members)) == {before})
+    passed("all containers were removed and made again")
     verify(members, load)
 
 

@@ -3,13 +3,14 @@
 import json
 import subprocess
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import yaml
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
+CHART = DEPLOY / "helm/ipfs-kit"
 NAMESPACE = "storage"
 # A command, or the port and path of a GET.
 Probe = list[str] | tuple[int, str]
@@ -22,13 +23,15 @@ class Spec:
     command: list[str]
     env: dict[str, str]
     user: str
-    volumes: list[str]
+    # The volume's name for each path in the container; None for an anonymous volume.
+    volumes: dict[str, str | None]
     temporary: list[str]
-    # The name of the secret's file for each path in the container.
-    secrets: dict[str, str]
-    readiness: Probe
-    liveness: list[Probe]
+    # Secrets and settings, by their path in the container.
+    files: dict[str, bytes]
     grace_seconds: int
+    readiness: Probe | None = None
+    liveness: list[Probe] = field(default_factory=list)
+    min_ready_seconds: int = 0
 
 
 def instructions(name: str) -> list[str]:
@@ -40,12 +43,13 @@ def image_env() -> dict[str, str]:
     return dict(pair.split("=") for line in instructions("ENV") for pair in line.split())
 
 
-def compose_file() -> Any:
-    return json.loads(subprocess.check_output(["docker-compose", "-f", DEPLOY / "compose/compose.yaml", "config", "--format", "json"]))
+def compose_file(deploy: Path = DEPLOY) -> Any:
+    return json.loads(subprocess.check_output(["docker-compose", "-f", deploy / "compose/compose.yaml", "config", "--format", "json"]))
 
 
-def compose() -> Iterator[Spec]:
-    file = compose_file()
+def compose(folder: Path, deploy: Path = DEPLOY) -> Iterator[Spec]:
+    file = compose_file(deploy)
+    secrets = {name: (folder / "secrets" / Path(secret["file"]).name).read_bytes() for name, secret in file["secrets"].items()}
     for name, service in file["services"].items():
         if service["image"] != "ipfs-kit":
             continue
@@ -53,54 +57,100 @@ def compose() -> Iterator[Spec]:
         assert kind == "CMD", "the image has no shell"
         for replica in range(service.get("deploy", {}).get("replicas", 1)):
             yield Spec(
-                hostname=service.get("hostname", f"{name}{replica}"),
-                dns_names=[name],
+                hostname=service.get("hostname", f"{name}-replica{replica}"),
+                dns_names=[name, *(service["networks"]["default"] or {}).get("aliases", [])],
                 command=json.loads(instructions("ENTRYPOINT")[0]) + service["command"],
                 env=image_env() | service["environment"],
                 user=instructions("USER")[0],
-                volumes=[volume["target"] for volume in service["volumes"]],
+                volumes={volume["target"]: volume.get("source") for volume in service["volumes"]},
                 temporary=service["tmpfs"],
-                secrets={secret["target"]: Path(file["secrets"][secret["source"]]["file"]).name for secret in service["secrets"]},
+                files={secret["target"]: secrets[secret["source"]] for secret in service["secrets"]},
                 readiness=probe,
-                liveness=[],
                 grace_seconds=int(service["stop_grace_period"].removesuffix("s")),
             )
 
 
-def chart() -> Iterator[Spec]:
-    render = ["helm", "template", "kit", str(DEPLOY / "helm/ipfs-kit"), "-n", NAMESPACE, "--set", "image.repository=ipfs-kit"]
-    objects = list(yaml.safe_load_all(subprocess.check_output(render)))
-    # Only these services resolve to pods that are not ready.
-    headless = [one for one in objects if one["spec"].get("clusterIP") == "None" and one["spec"].get("publishNotReadyAddresses")]
-    for one in objects:
-        if one["kind"] == "StatefulSet":
-            labels = one["spec"]["template"]["metadata"]["labels"].items()
-            services = [service["metadata"]["name"] for service in headless if service["spec"]["selector"].items() <= labels]
-            yield from pods(one["metadata"]["name"], one["spec"], services)
+class Chart:
+    """The chart with these values, as `--set` takes them. Each Secret is a folder of that name in `folder`."""
 
+    def __init__(self, folder: Path, *values: str, release: str = "kit"):
+        self.folder = folder
+        settings = ",".join(["image.repository=ipfs-kit", "secretName=secrets", *values])
+        rendered = subprocess.check_output(["helm", "template", release, CHART, "-n", NAMESPACE, "--set", settings])
+        self.objects = [one for one in yaml.safe_load_all(rendered) if one]
 
-def pods(name: str, stateful_set: Any, services: list[str]) -> Iterator[Spec]:
-    assert stateful_set["podManagementPolicy"] == "Parallel", "the scenario starts all pods at once"
-    pod = stateful_set["template"]["spec"]
-    [container] = pod["containers"]
-    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
-    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
-    secrets = [(mounts[volume["name"]], item) for volume in pod["volumes"] if "secret" in volume for item in volume["secret"]["items"]]
+    def of_kind(self, kind: str) -> dict[str, Any]:
+        return {one["metadata"]["name"]: one for one in self.objects if one["kind"] == kind}
 
-    def probe(kind: str) -> Probe:
-        return ports[container[kind]["httpGet"]["port"]], container[kind]["httpGet"]["path"]
+    def pods(self) -> Iterator[Spec]:
+        for name, one in self.of_kind("StatefulSet").items():
+            stateful_set = one["spec"]
+            assert stateful_set["podManagementPolicy"] == "Parallel", "the scenarios start all pods at once"
+            claims = [claim["metadata"]["name"] for claim in stateful_set["volumeClaimTemplates"]]
+            for ordinal in range(stateful_set["replicas"]):
+                spec = self.pod(f"{name}-{ordinal}", stateful_set["template"], claims)
+                spec.min_ready_seconds = stateful_set["minReadySeconds"]
+                yield spec
 
-    for ordinal in range(stateful_set["replicas"]):
-        yield Spec(
-            hostname=f"{name}-{ordinal}",
-            dns_names=[f"{service}.{NAMESPACE}.svc.cluster.local" for service in services],
+    def job(self) -> Spec:
+        [(name, job)] = self.of_kind("Job").items()
+        return self.pod(name, job["spec"]["template"], [])
+
+    def pod(self, name: str, template: Any, claims: list[str]) -> Spec:
+        pod = template["spec"]
+        [container] = pod["containers"]
+        mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+        spec = Spec(
+            hostname=name,
+            dns_names=list(self.dns_names(template["metadata"]["labels"])),
             command=container["command"],
-            env=image_env() | {variable["name"]: variable["value"] for variable in container["env"]},
+            env=self.env(container),
             user="{runAsUser}:{runAsGroup}".format(**pod["securityContext"]),
-            volumes=[mounts[claim["metadata"]["name"]] for claim in stateful_set["volumeClaimTemplates"]],
-            temporary=[mounts[volume["name"]] for volume in pod["volumes"] if "emptyDir" in volume],
-            secrets={f"{folder}/{item['path']}": item["key"] for folder, item in secrets},
-            readiness=probe("readinessProbe"),
-            liveness=[probe("startupProbe"), probe("livenessProbe")],
+            volumes={mounts[claim]: f"{claim}-{name}" for claim in claims},
+            temporary=[],
+            files={},
             grace_seconds=pod["terminationGracePeriodSeconds"],
         )
+
+        for volume in pod["volumes"]:
+            path = mounts[volume["name"]]
+            if "emptyDir" in volume:
+                spec.temporary.append(path)
+            elif "persistentVolumeClaim" in volume:
+                spec.volumes[path] = volume["persistentVolumeClaim"]["claimName"]
+            else:
+                spec.files |= {f"{path}/{file}": content for file, content in self.files(volume).items()}
+
+        if "readinessProbe" in container:
+            spec.readiness = http_probe(container, "readinessProbe")
+            spec.liveness = [http_probe(container, "startupProbe"), http_probe(container, "livenessProbe")]
+        return spec
+
+    def dns_names(self, labels: dict[str, str]) -> Iterator[str]:
+        """Only the services that resolve to pods that are not ready."""
+        for name, one in self.of_kind("Service").items():
+            service = one["spec"]
+            lists_all = service.get("clusterIP") == "None" and service.get("publishNotReadyAddresses")
+            if lists_all and service["selector"].items() <= labels.items():
+                yield f"{name}.{NAMESPACE}.svc.cluster.local"
+
+    def env(self, container: Any) -> dict[str, str]:
+        env = image_env()
+        for source in container.get("envFrom", []):
+            env |= {name: value.decode() for name, value in self.secret(source["secretRef"]["name"]).items()}
+        return env | {variable["name"]: variable["value"] for variable in container["env"]}
+
+    def files(self, volume: Any) -> dict[str, bytes]:
+        if "configMap" in volume:
+            return {name: text.encode() for name, text in self.of_kind("ConfigMap")[volume["configMap"]["name"]]["data"].items()}
+        secret = self.secret(volume["secret"]["secretName"])
+        return {item["path"]: secret[item["key"]] for item in volume["secret"].get("items", [])} or secret
+
+    def secret(self, name: str) -> dict[str, bytes]:
+        return {file.name: file.read_bytes() for file in (self.folder / name).iterdir()}
+
+
+def http_probe(container: Any, kind: str) -> Probe:
+    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
+    get = container[kind]["httpGet"]
+    return ports[get["port"]], get["path"]

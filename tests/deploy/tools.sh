@@ -8,7 +8,10 @@ KUBE_TOOLS=$(realpath -m "${KUBE_TOOLS:-${CARGO_TARGET_DIR:-$ROOT/target}/ci-too
 IPFS_KIT_BIN=$(realpath "$BIN")
 export PATH=$KUBE_TOOLS/bin:$PATH IPFS_KIT_BIN KUBECONFIG=$SCRATCH/kubeconfig
 
+# Writes deploy/ of the first release that had one into $SCRATCH/released.
+unpack_released() { git -C "$ROOT" archive --prefix=released/ 761b6a5:deploy | tar -xmC "$SCRATCH"; }
+
 # isolated COMMAND…: with a network, mounts and processes of its own, which all end with it. Needs root.
 isolated() {
-  timeout -s KILL 600 unshare --net --pid --fork --kill-child --mount-proc bash -c 'ip link set lo up && "$@"; exit' - "$@"
+  timeout -s KILL 850 unshare --net --pid --fork --kill-child --mount-proc bash -c 'ip link set lo up && "$@"; exit' - "$@"
 }

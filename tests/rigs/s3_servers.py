@@ -37,10 +37,10 @@ def status(server: Bucket, path: str) -> int | None:
 
 
 class Minio(Bucket):
-    def __init__(self, has_tls: bool = False, **more_settings: str) -> None:
+    def __init__(self, has_tls: bool = False, host: str = "127.0.0.1", **more_settings: str) -> None:
         program = installed("minio", "minio-server", MINIO_VERSION)
         self.ca_file = new_authority() if has_tls else None
-        self.address = f"127.0.0.1:{free_ports(1)[0]}"
+        self.address = f"{host}:{free_ports(1)[0]}"
         settings = {
             "HOME": os.getcwd(),
             "MINIO_ROOT_USER": KEY_ID,

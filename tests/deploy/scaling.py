@@ -1,0 +1,48 @@
+"""Scales the chart's workers and masters down and up as docs/guides/kubernetes.md says. Run by cluster.sh."""
+
+from deployment import assert_kept, await_healthy, await_ready, chart, kubernetes_network, passed, retire, start, stop, store
+
+
+def main() -> None:
+    network = kubernetes_network()
+    *members, last = start(chart("worker.replicas=3").pods(), network)
+    master = members[0]
+    await_healthy([*members, last])
+    pins = store(master, 6)
+
+    retire(master, [last])
+    [last] = start([last.spec], network)
+    master.run("cluster", "undrain", last.name)
+    await_healthy([*members, last])
+    passed("a drained worker comes back")
+
+    retire(master, [last])
+    master.run("cluster", "remove", last.name)
+    last.delete_volumes()
+    await_healthy(members)
+    assert_kept(members, pins)
+    passed("from three workers to two")
+
+    workers = members[3:]
+    for leaving in members[2], members[1]:
+        master.run("cluster", "remove", leaving.name)
+    stop(members[:3])
+    for leaving in members[1:3]:
+        leaving.delete_volumes()
+    [master] = start(chart("master.replicas=1", "worker.replicas=0").pods(), network)
+    await_healthy([master, *workers])
+    passed("from three masters to one")
+
+    # A StatefulSet starts its new pods, and then replaces the old one.
+    first, *others = chart("worker.replicas=0").pods()
+    masters = start(others, network)
+    stop([master])
+    members = start([first], network) + masters + workers
+    await_ready(members)
+    await_healthy(members)
+    assert_kept(members, pins)
+    passed("from one master to three")
+
+
+if __name__ == "__main__":
+    main()
