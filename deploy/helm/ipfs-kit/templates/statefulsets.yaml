@@ -18,7 +18,8 @@ spec:
   replicas: {{ if and (eq $role "master") ($.Values.recovery).step }}0{{ else }}{{ $own.replicas }}{{ end }}
   # No master is ready before the others run. Upgrades still replace one pod at a time.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  # Without a partition, the controller can recreate a pod of the old revision endlessly after a scale-down.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   minReadySeconds: 5
   selector:
     matchLabels: {{- $labels | nindent 6 }}
