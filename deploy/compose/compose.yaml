@@ -26,7 +26,7 @@ x-settings: &settings
 x-master: &master
   <<: *member
   command: [master]
-  environment:
+  environment: &master-settings
     <<: *settings
     IPFS_KIT_CLUSTER_EXPECT: "3"
     IPFS_KIT_CLUSTER_SECRET_FILE: /run/secrets/master
@@ -36,7 +36,7 @@ x-master: &master
 x-worker: &worker
   <<: *member
   command: [worker]
-  environment:
+  environment: &worker-settings
     <<: *settings
     IPFS_KIT_CLUSTER_SECRET_FILE: /run/secrets/worker
   secrets: [worker]
@@ -44,22 +44,26 @@ x-worker: &worker
   networks:
     default: {aliases: [worker]}
 
+# With its IPFS_KIT_NODE_NAME, a member that has a new volume replaces its old entry in the cluster.
 services:
   master1:
     <<: *master
     hostname: master1
+    environment: {<<: *master-settings, IPFS_KIT_NODE_NAME: master1}
     volumes: ["master1:/data"]
     ports: ["127.0.0.1:5001:5001"]
 
   master2:
     <<: *master
     hostname: master2
+    environment: {<<: *master-settings, IPFS_KIT_NODE_NAME: master2}
     volumes: ["master2:/data"]
     ports: ["127.0.0.1:5002:5001"]
 
   master3:
     <<: *master
     hostname: master3
+    environment: {<<: *master-settings, IPFS_KIT_NODE_NAME: master3}
     volumes: ["master3:/data"]
     ports: ["127.0.0.1:5003:5001"]
 
@@ -67,11 +71,13 @@ services:
   worker1:
     <<: *worker
     hostname: worker1
+    environment: {<<: *worker-settings, IPFS_KIT_NODE_NAME: worker1}
     volumes: ["worker1:/data"]
 
   worker2:
     <<: *worker
     hostname: worker2
+    environment: {<<: *worker-settings, IPFS_KIT_NODE_NAME: worker2}
     volumes: ["worker2:/data"]
 
   prometheus:

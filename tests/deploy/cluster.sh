@@ -3,7 +3,7 @@
 #   compose, chart   every member restarts under load
 #   rollout          every worker's disk is replaced; with the VALUE worker.readinessPath=/ready, it has to fail
 #   recovery         the chart's recover and restore
-#   scaling          fewer and more workers and masters
+#   scaling          fewer and more workers and masters, and new disks for both
 #   values           TLS, S3, settings, volumes, user ID and gateway
 #   migration        from the anonymous volumes of the released Compose file
 # Needs root, and Debian's dnsmasq-base, prometheus, python3-yaml, openssl and iproute2.

@@ -41,7 +41,9 @@ def roll_out(network: Network, release: str, name_suffix: str) -> bool:
     for old in reversed(workers):
         stop([old])
         old.delete_volumes()
-        [new] = start([replace(old.spec, hostname=old.name + name_suffix)], network)
+        name = old.name + name_suffix
+        spec = replace(old.spec, hostname=name, env=old.spec.env | {"IPFS_KIT_NODE_NAME": name}) if name_suffix else old.spec
+        [new] = start([spec], network)
         await_available(new)
         members.append(new)
         passed(f"{new.name} is available with a new disk")

@@ -1,4 +1,4 @@
-"""Scales the chart's workers and masters down and up as docs/guides/kubernetes.md says. Run by cluster.sh."""
+"""Scales the chart's workers and masters down and up, and replaces disks, as docs/guides/kubernetes.md says. Run by cluster.sh."""
 
 from deployment import assert_kept, await_healthy, await_ready, chart, kubernetes_network, passed, retire, start, stop, store
 
@@ -42,6 +42,15 @@ def main() -> None:
     await_healthy(members)
     assert_kept(members, pins)
     passed("from one master to three")
+
+    for index, old in enumerate(members):
+        old.run("cluster", "ok-to-stop", old.name)
+        stop([old])
+        old.delete_volumes()
+        [members[index]] = start([old.spec], network)
+    await_healthy(members)
+    assert_kept(members, pins)
+    passed("every master and worker has a new disk, and no old entry is left")
 
 
 if __name__ == "__main__":

@@ -104,7 +104,7 @@ class Chart:
             hostname=name,
             dns_names=list(self.dns_names(template["metadata"]["labels"])),
             command=container["command"],
-            env=self.env(container),
+            env=self.env(name, container),
             user="{runAsUser}:{runAsGroup}".format(**pod["securityContext"]),
             volumes={mounts[claim]: f"{claim}-{name}" for claim in claims},
             temporary=[],
@@ -134,11 +134,16 @@ class Chart:
             if lists_all and service["selector"].items() <= labels.items():
                 yield f"{name}.{NAMESPACE}.svc.cluster.local"
 
-    def env(self, container: Any) -> dict[str, str]:
+    def env(self, pod_name: str, container: Any) -> dict[str, str]:
         env = image_env()
         for source in container.get("envFrom", []):
             env |= {name: value.decode() for name, value in self.secret(source["secretRef"]["name"]).items()}
-        return env | {variable["name"]: variable["value"] for variable in container["env"]}
+
+        fields = {"metadata.name": pod_name}
+        for variable in container["env"]:
+            source = variable.get("valueFrom")
+            env[variable["name"]] = fields[source["fieldRef"]["fieldPath"]] if source else variable["value"]
+        return env
 
     def files(self, volume: Any) -> dict[str, bytes]:
         if "configMap" in volume:

@@ -117,12 +117,11 @@ def the_released_chart_is_upgraded() -> None:
     run(f"helm install kit released/helm/ipfs-kit --set {IMAGE}")
     assert_fails(upgrade("master.replicas=1"), "can lose the quorum")
 
-    # The same image may lack /settled. Its pods are not even replaced.
-    before = [template("master"), template("worker")]
+    # The same image may lack /settled.
     for command in f"helm upgrade kit {CHART} --set {IMAGE}", upgrade(IMAGE):
         run("helm rollback kit 1")
         assert "can lose content" in run(command)
-        assert [template("master"), template("worker")] == before
+        assert probe("master") == probe("worker") == "/ready"
         assert eviction_policy() == "AlwaysAllow"
 
     assert "can lose content" not in run(upgrade("image.tag=next"))

@@ -43,6 +43,11 @@ securityContext:
 {{- $own := get (first .).Values (last .) -}}
 image: {{ include "ipfs-kit.roleImage" . | quote }}
 env:
+  {{- if not ($own.env).IPFS_KIT_NODE_NAME }}
+  # With this setting, a pod that has a new disk replaces its old entry in the cluster. A host name would not do.
+  - name: IPFS_KIT_NODE_NAME
+    valueFrom: {fieldRef: {fieldPath: metadata.name}}
+  {{- end }}
   {{- range $name, $value := mergeOverwrite (include "ipfs-kit.env" . | fromYaml) ($own.env | default dict) }}
   - name: {{ $name }}
     value: {{ include "ipfs-kit.string" $value }}
