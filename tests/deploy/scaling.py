@@ -1,5 +1,6 @@
 """Scales the chart's workers and masters down and up, and replaces disks, as docs/guides/kubernetes.md says. Run by cluster.sh."""
 
+from containers import until
 from deployment import assert_kept, await_healthy, await_ready, chart, kubernetes_network, passed, retire, start, stop, store
 
 
@@ -26,6 +27,7 @@ def main() -> None:
     workers = members[3:]
     for leaving in members[2], members[1]:
         master.run("cluster", "remove", leaving.name)
+    until("both have given up their votes", lambda: all(b"in no cluster" in one.run("status") for one in members[1:3]))
     stop(members[:3])
     for leaving in members[1:3]:
         leaving.delete_volumes()
