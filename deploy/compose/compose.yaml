@@ -1,5 +1,5 @@
-# Three masters, workers and Prometheus. In this folder:
-#   ../secrets.sh secrets && docker compose up --wait --scale worker=4
+# Three masters, two workers and Prometheus. In this folder:
+#   ../secrets.sh secrets && docker compose up --wait
 name: ipfs-kit
 
 x-member: &member
@@ -26,43 +26,59 @@ x-settings: &settings
 x-master: &master
   <<: *member
   command: [master]
-  environment:
+  environment: &master-settings
     <<: *settings
     IPFS_KIT_CLUSTER_EXPECT: "3"
     IPFS_KIT_CLUSTER_SECRET_FILE: /run/secrets/master
     IPFS_KIT_API_FIRST_TOKEN_FILE: /run/secrets/api-token
   secrets: [master, api-token]
 
+x-worker: &worker
+  <<: *member
+  command: [worker]
+  environment: &worker-settings
+    <<: *settings
+    IPFS_KIT_CLUSTER_SECRET_FILE: /run/secrets/worker
+  secrets: [worker]
+  # Prometheus finds all workers by this name.
+  networks:
+    default: {aliases: [worker]}
+
+# With its IPFS_KIT_NODE_NAME, a member that has a new volume replaces its old entry in the cluster.
 services:
   master1:
     <<: *master
     hostname: master1
+    environment: {<<: *master-settings, IPFS_KIT_NODE_NAME: master1}
     volumes: ["master1:/data"]
     ports: ["127.0.0.1:5001:5001"]
 
   master2:
     <<: *master
     hostname: master2
+    environment: {<<: *master-settings, IPFS_KIT_NODE_NAME: master2}
     volumes: ["master2:/data"]
     ports: ["127.0.0.1:5002:5001"]
 
   master3:
     <<: *master
     hostname: master3
+    environment: {<<: *master-settings, IPFS_KIT_NODE_NAME: master3}
     volumes: ["master3:/data"]
     ports: ["127.0.0.1:5003:5001"]
 
-  worker:
-    <<: *member
-    command: [worker]
-    environment:
-      <<: *settings
-      IPFS_KIT_CLUSTER_SECRET_FILE: /run/secrets/worker
-    secrets: [worker]
-    # The copies of pins are here. Replicas can only have anonymous volumes: `stop` and `up` keep them, `down` does not.
-    volumes: [/data]
-    deploy:
-      replicas: 2
+  # Each worker is a service: replicas can only have anonymous volumes, which `down` detaches.
+  worker1:
+    <<: *worker
+    hostname: worker1
+    environment: {<<: *worker-settings, IPFS_KIT_NODE_NAME: worker1}
+    volumes: ["worker1:/data"]
+
+  worker2:
+    <<: *worker
+    hostname: worker2
+    environment: {<<: *worker-settings, IPFS_KIT_NODE_NAME: worker2}
+    volumes: ["worker2:/data"]
 
   prometheus:
     image: prom/prometheus:v3.5.0
@@ -83,4 +99,6 @@ volumes:
   master1:
   master2:
   master3:
+  worker1:
+  worker2:
   prometheus:
