@@ -49,7 +49,7 @@ use local::{
     member_values::MemberValues,
     metrics::ClusterMetrics,
 };
-use membership::{discovery, join, manage};
+use membership::{discovery, join, manage, readmission};
 use model::SignedSpec;
 use service::Services;
 
@@ -94,6 +94,8 @@ struct Inner {
     absence: Mutex<Option<String>>,
     /// Whether this node's settings found its cluster.
     founds_itself: AtomicBool,
+    /// Whether this node has left a cluster since its start, so that its settings must not make it join.
+    has_left: AtomicBool,
     role: watch::Sender<Option<Role>>,
     published: Mutex<Published>,
     /// Until when new pins are not measured, in milliseconds since boot.
@@ -145,6 +147,7 @@ impl Cluster {
                 services: Mutex::default(),
                 absence: Mutex::default(),
                 founds_itself: AtomicBool::new(false),
+                has_left: AtomicBool::new(false),
                 role: watch::Sender::new(None),
                 published: Mutex::default(),
                 measures_paused_until: AtomicU64::new(0),
@@ -207,7 +210,18 @@ impl Cluster {
             if services.leaving.load(Ordering::Relaxed) {
                 return;
             }
-            if let Some(next) = link.next_role() {
+
+            let mut next = link.next_role();
+            if next.is_none()
+                && let Some(readmission) = readmission::ask(&link).await
+            {
+                let why = readmission.cause.explanation();
+                tracing::warn!("the leader has removed this node because {why}; it joins again with its copies");
+                self.explain_absence(format!("it was removed because {why}, and is joining again"));
+                next = Some(NextRole { role: link.role, token: readmission.token, removed: true });
+            }
+
+            if let Some(next) = next {
                 let next = NextRole { removed: true, ..next };
                 if let Err(error) = link.set_next_role(Some(next.clone())) {
                     tracing::error!(%error, "the switch of roles cannot be saved in this repo");
@@ -227,7 +241,7 @@ impl Cluster {
             tracing::warn!(
                 cluster = %link.cluster,
                 "this node was removed from the cluster, by hand or because it was away for long while the cluster was full; \
-                 to be a member again, join with a new token"
+                 its copies are now its own pins, named 'cluster'. To be a member again, restart it with a secret or a new token"
             );
         })
     }
@@ -324,6 +338,7 @@ impl Cluster {
     pub async fn init_with(&self, timing: Timing) -> Result<ClusterStatus, ClusterError> {
         let guard = self.inner.beginning.clone().lock_owned().await;
         self.check_not_member()?;
+        self.pin_foreign_copies(None).await?;
         let file = service::found(&self.inner.parts, timing).await?;
         self.begin_detached(file, guard).await?;
         self.status().await
@@ -354,6 +369,7 @@ impl Cluster {
             addrs: net.peers().announce_addrs(),
         };
         let joined = join::join(net, clock, addrs, token, request).await?;
+        self.pin_foreign_copies(Some(token.cluster)).await?;
         if role == Role::Master {
             raft::discard_ended(repo).await?;
         }

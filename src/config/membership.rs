@@ -2,8 +2,6 @@
 
 use std::{fmt, path::Path, str::FromStr, time::Duration};
 
-use sha2::{Digest, Sha256};
-
 use super::{Config, ConfigError, Settings, value::Value};
 use crate::{
     base::Role,
@@ -106,7 +104,7 @@ impl Settings {
                 std::path::absolute(&config.repo).unwrap_or_else(|_| config.repo.clone()).display()
             ),
         };
-        Sha256::digest(text).iter().take(8).fold(0, |place, byte| place << 8 | u64::from(*byte))
+        Facts::place_of(&text)
     }
 
     /// What this node tells its cluster about itself.
@@ -116,6 +114,7 @@ impl Settings {
             labels: if let Value::List(labels) = self.get("tasks.labels") { labels } else { Vec::new() },
             preset: self.preset().map(|preset| preset.to_string()),
             place: (self.get("cluster.secret_file") != Value::Unset).then(|| self.place(config)),
+            rejoins: true,
             ..Facts::default()
         }
     }

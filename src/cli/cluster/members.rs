@@ -6,7 +6,7 @@ use serde_json::json;
 use super::names::Names;
 use crate::{
     base::Role,
-    cli::{Context, Failure, json_help, tasks::task::with_waiting_line},
+    cli::{Context, Failure, Need, json_help, output::follow, reach, tasks::task::with_waiting_line},
     config::RoleChoice,
     http::{
         Client,
@@ -35,17 +35,18 @@ Examples:
         #[arg(value_name = "MEMBER")]
         member: String,
     },
-    /// End the membership of a node, running or lost
-    #[command(after_help = json_help::<ChangedMember>("Its tasks run elsewhere. To be a member again, it joins with a new token.
+    /// End the membership of nodes, running or lost
+    #[command(after_help = json_help::<ChangedMember>("A member's tasks run elsewhere, and its copies become its own pins, named 'cluster'. It joins again if it is started
+with a valid secret or token. Several members are removed in turn, up to the first failure, with one output each.
 A lost member is removed even if it has the only copy of a pin: keep its repo while 'cluster pin ls --state under-replicated' lists any.
 Leechers are in no list: 'task status ID' shows the peer ID of a task's author.
 
 Examples:
   ipfs-kit cluster remove 12D3Koo..."))]
     Remove {
-        /// Name, peer ID or node ID of the member
-        #[arg(value_name = "MEMBER")]
-        member: String,
+        /// Name, peer ID or node ID of each member
+        #[arg(value_name = "MEMBER", required = true)]
+        members: Vec<String>,
         /// Remove it although it has the only copy of a pin, or is a leecher that does not answer
         #[arg(long)]
         force: bool,
@@ -73,7 +74,9 @@ Examples:
         member: Option<String>,
     },
     /// End this node's own membership; its copies become its own pins
-    #[command(after_help = json_help::<LeaveReply>("Examples:
+    #[command(after_help = json_help::<LeaveReply>("With --force, a worker or leecher needs neither a leader nor its own daemon.
+
+Examples:
   ipfs-kit cluster leave"))]
     Leave {
         /// Leave although this is the only master, which ends the cluster, or has the only copy of a pin
@@ -86,34 +89,24 @@ pub async fn run(command: MemberCommand, client: &Client, context: &Context) -> 
     let (route, body) = match &command {
         MemberCommand::Drain { member } => ("/api/v1/cluster/drain", json!({"member": member})),
         MemberCommand::Undrain { member } => ("/api/v1/cluster/undrain", json!({"member": member})),
-        MemberCommand::Remove { member, force } => {
-            ("/api/v1/cluster/remove", json!({"member": member, "force": force}))
-        }
+        MemberCommand::Remove { members, force } => return remove(members, *force, client, context).await,
         MemberCommand::SetRole { member, role } => {
             ("/api/v1/cluster/set-role", json!({"member": member, "role": role.role()}))
         }
         MemberCommand::TransferLeader { member } => ("/api/v1/cluster/transfer-leader", json!({"member": member})),
-        MemberCommand::Leave { force } => ("/api/v1/cluster/leave", json!({"force": force})),
+        MemberCommand::Leave { force } => return leave(*force, context).await,
     };
-    // Before a removal, which takes the name along.
     let names = Names::read(client).await;
-    let warn = |warning: &Option<String>| warning.iter().for_each(|text| context.note(&format!("warning: {text}")));
     match command {
         MemberCommand::TransferLeader { .. } => {
             let reply: LeaderReply =
                 with_waiting_line(context, "another leader", client.post_json(route, &body)).await?;
             context.show(&reply, || names.annotate(&format!("{} leads", reply.leader)))
         }
-        MemberCommand::Leave { .. } => {
-            let reply: LeaveReply =
-                with_waiting_line(context, "the end of the membership", client.post_json(route, &body)).await?;
-            warn(&reply.warning);
-            context.show(&reply, || format!("left cluster {}", reply.cluster))
-        }
         _ => {
             let reply: ChangedMember =
                 with_waiting_line(context, "the cluster's log", client.post_json(route, &body)).await?;
-            warn(&reply.warning);
+            warn(reply.warning.as_deref(), context);
             context.show(&reply, || match reply.role {
                 // The state is that of its former membership: leechers have none.
                 Role::Leecher if matches!(command, MemberCommand::SetRole { .. }) => {
@@ -122,5 +115,52 @@ pub async fn run(command: MemberCommand, client: &Client, context: &Context) -> 
                 _ => names.annotate(&format!("{} {} {}", reply.peer, reply.role, reply.state)),
             })
         }
+    }
+}
+
+pub async fn leave(force: bool, context: &Context) -> Result<(), Failure> {
+    let node = reach::node(context, if force { Need::Repo } else { Need::Daemon }).await?;
+    let body = json!({"force": force});
+    let leaving = node.client().post_json("/api/v1/cluster/leave", &body);
+    let left = with_waiting_line(context, "the end of the membership", leaving).await;
+    node.close().await;
+
+    let reply: LeaveReply = left?;
+    warn(reply.warning.as_deref(), context);
+    context.show(&reply, || format!("left cluster {}", reply.cluster))
+}
+
+async fn remove(members: &[String], force: bool, client: &Client, context: &Context) -> Result<(), Failure> {
+    // A removal takes the name along.
+    let names = Names::read(client).await;
+
+    for (done, member) in members.iter().enumerate() {
+        let body = json!({"member": member, "force": force});
+        let removing = client.post_json("/api/v1/cluster/remove", &body);
+        let removed = with_waiting_line(context, "the cluster's log", removing).await;
+        if removed.is_err() && members.len() > 1 {
+            context.note(&format!("stopped after {done} of {} members", members.len()));
+        }
+
+        let reply: ChangedMember = removed?;
+        warn(reply.warning.as_deref(), context);
+        let text = || names.annotate(&format!("{} {} {}", reply.peer, reply.role, reply.state));
+        if members.len() > 1 {
+            follow::show(context, &reply, text)?;
+        } else {
+            context.show(&reply, text)?;
+        }
+    }
+
+    context.note(
+        "a removed node keeps its copies as its own pins, named 'cluster', and joins again if it is started with a valid \
+         secret or token",
+    );
+    Ok(())
+}
+
+fn warn(warning: Option<&str>, context: &Context) {
+    if let Some(text) = warning {
+        context.note(&format!("warning: {text}"));
     }
 }

@@ -210,6 +210,9 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
     if let ClusterCommand::Secret(args) = &args.command {
         return secret::run(args, context);
     }
+    if let ClusterCommand::Members(MemberCommand::Leave { force }) = args.command {
+        return members::leave(force, context).await;
+    }
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
     let listed = |role: Role| context.common.role.is_none_or(|only| only.role() == role);

@@ -20,6 +20,8 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(30), Duration::from_s
 const REMINDER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// Time limit for a new cluster to reach this build's feature level.
 const LEVEL_LIMIT: Duration = Duration::from_secs(2);
+/// How often a member tells another cluster at its join addresses of itself.
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A node with static settings for its cluster.
 #[derive(Clone)]
@@ -36,11 +38,21 @@ impl Cluster {
         let founding = Arc::new(Founding::open(options, parts.net.clone(), parts.repo.dir())?);
         if founding.options.secret_file.is_some() {
             parts.tasks.spawn("founding server", founding.clone().serve(move || cluster.link().ok()));
+            parts.tasks.spawn("reports to another cluster", self.clone().report_stranding(founding.clone()));
         }
         if self.membership().is_none() {
             self.explain_absence("it is still looking for its masters".into());
         }
         Ok(Enrolment { cluster: self.clone(), founding })
+    }
+
+    async fn report_stranding(self, founding: Arc<Founding>) {
+        loop {
+            tokio::time::sleep(REPORT_INTERVAL).await;
+            if let Ok(link) = self.link() {
+                founding.report_stranding(&link).await;
+            }
+        }
     }
 
     /// Refuses an operator's `cluster init` where the masters found the cluster by themselves.
@@ -126,7 +138,7 @@ impl Enrolment {
 
     /// Joins again if this node was removed while it was off. Ends when a leader has accepted it: a later removal holds.
     pub async fn confirm(self) {
-        loop {
+        while !self.cluster.inner.has_left.load(Ordering::Relaxed) {
             if let Err(error) = self.complete().await {
                 return tracing::error!(%error, "this node cannot join its cluster again");
             }

@@ -3,8 +3,12 @@
 use futures::Stream;
 
 use crate::cluster::health::alert_events::{self, AlertEvent, CALL_LIMIT};
-use crate::cluster::link::{REQUEST_TIMEOUT, RpcRequest, RpcResponse, clock, payload, rpc::StatusResponse, unexpected};
+use crate::cluster::link::{
+    REQUEST_TIMEOUT, RpcRequest, RpcResponse, clock, member_messages::MembersRequest, payload, rpc::StatusResponse,
+    unexpected,
+};
 use crate::cluster::model::{
+    alerts::{problems, problems_with_wiped},
     resources::MemberResources,
     view::{ClusterStatus, MeStatus},
 };
@@ -53,13 +57,30 @@ impl Cluster {
         }
     }
 
-    /// Warnings for the operator, one sentence each: wrong clocks of this node and of masters.
+    /// Warnings for the operator, one sentence each: wrong clocks, and another cluster at the join addresses.
     ///
     /// # Errors
     /// [`ClusterError::NotMember`].
     pub fn warnings(&self) -> Result<Vec<String>, ClusterError> {
         let link = self.link()?;
-        Ok(clock::warnings(&link))
+        Ok(link.stranding().into_iter().chain(clock::warnings(&link)).collect())
+    }
+
+    /// Says so, with the remedy, if this member's join addresses lead to another cluster.
+    pub(crate) fn stranding(&self) -> Option<String> {
+        self.link().ok()?.stranding()
+    }
+
+    /// The problems that a status shows. Without a leader they name the masters that have lost their repos.
+    pub(crate) async fn problems_of(&self, status: &ClusterStatus) -> Vec<Alert> {
+        let request = RpcRequest::Members(MembersRequest::Wiped);
+        if let (None, Ok(link)) = (status.leader, self.link())
+            && let Ok(RpcResponse::Members(wiped)) = link.call_any_master(request, CALL_LIMIT).await
+        {
+            let names = wiped.into_iter().map(|(peer, facts)| (peer, facts.name)).collect();
+            return problems_with_wiped(&status.members, &names);
+        }
+        problems(status.leader.is_some(), &status.members)
     }
 
     /// The free resources of masters and workers, by their last reports to the leader.

@@ -1,8 +1,6 @@
 //! Drains and removes members, changes their roles and passes the leadership on.
 
-use std::{sync::atomic::Ordering, time::Duration};
-
-use tokio::sync::oneshot;
+use std::time::Duration;
 
 use crate::base::{HasKind, Kind, PeerId, Role, id_text};
 use crate::cluster::link::LOG_LIMIT;
@@ -11,10 +9,12 @@ use crate::cluster::membership::{
     leechers::{self, answers, set_removed},
     manage::{
         HAND_OVER_LIMIT, SWITCH_LIMIT, SWITCH_PAUSE, ask_to_switch, check_copies_elsewhere, check_other_master, find,
-        is_only_master, leave, no_hand_over, no_switch, remove, transfer_leader,
+        no_hand_over, no_switch, remove, transfer_leader,
     },
+    meeting::address_of,
+    readmission,
 };
-use crate::cluster::model::{ClusterId, MasterInfo, Member, MemberState, refused};
+use crate::cluster::model::{MasterInfo, Member, MemberState, refused};
 use crate::cluster::state::Command;
 use crate::cluster::{Cluster, ClusterError};
 
@@ -36,9 +36,18 @@ impl Cluster {
     /// `force`, for a member that is not lost and has the only copy of a pin.
     pub async fn remove(&self, member: &str, force: bool) -> Result<Member, ClusterError> {
         let link = self.link()?;
-        let member = find(&link, link.master("remove members")?, member).await?;
+        let side = link.master("remove members")?;
+        let member = match (find(&link, side, member).await, id_text::decode(member)) {
+            // The leader may have removed it already, in the way that lets it return.
+            (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
+                return readmission::withdraw(&link, side.raft.state(), peer).await?.ok_or(unknown);
+            }
+            (found, _) => found?,
+        };
+        readmission::withdraw(&link, side.raft.state(), member.peer).await?;
+
         if Some(member.node) == link.node {
-            check_other_master(link.master("remove members")?, member.node)?;
+            check_other_master(side, member.node)?;
             self.leave(force).await?;
         } else {
             if !force {
@@ -125,40 +134,6 @@ impl Cluster {
         }
     }
 
-    /// Ends this node's own membership; its copies become its own pins.
-    ///
-    /// # Errors
-    /// [`ClusterError::Refused`] without `force` for the only master, with which the cluster ends, and for a member with
-    /// the only copy of a pin; [`ClusterError::NoLeader`].
-    pub async fn leave(&self, force: bool) -> Result<ClusterId, ClusterError> {
-        let (cluster, (done, left)) = (self.clone(), oneshot::channel());
-        // It must end here too once it has ended in the log, even if the caller goes.
-        self.inner.parts.tasks.spawn("leave", async move {
-            let _ = done.send(cluster.leave_now(force).await);
-        });
-        left.await.map_err(|_| ClusterError::Stopped)?
-    }
-
-    async fn leave_now(&self, force: bool) -> Result<ClusterId, ClusterError> {
-        let services = self.services()?;
-        let link = services.link.clone();
-        let ends = match &link.master {
-            Some(side) => force && is_only_master(side, link.node)?,
-            None => false,
-        };
-        if let (false, Some(node)) = (force, link.node) {
-            link.master.iter().try_for_each(|side| check_other_master(side, node))?;
-            check_copies_elsewhere(&link, node).await?;
-        }
-        services.leaving.store(true, Ordering::Relaxed);
-        if !ends && let Err(error) = leave(&link).await {
-            services.leaving.store(false, Ordering::Relaxed);
-            return Err(error);
-        }
-        self.end(&link).await;
-        Ok(link.cluster)
-    }
-
     /// Gives a member another role while it runs: it is removed and admitted again under a new number, with its content.
     /// On masters only; a leecher has to be reachable from this one.
     ///
@@ -205,19 +180,21 @@ impl Cluster {
         ask_to_switch(&link, peer, role, token, unlisted).await
     }
 
-    /// Completes a switch of roles after this node's old membership has ended: joins with the token until that expires.
+    /// Completes a switch of roles or a readmission after the old membership has ended: joins with the token until that expires.
     pub(crate) async fn join_again(&self, masters: Vec<MasterInfo>, next: NextRole) {
         let (repo, own) = (&self.inner.parts.repo, self.inner.parts.net.local_peer());
-        let addrs: Vec<_> = masters.into_iter().filter(|master| master.peer != own).flat_map(|m| m.addrs).collect();
+        // A master may be connected at another address than the saved ones.
+        let others = masters.into_iter().filter(|master| master.peer != own);
+        let addrs: Vec<_> = others.flat_map(|m| m.addrs.into_iter().chain([address_of(m.peer)])).collect();
         loop {
             match self.join(addrs.clone(), &next.token, next.role).await {
-                Ok(()) => return tracing::info!(role = %next.role, "this node has switched its role"),
+                Ok(()) => return tracing::info!(role = %next.role, "this node has joined again"),
                 Err(ClusterError::AlreadyMember { .. } | ClusterError::Stopped) => return,
                 Err(error) if error.kind() == Kind::Offline => {
                     tracing::debug!(%error, "no master admits this node yet")
                 }
                 Err(error) => {
-                    tracing::error!(%error, role = %next.role, "this node could not switch its role; join with a new token");
+                    tracing::error!(%error, role = %next.role, "this node could not join again; join with a new token");
                     if let Err(error) = member_file::remove(repo.dir()) {
                         tracing::error!(%error, "the files of the ended membership cannot be removed from this repo");
                     }

@@ -10,6 +10,7 @@ pub mod founding;
 mod health;
 pub mod holds;
 pub mod job_leader;
+mod leave;
 mod members;
 mod pins;
 mod probes;

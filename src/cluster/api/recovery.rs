@@ -4,7 +4,8 @@ use std::{path::Path, time::Duration};
 
 use crate::base::Multiaddr;
 use crate::cluster::Cluster;
-use crate::cluster::link::connections;
+use crate::cluster::link::{Link, connections};
+use crate::cluster::local::lock;
 use crate::cluster::membership::{
     meeting::{self, look_for_leader},
     recovery::{Recovery, backup, recover_timed, restore},
@@ -69,6 +70,12 @@ impl Cluster {
         if !link.removed.is_cancelled() || link.next_role().is_some() {
             return false;
         }
+
+        link.tasks.stopped().await;
+        if link.next_role().is_some() {
+            // It was readmitted, and joins by itself.
+            return false;
+        }
         drop(link);
         self.watch_role().wait_for(Option::is_none).await.is_ok()
     }
@@ -85,12 +92,24 @@ impl Cluster {
             pause = RETRY_INTERVAL.min(2 * pause);
             let Ok(link) = self.link() else { continue };
             if link.leader().is_some_and(|leader| leader == link.peer || link.net.peers().is_connected(&leader)) {
+                *lock(&link.foreign_master) = None;
                 continue;
             }
             tokio::select! {
-                () = look_for_leader(&link, &addrs, &mut dialled) => {}
+                () = search(&link, &addrs, &mut dialled) => {}
                 () = link.tasks.stopped() => {}
             }
         }
+    }
+}
+
+/// Looks for the leader at these addresses, and notes another cluster that answers there.
+async fn search(link: &Link, addrs: &[Multiaddr], dialled: &mut meeting::Dialled) {
+    look_for_leader(link, addrs, dialled).await;
+
+    let found = meeting::foreign_master(link, dialled).await;
+    let is_news = std::mem::replace(&mut *lock(&link.foreign_master), found).is_none();
+    if let Some(problem) = link.stranding().filter(|_| is_news) {
+        tracing::error!("{problem}");
     }
 }

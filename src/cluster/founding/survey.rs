@@ -13,6 +13,7 @@ use super::{
     wire::Answer,
 };
 use crate::base::{Multiaddr, PeerId, Role};
+use crate::cluster::link::{Link, member_messages::Outsider};
 use crate::cluster::local::lock;
 use crate::cluster::membership::meeting::{Dialled, address_of};
 use crate::cluster::model::{ClusterError, Token, secret::Secret};
@@ -45,6 +46,17 @@ impl Founding {
             }
         }
         None
+    }
+
+    /// Tells the master of another cluster at this member's join addresses, if there is one, of this membership.
+    pub async fn report_stranding(&self, link: &Link) {
+        let Some((master, _)) = *lock(&link.foreign_master) else { return };
+        let Ok(secrets) = self.secrets_of(link.role) else { return };
+
+        let asking = self.ask(master, link.role, &secrets, Some(Outsider::MemberOf(link.cluster)));
+        if let Ok(Err(error)) = tokio::time::timeout(ASK_LIMIT, asking).await {
+            tracing::debug!(%error, "the other cluster was not told of this member");
+        }
     }
 
     fn secrets_of(&self, role: Role) -> Result<Vec<Secret>, ClusterError> {
@@ -112,7 +124,8 @@ impl Founding {
     ) -> (Multiaddr, Option<PeerId>, Result<Answer, ClusterError>) {
         let asking = async {
             let reached = self.net.peers().connect(peer.map_or_else(|| addr.clone(), address_of)).await?;
-            self.ask(*peer.insert(reached), role, secrets).await
+            let outsider = (role == Role::Master).then_some(Outsider::MasterAt(self.options.place));
+            self.ask(*peer.insert(reached), role, secrets, outsider).await
         };
         let late = ClusterError::Timeout { what: "an answer".into(), limit: ASK_LIMIT };
         let answer = tokio::time::timeout(ASK_LIMIT, Box::pin(asking)).await.unwrap_or(Err(late));

@@ -9,7 +9,10 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Founding, Stage, ballot::Ballot};
 use crate::base::{Kind, PeerId, Role, frame, random};
-use crate::cluster::link::Link;
+use crate::cluster::link::{
+    Link, RpcRequest,
+    member_messages::{MembersRequest, Outsider},
+};
 use crate::cluster::local::{lock, peer_limits::PeerLimits};
 use crate::cluster::model::{
     ClusterError, Token, refused,
@@ -32,6 +35,8 @@ struct Question {
     role: Role,
     /// One for each secret of the caller.
     proofs: Vec<ByteArray<32>>,
+    #[serde(default)]
+    outsider: Option<Outsider>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -60,7 +65,13 @@ pub enum Answer {
 
 impl Founding {
     /// Asks a connected peer; `secrets` are those of `role`.
-    pub(super) async fn ask(&self, peer: PeerId, role: Role, secrets: &[Secret]) -> Result<Answer, ClusterError> {
+    pub(super) async fn ask(
+        &self,
+        peer: PeerId,
+        role: Role,
+        secrets: &[Secret],
+        outsider: Option<Outsider>,
+    ) -> Result<Answer, ClusterError> {
         let own = self.net.local_peer();
         let (_, mut stream) = match self.net.streams().open(peer, &[PROTOCOL], Class::Control).await {
             Err(NetError::Unsupported { .. }) => {
@@ -69,7 +80,7 @@ impl Founding {
             opened => opened?,
         };
         let proofs = secrets.iter().map(|secret| ByteArray::new(secret.prove(&own, &peer))).collect();
-        frame::write(&mut stream, &Question { role, proofs }).await?;
+        frame::write(&mut stream, &Question { role, proofs, outsider }).await?;
         match frame::read(&mut stream, MAX_MESSAGE_BYTES).await?.ok_or(NetError::Closed { peer })? {
             Reply::Proved { signature, answer }
                 if secrets.iter().any(|s| s.is_countersigned(&signature, &own, &peer)) =>
@@ -87,10 +98,15 @@ impl Founding {
         let serve_one = |Inbound { peer, mut stream, .. }| async move {
             let Some(_permit) = limits.try_acquire(peer, false) else { return };
             let serving = async {
-                let question = frame::read(&mut stream, MAX_MESSAGE_BYTES).await.ok()??;
+                let question: Question = frame::read(&mut stream, MAX_MESSAGE_BYTES).await.ok()??;
                 let reply = founding.reply(peer, &question, link());
                 frame::write(&mut stream, &reply).await.ok()?;
-                stream.close().await.ok()
+                let closed = stream.close().await.ok();
+
+                if let (Reply::Proved { answer: Answer::Master(_), .. }, Some(link)) = (&reply, link()) {
+                    note_outsider(&link, peer, &question).await;
+                }
+                closed
             };
             if !matches!(tokio::time::timeout(SERVE_LIMIT, serving).await, Ok(Some(()))) {
                 tracing::debug!(%peer, "a question about founding was not answered");
@@ -99,7 +115,7 @@ impl Founding {
         inbound.for_each_concurrent(MAX_STREAMS.1, serve_one).await;
     }
 
-    fn reply(&self, peer: PeerId, &Question { role, ref proofs }: &Question, link: Option<Arc<Link>>) -> Reply {
+    fn reply(&self, peer: PeerId, &Question { role, ref proofs, .. }: &Question, link: Option<Arc<Link>>) -> Reply {
         let (own, secrets) = (self.net.local_peer(), self.options.secrets().unwrap_or_default());
         let check =
             |proof: &ByteArray<32>| secrets.iter().find_map(|secret| secret.countersign(role, proof, &peer, &own));
@@ -118,6 +134,19 @@ impl Founding {
         };
         Reply::Proved { signature: signature.into(), answer }
     }
+}
+
+/// Passes on what a caller with a valid proof has said about itself. A leecher's secret opens no alert.
+async fn note_outsider(link: &Link, peer: PeerId, question: &Question) {
+    let Some(outsider) = question.outsider else { return };
+    let request = RpcRequest::Members(MembersRequest::Outsider(peer, outsider));
+
+    // The caller repeats its question, so a failure needs no retry.
+    let _ = match (outsider, question.role) {
+        (Outsider::MasterAt(_), Role::Master) => link.call_any_master(request, SERVE_LIMIT).await,
+        (Outsider::MemberOf(_), Role::Master | Role::Worker) => link.call_leader(request, SERVE_LIMIT).await,
+        _ => return,
+    };
 }
 
 fn token(link: &Link, role: Role) -> Option<Token> {

@@ -1,6 +1,6 @@
 //! Opens and closes the cluster's alerts, in the log file, the metrics and `cluster alerts`.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use super::Monitor;
 use crate::base::{PeerId, Role};
@@ -9,8 +9,8 @@ use crate::cluster::local::boot_ms;
 use crate::cluster::model::{
     Member, MemberState,
     alerts::{
-        Alert, Alerts, UnreachedMasters, draining, duplicated, failed_copies, few_holders, low_disk, outdated,
-        problems, under_replicated,
+        Alert, Alerts, UnreachedMasters, draining, duplicate_name, duplicated, failed_copies, few_holders, low_disk,
+        outdated, problems, under_replicated,
     },
     view::MemberStatus,
 };
@@ -33,6 +33,7 @@ impl Monitor {
                 Ok(mut problems) => {
                     problems.extend(of_tasks);
                     problems.extend(self.tiers.alerts());
+                    problems.extend(self.stranded_alert());
                     let (opened, closed) = alerts.update(problems, self.link.clock.now_ms());
                     opened.iter().for_each(|Alert { name, message, .. }| tracing::warn!(alert = name, "{message}"));
                     closed
@@ -58,6 +59,18 @@ impl Monitor {
         tokio::time::timeout(status_limit(&self.link), alerts.wait_for(Option::is_some)).await.ok()?.ok()?.clone()
     }
 
+    /// By place, since several daemons on one host rightly share its name.
+    fn duplicate_names(&self, members: &[Member]) -> Result<Vec<Alert>, StateError> {
+        let all = self.raft.state().facts()?;
+        let mut by_place: BTreeMap<_, Vec<PeerId>> = BTreeMap::new();
+        for member in members {
+            if let Some(facts) = all.get(&member.peer).filter(|facts| facts.place.is_some()) {
+                by_place.entry((facts.place, &facts.name)).or_default().push(member.peer);
+            }
+        }
+        Ok(by_place.iter().filter_map(|((_, name), peers)| duplicate_name(name, peers)).collect())
+    }
+
     fn problems(&self, since: &mut UnreachedMasters, now: u64) -> Result<Vec<Alert>, StateError> {
         let members = self.raft.state().members()?;
         let silent = |member: &Member| self.members.is_silent(member.node);
@@ -68,6 +81,7 @@ impl Monitor {
         };
         let mut out = problems(true, &members.iter().map(status).collect::<Vec<_>>());
         out.extend(self.pins.progress.resources(&members, now).iter().filter_map(low_disk));
+        out.extend(self.duplicate_names(&members)?);
         let running = members.iter().filter(|member| member.role == Role::Master && !silent(member));
         let running: Vec<PeerId> = running.map(|master| master.peer).collect();
         let mut unreached = Vec::new();

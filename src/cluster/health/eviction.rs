@@ -19,9 +19,13 @@ const CHECK: Duration = Duration::from_secs(10);
 /// Pins read at once.
 const PAGE: usize = 1_000;
 
-/// The workers that can be evicted, longest lost first. Reads every pin; there may be millions.
+/// The workers that can be evicted, longest lost first.
 fn evictable(state: &State, masters: &BTreeSet<NodeId>, now_ms: u64) -> Result<Vec<NodeId>, StateError> {
-    let mut plan = EvictionPlan::new(&state.members()?, masters, now_ms);
+    unneeded(state, EvictionPlan::new(&state.members()?, masters, now_ms))
+}
+
+/// The workers of a plan that no pin needs. Reads every pin; there may be millions.
+pub(super) fn unneeded(state: &State, mut plan: EvictionPlan) -> Result<Vec<NodeId>, StateError> {
     let mut after = None;
     while !plan.is_empty() {
         let page = state.pins(after.as_ref(), PAGE)?;

@@ -23,17 +23,19 @@ impl EvictionPlan {
     /// Finds the lost workers among `members` at `now_ms`, the log's time. Nodes in `masters`, the Raft membership,
     /// stay.
     pub fn new(members: &[Member], masters: &BTreeSet<NodeId>, now_ms: u64) -> Self {
-        let (lost, present): (Vec<&Member>, Vec<_>) = members.iter().partition(|m| m.state == MemberState::Lost);
+        let lost = members.iter().filter(|m| m.state == MemberState::Lost);
         let long = |m: &&Member| {
             m.role == Role::Worker && !masters.contains(&m.node) && now_ms.saturating_sub(m.since_ms) >= LOST_MS
         };
-        let mut lost: Vec<&Member> = lost.into_iter().filter(long).collect();
+        let mut lost: Vec<&Member> = lost.filter(long).collect();
         lost.sort_by_key(|m| (m.since_ms, m.node));
-        EvictionPlan {
-            lost: lost.into_iter().map(|m| m.node).collect(),
-            present: present.into_iter().map(|m| m.node).collect(),
-            needed: BTreeSet::new(),
-        }
+        EvictionPlan::of(members, lost.into_iter().map(|m| m.node).collect())
+    }
+
+    /// The plan for these `lost` workers among `members`.
+    pub(super) fn of(members: &[Member], lost: Vec<NodeId>) -> Self {
+        let present = members.iter().filter(|m| m.state != MemberState::Lost).map(|m| m.node).collect();
+        EvictionPlan { lost, present, needed: BTreeSet::new() }
     }
 
     /// Whether no worker can be evicted.

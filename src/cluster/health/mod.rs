@@ -4,7 +4,9 @@ pub mod alert_events;
 mod alerts;
 mod eviction;
 pub mod eviction_plan;
+mod expiry;
 mod metrics;
+pub mod outsiders;
 pub mod status;
 pub mod tiers;
 
@@ -21,6 +23,7 @@ pub struct Monitor {
     pub members: Arc<Members>,
     pub pins: Arc<PinTracker>,
     pub tasks: Arc<TaskServer>,
+    pub outsiders: outsiders::Outsiders,
     pub tiers: tiers::TierProblems,
     /// The open alerts, known on the leader from its first check on.
     pub alerts: watch::Sender<Option<Vec<Alert>>>,

@@ -220,7 +220,7 @@ impl Link {
         };
         match tokio::time::timeout(limit, asking).await {
             Ok(answer) => answer,
-            Err(_) => Err(ClusterError::NoLeader { reason: lock(&tried).clone() }),
+            Err(_) => Err(ClusterError::NoLeader { reason: self.stranding().unwrap_or_else(|| lock(&tried).clone()) }),
         }
     }
 

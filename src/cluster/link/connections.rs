@@ -200,7 +200,8 @@ pub async fn heartbeats(link: Arc<Link>) {
     let status = side.raft.watch();
     let mut beat = tokio::time::interval(HEARTBEAT);
     beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut leader_hint, mut unreachable, mut removed): (Option<PeerId>, Unreachable, bool) = Default::default();
+    let mut leader_hint: Option<PeerId> = None;
+    let mut unreachable = Unreachable::default();
     loop {
         beat.tick().await;
         link.masters().iter().for_each(|master| link.learn_own_addr(&master.peer));
@@ -232,11 +233,6 @@ pub async fn heartbeats(link: Arc<Link>) {
                     }
                 }
                 Ok(_) => {}
-                // A switch of roles begins with a removal too.
-                Err(e) if e.is_member_removed() && !removed && !link.switching.is_cancelled() => {
-                    removed = true;
-                    tracing::error!("{e}; to be a master again, join with a new token");
-                }
                 Err(e) => tracing::debug!(%peer, "a heartbeat failed: {e}"),
             }
         }

@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::state::facts::Facts;
+use crate::base::PeerId;
+use crate::cluster::model::{ClusterId, Token};
+use crate::cluster::state::{admission::Cause, facts::Facts};
 
 /// See [`RpcRequest::Members`](super::RpcRequest::Members).
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -16,4 +18,34 @@ pub enum MembersRequest {
     Drain { has_copies: bool },
     /// To the leader: reverts that.
     Undrain,
+    /// To any master, from a removed member: a [`Readmission`], unless an operator has removed it.
+    Readmit,
+    /// From a master, to itself and the leader: this node has proved the cluster's secret.
+    Outsider(PeerId, Outsider),
+    /// To any master: the facts of the masters in whose places other nodes wait to join.
+    Wiped,
+}
+
+impl MembersRequest {
+    /// Whether protocol 1.3.0 lacks the request.
+    pub(super) fn needs_1_4(&self) -> bool {
+        matches!(self, Self::Readmit | Self::Outsider(..) | Self::Wiped)
+    }
+}
+
+/// Why the leader has removed the caller, and the token with which it joins again.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Readmission {
+    pub cause: Cause,
+    pub token: Token,
+}
+
+/// What a node with the cluster's secret, but without a membership, says about itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outsider {
+    /// It is a master or worker of this other cluster.
+    MemberOf(ClusterId),
+    /// It wants to join as a master, and has this [`Facts::place`].
+    MasterAt(u64),
 }

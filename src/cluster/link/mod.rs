@@ -107,6 +107,8 @@ pub struct Link {
     pub removed: CancellationToken,
     /// Cancelled when this node is to give up its role for the one in its membership file.
     pub switching: CancellationToken,
+    /// While this member has no leader: a master of another cluster that answers at its join addresses.
+    pub(crate) foreign_master: Mutex<Option<(PeerId, ClusterId)>>,
     pub(crate) pipelines: Pipelines,
     /// Set once the features exist.
     pub handler: OnceLock<Weak<dyn Handler>>,
@@ -141,6 +143,7 @@ impl Link {
             master,
             removed: CancellationToken::new(),
             switching: CancellationToken::new(),
+            foreign_master: Mutex::default(),
             pipelines: Pipelines::default(),
             outer: Mutex::default(),
             file: Mutex::new(file),
@@ -185,6 +188,23 @@ impl Link {
         if refusal.is_removal_of(self.peer, self.node) {
             self.removed.cancel();
         }
+    }
+
+    /// Says so, with the remedy, if this member's join addresses lead to another cluster.
+    pub(crate) fn stranding(&self) -> Option<String> {
+        let (_, other) = (*lock(&self.foreign_master))?;
+        let remedy = match self.role {
+            Role::Master => "stop and wipe those masters, and run 'ipfs-kit cluster recover' here",
+            _ => {
+                "restore a backup there with 'ipfs-kit cluster restore', or run 'ipfs-kit cluster leave --force' here, \
+                 which keeps this node's copies as its own pins"
+            }
+        };
+        Some(format!(
+            "this node belongs to cluster {}, but its join addresses lead to another cluster, {other}, as after the \
+             masters were wiped: {remedy}",
+            self.cluster
+        ))
     }
 
     /// The role that this node is switching to.

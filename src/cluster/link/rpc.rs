@@ -258,6 +258,7 @@ impl RpcRequest {
     fn protocols(&self) -> &'static [&'static str] {
         match self {
             RpcRequest::Join(_) | RpcRequest::Hello { .. } => &[PROTOCOL_1_1, PROTOCOL],
+            RpcRequest::Members(request) if request.needs_1_4() => &[PROTOCOL_1_4],
             RpcRequest::Members(_) => &[PROTOCOL_1_3],
             RpcRequest::Registry(_) => &[PROTOCOL_1_4],
             RpcRequest::Space(_) => &[PROTOCOL_1_4],
@@ -510,6 +511,8 @@ pub enum RpcResponse {
     Rows(Vec<Write>),
     /// The names and labels of the members.
     Members(std::collections::BTreeMap<PeerId, crate::cluster::state::facts::Facts>),
+    /// Lets a member return that the leader has removed by itself.
+    Readmission(Box<super::member_messages::Readmission>),
 }
 
 /// Opens a stream to a member and sends the call.

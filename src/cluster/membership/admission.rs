@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Members, leechers, tokens};
+use super::{Members, leechers, readmission, tokens};
 use crate::base::{Kind, NodeId, PeerId, Role, frame, random};
 use crate::cluster::link::{
     LOG_LIMIT, Link, Master, Response, RpcResponse,
@@ -49,7 +49,9 @@ pub(crate) async fn join(
         }
         _ => {
             let member = MemberInfo { peer, storage_id, role, addrs };
-            Some(admit(link, member, proof.id).await?)
+            let node = admit(link, member, proof.id).await?;
+            readmission::withdraw(link, side.raft.state(), peer).await?;
+            Some(node)
         }
     };
     let epoch = node.map_or(FIRST_EPOCH, |n| n.epoch());

@@ -2,17 +2,16 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::future::join_all;
-
-use super::{leechers, manage};
+use super::{leechers, manage, readmission};
 use crate::base::{Kind, NodeId, PeerId, Role, cbor, id_text};
 use crate::cluster::link::{
-    LOG_LIMIT, Link, Response, RpcRequest, RpcResponse, member_messages::MembersRequest, payload,
+    LOG_LIMIT, Link, Response, RpcRequest, RpcResponse, member_messages::MembersRequest, payload, unexpected,
 };
 use crate::cluster::model::{Certificate, ClusterError, MemberState, refused, storage};
 use crate::cluster::raft::State;
 use crate::cluster::state::{
     Command, ROWS_LEVEL,
+    admission::Cause,
     facts::{Facts, MemberFacts},
     rows::Table,
 };
@@ -41,6 +40,7 @@ pub(crate) async fn answer(link: &Arc<Link>, from: &Certificate, request: Member
         }
         (MembersRequest::Undrain, Some(node)) => drop(link.propose_one(Command::Undrain { node }, LOG_LIMIT).await?),
         (_, None) => return Err(refused(Kind::Denied, "only workers drain themselves")),
+        _ => return Err(unexpected(from.peer)),
     }
     Ok(RpcResponse::Done)
 }
@@ -80,6 +80,13 @@ async fn record(link: &Arc<Link>, state: &State, from: &Certificate, facts: Fact
     if state.level().map_err(storage)? < ROWS_LEVEL {
         return Err(refused(Kind::Conflict, "the cluster stores names once all its masters are upgraded"));
     }
+
+    if let (Role::Worker, Some(node)) = (from.role, from.node)
+        && state.is_drained(node).map_err(storage)?
+    {
+        tracing::warn!(name = facts.name, "a running worker is still drained; 'ipfs-kit cluster undrain' ends that");
+    }
+
     // In whole days, so that a restart writes nothing.
     let (now, key) = (link.clock.now_ms(), from.peer.to_string());
     let expires_ms = from.node.is_none().then_some((now / REPEAT_MS + 3) * REPEAT_MS);
@@ -91,7 +98,7 @@ async fn record(link: &Arc<Link>, state: &State, from: &Certificate, facts: Fact
             return Err(refused(Kind::Invalid, format!("{MAX_LEECHERS} leechers have a name already")));
         }
         // Before the row is written, so that it is repeated after a crash.
-        remove_predecessors(link, state, from, &facts, &all).await?;
+        remove_predecessor(link, state, from, &facts, &all).await?;
         let gone = all.iter().filter(|(peer, row)| row.expires_ms.is_none() && !state.is_member(peer));
         former.extend(gone.take(MAX_PRUNED).map(|(peer, _)| MemberFacts::write(&peer.to_string(), None)));
     }
@@ -103,30 +110,30 @@ async fn record(link: &Arc<Link>, state: &State, from: &Certificate, facts: Fact
     .await
 }
 
-/// Removes the earlier members of a new one's role and place, unless they still run.
-async fn remove_predecessors(
+/// Removes the member whose chosen name a new one has, unless it answers. If it was only cut off, it joins again.
+async fn remove_predecessor(
     link: &Arc<Link>,
     state: &State,
     from: &Certificate,
     facts: &Facts,
     all: &BTreeMap<PeerId, Facts>,
 ) -> Result<(), ClusterError> {
-    let (Some(node), Some(place)) = (from.node, facts.place) else { return Ok(()) };
-    let mut earlier = state.members().map_err(storage)?;
-    earlier.retain(|old| old.node < node && old.role == from.role && old.peer != link.peer);
-    earlier.retain(|old| all.get(&old.peer).is_some_and(|row| row.place == Some(place)));
-    let answers = join_all(earlier.iter().map(|old| link.probe(old.peer))).await;
-    for (old, answer) in earlier.iter().zip(answers) {
-        if answer.is_some() {
-            tracing::warn!(name = facts.name, "two running members have one name; set node.name");
-        } else if old.state != MemberState::Lost && link.net.peers().is_connected(&old.peer) {
-            return Err(refused(Kind::Conflict, "an earlier member of this name may still run"));
-        } else {
-            tracing::warn!(name = facts.name, old = %old.peer, "a member is back with an empty disk; its old entry is removed");
-            manage::remove(link, old.node).await?;
-        }
+    let Some(node) = from.node.filter(|_| facts.has_chosen_name()) else { return Ok(()) };
+    let mut namesakes = state.members().map_err(storage)?;
+    namesakes.retain(|old| old.role == from.role && all.get(&old.peer).is_some_and(|row| row.place == facts.place));
+
+    // A name that several members have identifies none of them.
+    let [old] = namesakes.as_slice() else { return Ok(()) };
+    if old.node >= node || old.peer == link.peer || link.probe(old.peer).await.is_some() {
+        return Ok(());
     }
-    Ok(())
+    if old.state != MemberState::Lost && link.net.peers().is_connected(&old.peer) {
+        return Err(refused(Kind::Conflict, "an earlier member of this name may still run"));
+    }
+
+    tracing::warn!(name = facts.name, old = %old.peer, "a new member replaces the silent one with its node.name");
+    link.propose_one(readmission::permit(link, old, Cause::Replaced), LOG_LIMIT).await?;
+    manage::remove(link, old.node).await
 }
 
 /// The facts of all members, from any master.

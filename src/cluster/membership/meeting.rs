@@ -11,7 +11,7 @@ use crate::cluster::link::{
     rpc::{self, Call, JoinRequest, MAX_ADDRS},
     unexpected,
 };
-use crate::cluster::model::{Certificate, ClusterError, MasterInfo};
+use crate::cluster::model::{Certificate, ClusterError, ClusterId, MasterInfo};
 use crate::net::resolve_host;
 
 /// Time limit of a dial or a call.
@@ -52,6 +52,21 @@ pub(crate) async fn look_for_leader(link: &Link, addrs: &[Multiaddr], dialled: &
         link.update_masters(found.masters);
         link.set_leader(found.leader);
     }
+}
+
+/// A master of another cluster among these peers. It proves nothing about this one, so it only leads to warnings.
+pub(crate) async fn foreign_master(link: &Link, dialled: &Dialled) -> Option<(PeerId, ClusterId)> {
+    let masters = link.masters();
+    let unknown: Vec<PeerId> =
+        dialled.values().copied().filter(|peer| masters.iter().all(|m| m.peer != *peer)).collect();
+    let responses = join_all(unknown.iter().map(|peer| challenge(link, *peer))).await;
+
+    unknown.into_iter().zip(responses).find_map(|(peer, response)| match response {
+        Ok(RpcResponse::Challenge { certificate, .. }) if certificate.cluster() != link.cluster => {
+            Some((peer, certificate.cluster()))
+        }
+        _ => None,
+    })
 }
 
 /// Learns the masters from the member at one of these addresses.
@@ -112,7 +127,20 @@ async fn challenge(link: &Link, peer: PeerId) -> Response {
 async fn greet(link: &Link, peer: PeerId, certificate: &Certificate) -> Result<Found, ClusterError> {
     certificate.verify_shown_by(peer, &link.cluster, link.clock.now_ms())?;
     certificate.require(Role::Master)?;
-    match link.call(peer, connections::hello(link), LIMIT).await? {
+
+    let response = link.call_member(peer, connections::hello(link), LIMIT).await;
+    if let Err(refusal) = &response
+        && refusal.is_removal_of(link.peer, link.node)
+    {
+        // The masters that this node knows may all be gone, and it has yet to ask whether it may return.
+        let mut masters = link.masters();
+        masters.retain(|master| master.peer != peer);
+        masters.insert(0, MasterInfo { peer, addrs: link.net.peers().addresses_of(&peer) });
+        link.update_masters(masters);
+        link.note_removal(refusal);
+    }
+
+    match response? {
         RpcResponse::Hello { leader, masters, .. } | RpcResponse::Elsewhere { leader, masters } => {
             Ok(Found { epoch: certificate.epoch, leader, masters })
         }

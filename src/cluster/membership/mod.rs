@@ -13,6 +13,7 @@ pub mod leechers;
 mod level;
 pub mod manage;
 pub mod meeting;
+pub mod readmission;
 mod reconfiguration;
 pub mod recovery;
 pub mod relay;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    ClusterId,
     resources::{MemberResources, Resources},
     view::MemberStatus,
 };
@@ -26,7 +27,7 @@ pub struct Alert {
 /// The names of the first twelve alerts; [`OF_THE_LEADER`] has the later ones too.
 pub const NAMES: [&str; 12] = *ALL.first_chunk().expect("none is removed");
 /// The names of all alerts.
-pub(in crate::cluster) const ALL: [&str; 15] = [
+pub(in crate::cluster) const ALL: [&str; 17] = [
     "no-leader",
     "member-lost",
     "member-silent",
@@ -42,6 +43,8 @@ pub(in crate::cluster) const ALL: [&str; 15] = [
     "pins-under-replicated",
     "kind-suspended",
     "tier-failing",
+    "name-duplicated",
+    "members-stranded",
 ];
 /// Those that [`problems`] does not find.
 pub const OF_THE_LEADER: &[&str] = ALL.split_at(4).1;
@@ -90,6 +93,57 @@ pub(in crate::cluster) fn duplicated(peer: PeerId) -> Alert {
         "two daemons seem to run as {peer}, as after a machine was cloned with its repo: stop one, and let it join with a new repo"
     );
     alert("member-duplicated", Some(peer), message)
+}
+
+/// The problems of a cluster without a leader, in which empty repos wait to join in the places of the `wiped` masters.
+pub(in crate::cluster) fn problems_with_wiped(
+    members: &[MemberStatus],
+    wiped: &BTreeMap<PeerId, String>,
+) -> Vec<Alert> {
+    let is_wiped = |member: &&MemberStatus| {
+        wiped.contains_key(&member.peer) && matches!(member.state.as_str(), "suspect" | "lost")
+    };
+    let (gone, others): (Vec<&MemberStatus>, Vec<_>) = members.iter().partition(is_wiped);
+    if gone.is_empty() {
+        return problems(false, members);
+    }
+
+    let votes = |members: &[&MemberStatus]| members.iter().filter(|member| member.voter).count();
+    let remedy = if votes(&others) > votes(&gone) {
+        "start the other masters that are down, and they join by themselves"
+    } else {
+        "the others are no majority. Bring the old repos back, or stop a master that has its repo, run \
+         'ipfs-kit cluster recover --confirm' there and start it again"
+    };
+    let mut names: Vec<&str> = gone.iter().map(|member| wiped[&member.peer].as_str()).collect();
+    names.sort_unstable();
+    let message = format!("there is no leader, and masters are back with empty repos ({}): {remedy}", names.join(", "));
+
+    let mut out = problems(true, members);
+    out.retain(|problem| gone.iter().all(|member| problem.peer != Some(member.peer)));
+    out.insert(0, alert("no-leader", None, message));
+    out
+}
+
+/// The problem of members that neither their names nor the paths of their repos tell apart, if there are several.
+pub(in crate::cluster) fn duplicate_name(name: &str, peers: &[PeerId]) -> Option<Alert> {
+    let [first, second, ..] = peers else { return None };
+    let message = format!(
+        "{} members are called {name}, among them {first} and {second}: give each its own node.name, and remove those \
+         that are gone ('ipfs-kit cluster remove')",
+        peers.len()
+    );
+    Some(alert("name-duplicated", Some(*first), message))
+}
+
+/// The problem of so many members of another cluster that look for their masters in this one.
+pub(in crate::cluster) fn stranded(count: usize, example: PeerId, cluster: ClusterId) -> Alert {
+    let message = format!(
+        "members of the earlier cluster {cluster} look for their masters here ({count}, such as {example}), and this \
+         cluster lacks their pins: restore its backup ('ipfs-kit cluster restore'), or on each run \
+         'ipfs-kit cluster leave --force', restart it and pass its pins to 'ipfs-kit cluster pin import'"
+    );
+    alert("members-stranded", None, message)
 }
 
 /// The problem of a worker whose build cannot copy pins.

@@ -7,6 +7,7 @@ use crate::base::{HasKind, PeerId, Role};
 use crate::cluster::health::{Monitor, status::status};
 use crate::cluster::link::{
     Handler, LOG_LIMIT, Response, RpcRequest, RpcResponse,
+    member_messages::MembersRequest,
     pin_messages::{CopiesRequest, CopiesResponse},
     registry_messages::RegistryRequest,
     rpc::JoinRequest,
@@ -14,7 +15,7 @@ use crate::cluster::link::{
     tables, unexpected,
 };
 use crate::cluster::local::{boot_ms, lock};
-use crate::cluster::membership::{admission, facts, introduction, manage};
+use crate::cluster::membership::{admission, facts, introduction, manage, readmission};
 use crate::cluster::model::{Certificate, ClusterError, refused, storage};
 use crate::cluster::pins;
 use crate::cluster::raft::ProposeError;
@@ -27,6 +28,9 @@ use crate::net::Stream;
 impl Handler for Services {
     fn answer<'a>(&'a self, from: &'a Certificate, level: u32, request: RpcRequest) -> BoxFuture<'a, Response> {
         Box::pin(async move {
+            if matches!(request, RpcRequest::Members(MembersRequest::Readmit)) {
+                return readmission::answer(&self.link, from).boxed().await;
+            }
             admission::refuse_removed(&self.link, from).await?;
             // A future is as large as its largest branch, and is copied for each call: the frequent requests have their own.
             let answer = match (request, &self.master) {
@@ -129,6 +133,10 @@ impl Services {
                 }
             }
             RpcRequest::Status => status(master).await,
+            RpcRequest::Members(MembersRequest::Outsider(peer, outsider)) => {
+                master.record_outsider(from, peer, outsider)
+            }
+            RpcRequest::Members(MembersRequest::Wiped) => master.wiped_masters(),
             RpcRequest::Members(request) => {
                 let (copies, _) = crate::cluster::settings::placement(raft.state()).map_err(storage)?;
                 facts::answer(link, from, request, copies.target).boxed().await

@@ -66,6 +66,7 @@ impl Services {
             let tasks =
                 TaskServer { link: link(), raft: raft(), data: data(), members, leader_task, task_changes, task_ends };
             Arc::new(Monitor {
+                outsiders: Default::default(),
                 tiers: Default::default(),
                 link: link(),
                 raft: raft(),
@@ -180,7 +181,8 @@ async fn lead(master: Arc<Monitor>) {
             while master.raft.read_barrier().await.is_err() {
                 tokio::time::sleep(TICK).await;
             }
-            tokio::join!(biased; master.members.lead(), master.pins.lead(), master.watch_alerts(), master.keep_slots_free());
+            let evicting = async { tokio::join!(master.keep_slots_free(), master.forget_lost_workers()) };
+            tokio::join!(biased; master.members.lead(), master.pins.lead(), master.watch_alerts(), evicting);
         };
         alongside(async { drop(leads.wait_for(|leads| !leads).await) }, Some(duties)).await;
         *master.members.heard() = Default::default();

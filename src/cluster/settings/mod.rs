@@ -42,6 +42,7 @@ const PER_AUTHOR: &str = "tasks.per_author";
 const COPY_RESULTS: &str = "tasks.copy_results";
 const JOB_RETENTION: &str = "jobs.retention";
 const JOB_QUOTA: &str = "jobs.quota";
+const FORGET_AFTER: &str = "members.forget_after";
 
 const DAY_SECONDS: u64 = 24 * 3600;
 
@@ -113,6 +114,13 @@ const LATER_KEYS: &[ClusterKey] = &[
         allowed: Allowed::Read(quota),
         guarded: false,
         about: "most bytes that detached jobs keep for a leecher, or a token without the scope write; 0 is no limit",
+    },
+    ClusterKey {
+        name: FORGET_AFTER,
+        default: 3600,
+        allowed: Allowed::Read(seconds),
+        guarded: false,
+        about: "seconds after which a lost worker is removed, unless a pin may need its copies; 0 is never",
     },
 ];
 
@@ -226,6 +234,12 @@ pub(super) fn copy_rate(state: &State) -> Result<u64, StateError> {
 /// How long an ended job is kept, if there is a limit.
 pub(super) fn job_retention_ms(state: &State) -> Result<Option<u64>, StateError> {
     let seconds = value(&read(state)?, JOB_RETENTION);
+    Ok((seconds > 0).then_some(seconds * 1_000))
+}
+
+/// How long a lost worker stays a member, if there is a limit.
+pub(super) fn forget_after_ms(state: &State) -> Result<Option<u64>, StateError> {
+    let seconds = value(&read(state)?, FORGET_AFTER);
     Ok((seconds > 0).then_some(seconds * 1_000))
 }
 

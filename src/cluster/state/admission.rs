@@ -1,4 +1,4 @@
-//! Sans-IO: the tables that decide who is refused: join tokens and removed leechers.
+//! Sans-IO: the tables that decide who is admitted: join tokens, removed leechers and members that may return.
 
 use serde::{Deserialize, Serialize};
 
@@ -45,5 +45,43 @@ impl Table for RemovedLeechers {
     /// A master that lags behind may renew a certificate after the removal.
     fn expires_ms(at_ms: &u64) -> Option<u64> {
         Some(at_ms.saturating_add(2 * CERTIFICATE_MS))
+    }
+}
+
+/// Why the leader has removed a member by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    Replaced,
+    Expired,
+}
+
+impl Cause {
+    /// The reason, for the member's log.
+    pub fn explanation(self) -> &'static str {
+        match self {
+            Cause::Replaced => "it was silent when another node joined with the same node.name",
+            Cause::Expired => "it was lost for longer than members.forget_after",
+        }
+    }
+}
+
+/// A removal that no operator has asked for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Eviction {
+    pub node: NodeId,
+    pub cause: Cause,
+    pub at_ms: u64,
+}
+
+/// The former members that may return, by peer id.
+pub struct Evictions;
+
+impl Table for Evictions {
+    const NAME: &str = "evicted";
+    type Row = Eviction;
+
+    fn expires_ms(eviction: &Eviction) -> Option<u64> {
+        Some(eviction.at_ms.saturating_add(CERTIFICATE_MS))
     }
 }

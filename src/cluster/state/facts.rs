@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use super::{StateError, StateRead, StateReader, rows::Table};
 use crate::base::{PeerId, Role, id_text};
@@ -22,6 +23,8 @@ pub struct Facts {
     pub preset: Option<String>,
     /// Of a member with a cluster secret: the same for its successor with an empty disk.
     pub place: Option<u64>,
+    /// Whether its build joins again by itself after the leader has removed it.
+    pub rejoins: bool,
     /// Set by the leader.
     pub role: Option<Role>,
     /// Set by the leader for leechers, whose departure the log does not record.
@@ -29,6 +32,16 @@ pub struct Facts {
 }
 
 impl Facts {
+    /// The place of a node with this setting `node.name`; without one, with this host name and path of its repo.
+    pub fn place_of(text: &str) -> u64 {
+        Sha256::digest(text).iter().take(8).fold(0, |place, byte| place << 8 | u64::from(*byte))
+    }
+
+    /// Whether the member has a secret and a name that its operator has chosen. Machines of one image share a host name.
+    pub fn has_chosen_name(&self) -> bool {
+        self.place == Some(Facts::place_of(&self.name))
+    }
+
     /// Whether a text can be a name: it is safe to print, and neither a peer ID nor a node ID.
     pub fn is_name(text: &str) -> bool {
         let is_node = text.split_once('.').is_some_and(|(a, b)| a.parse::<u64>().is_ok() && b.parse::<u64>().is_ok());

@@ -99,6 +99,11 @@ impl<R: StateRead> StateReader<R> {
         Ok(node_of_peer(&self.tables, peer)? == Some(node))
     }
 
+    /// Whether a member is drained, also while it is lost.
+    pub(in crate::cluster) fn is_drained(&self, node: NodeId) -> Result<bool, StateError> {
+        Ok(member_row(&self.tables, node)?.is_some_and(|row| row.draining))
+    }
+
     /// As [`StateReader::is_removed`], and whether its admission was lost with the log of an earlier epoch.
     pub(in crate::cluster) fn was_removed(&self, peer: &PeerId, node: NodeId) -> Result<bool, StateError> {
         if self.is_current(peer, node)? {

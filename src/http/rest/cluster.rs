@@ -110,7 +110,7 @@ pub struct AlertsReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct AlertReply {
-    /// The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing` or `no-leader`
+    /// The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`, `name-duplicated`, `members-stranded` or `no-leader`
     pub name: String,
     /// Peer ID of the member that has it; null when it is the cluster's
     pub peer: Option<String>,
@@ -271,7 +271,7 @@ pub async fn status(State(node): State<Node>) -> Reply<ClusterReply> {
     let cluster = &node.online()?.cluster;
     let status = cluster.status().await?;
     let feature_level = cluster.feature_level().await?;
-    let mut found = problems(status.leader.is_some(), &status.members);
+    let mut found = cluster.problems_of(&status).await;
     // The leader knows of further ones. Masters of earlier versions have no alerts.
     if status.leader.is_some() {
         let alerts = cluster.alerts_at_once().await.into_iter();

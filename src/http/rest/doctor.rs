@@ -26,7 +26,7 @@ pub struct DoctorReply {
 /// One finding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier` or `handler`
+    /// `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier`, `cluster` or `handler`
     pub about: String,
     /// Whether it is as it should be
     pub ok: bool,
@@ -58,6 +58,9 @@ pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpE
     }));
     findings.extend(join_all(online.exchange.http().services().into_iter().map(|one| service(online, one))).await);
     findings.extend(node.deny_list().files().iter().map(deny_list));
+    findings.extend(online.cluster.stranding().map(|problem| {
+        finding("cluster", "This member reaches no leader of its cluster.", Some(format!("The cause: {problem}.")))
+    }));
     findings.extend(super::tier::findings(&node));
     findings.extend(node.handler_notes().await.into_iter().map(|note| finding("handler", note.found, note.advice)));
     Ok(Json(DoctorReply { healthy: findings.iter().all(|finding| finding.ok), findings }))

@@ -90,7 +90,8 @@ pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpE
     let notes = bucket_risk::of_members(&node.online()?.cluster).boxed().shared();
     let reading = async { tokio::try_join!(cluster::status(State(node.clone())), name_finder(&node)) };
     let (Json(reply), name) = alongside(reading, Some(notes.clone().map(drop))).await?;
-    let notes = if reply.status.leader.is_some() { notes.await } else { Vec::new() };
+    let mut notes = if reply.status.leader.is_some() { notes.await } else { Vec::new() };
+    notes.extend(reply.status.members.iter().filter_map(drain_note));
 
     let ClusterReply { status, feature_level, warnings, healthy } = reply;
     let StatusReply { cluster, leader, term, committed, applied, me, members } = status;
@@ -109,6 +110,13 @@ pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpE
         healthy,
         notes,
     }))
+}
+
+/// A drain outlasts restarts. Masters may be drained for good, so that they hold no copies.
+fn drain_note(MemberReply { peer, role, state, .. }: &MemberReply) -> Option<String> {
+    (*role == Role::Worker && state == "draining").then(|| {
+        format!("the worker {peer} is drained, and takes no tasks or copies until 'ipfs-kit cluster undrain {peer}'")
+    })
 }
 
 /// The masters and workers of the cluster.

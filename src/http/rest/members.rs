@@ -10,7 +10,10 @@ use tokio_util::io::ReaderStream;
 use super::{Json, member_names::id_of};
 use crate::{
     base::{HasKind, Kind, Role, id_text, random},
-    cluster::model::{Member, MemberState},
+    cluster::{
+        Cluster,
+        model::{Member, MemberState},
+    },
     http::{
         HttpError,
         params::Params,
@@ -60,7 +63,7 @@ pub struct LeaderRequest {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LeaveRequest {
-    /// Whether it may be the only master, which ends the cluster, or have the only copy of a pin.
+    /// Whether it may be the only master, which ends the cluster, have the only copy of a pin, or be a worker without a leader.
     pub force: bool,
 }
 
@@ -96,10 +99,13 @@ pub struct LeaderReply {
 pub struct LeaveReply {
     /// ID of the cluster that the node was in
     pub cluster: String,
-    /// Set when pins are below their target of copies without this member
+    /// Set when pins are below their target of copies without this member, or no master has confirmed that it left
     #[serde(default)]
     pub warning: Option<String>,
 }
+
+const UNCONFIRMED: &str = "no master has confirmed this; if the cluster still exists, it lists this node as lost until \
+                           'ipfs-kit cluster remove'. This node's copies are now its own pins, named 'cluster'";
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
@@ -152,9 +158,19 @@ pub async fn transfer_leader(State(node): State<Node>, Json(request): Json<Leade
 
 /// Ends the node's own membership.
 pub async fn leave(State(node): State<Node>, Json(request): Json<LeaveRequest>) -> Reply<LeaveReply> {
-    let warning = node.online()?.cluster.removal_warning(None).await;
-    let cluster = node.online()?.cluster.leave(request.force).await?;
-    Ok(axum::Json(LeaveReply { cluster: cluster.to_string(), warning }))
+    let mut warning = None;
+    let departure = if request.force && node.online().is_err() {
+        Cluster::leave_offline(node.repo()).await?
+    } else {
+        let cluster = &node.online()?.cluster;
+        if cluster.stranding().is_none() {
+            warning = cluster.removal_warning(None).await;
+        }
+        cluster.depart(request.force).await?
+    };
+
+    let warning = departure.is_unconfirmed.then(|| UNCONFIRMED.to_owned()).or(warning);
+    Ok(axum::Json(LeaveReply { cluster: departure.cluster.to_string(), warning }))
 }
 
 /// The state and the key of the cluster, from which a new master can be made.

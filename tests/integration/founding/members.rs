@@ -20,10 +20,10 @@ fn names_are_shown_and_accepted_and_the_status_fits_in_100_columns() {
     };
     let mut all = vec![site.start(0, "master"), named(1, &long), named(2, "twin")];
     one_cluster(&all);
+    eventually("the check passes", || all[0].run(&["cluster", "status", "--check"]).status.success().then_some(()));
     all.push(named(3, "twin"));
-    one_cluster(&all);
+    all[0].warns("2 members are called twin");
     let (master, peer) = (&all[0], all[1].status(|_| true)["me"]["peer"].as_str().unwrap().to_owned());
-    eventually("the check passes", || master.run(&["cluster", "status", "--check"]).status.success().then_some(()));
     for command in
         ["cluster drain", "cluster undrain", "id", "ping -n 1", "bitswap ledger --format=json", "swarm unban"]
     {
@@ -54,16 +54,25 @@ fn names_are_shown_and_accepted_and_the_status_fits_in_100_columns() {
 }
 
 #[test]
-fn daemons_of_one_host_do_not_replace_each_other() {
+fn a_host_name_replaces_no_member() {
     let site = Site::new(1);
     let unnamed = |n| Process::spawn(site.command(n, "worker", &["worker"]).env_remove("IPFS_KIT_NODE_NAME"));
     let (master, mut first) = (site.start(0, "master"), unnamed(1));
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     assert_eq!(first.status(|status| status["me"]["name"].is_string())["me"]["name"], host);
+    let wiped = first.peer();
     first.wipe();
     let second = unnamed(2);
     assert_eq!(members(&second.status(|status| status["me"]["name"].is_string())).len(), 3);
-    one_cluster(&[master, second, unnamed(1)]);
+
+    // Another machine of the same image would look the same.
+    let third = unnamed(1);
+    third.peer();
+    assert_eq!(members(&master.status(|_| true)).len(), 4);
+    master.warns(&format!("2 members are called {host}"));
+
+    stdout(master.run(&["cluster", "remove", &wiped, "--force"]));
+    one_cluster(&[master, second, third]);
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Daemons that found and join a cluster by their settings alone. Partitions and DNS are in `tests/rigs/founding.sh`.
 
 mod faults;
+mod lost_masters;
 mod members;
+mod returns;
 mod secrets;
 
 use std::{
@@ -125,6 +127,39 @@ impl Process {
     /// Waits until it names this obstacle to its membership.
     fn waits(&self, why: &str) {
         eventually(why, || stderr(self.run(&["cluster", "status"])).contains(why).then_some(()));
+    }
+
+    fn peer(&self) -> String {
+        self.status(|status| status["me"]["name"].is_string())["me"]["peer"].as_str().unwrap().to_owned()
+    }
+
+    /// Waits until a warning of its status has this text.
+    fn warns(&self, text: &str) -> Value {
+        self.status(|status| status["healthy"] == false && status["warnings"].to_string().contains(text))
+    }
+
+    /// Adds a text, and waits until the cluster has so many copies of it. Returns its CID.
+    fn pin(&self, text: &str, copies: usize) -> String {
+        let file = self.repo.with_extension("txt");
+        fs::write(&file, text).unwrap();
+        let cid = stdout(self.run(&["add", "-q", "--pin=false", file.to_str().unwrap()])).trim().to_owned();
+        stdout(self.run(&["cluster", "pin", "add", &cid, "--copies", &copies.to_string()]));
+        self.has_copies(&cid, copies);
+        cid
+    }
+
+    fn has_copies(&self, cid: &str, count: usize) {
+        self.until(&["cluster", "pin", "status", cid], |pin| {
+            pin["copies"].as_array().into_iter().flatten().filter(|copy| copy["state"] == "pinned").count() >= count
+        });
+    }
+
+    fn own_pins(&self) -> String {
+        stdout(self.run(&["pin", "ls", "--type", "recursive", "--quiet"]))
+    }
+
+    fn signal(&self, signal: rustix::process::Signal) {
+        rustix::process::kill_process(rustix::process::Pid::from_child(&self.child), signal).unwrap();
     }
 
     fn kill(&mut self) {

@@ -1,0 +1,109 @@
+//! Ends this node's own membership, if need be without a master.
+
+use std::sync::atomic::Ordering;
+
+use tokio::sync::oneshot;
+
+use crate::base::{HasKind, Kind, Role};
+use crate::cluster::link::REQUEST_TIMEOUT;
+use crate::cluster::local::member_file;
+use crate::cluster::membership::manage::{check_copies_elsewhere, check_other_master, is_only_master, leave};
+use crate::cluster::model::{ClusterId, refused, storage};
+use crate::cluster::{Cluster, ClusterError};
+use crate::store::{Repo, pins::OwnerKind};
+
+/// A master that came back without its log, under the node ID that the others still have, could vote twice.
+const MASTER_NEEDS_LEADER: &str = "a master leaves only through its daemon and a leader; if the other masters are lost \
+                                   for good, stop it and run 'ipfs-kit cluster recover --confirm' first";
+
+/// The end of this node's membership.
+pub(crate) struct Departure {
+    pub cluster: ClusterId,
+    /// Whether the cluster's log may still list this node.
+    pub is_unconfirmed: bool,
+}
+
+impl Cluster {
+    /// Ends this node's own membership; its copies become its own pins. With `force`, a worker needs no leader.
+    ///
+    /// # Errors
+    /// [`ClusterError::Refused`] without `force` for the only master, with which the cluster ends, and for a member with
+    /// the only copy of a pin; [`ClusterError::NoLeader`].
+    pub async fn leave(&self, force: bool) -> Result<ClusterId, ClusterError> {
+        Ok(self.depart(force).await?.cluster)
+    }
+
+    /// As [`Cluster::leave`], and tells whether a master has confirmed it.
+    pub(crate) async fn depart(&self, force: bool) -> Result<Departure, ClusterError> {
+        let cluster = self.clone();
+        let (done, left) = oneshot::channel();
+        // It must end here too once it has ended in the log, even if the caller goes.
+        self.inner.parts.tasks.spawn("leave", async move {
+            let _ = done.send(cluster.leave_now(force).await);
+        });
+        left.await.map_err(|_| ClusterError::Stopped)?
+    }
+
+    async fn leave_now(&self, force: bool) -> Result<Departure, ClusterError> {
+        let services = self.services()?;
+        let link = services.link.clone();
+        if let (false, Some(node)) = (force, link.node) {
+            link.master.iter().try_for_each(|side| check_other_master(side, node))?;
+            check_copies_elsewhere(&link, node).await?;
+        }
+        let ends_cluster = match &link.master {
+            Some(side) => force && is_only_master(side, link.node)?,
+            None => false,
+        };
+
+        services.leaving.store(true, Ordering::Relaxed);
+        let mut is_unconfirmed = false;
+        if force && link.role == Role::Worker {
+            is_unconfirmed = !matches!(tokio::time::timeout(REQUEST_TIMEOUT, leave(&link)).await, Ok(Ok(())));
+        } else if !ends_cluster && let Err(error) = leave(&link).await {
+            services.leaving.store(false, Ordering::Relaxed);
+            return Err(match error.kind() {
+                Kind::Offline if force => refused(Kind::Offline, format!("{error}; {MASTER_NEEDS_LEADER}")),
+                _ => error,
+            });
+        }
+
+        self.inner.has_left.store(true, Ordering::Relaxed);
+        self.end(&link).await;
+        Ok(Departure { cluster: link.cluster, is_unconfirmed })
+    }
+
+    /// Ends the membership in the repo of a node without a network.
+    pub(crate) async fn leave_offline(repo: &Repo) -> Result<Departure, ClusterError> {
+        let file = member_file::load(repo.dir())?.ok_or(ClusterError::NotMember)?;
+        if file.role == Role::Master {
+            return Err(refused(Kind::Conflict, MASTER_NEEDS_LEADER));
+        }
+
+        pin_copies(repo).await?;
+        member_file::remove(repo.dir())?;
+        Ok(Departure { cluster: file.cluster, is_unconfirmed: file.node.is_some() })
+    }
+
+    /// Before a membership in `next` begins, whose leader would have the copies of any other cluster dropped. They are
+    /// left when a certificate has expired, or the files of a membership were deleted by hand.
+    pub(in crate::cluster) async fn pin_foreign_copies(&self, next: Option<ClusterId>) -> Result<(), ClusterError> {
+        let repo = &self.inner.parts.repo;
+        let is_same_cluster = member_file::load(repo.dir())?.is_some_and(|file| Some(file.cluster) == next);
+        if is_same_cluster
+            || repo.pins().holds_after(Some(OwnerKind::ClusterCopy), None, 1).map_err(storage)?.is_empty()
+        {
+            return Ok(());
+        }
+
+        tracing::warn!("the copies from this node's earlier membership become its own pins, named 'cluster'");
+        pin_copies(repo).await
+    }
+}
+
+async fn pin_copies(repo: &Repo) -> Result<(), ClusterError> {
+    for kind in [OwnerKind::ClusterCopy, OwnerKind::TaskResult] {
+        repo.pins().pin_holds(kind).await.map_err(storage)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Nodes that have proved the cluster's secret but are no members: those of an earlier cluster, and masters with empty
+//! repos that wait to join. They call every few seconds, so nothing of this is in the log.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard},
+};
+
+use super::Monitor;
+use crate::base::{PeerId, Role};
+use crate::cluster::link::{Response, RpcResponse, member_messages::Outsider};
+use crate::cluster::local::{boot_ms, lock};
+use crate::cluster::model::{
+    Certificate,
+    alerts::{Alert, stranded},
+    storage,
+};
+
+/// A node that does not call again within this time is forgotten.
+const LIFETIME_MS: u64 = 30_000;
+const MAX_OUTSIDERS: usize = 1_000;
+
+/// Each node with the time of its last call.
+type Calls = BTreeMap<PeerId, (u64, Outsider)>;
+
+/// The outsiders that a master knows of.
+#[derive(Default)]
+pub struct Outsiders(Mutex<Calls>);
+
+impl Monitor {
+    fn recent_outsiders(&self) -> MutexGuard<'_, Calls> {
+        let now_ms = boot_ms();
+        let mut calls = lock(&self.outsiders.0);
+        calls.retain(|_, (at_ms, _)| now_ms < *at_ms + LIFETIME_MS);
+        calls
+    }
+
+    /// Takes the word of the master that has checked the node's proof.
+    pub fn record_outsider(&self, from: &Certificate, peer: PeerId, outsider: Outsider) -> Response {
+        from.require(Role::Master)?;
+
+        let mut calls = self.recent_outsiders();
+        if calls.len() < MAX_OUTSIDERS || calls.contains_key(&peer) {
+            calls.insert(peer, (boot_ms(), outsider));
+        }
+        drop(calls);
+
+        Ok(if self.raft.watch().borrow().is_leader { RpcResponse::Done } else { self.link.redirect() })
+    }
+
+    fn current_outsiders(&self) -> Vec<(PeerId, Outsider)> {
+        let calls = self.recent_outsiders().clone();
+        calls.into_iter().filter(|(peer, _)| !self.link.is_member(peer)).map(|(peer, (_, is))| (peer, is)).collect()
+    }
+
+    pub(super) fn stranded_alert(&self) -> Option<Alert> {
+        let mut members = self.current_outsiders().into_iter().filter_map(|(peer, outsider)| match outsider {
+            Outsider::MemberOf(cluster) => Some((peer, cluster)),
+            Outsider::MasterAt(_) => None,
+        });
+        let (peer, cluster) = members.next()?;
+        Some(stranded(1 + members.count(), peer, cluster))
+    }
+
+    /// The facts of the members in whose places other nodes wait to join as masters.
+    pub fn wiped_masters(&self) -> Response {
+        let outsiders = self.current_outsiders();
+        let is_claimed = |place| outsiders.iter().any(|(_, outsider)| *outsider == Outsider::MasterAt(place));
+
+        let mut all = self.raft.state().facts().map_err(storage)?;
+        all.retain(|_, facts| facts.role == Some(Role::Master) && facts.place.is_some_and(is_claimed));
+        Ok(RpcResponse::Members(all))
+    }
+}

@@ -1,0 +1,89 @@
+//! Removals that the leader decides by itself, and the return of those members. The leader cannot know that a silent
+//! member is gone, so it records why it removes one. That member's certificate then gets it a join token.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{StreamExt, stream::FuturesUnordered};
+
+use super::admission::refuse_removed;
+use crate::base::{Kind, PeerId, random};
+use crate::cluster::link::{
+    LOG_LIMIT, Link, Response, RpcRequest, RpcResponse,
+    member_messages::{MembersRequest, Readmission},
+};
+use crate::cluster::model::{Certificate, ClusterError, Member, Token, storage};
+use crate::cluster::raft::State;
+use crate::cluster::state::{
+    Command,
+    admission::{Cause, Eviction, Evictions},
+    rows::Table,
+};
+
+/// Lifetime of the token for a return.
+const TOKEN_MS: u64 = 3_600_000;
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// A member that gets no answer in this time takes its removal for an operator's.
+const ASK_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// The command that lets a member return. It must precede the removal in the log.
+pub(crate) fn permit(link: &Link, member: &Member, cause: Cause) -> Command {
+    let now_ms = link.clock.now_ms();
+    let eviction = Eviction { node: member.node, cause, at_ms: now_ms };
+    Command::Write { writes: vec![Evictions::write(&member.peer.to_string(), Some(&eviction))], now_ms }
+}
+
+/// Ends a peer's permission to return. Returns its former record, if it had that permission.
+pub(crate) async fn withdraw(link: &Link, state: &State, peer: PeerId) -> Result<Option<Member>, ClusterError> {
+    let key = peer.to_string();
+    let Some(eviction) = state.row::<Evictions>(&key).map_err(storage)? else { return Ok(None) };
+
+    let command = Command::Write { writes: vec![Evictions::write(&key, None)], now_ms: link.clock.now_ms() };
+    link.propose_one(command, LOG_LIMIT).await?;
+    state.member(eviction.node).map_err(storage)
+}
+
+/// Answers [`MembersRequest::Readmit`].
+pub(crate) async fn answer(link: &Arc<Link>, from: &Certificate) -> Response {
+    let (Some(side), Err(refusal)) = (&link.master, refuse_removed(link, from).await) else {
+        return Ok(link.redirect());
+    };
+
+    match side.raft.state().row::<Evictions>(&from.peer.to_string()).map_err(storage)? {
+        Some(Eviction { node, cause, .. }) if Some(node) == from.node && refusal.is_member_removed() => {
+            let token = Token::create(&side.key, random::bytes(), from.role, link.clock.now_ms() + TOKEN_MS);
+            Ok(RpcResponse::Readmission(Box::new(Readmission { cause, token })))
+        }
+        _ => Err(refusal),
+    }
+}
+
+/// Asks the masters whether this removed member may return.
+pub(crate) async fn ask(link: &Link) -> Option<Readmission> {
+    link.node?;
+    let call = |peer| link.call_member(peer, RpcRequest::Members(MembersRequest::Readmit), CALL_TIMEOUT);
+
+    let asking = async {
+        loop {
+            let mut calls: FuturesUnordered<_> = link.candidates(None).into_iter().map(call).collect();
+            let mut is_last_round = calls.is_empty();
+            while let Some(response) = calls.next().await {
+                match response {
+                    Ok(RpcResponse::Readmission(readmission)) => return Some(*readmission),
+                    Err(error) if error.is_member_removed() => return None,
+                    // Masters of earlier releases cannot read the request.
+                    Err(ClusterError::Outdated { .. } | ClusterError::Refused { kind: Kind::Invalid, .. }) => {
+                        is_last_round = true;
+                    }
+                    _ => {}
+                }
+            }
+
+            if is_last_round {
+                return None;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    };
+    tokio::time::timeout(ASK_TIMEOUT, asking).await.ok().flatten()
+}
