@@ -8,8 +8,8 @@ use crate::cluster::local::member_file::{self, NextRole};
 use crate::cluster::membership::{
     leechers::{self, answers, set_removed},
     manage::{
-        HAND_OVER_LIMIT, SWITCH_LIMIT, SWITCH_PAUSE, ask_to_switch, check_copies_elsewhere, check_other_master, find,
-        no_hand_over, no_switch, remove, transfer_leader,
+        HAND_OVER_LIMIT, SWITCH_LIMIT, SWITCH_PAUSE, ask_to_switch, await_lost_vote, check_copies_elsewhere,
+        check_other_master, find, no_hand_over, no_switch, remove, transfer_leader,
     },
     meeting::address_of,
     readmission,
@@ -54,6 +54,7 @@ impl Cluster {
                 check_copies_elsewhere(&link, member.node).await?;
             }
             remove(&link, member.node).await?;
+            await_lost_vote(side, member.node).await?;
         }
         Ok(Member { state: MemberState::Removed, ..member })
     }

@@ -184,6 +184,19 @@ pub(crate) async fn give_up_vote(side: &Master, node: NodeId) {
     }
 }
 
+/// Waits until the others can do without a removed voter. The leader drops it from the learners once that is committed.
+pub(crate) async fn await_lost_vote(side: &Master, node: NodeId) -> Result<(), ClusterError> {
+    let mut status = side.raft.watch();
+    let is_gone = |status: &RaftStatus| status.voters.iter().chain(&status.learners).all(|(master, _)| *master != node);
+    if matches!(tokio::time::timeout(VOTE_LIMIT, status.wait_for(is_gone)).await, Ok(Ok(_))) {
+        return Ok(());
+    }
+
+    let message = "the master is removed, but the others may still count it as a voter; start those that are down, \
+                   and stop no other until 'ipfs-kit cluster status' is ok";
+    Err(refused(Kind::Timeout, message))
+}
+
 /// Takes the leadership, and the vote if there is no other, from a master that is to go.
 async fn hand_over(link: &Arc<Link>, side: &Master, node: NodeId) -> Result<(), ClusterError> {
     check_other_master(side, node)?;

@@ -49,6 +49,11 @@ pub(crate) async fn answer(link: &Arc<Link>, from: &Certificate) -> Response {
         return Ok(link.redirect());
     };
 
+    // An operator may have withdrawn the permission at another master.
+    if side.raft.state().row::<Evictions>(&from.peer.to_string()).map_err(storage)?.is_some() {
+        link.catch_up(CALL_TIMEOUT).await?;
+    }
+
     match side.raft.state().row::<Evictions>(&from.peer.to_string()).map_err(storage)? {
         Some(Eviction { node, cause, .. }) if Some(node) == from.node && refusal.is_member_removed() => {
             let token = Token::create(&side.key, random::bytes(), from.role, link.clock.now_ms() + TOKEN_MS);

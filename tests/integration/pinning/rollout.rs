@@ -103,3 +103,19 @@ fn stopping_needs_one_copy_elsewhere_and_destroying_needs_all() {
     assert!(objections(&master, &format!("{} {}", master.peer, first.peer)).contains(&cid));
     assert!(objections(&master, &format!("{gone} --destroy")).contains(&cid));
 }
+
+#[test]
+fn removed_masters_can_be_switched_off_at_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let first = founder(&folder.path().join("first"), &[]);
+    let others = ["second", "third"].map(|name| member(&first, name, "master", &[]));
+    first.status_when("all vote", |status| {
+        status["members"].as_array().unwrap().iter().filter(|member| member["voter"] == true).count() == 3
+    });
+
+    for other in others {
+        run(&first, &format!("cluster remove {}", other.peer));
+        drop(other);
+    }
+    run(&first, "cluster config set tasks.per_author 77");
+}
