@@ -193,7 +193,7 @@ impl Node {
             }
         }
         let role = join.role.unwrap_or(token.role);
-        cluster.join(join.addresses.clone(), &token, role).await?;
+        cluster.join_unless_returning(join.addresses.clone(), &token, role).await?;
         self.apply_storage_limit()
     }
 

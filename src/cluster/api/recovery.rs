@@ -2,15 +2,15 @@
 
 use std::{path::Path, time::Duration};
 
-use crate::base::Multiaddr;
+use crate::base::{HasKind, Kind, Multiaddr, Role};
 use crate::cluster::Cluster;
 use crate::cluster::link::{Link, connections};
-use crate::cluster::local::lock;
+use crate::cluster::local::{lock, member_file};
 use crate::cluster::membership::{
     meeting::{self, look_for_leader},
     recovery::{Recovery, backup, recover_timed, restore},
 };
-use crate::cluster::model::ClusterError;
+use crate::cluster::model::{ClusterError, Token};
 use crate::cluster::raft::Timing;
 use crate::store::Repo;
 
@@ -78,6 +78,25 @@ impl Cluster {
         }
         drop(link);
         self.watch_role().wait_for(Option::is_none).await.is_ok()
+    }
+
+    /// As [`Cluster::join`], but a refusal is no error for a node that joins that cluster again by itself, or just has.
+    pub(crate) async fn join_unless_returning(
+        &self,
+        addrs: Vec<Multiaddr>,
+        token: &Token,
+        role: Role,
+    ) -> Result<(), ClusterError> {
+        let refusal = match self.join(addrs, token, role).await {
+            Err(error) if !matches!(error.kind(), Kind::Offline | Kind::Timeout | Kind::Busy) => error,
+            joined => return joined,
+        };
+
+        // A running join saves the file before its membership begins.
+        let _guard = self.inner.beginning.lock().await;
+        let file = member_file::load(self.inner.parts.repo.dir())?.filter(|file| file.cluster == token.cluster);
+        let is_returning = file.is_some_and(|file| file.next.is_some() || self.membership().is_some());
+        if is_returning { Ok(()) } else { Err(refusal) }
     }
 
     /// Tries these addresses whenever this member has no leader: a restored master is known at no other.

@@ -52,7 +52,7 @@ fn only_a_workers_secret_opens_the_alert_about_an_earlier_cluster() {
     let site = Site::new(1);
     let mut master = site.start(0, "master");
     fs::copy(site.path("worker"), site.path("other")).unwrap();
-    let stranger = Process::spawn(site.command(1, "other", &["worker"]).env("IPFS_KIT_LOG", "ipfs_kit=debug"));
+    let stranger = Process::spawn(site.command(1, "other", &["worker"]).env("IPFS_KIT_LOG", "debug"));
     let leecher = Process::spawn(&mut site.command(2, "leecher", &["daemon"]));
     let mut worker = site.start(3, "worker");
     let [.., peer] = [&stranger, &leecher, &worker].map(Process::peer);
