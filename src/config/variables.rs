@@ -20,6 +20,7 @@ const OTHERS: &[&str] = &[
     "TEST_KILL_AT",
     "TOOLS",
     "VECTORS",
+    "WHEEL",
 ];
 /// The least similarity, from 0 to 1, of a name that is suggested.
 const MIN_SIMILARITY: f64 = 0.6;

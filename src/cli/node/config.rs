@@ -165,27 +165,26 @@ struct CheckOutput {
 }
 
 pub async fn run(args: ConfigArgs, context: &Context) -> Result<(), Failure> {
-    let is_remote = reach::named_api(context).is_some();
-    if is_remote && args.command.is_none() {
-        return config_kubo::run(args.kubo, context).await;
+    match args.command {
+        None if reach::named_api(context).is_some() => config_kubo::run(args.kubo, context).await,
+        None => config_kubo::run(args.kubo, &context.of_daemon()?).await,
+        Some(ConfigCommand::Get { key }) => get(&key, &of_local_daemon(context)?),
+        Some(ConfigCommand::Set { key, value }) => set(&key, &value, &of_local_daemon(context)?),
+        Some(ConfigCommand::Show {}) => show(&of_local_daemon(context)?),
+        Some(ConfigCommand::Save { file }) => save(&file, context),
+        Some(ConfigCommand::Check {}) => check(context),
     }
+}
 
-    let of_daemon = &context.of_daemon()?;
-    let Some(command) = args.command else { return config_kubo::run(args.kubo, of_daemon).await };
+/// The context of the repo's daemon, with a note if the user may mean another daemon.
+fn of_local_daemon(context: &Context) -> Result<Context, ConfigError> {
     if context.common.config.is_none() {
-        of_daemon.note_service();
-        if is_remote {
+        context.note_service();
+        if reach::named_api(context).is_some() {
             context.note("note: this command uses the settings of the local repo, and does not call --api-url");
         }
     }
-
-    match command {
-        ConfigCommand::Get { key } => get(&key, of_daemon),
-        ConfigCommand::Set { key, value } => set(&key, &value, of_daemon),
-        ConfigCommand::Show {} => show(of_daemon),
-        ConfigCommand::Save { file } => save(&file, context),
-        ConfigCommand::Check {} => check(of_daemon),
-    }
+    context.of_daemon()
 }
 
 fn find(name: &str) -> Result<&'static Key, Failure> {
@@ -296,6 +295,9 @@ fn save(path: &Path, context: &Context) -> Result<(), Failure> {
 }
 
 fn check(context: &Context) -> Result<(), Failure> {
+    let of_daemon = of_local_daemon(context);
+    let context = of_daemon.as_ref().unwrap_or(context);
+
     let unknown = context.launch().into_iter().flat_map(|launch| &launch.unknown_variables);
     for name in unknown.filter(|name| variables::get(name).is_none()) {
         context.note(&format!("warning: in the daemon's environment, {}", variables::describe_unknown(name)));
@@ -303,7 +305,7 @@ fn check(context: &Context) -> Result<(), Failure> {
 
     let mut errors: Vec<ConfigError> = Vec::new();
     let mut file: Option<PathBuf> = None;
-    match context.settings() {
+    match of_daemon.as_ref().map_err(Clone::clone).and_then(Context::settings) {
         Ok(settings) => {
             file.clone_from(&settings.file);
             settings.without_effect.iter().for_each(|known| context.note(&format!("note: {known}")));
