@@ -135,3 +135,14 @@ def retire(master: Container, workers: list[Container]) -> None:
         master.run("cluster", "drain", name)
     until(f"{names} may be destroyed", lambda: master.run("cluster", "ok-to-stop", "--destroy", *names) is not None)
     stop(workers)
+
+
+def remove(master: Container, member: Container) -> None:
+    """Repeats `cluster remove`, which refuses while the leader lacks a report of the member."""
+
+    def is_removed() -> bool:
+        if any(one["name"] == member.name for one in status(master)["members"]):
+            master.run("cluster", "remove", member.name)
+        return True
+
+    until(f"{member.name} is removed", is_removed)

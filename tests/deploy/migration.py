@@ -1,7 +1,7 @@
 """Moves the copies out of the released Compose file's anonymous volumes as docs/guides/deployment.md says. Run by cluster.sh."""
 
 import specs
-from deployment import FOLDER, assert_kept, await_healthy, docker_network, passed, retire, start, stop, store
+from deployment import FOLDER, assert_kept, await_healthy, docker_network, passed, remove, retire, start, stop, store
 
 
 def main() -> None:
@@ -18,7 +18,7 @@ def main() -> None:
     await_healthy(members + orphans)
     retire(members[0], orphans)
     for orphan in orphans:
-        members[0].run("cluster", "remove", orphan.name)
+        remove(members[0], orphan)
 
     stop(members)
     members = start(specs.compose(FOLDER), network)

@@ -1,7 +1,9 @@
 """Scales the chart's workers and masters down and up, and replaces disks, as docs/guides/kubernetes.md says. Run by cluster.sh."""
 
+from functools import partial
+
 from containers import until
-from deployment import assert_kept, await_healthy, await_ready, chart, kubernetes_network, passed, retire, start, stop, store
+from deployment import assert_kept, await_healthy, await_ready, chart, kubernetes_network, passed, remove, retire, start, stop, store
 
 
 def main() -> None:
@@ -18,7 +20,7 @@ def main() -> None:
     passed("a drained worker comes back")
 
     retire(master, [last])
-    master.run("cluster", "remove", last.name)
+    remove(master, last)
     last.delete_volumes()
     await_healthy(members)
     assert_kept(members, pins)
@@ -26,7 +28,7 @@ def main() -> None:
 
     workers = members[3:]
     for leaving in members[2], members[1]:
-        master.run("cluster", "remove", leaving.name)
+        remove(master, leaving)
     until("both have given up their votes", lambda: all(b"in no cluster" in one.run("status") for one in members[1:3]))
     stop(members[:3])
     for leaving in members[1:3]:
@@ -46,7 +48,7 @@ def main() -> None:
     passed("from one master to three")
 
     for index, old in enumerate(members):
-        old.run("cluster", "ok-to-stop", old.name)
+        until(f"{old.name} may stop", partial(old.run, "cluster", "ok-to-stop", old.name))
         stop([old])
         old.delete_volumes()
         [members[index]] = start([old.spec], network)
