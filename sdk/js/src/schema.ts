@@ -34,7 +34,7 @@ export interface components {
     AlertReply: {
       /** The problem and its remedy */
       message: string
-      /** The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing` or `no-leader` */
+      /** The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`, `name-duplicated`, `members-stranded` or `no-leader` */
       name: string
       /** Peer ID of the member that has it; null when it is the cluster's */
       peer: string | null
@@ -654,7 +654,7 @@ export interface components {
     }
     /** One finding. */
     Finding: {
-      /** `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier` or `handler` */
+      /** `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier`, `cluster` or `handler` */
       about: string
       /** The remedy; null when none is needed */
       advice: string | null
@@ -1063,7 +1063,7 @@ export interface components {
       /** ID of the cluster that the node was in */
       cluster: string
       /**
-       * Set when pins are below their target of copies without this member
+       * Set when pins are below their target of copies without this member, or no master has confirmed that it left
        * @default null
        */
       warning: string | null
@@ -1562,6 +1562,12 @@ export interface components {
       size: number | null
       /** `file`, `directory` or `symlink`; `unknown` when it is not UnixFS */
       type: string
+    }
+    OkToStopReply: {
+      /** Whether the cluster can do without all of the members at once */
+      ok: boolean
+      /** Why it cannot */
+      reasons: string[]
     }
     /** A part of what the last attempt at a task has printed. */
     OutputReply: {
@@ -2265,6 +2271,11 @@ export interface components {
       revision: number
       /** All settings of the cluster */
       settings: components['schemas']['SettingReply'][]
+    }
+    /** The reply of a node that has settled. */
+    Settled: {
+      /** true: a node that has not settled answers with an error */
+      settled: boolean
     }
     /** An item that was not imported. */
     Skipped: {
@@ -5629,7 +5640,7 @@ export interface components {
           /** The request body of `POST /api/v1/cluster/leave`. */
           body: {
             /**
-             * Whether it may be the only master, which ends the cluster, or have the only copy of a pin.
+             * Whether it may be the only master, which ends the cluster, have the only copy of a pin, or be a worker without a leader.
              * @default false
              */
             force?: boolean
@@ -5641,6 +5652,21 @@ export interface components {
       'GET /api/v2/cluster/names': {
         request: unknown
         json: components['schemas']['NamesReply']
+      }
+      /** Check that members can be stopped */
+      'POST /api/v2/cluster/ok-to-stop': {
+        request: {
+          body: {
+            /**
+             * Whether their disks will be lost too
+             * @default false
+             */
+            destroy?: boolean
+            /** Names, peer IDs or node IDs of 1 to 256 masters and workers */
+            members: string[]
+          }
+        }
+        json: components['schemas']['OkToStopReply']
       }
       /** List masters and workers */
       'GET /api/v2/cluster/peers': {
@@ -7274,6 +7300,11 @@ export interface components {
       'GET /ready': {
         request: unknown
         json: components['schemas']['Ready']
+      }
+      /** Check that a rollout may go on to the next member */
+      'GET /settled': {
+        request: unknown
+        json: components['schemas']['Settled']
       }
       /** Show the daemon at a glance */
       'GET /status': {
