@@ -209,7 +209,11 @@ impl ProviderStore {
         }
         self.count += 1;
         self.change(stored.provider, |expiries| expiries.insert((stored.expires_ms, key.clone())));
-        self.remote.entry(key).or_default().push(stored);
+
+        // Most keys have one or two providers, and a list would grow by four.
+        let providers = self.remote.entry(key).or_default();
+        providers.reserve_exact(1);
+        providers.push(stored);
     }
 
     /// Changes the expiry index of a provider and its rank in `sizes`.
