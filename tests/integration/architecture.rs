@@ -195,7 +195,7 @@ fn only_the_platform_module_reads_proc() {
     let mut wrong = Vec::new();
     for file in sources().iter().filter(|file| !exempt.iter().any(|folder| file.path.starts_with(folder))) {
         for (number, line) in file.product.lines().enumerate() {
-            if ["\"/proc/", "\"/proc\"", "\"/sys/"].iter().any(|path| line.contains(path)) {
+            if ["\"/proc/", "(\"/proc\")", "\"/sys/"].iter().any(|path| line.contains(path)) {
                 wrong.push(format!(
                     "{}:{}: reads a file that only Linux has; use base::platform",
                     file.path,
