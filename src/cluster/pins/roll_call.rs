@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, time::Duration};
 use futures::{StreamExt, stream};
 
 use super::{PinTracker, server::is_away};
-use crate::base::{Cid, NodeId, PeerId};
+use crate::base::{Cid, NodeId, PeerId, Role};
 use crate::cluster::link::{
     Response, RpcRequest, RpcResponse,
     pin_messages::{CopiesRequest, CopiesResponse, PinStatus},
@@ -27,14 +27,18 @@ pub(super) struct RollCall<'a> {
 
 impl<'a> RollCall<'a> {
     pub async fn take(tracker: &'a PinTracker) -> Result<Self, ClusterError> {
-        let mut members = tracker.raft.state().members().map_err(storage)?;
+        let members = tracker.raft.state().members().map_err(storage)?;
+        Ok(RollCall::among(tracker, members).await)
+    }
+
+    pub async fn among(tracker: &'a PinTracker, mut members: Vec<Member>) -> Self {
         members.retain(|member| !is_away(tracker, member));
         let expected = RollCall { tracker, members };
 
         let answers = expected.ask(&[]).await;
         let has_answered = |answer: &Response| matches!(answer, Ok(_) | Err(ClusterError::Outdated { .. }));
         let answered = expected.members.into_iter().zip(answers).filter(|(_, answer)| has_answered(answer));
-        Ok(RollCall { tracker, members: answered.map(|(member, _)| member).collect() })
+        RollCall { tracker, members: answered.map(|(member, _)| member).collect() }
     }
 
     /// Moves these members to a list of their own.
@@ -45,6 +49,10 @@ impl<'a> RollCall<'a> {
 
     pub fn leave_out_drained(&mut self) {
         self.members.retain(|member| member.state != MemberState::Draining);
+    }
+
+    pub fn masters(&self) -> usize {
+        self.members.iter().filter(|member| member.role == Role::Master && member.state == MemberState::Alive).count()
     }
 
     pub fn has(&self, node: NodeId) -> bool {

@@ -4,7 +4,7 @@ use super::{
     PinTracker,
     placement::Fitness,
     roll_call::RollCall,
-    status::{Row, page, statuses},
+    status::{Row, page, short_groups, statuses},
 };
 use crate::base::{Kind, NodeId, PeerId, Role};
 use crate::cluster::link::{
@@ -85,7 +85,7 @@ fn has_all_voters(tracker: &PinTracker, present: &RollCall<'_>, master: Option<N
     let votes = raft.voters.iter().any(|(node, _)| Some(*node) == master);
 
     // Voters are added up to an odd number.
-    let has_partner = raft.learners.iter().any(|(node, _)| Some(*node) != master && present.has(*node));
+    let has_partner = present.masters() >= raft.voters.len() + 2;
     let is_needed = raft.voters.len() < MAX_VOTERS && (raft.voters.len().is_multiple_of(2) || has_partner);
 
     raft.voters.iter().all(|(node, _)| present.has(*node)) && (votes || !is_needed)
@@ -102,6 +102,45 @@ async fn copied_pins(tracker: &PinTracker, mut rows: Vec<Row>) -> Result<Vec<Pin
     let copies_results = settings::copy_results(tracker.raft.state()).map_err(storage)?;
     rows.retain(|(_, pin)| pin.task.is_none() || copies_results);
     Ok(statuses(tracker, rows).await?.into_iter().map(|(_, status)| status).collect())
+}
+
+/// Refuses if a pin without any copy is being copied from this member, which is not one of its holders.
+pub async fn check_not_only_source(tracker: &PinTracker, node: NodeId) -> Result<(), ClusterError> {
+    let Some(member) = tracker.raft.state().member(node).map_err(storage)? else { return Ok(()) };
+    let groups = short_groups(tracker, None)?;
+    let mut after = None;
+
+    loop {
+        let (rows, next) = page(tracker, &groups, after)?;
+        let mut uncopied = copied_pins(tracker, rows).await?;
+        uncopied.retain(|pin| pin.complete() == 0 && pin.replicas.iter().all(|copy| copy.node != node));
+
+        if !uncopied.is_empty() {
+            let roots = uncopied.iter().map(|pin| pin.cid).collect();
+            let stored = RollCall::among(tracker, vec![member.clone()]).await.stored(roots).await;
+            if let Some(pin) = uncopied.iter().find(|pin| stored.contains(&pin.cid)) {
+                return Err(only_source(member.peer, pin));
+            }
+        }
+
+        if next.is_none() {
+            return Ok(());
+        }
+        after = next;
+        tokio::task::yield_now().await;
+    }
+}
+
+fn only_source(member: PeerId, pin: &PinStatus) -> ClusterError {
+    let cid = pin.cid;
+    let message = format!(
+        "{member} has the only copy of {cid}, or a part of it, as no holder has it yet; wait until 'ipfs-kit cluster pin \
+         status {cid}' shows a copy, or give it up with --force"
+    );
+
+    // The caller asks again while a new leader waits for the holders' reports.
+    let is_unreported = pin.replicas.iter().any(|copy| copy.state == "away" && copy.reason.is_some());
+    refused(if is_unreported { Kind::Offline } else { Kind::Conflict }, message)
 }
 
 async fn objections(tracker: &PinTracker, peers: &[PeerId], destroy: bool) -> Result<Vec<String>, ClusterError> {
@@ -121,7 +160,11 @@ async fn objections(tracker: &PinTracker, peers: &[PeerId], destroy: bool) -> Re
     }
     let endangered = stop.endangered_pins().await?;
     for pin in endangered.iter().take(MAX_NAMED) {
-        objections.push(format!("{} would have {} of {} copies", pin.cid, stop.staying.copies(pin), pin.target));
+        let mut objection = format!("{} would have {} of {} copies", pin.cid, stop.staying.copies(pin), pin.target);
+        if pin.complete() == 0 {
+            objection.push_str("; it has none now, and 'ipfs-kit cluster pin rm' gives it up");
+        }
+        objections.push(objection);
     }
     if endangered.len() > MAX_NAMED {
         objections.push(format!("at least {} more would lack copies", endangered.len() - MAX_NAMED));
@@ -158,6 +201,9 @@ impl Stop<'_> {
             let (rows, next) = page(self.tracker, &groups, after)?;
             let mut short = copied_pins(self.tracker, rows).await?;
             short.retain(|pin| self.staying.copies(pin) < enough.min(pin.target as usize));
+
+            // A restart takes nothing from a pin that no one can copy.
+            short.retain(|pin| self.destroy || pin.complete() > 0 || !has_failed(pin, &self.staying));
 
             // A member also has content without being its holder: an upload, or a copy from before a restore.
             let roots = short.iter().filter(|pin| self.staying.copies(pin) == 0).map(|pin| pin.cid).collect();

@@ -195,7 +195,10 @@ impl Services {
             }
             RpcRequest::PinStatus(cid) => pins::status::pin_status(pins, cid).await,
             RpcRequest::Rollout(request) => pins::rollout::answer(pins, from, request).boxed().await,
-            RpcRequest::CopiesElsewhere(node) => pins::server::check_copies_elsewhere(pins, node),
+            RpcRequest::CopiesElsewhere(node) => {
+                pins::rollout::check_not_only_source(pins, node).boxed().await?;
+                pins::server::check_copies_elsewhere(pins, node)
+            }
             RpcRequest::Jobs { request, .. } => self.jobs.answer(from, request).await.map(RpcResponse::Jobs),
             RpcRequest::Copies(CopiesRequest::List { state, leaving, after }) => {
                 pins::census::list(pins, state, leaving, after).await.map(RpcResponse::Copies)

@@ -61,7 +61,7 @@ fn reason_of(answer: &Result<Settling, ClusterError>) -> Option<&'static str> {
             "this master has no vote yet, or another voter does not answer; see 'ipfs-kit cluster status'"
         }
         Ok(Settling::Copies { .. }) => {
-            "pins lack copies; see 'ipfs-kit cluster pin ls --state under-replicated'. Those of a lost member are made \
+            "pins lack copies; 'ipfs-kit cluster status' names causes such as a full disk. Those of a lost member are made \
              after pins.repair_delay, or at once after 'ipfs-kit cluster remove'"
         }
         Err(ClusterError::Outdated { .. }) => {

@@ -1,7 +1,7 @@
 //! `/settled` and `cluster ok-to-stop`.
 
 use super::{
-    space::{pin, worker},
+    space::{data, pin, worker},
     *,
 };
 
@@ -118,4 +118,22 @@ fn removed_masters_can_be_switched_off_at_once() {
         drop(other);
     }
     run(&first, "cluster config set tasks.per_author 77");
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn the_source_of_a_pin_is_not_removed_before_the_first_copy() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[]);
+    let source = worker(&master, "source", &[]);
+    run(&master, &format!("cluster drain {}", source.peer));
+    run(&master, "cluster config set pins.copy_rate 64KiB");
+    let cid = add(&source, data(1, 16));
+    run(&source, &format!("cluster pin add {cid}"));
+
+    assert!(refusal(&master, &format!("cluster remove {}", source.peer)).contains(&cid));
+    assert!(objections(&master, &format!("{} --destroy", source.peer)).contains("cluster pin rm"));
+
+    run(&master, &format!("cluster pin rm {cid}"));
+    run(&master, &format!("cluster remove {}", source.peer));
 }
