@@ -72,7 +72,11 @@ pub(crate) fn share_with_daemon(new: &File, folder: &Path) -> io::Result<()> {
     if new.metadata()?.uid() != 0 {
         return Ok(());
     }
-    if let Some(owner) = repo_owner(folder).filter(|owner| *owner != 0) {
+
+    // A folder with nothing but this file is prepared for a repo.
+    let is_prepared = fs::read_dir(folder)?.flatten().filter(|entry| entry.file_name() != "lost+found").count() <= 1;
+    let owner = repo_owner(folder).or_else(|| folder.metadata().ok().filter(|_| is_prepared).map(|found| found.uid()));
+    if let Some(owner) = owner.filter(|owner| *owner != 0) {
         return fchown(new, Some(owner), None);
     }
     if folder == Path::new(SYSTEM_FOLDER)

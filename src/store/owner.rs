@@ -15,13 +15,26 @@ pub(crate) const SERVICE_REPO: &str = "/var/lib/ipfs-kit/.ipfs_kit";
 /// The user who made the repo. The folder does not tell: root in a container may use a folder of the host's user.
 pub(crate) fn repo_owner(dir: &Path) -> Option<u32> {
     let owner = |path: &Path| path.metadata().ok().map(|found| found.uid());
-    let is_service = dir == Path::new(SERVICE_REPO);
-    owner(&dir.join(KEY_FILE)).or_else(|| owner(Path::new(SERVICE_HOME)).filter(|_| is_service))
+    let is_of_service = |user: &u32| dir == Path::new(SERVICE_REPO) || folder_owner(dir) == Some(*user);
+    owner(&dir.join(KEY_FILE)).or_else(|| owner(Path::new(SERVICE_HOME)).filter(is_of_service))
+}
+
+/// The owner of a folder, or of the one in which it will be made.
+fn folder_owner(dir: &Path) -> Option<u32> {
+    dir.ancestors().find_map(|folder| folder.metadata().ok()).map(|found| found.uid())
 }
 
 /// Fails if this process is root's and the repo is another user's.
 pub(crate) fn check_owner(dir: &Path) -> Result<(), StoreError> {
     let is_root = rustix::process::geteuid().is_root();
+    if is_root
+        && repo_owner(dir).is_none()
+        && let Some(user) = folder_owner(dir).filter(|user| *user != 0)
+    {
+        let dir = dir.display();
+        tracing::warn!("root makes this repo in a folder of user {user}, who needs 'chown -R {user} {dir}' to use it");
+    }
+
     let Some(owner) = repo_owner(dir).filter(|owner| is_root && *owner != 0) else { return Ok(()) };
 
     // Some file systems give root's files to another user: NFS with root_squash, or FAT.

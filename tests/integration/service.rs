@@ -215,3 +215,32 @@ fn unknown_variables_get_a_warning_with_a_suggestion() {
     let out = binary().envs(variables).args(["config", "check"]).output().unwrap();
     assert!(out.status.success() && out.stderr.is_empty(), "{out:?}");
 }
+
+#[test]
+fn a_failed_start_keeps_the_record_and_a_missing_record_is_named() {
+    let machine = Machine::new();
+    machine.start(&[]).stop();
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let api = taken.local_addr().unwrap();
+    machine.expect(&format!("daemon --api {api} --swarm /ip4/127.0.0.1/tcp/0"), 1, "cannot listen");
+    machine.expect("config set storage.max 1GiB", 0, "daemon.yaml: storage.max");
+
+    // As with a daemon of an earlier release.
+    let _daemon = machine.start(&[]);
+    fs::remove_file(machine.path("repo/launch.json")).unwrap();
+    machine.expect("config set storage.max 2GiB", 0, "has not recorded its settings file");
+}
+
+#[test]
+fn root_is_warned_when_it_makes_a_repo_in_the_folder_of_another_user() {
+    if !is_root() {
+        return;
+    }
+    let machine = Machine::new();
+    fs::create_dir(machine.path("repo")).unwrap();
+    give_away(&machine.path("repo"));
+
+    machine.expect("config set storage.max 1GiB", 0, "repo/config.yaml");
+    assert_eq!(machine.path("repo/config.yaml").metadata().unwrap().uid(), OTHER_USER);
+    machine.expect("init", 0, "chown -R 54321");
+}

@@ -183,6 +183,13 @@ fn of_local_daemon(context: &Context) -> Result<Context, ConfigError> {
         if reach::named_api(context).is_some() {
             context.note("note: this command uses the settings of the local repo, and does not call --api-url");
         }
+
+        if context.repo().is_ok_and(|repo| api_file(&repo).exists() && matches!(Launch::load(&repo), Ok(None))) {
+            context.note(
+                "warning: the running daemon has not recorded its settings file; if it was started with --config or in \
+                 another folder, name its file with --config",
+            );
+        }
     }
     context.of_daemon()
 }

@@ -96,7 +96,6 @@ async fn become_ready(
     serving: &Arc<Serving>,
     context: &Context,
 ) -> Result<(), Failure> {
-    launch::record(args, node.config(), context)?;
     let api = Api::bind(node, context).await?;
     supervision::listen(node, serving).await?;
     let gateway = context.settings()?.gateway(node.config(), args.gateway.as_deref())?;
@@ -105,6 +104,8 @@ async fn become_ready(
             .await?;
     let cluster = &node.online()?.cluster;
     membership.begin(node).await?;
+    // A start that has failed by now must not replace the record of the usual daemon.
+    launch::record(args, node.config(), context)?;
     let address = api.serve(node, serving)?;
     plugins::start(node, &address, context)?;
     membership.finish(node).await?;
