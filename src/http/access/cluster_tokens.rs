@@ -83,21 +83,24 @@ impl ClusterTokens {
 
     pub(super) async fn find(&self, hash: &SecretHash) -> Result<Arc<Token>, Refusal> {
         self.was_used.store(true, Ordering::Relaxed);
+
+        // The cluster may have revoked it. The copy from the daemon's start, before it began to join, still has it.
+        let is_first = self.first.as_ref().is_some_and(|first| first.sha256 == *hash);
+        if is_first && matches!(self.cluster.check_member(), Err(ClusterError::Absent { .. })) {
+            return Err(Refusal::NotJoined);
+        }
+
         let fresh =
             |replica: &Replica| replica.tokens.get(hash).filter(|_| time::since_boot() < replica.fresh_until).cloned();
         if let Some(token) = fresh(&self.replica.borrow()) {
             return Ok(token);
         }
 
-        // Before the comparison, during which the node may join.
-        let is_first = self.first.as_ref().is_some_and(|first| first.sha256 == *hash);
-        let awaits_cluster = is_first && self.cluster.check_member().is_err();
         self.refresh().await;
 
         let replica = self.replica.borrow();
         match replica.tokens.get(hash) {
             Some(token) => Ok(token.clone()),
-            None if awaits_cluster => Err(Refusal::NotJoined),
             None if replica.has_failed => Err(Refusal::Unverified),
             None => Err(Refusal::InvalidToken),
         }
