@@ -100,6 +100,7 @@ def restricted_pod_security_accepts_the_chart() -> None:
 def bad_values_are_refused() -> None:
     for values, reason in {
         "master.replicas=2": "1, 3 or 5",
+        "master.tlsSecrte=kit-tls": "not a value of this chart",
         "userId=0": "above 0",
         "userId=root": "above 0",
         "unhealthyPodEvictionPolicy=always": "AlwaysAllow or",

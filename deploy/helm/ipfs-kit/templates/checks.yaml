@@ -23,6 +23,11 @@
 
 {{- range $role := include "ipfs-kit.roles" . | splitList " " }}
   {{- $own := get $.Values $role }}
+  {{- /* A misspelt tlsSecret would leave the API without TLS. */}}
+  {{- range $key, $_ := omit $own "replicas" "image" "storage" "storageClass" "resources" "service" "readinessPath" "settings"
+    "env" "envFrom" "tlsSecret" "volumes" "volumeMounts" "serviceAccountName" "podAnnotations" "nodeSelector" "tolerations" }}
+    {{- fail (printf "%s.%s is not a value of this chart; see its values.yaml" $role $key) }}
+  {{- end }}
   {{- if not (has ($own.readinessPath | default "") (list "" "/settled" "/ready")) }}
     {{- fail (printf "%s.readinessPath is /settled or /ready" $role) }}
   {{- end }}
