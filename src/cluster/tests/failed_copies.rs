@@ -66,6 +66,14 @@ async fn new_workers_take_the_pins_that_full_ones_have_no_space_for() {
         }
         let failed = |status: &PinStatus| status.replicas.iter().filter(|copy| copy.state == "failed").count() == count;
         copied(&master, &pins, "all have failed", failed).await;
+
+        // The placement goes by the reports, which follow the status. It gives a worker no more groups once it is full.
+        let progress = master.services().pins.progress.clone();
+        let nodes: Vec<_> = workers.iter().map(|worker| worker.cluster.link().unwrap().node.unwrap()).collect();
+        let has_reported = |node: &crate::base::NodeId| {
+            progress.reported(*node, local::boot_ms()).is_some_and(|report| report.failed.len() == pins.len())
+        };
+        poll("all failures are reported", async || nodes.iter().all(has_reported).then_some(())).await;
     }
     let new = [Node::joined(&master, Role::Worker).await, Node::joined(&master, Role::Worker).await];
     copied(&master, &pins, "two copies", |status| status.complete() == 2).await;
