@@ -235,6 +235,9 @@ class Cluster:
         self.manage("config", key="pins.repair_delay", value="2")
         self.manage("config", key="pins.min_copies", value=str(COPIES))
 
+        # Tokens need the tables of level 5, and each joining master would hold the level back for a moment.
+        until("the feature level", lambda: expect(self.masters[0].get("cluster/status")["feature_level"] >= 5, "it is lower"))
+
         self.masters += [self.join("master") for _ in range(MASTERS - 1)]
         self.workers += [self.join("worker") for _ in range(WORKERS)]
         self.leecher = self.join("leecher", disk_bytes=1 << 30)
