@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 
 use super::{
     Link, Response, RpcRequest, RpcResponse,
@@ -34,9 +34,13 @@ struct CallLimits {
     waits: Arc<PeerLimits>,
 }
 
-/// Serves calls until the node stops.
-pub async fn run(link: Arc<Link>) {
-    let mut inbound = link.net.streams().accept(PROTOCOLS, Class::Control, BOUND);
+/// Serves calls until the node stops. Calls are accepted before the first poll, so a member answers once it has joined.
+pub fn run(link: Arc<Link>) -> impl Future<Output = ()> {
+    let inbound = link.net.streams().accept(PROTOCOLS, Class::Control, BOUND);
+    serve_all(link, inbound)
+}
+
+async fn serve_all(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
     let limits =
         Arc::new(CallLimits { calls: Semaphore::new(MAX_CALLS), waits: PeerLimits::new(MAX_WAITS.0, MAX_WAITS.1) });
     let unauthenticated = PeerLimits::unauthenticated();
