@@ -18,6 +18,7 @@ mod local;
 mod membership;
 pub mod model;
 mod pins;
+mod privacy;
 pub mod raft;
 mod registry;
 mod service;
@@ -40,6 +41,7 @@ use std::{
 use tokio::sync::{OwnedMutexGuard, oneshot, watch};
 
 use crate::base::{Multiaddr, Role, Tasks};
+use crate::net::Privacy;
 use link::Link;
 use local::{
     Dependencies,
@@ -133,6 +135,7 @@ impl Cluster {
 
     async fn start_by(clock: Clock, options: ClusterOptions, tasks: &Tasks) -> Result<Cluster, ClusterError> {
         let ClusterOptions { repo, net, data, timing } = options;
+        net.filter().set_privacy(Cluster::privacy_on_disk(repo.dir()));
         let counts = ClusterMetrics::new(&mut net.metrics().lock().unwrap_or_else(PoisonError::into_inner));
         let known = MemberValues::load(repo.dir()).unwrap_or_else(|error| {
             tracing::warn!(%error, "the cluster's settings are read from a master again");
@@ -268,7 +271,7 @@ impl Cluster {
     async fn end(&self, link: &Link) {
         self.close(link).await;
         self.data().membership_ended().await;
-        if let Err(error) = link.forget() {
+        if let Err(error) = link.forget().and_then(|()| self.reset_topics(None)) {
             tracing::error!(%error, "the files of the ended membership cannot be removed from this repo");
         }
         self.inner.parts.member_values.send_replace(MemberValues::default());
@@ -282,6 +285,7 @@ impl Cluster {
             self.mark_log_ended();
         }
         link.tasks.stop();
+        link.net.filter().set_peers(Default::default());
         *lock(&self.inner.services) = None;
         self.inner.role.send_replace(None);
     }
@@ -339,6 +343,7 @@ impl Cluster {
         let guard = self.inner.beginning.clone().lock_owned().await;
         self.check_not_member()?;
         self.pin_foreign_copies(None).await?;
+        self.raise_privacy(Privacy::Topics)?;
         let file = service::found(&self.inner.parts, timing).await?;
         self.begin_detached(file, guard).await?;
         self.status().await
@@ -369,6 +374,10 @@ impl Cluster {
             addrs: net.peers().announce_addrs(),
         };
         let joined = join::join(net, clock, addrs, token, request).await?;
+        self.reset_topics(Some(token.cluster))?;
+        if joined.is_private {
+            self.raise_privacy(Privacy::Private)?;
+        }
         self.pin_foreign_copies(Some(token.cluster)).await?;
         if role == Role::Master {
             raft::discard_ended(repo).await?;
@@ -380,7 +389,11 @@ impl Cluster {
         file.is_new = file.node.is_some();
         file.timing = joined.admission.timing;
         member_file::save(repo.dir(), &file)?;
-        self.begin_detached(file, guard).await
+        self.begin_detached(file, guard).await?;
+        if let Ok(services) = self.services() {
+            services.roster.until_listed().await;
+        }
+        Ok(())
     }
 
     /// This node's membership, if it is in a cluster.

@@ -119,6 +119,11 @@ impl Settings {
         }
     }
 
+    /// This node's own `cluster.private`, if it is set.
+    pub(crate) fn is_private(&self) -> Option<bool> {
+        if let Value::Flag(is_private) = self.get("cluster.private") { Some(is_private) } else { None }
+    }
+
     /// `None` for other roles than `auto`.
     pub(crate) fn auto_role(&self) -> Option<AutoRole> {
         let number = |name| self.get(name).number().unwrap_or(0);

@@ -164,6 +164,11 @@ impl Content {
         Content { timeout, ..self.clone() }
     }
 
+    /// The same content, which fetches from outsiders also on a private node.
+    pub(crate) fn with_outside(&self) -> Self {
+        Content { exchange: self.exchange.as_ref().map(Exchange::with_outside), ..self.clone() }
+    }
+
     /// The same content without network access.
     pub fn offline(&self) -> Self {
         Content { exchange: None, routing: None, ..self.clone() }

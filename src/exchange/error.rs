@@ -65,12 +65,23 @@ pub enum ExchangeError {
         /// The wanted block.
         cid: Box<Cid>,
     },
+    /// No member delivered the block in time, and a private node asks no one else.
+    #[error(
+        "{at_members}; this node is private and asks only members, unless you run 'ipfs-kit pin add --outside CID'"
+    )]
+    #[non_exhaustive]
+    NotFoundAtMembers {
+        /// The [`ExchangeError::NotFound`] of the members.
+        at_members: Box<ExchangeError>,
+    },
 }
 
 impl HasKind for ExchangeError {
     fn kind(&self) -> Kind {
         match self {
-            ExchangeError::NotFound { .. } | ExchangeError::NotFoundOverHttp { .. } => Kind::NotFound,
+            ExchangeError::NotFound { .. }
+            | ExchangeError::NotFoundOverHttp { .. }
+            | ExchangeError::NotFoundAtMembers { .. } => Kind::NotFound,
             ExchangeError::Blocked { .. } => Kind::Denied,
             ExchangeError::Cid(_) | ExchangeError::TooLarge { .. } => Kind::Invalid,
             ExchangeError::Store(_) => Kind::Bug,

@@ -226,14 +226,15 @@ fn refuse_large(inner: &Arc<Inner>, peer: PeerId, oversized: Vec<(Result<Cid, Bl
 /// Looks up the sizes of wanted blocks in the store and passes the wantlist to the server.
 async fn take_wants(inner: &Arc<Inner>, peer: PeerId, version: Version, full: bool, entries: Vec<WantlistEntry>) {
     let before = inner.stored_blocks.load(Acquire);
+    let is_served = inner.serves(&peer);
     let mut asked = Vec::with_capacity(entries.len());
     for entry in entries {
-        let size = if entry.cancel { None } else { inner.served_size(&entry.cid).await };
+        let size = if entry.cancel || !is_served { None } else { inner.served_size(&entry.cid).await };
         asked.push(SizedEntry { entry, size });
     }
     let missing: Vec<Cid> = asked.iter().filter(|a| a.size.is_none() && !a.entry.cancel).map(|a| a.entry.cid).collect();
     inner.server().wants(peer, version, full, asked);
-    if inner.stored_blocks.load(Acquire) != before {
+    if inner.serves(&peer) && (!is_served || inner.stored_blocks.load(Acquire) != before) {
         for cid in missing {
             if let Some(size) = inner.served_size(&cid).await {
                 inner.server().came(&cid, size);

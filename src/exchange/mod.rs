@@ -4,6 +4,7 @@
 //! and buffer is bounded; replies are accepted on any stream of a peer. Start reading at [`service`], then [`client`]
 //! and [`server`]; `http` adds gateways and HTTP providers to the client's peers.
 
+mod admission;
 pub mod client;
 mod compat;
 pub mod error;

@@ -59,6 +59,10 @@ pub(super) async fn assemble(inner: Arc<Inner>) {
 
 async fn answer(inner: &Arc<Inner>, job: ReplyJob) {
     let (peer, bytes) = (job.peer, job.bytes);
+    if !inner.serves(&peer) {
+        return release(inner, &peer, bytes, true);
+    }
+
     let reply = read(inner, job).await;
     let empty = reply.is_empty();
     if empty || !hand_over(inner, peer, ReadyReply { reply, bytes }) {
@@ -147,6 +151,10 @@ async fn write(inner: Arc<Inner>, peer: PeerId, early: bool, mut queue: mpsc::Re
                 continue;
             }
         };
+        if !inner.serves(&peer) {
+            release(&inner, &peer, ready.bytes, true);
+            continue;
+        }
         // A peer that has restarted asks on a new connection, and what is written to the former one is lost.
         let superseded = stream.take_if(|(_, io)| inner.net.streams().is_superseded(&peer, Class::Bulk, io));
         if let Some((_, former)) = superseded {

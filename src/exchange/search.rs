@@ -33,6 +33,7 @@ const WANTED_EVERY: Duration = Duration::from_millis(250);
 
 /// Searches providers for a session and connects to them; ends early when the session wants no more blocks.
 pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
+    let _disclosed = inner.disclose(session, &cid);
     let repeated = inner.fetching().client.report(session).searches > 1;
     let many = inner.fetching().client.open_sessions() > MANY_SESSIONS;
     let mut candidates = if repeated {

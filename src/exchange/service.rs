@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 
 use super::{
-    ExchangeError, ExchangeStat, Session,
+    ExchangeError, ExchangeStat, Session, admission,
     client::{Action, BitswapClient, ClientLimits, SessionId, SessionWait},
     http::Sources,
     inbound,
@@ -47,6 +47,7 @@ const RATE_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct Exchange {
     pub(super) inner: Arc<Inner>,
+    pub(super) asks_outside: bool,
 }
 
 /// The state shared by the tasks.
@@ -124,6 +125,8 @@ impl Exchange {
             fetched_bytes: AtomicU64::new(0),
             stored_blocks: AtomicU64::new(0),
         });
+        inner.with_client(|client, now| client.set_admitted(inner.net.filter().admitted(), now));
+        tasks.spawn("bitswap filter", admission::follow_filter(inner.clone()));
         tasks.spawn("bitswap inbound", inbound::accept(inner.clone(), incoming));
         tasks.spawn("bitswap peers", watch_peers(inner.clone(), events));
         tasks.spawn("bitswap store", watch_store(inner.clone(), stored));
@@ -131,7 +134,7 @@ impl Exchange {
         for _ in 0..REPLY_WORKERS {
             tasks.spawn("bitswap replies", replies::assemble(inner.clone()));
         }
-        Exchange { inner }
+        Exchange { inner, asks_outside: false }
     }
 
     /// The delegated routers and the gateways.
@@ -143,6 +146,9 @@ impl Exchange {
     /// dropped.
     pub fn session(&self, root: &Cid) -> Session {
         let id = self.inner.fetching().client.open(*root);
+        if self.asks_outside {
+            self.inner.fetching().client.allow_outside(id);
+        }
         // Before the first want, which would go to all connected peers otherwise.
         for (peer, _) in self.inner.routing.hints(root) {
             if self.inner.net.peers().is_connected(&peer) && self.inner.routing.usable(&peer) {
@@ -305,7 +311,7 @@ impl Inner {
     }
 
     /// Delivers blocks that were stored, by any task, to the peers and sessions that want them.
-    async fn stored(self: &Arc<Self>, cids: &[Cid]) {
+    pub(super) async fn stored(self: &Arc<Self>, cids: &[Cid]) {
         self.stored_blocks.fetch_add(1, std::sync::atomic::Ordering::AcqRel);
         let awaited = self.server().is_awaited();
         let waited: Vec<Cid> = {

@@ -144,6 +144,9 @@ impl Session {
         }
         let Report { asked, refused, providers, .. } = self.report();
         let at_peers = ExchangeError::NotFound { cid: Box::new(*cid), asked, refused, providers, waited };
+        if self.handle.inner.fetching().client.is_confined(self.handle.id) {
+            return ExchangeError::NotFoundAtMembers { at_members: Box::new(at_peers) };
+        }
         match self.handle.inner.sources_tried(self.handle.id) {
             sources if sources.is_empty() => at_peers,
             sources => ExchangeError::NotFoundOverHttp { at_peers: Box::new(at_peers), sources },

@@ -44,6 +44,8 @@ pub(super) type Result<T, E = GatewayError> = std::result::Result<T, E>;
 pub(super) enum GatewayError {
     #[error("{0}")]
     BadRequest(String),
+    #[error("{1}")]
+    Refused(StatusCode, String),
     #[error("invalid path \"{path}\": {reason}")]
     BadPath { path: String, reason: String },
     #[error("the gateway only reads: it answers GET, HEAD and OPTIONS")]
@@ -95,6 +97,7 @@ impl GatewayError {
     pub fn status(&self) -> StatusCode {
         match self {
             Self::BadRequest(_) | Self::BadPath { .. } => StatusCode::BAD_REQUEST,
+            Self::Refused(status, _) => *status,
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
             Self::UnknownHost(_) => StatusCode::MISDIRECTED_REQUEST,
             Self::NoRoute | Self::NoSite(_) | Self::NoEntry { .. } | Self::NotStored(_) | Self::NotPinned(_) => {

@@ -5,6 +5,7 @@
 //! are escaped in every page and header. Start with [`service`]: it admits a request, [`request`] parses it, [`read`]
 //! walks the DAG, and [`reply`] makes the response.
 
+mod access;
 mod error;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
@@ -27,6 +28,7 @@ use std::{
 
 use tokio::net::TcpListener;
 
+pub(crate) use self::access::TokenCheck;
 use self::{error::StartError, service::Gateway};
 use crate::{
     config::gateway::GatewayOptions,
@@ -42,6 +44,7 @@ const URL_FILE: &str = "gateway";
 pub(crate) async fn start(
     node: &Node,
     options: GatewayOptions,
+    check_token: TokenCheck,
     accept: impl FnOnce(Server, web::Handler),
 ) -> Result<Option<String>, StartError> {
     let file = node.repo().dir().join(URL_FILE);
@@ -64,7 +67,7 @@ pub(crate) async fn start(
         tasks.stopped().await;
         let _ = std::fs::remove_file(file);
     });
-    let gateway = Arc::new(Gateway::new(node.clone(), options));
+    let gateway = Arc::new(Gateway::new(node.clone(), options, check_token));
     let handler = web::handler(move |request, connection| gateway.clone().handle(request, connection));
     accept(Server::new(listener, ServerOptions { tls, tunnels: true, ..ServerOptions::default() }), handler);
     Ok(Some(url))

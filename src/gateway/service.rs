@@ -15,6 +15,7 @@ use axum::{
 use prometheus_client::metrics::{counter::Counter, family::Family};
 
 use super::{
+    access::{self, TokenCheck},
     error::{GatewayError, Result},
     limits::{Limits, is_nearby},
     pinned::Pinned,
@@ -50,13 +51,14 @@ pub struct Gateway {
     pub stored: Content,
     pub names: Names,
     pub pinned: Pinned,
+    pub check_token: TokenCheck,
     limits: Arc<Limits>,
     routing: Option<RoutingApi>,
     responses: Family<[(&'static str, u16); 1], Counter>,
 }
 
 impl Gateway {
-    pub fn new(node: Node, options: GatewayOptions) -> Self {
+    pub fn new(node: Node, options: GatewayOptions, check_token: TokenCheck) -> Self {
         let (content, names) = match options.serve {
             Serve::Local => (node.content().offline(), node.names().local()),
             Serve::All | Serve::Cluster => (node.content().with_timeout(options.timeout), node.names().clone()),
@@ -70,7 +72,18 @@ impl Gateway {
             registry.register("requests", "Requests that count for gateway.max_requests", limits.in_use.clone());
         }
         let (stored, routing) = (content.offline(), RoutingApi::new(&node).filter(|_| options.routing));
-        Gateway { stored, node, options, content, names, pinned: Pinned::new(), limits, routing, responses }
+        Gateway {
+            stored,
+            node,
+            options,
+            content,
+            names,
+            pinned: Pinned::new(),
+            check_token,
+            limits,
+            routing,
+            responses,
+        }
     }
 
     pub async fn handle(self: Arc<Self>, request: Request, connection: Connection) -> Response {
@@ -105,12 +118,15 @@ impl Gateway {
         }
         let vary = if forwarded_host.is_some() { "Accept, X-Forwarded-Host" } else { "Accept" };
         headers.insert(header::VARY, HeaderValue::from_static(vary));
+        if self.node.is_private() {
+            access::protect(response.status(), response.headers_mut());
+        }
         self.responses.get_or_create(&[("status", response.status().as_u16())]).inc();
         response
     }
 
     async fn respond(self: &Arc<Self>, request: &Parts, url: Url<'_>, body: Body) -> Result<Response> {
-        let route = match route(&self.options.hosts, url)? {
+        let route = match self.authorize(request, url, route(&self.options.hosts, url)?).await? {
             Route::Unlisted(domain) => self.route_unlisted(&domain, url).await?,
             route => route,
         };

@@ -74,6 +74,11 @@ impl Api {
         route::guarded(self.node.clone(), self.access.clone())
     }
 
+    /// The access rules, whose tokens count at a private gateway too.
+    pub fn access(&self) -> Arc<Access> {
+        self.access.clone()
+    }
+
     /// The certificate of the TCP listener.
     pub fn tls(&self) -> Option<Tls> {
         self.tls.clone()

@@ -201,6 +201,9 @@ impl Space {
             tokio::select! {
                 Some(Inbound { peer, stream, .. }) = inbound.recv() => {
                     // Dropping the stream resets it.
+                    if !self.net.filter().admitted().to_topics(&peer) {
+                        continue;
+                    }
                     let Ok(slot) = slots.clone().try_acquire_owned() else { continue };
                     serving.push(async move {
                         let answering = self.replica.answer(peer, stream, || self.received.notify_one());

@@ -124,12 +124,15 @@ impl Names {
     }
 
     fn routers(&self) -> Option<Routers> {
+        let dht = self.inner.dht.clone()?;
         let delegated = match self.reach {
             Reach::Local => return None,
             Reach::Dht => Vec::new(),
+            // A record has a CID.
+            Reach::All if dht.is_private() => Vec::new(),
             Reach::All => lock(&self.inner.delegated).clone(),
         };
-        Some(Routers { dht: self.inner.dht.clone()?, delegated })
+        Some(Routers { dht, delegated })
     }
 
     async fn blocking<T: Send + 'static>(

@@ -14,6 +14,7 @@ mod error;
 pub(crate) mod fuzz;
 mod gossip;
 mod options;
+mod peer_filter;
 mod peers;
 mod reachability;
 mod service;
@@ -62,6 +63,7 @@ pub use discovery::{Discovery, PUBLIC_BOOTSTRAP, rendezvous::rendezvous_key};
 pub use error::NetError;
 pub use gossip::{Gossip, Incoming};
 pub use options::{Connectivity, NetLimits, NetOptions, Profile};
+pub(crate) use peer_filter::{Admitted, Disclosure, PeerFilter, Privacy};
 pub use peers::{Direction, PeerEvent, PeerInfo, Peers};
 pub use reachability::{PortMapping, Reachability};
 pub use service::has_ipv6;
@@ -84,6 +86,7 @@ struct Inner {
     peers: Peers,
     dht: Dht,
     gossip: Gossip,
+    filter: PeerFilter,
     streams: Streams,
     discovery: Discovery,
     bandwidth: Arc<Bandwidth>,
@@ -152,7 +155,9 @@ impl Net {
             load_records(local, limits.remote_records, records.clone(), origins).await?;
         let tunnels = Tunnels::default();
         let gossip_filter = gossip::MessageFilter::new(limits.gossip_message_bytes);
-        let gossipsub = gossip::build(&options.keypair, gossip_filter.clone(), &mut registry)?;
+        let filter = PeerFilter::default();
+        filter.set_privacy(connectivity.privacy);
+        let gossipsub = gossip::build(&options.keypair, gossip_filter.clone(), filter.clone(), &mut registry)?;
         let bandwidth = Arc::default();
         let swarm = swarm::build(
             &options,
@@ -175,8 +180,9 @@ impl Net {
             Profile::Server => vec![(PUBLIC_DHT, Scope::Public)],
             Profile::Public | Profile::LowPower => vec![(PUBLIC_DHT, Scope::Public), (LAN_DHT, Scope::Local)],
         };
-        let remote =
-            |(name, scope)| SwarmRemote::new(intern(name), scope, streams.clone(), dialer.clone(), limits.connections);
+        let remote = |(name, scope)| {
+            SwarmRemote::new(intern(name), scope, streams.clone(), dialer.clone(), filter.clone(), limits.connections)
+        };
         let dhts = Servers::new(local, names.iter().copied().map(remote).collect(), kept);
         dhts.restore(saved_peers.all().into_iter().map(|(peer, _)| peer));
 
@@ -202,6 +208,7 @@ impl Net {
             peers: peers::Driver::new(book, state, saved_peers, pending_writes.clone(), names[0].0.to_owned()),
             dht: dhts.clone(),
             gossip: gossip::Driver::new(validations, dropped.clone(), gossip_filter),
+            admitted: filter.watch(),
             connections: limits.connections,
             low_water: connectivity.low_water,
             idle_timeout: limits.idle_timeout,
@@ -217,7 +224,7 @@ impl Net {
             unreached: Arc::default(),
             tunnels,
         };
-        let dht = Dht::new(&dhts, peers.clone(), tasks.clone());
+        let dht = Dht::new(&dhts, peers.clone(), filter.clone(), tasks.clone());
         for (at, (_, scope)) in names.iter().enumerate() {
             let serving = match scope {
                 Scope::Public => serving_public.clone(),
@@ -246,7 +253,8 @@ impl Net {
         tasks.spawn("swarm", service.run());
         let registry = Arc::new(Mutex::new(registry));
         let limits = (limits.connections, limits.known_peers);
-        let inner = Inner { local_peer: local, peers, dht, gossip, streams, discovery, bandwidth, registry, limits };
+        let inner =
+            Inner { local_peer: local, peers, dht, gossip, filter, streams, discovery, bandwidth, registry, limits };
         Ok(Net { inner: Arc::new(inner) })
     }
 
@@ -258,6 +266,11 @@ impl Net {
     /// The bytes exchanged with peers.
     pub(crate) fn bandwidth(&self) -> &Bandwidth {
         &self.inner.bandwidth
+    }
+
+    /// Which peers may see the reserved topics and the content.
+    pub(crate) fn filter(&self) -> &PeerFilter {
+        &self.inner.filter
     }
 
     /// This node's peer id.

@@ -103,6 +103,8 @@ pub struct Connectivity {
     /// How many connections stay when [`NetLimits::connections`] is near and idle ones are closed; `None` closes only as
     /// many as new ones need.
     pub low_water: Option<u32>,
+    /// What outsiders are kept from, from the first connection on.
+    pub(crate) privacy: super::Privacy,
 }
 
 impl Connectivity {

@@ -16,10 +16,10 @@ use libp2p::{
     swarm::{ConnectionId, SwarmEvent},
 };
 use socket2::{Domain, Socket, Type};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::{
-    address, dht,
+    Admitted, address, dht,
     error::NetError,
     gossip,
     peers::{self, DialRequest},
@@ -54,6 +54,7 @@ pub(super) struct Service {
     pub(super) gossip: gossip::Driver,
     pub(super) reachability: reachability::Driver,
     pub(super) metrics: Metrics,
+    pub(super) admitted: watch::Receiver<Admitted>,
     /// The connection limit.
     pub(super) connections: u32,
     /// How many connections a trim leaves.
@@ -82,6 +83,7 @@ impl Service {
                     None => return,
                 },
                 Some(result) = self.validations.recv() => self.gossip.on_validation(&mut self.swarm, result),
+                Ok(()) = self.admitted.changed() => self.apply_filter(),
                 () = state.pending_notify.notified() => self.peers.run_pending_commands(&mut self.swarm),
                 _ = redial.tick() => {
                     self.peers.redial(&mut self.swarm);
@@ -98,7 +100,17 @@ impl Service {
         }
     }
 
+    fn apply_filter(&mut self) {
+        let admitted = self.admitted.borrow_and_update().clone();
+        self.swarm.behaviour_mut().gossip.set_admitted(admitted);
+    }
+
     fn on_command(&mut self, command: Command) {
+        // A message must not overtake the change of the filter that came before it.
+        if self.admitted.has_changed().unwrap_or(false) {
+            self.apply_filter();
+        }
+
         // Keeps the order of a caller's calls: those without a reply were queued before this command.
         self.peers.run_pending_commands(&mut self.swarm);
         match command {

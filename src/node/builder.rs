@@ -41,6 +41,7 @@ pub struct NodeBuilder {
     join_later: bool,
     offline: bool,
     mdns: bool,
+    is_private: Option<bool>,
     retrieval: Retrieval,
     connectivity: Connectivity,
     handlers: Registry,
@@ -126,6 +127,12 @@ impl NodeBuilder {
         self
     }
 
+    /// Closes or opens a node that is in no cluster.
+    pub(crate) fn private(mut self, is_private: bool) -> Self {
+        self.is_private = Some(is_private);
+        self
+    }
+
     /// Sets the zone and the scrub.
     pub(crate) fn pins(mut self, options: config::PinOptions) -> Self {
         self.pins = options;
@@ -183,6 +190,9 @@ impl NodeBuilder {
         self.tiers.limit_caches(&mut config.store);
 
         let repo = open(&config).await?;
+        if let Some(is_private) = self.is_private {
+            Cluster::preset_privacy(repo.dir(), is_private)?;
+        }
         let (tasks, metadata) = (Tasks::new(), Metadata::new(repo.clone()));
         // A caller that drops this future has no node to stop.
         let unfinished = tasks.stop_on_drop();
@@ -341,7 +351,8 @@ async fn listen(
     tasks: &Tasks,
     notices: &mut Vec<String>,
 ) -> Result<Net, NodeError> {
-    let connectivity = bootstrap::read(repo.dir(), connectivity)?;
+    let mut connectivity = bootstrap::read(repo.dir(), connectivity)?;
+    connectivity.privacy = Cluster::privacy_on_disk(repo.dir());
     let mut options = NetOptions::new(repo.keypair().clone());
     options.agent_version = config::agent_version();
     options.kad_protocol = config.kad_protocol()?;

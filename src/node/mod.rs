@@ -15,6 +15,7 @@ mod job;
 mod metadata;
 mod reprovide;
 mod retrieval;
+pub(crate) mod share;
 pub(crate) mod state_transfer;
 mod storage_limit;
 mod subscriptions;

@@ -249,7 +249,7 @@ impl World {
         copied(&self.template, &at);
         let online = [
             "bitswap", "cluster", "connect", "doctor", "events", "pubsub", "peers", "ping", "provide", "routing",
-            "swarm", "task", "backend", "log", "route", "status", "ui",
+            "swarm", "task", "backend", "log", "route", "share", "status", "ui",
         ]
         .contains(&command.as_str())
             || command == "mcp"

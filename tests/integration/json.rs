@@ -554,6 +554,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     run(worker, "cluster pin recover", &[]);
     run(master, "cluster gc", &[]);
     run(worker, "why", &[&cid]);
+    run(worker, "share", &[&cid]);
     run(leecher, "cluster usage", &[]);
     run(worker, "cluster pin import", &[&write(&at("pinset"), format!(r#"{{"cid": "{added}", "name": "flat"}}"#))]);
     run(worker, "cluster pin update", &[&added, &added, "--wait"]);

@@ -37,6 +37,7 @@ mod names;
 mod pinning;
 mod pins;
 mod plugins;
+mod privacy;
 mod programs;
 mod progress;
 mod pubsub;

@@ -34,8 +34,8 @@ use crate::{
     http::{
         Client,
         model::{
-            AlertsReply, ClusterReply, ClusterResources, InitRequest, ListedToken, MemberReply, MemberResourcesReply,
-            TokenReply, TokenRequest, TokensReply,
+            AlertsReply, ClusterReply, ClusterResources, ListedToken, MemberReply, MemberResourcesReply, TokenReply,
+            TokenRequest, TokensReply,
         },
         rest::{
             cluster_gc::ClusterGcReply,
@@ -70,6 +70,9 @@ pub enum ClusterCommand {
         /// Raft's timeouts: for masters on one network or far apart
         #[arg(long, value_enum, default_value_t = TimingName::Lan)]
         timing: TimingName,
+        /// Give content to members only; by default any peer that knows a CID can read it
+        #[arg(long)]
+        private: bool,
     },
     /// Make a secret with which nodes found and join a cluster by themselves
     Secret(secret::SecretArgs),
@@ -220,13 +223,18 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
     let client = node.client();
     let listed = |role: Role| context.common.role.is_none_or(|only| only.role() == role);
     match args.command {
-        ClusterCommand::Init { timing } => {
+        ClusterCommand::Init { timing, private } => {
             let timing = match timing {
                 TimingName::Lan => "lan",
                 TimingName::Wan => "wan",
             };
-            let request = InitRequest { timing: Some(timing.into()) };
-            with_waiting_line(context, "the cluster's log", client.cluster_init(&request)).await?;
+            let mut request = serde_json::json!({"timing": timing});
+            // Earlier releases refuse keys that they do not know.
+            if private {
+                request["private"] = true.into();
+            }
+            let founding = client.post_json("/api/v1/cluster/init", &request);
+            let _: serde_json::Value = with_waiting_line(context, "the cluster's log", founding).await?;
             let created = client.cluster().await?;
             context.show(&created, || {
                 format!(

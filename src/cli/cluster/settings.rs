@@ -128,7 +128,8 @@ pub async fn run(command: ClusterConfigCommand, client: &Client, context: &Conte
             let body = json!({"key": key, "value": value});
             let reply: SettingReply = with_waiting_line(context, log, client.post_json(ROUTE, &body)).await?;
             context.show(&reply, || line(&reply))?;
-            if keys::find(&reply.key).is_some() && !LIVE.contains(&reply.key.as_str()) {
+            let is_of_members = crate::config::cluster_keys().iter().any(|key| key.name == reply.key);
+            if is_of_members && !LIVE.contains(&reply.key.as_str()) {
                 context.note("note: a member adopts it when its daemon starts again");
             }
             Ok(())

@@ -4,6 +4,7 @@ use super::names::Names;
 use crate::{
     cli::{Context, Failure, output::printable::printable, tasks::task::with_waiting_line},
     http::{Client, model::MemberReply, rest::member_names::NamedStatus},
+    net::Privacy,
 };
 
 const WIDTH: usize = 100;
@@ -57,6 +58,11 @@ fn text(status: &NamedStatus, warnings: &[String], notes: &[String]) -> String {
         [only] => format!("needs attention: {only}"),
         [first, more @ ..] => format!("needs attention: {first} (and {} more below)", more.len()),
     };
+    let privacy = match status.privacy {
+        Privacy::Open => "open: any peer hears the cluster's topics and reads its content",
+        Privacy::Topics => "topics: only members hear them; any peer that knows a CID reads its content",
+        Privacy::Private => "private: only members get content and hear the topics",
+    };
     let whole = |name: Option<&str>| printable(name.unwrap_or_default());
     let leader = status.members.iter().find(|one| Some(&one.member.peer) == status.leader.as_ref());
     let (me, leader_name) = (&status.me, whole(leader.and_then(|leader| leader.name.as_deref())));
@@ -69,6 +75,7 @@ fn text(status: &NamedStatus, warnings: &[String], notes: &[String]) -> String {
         field("committed", &status.committed.to_string()),
         field("applied", &status.applied.to_string()),
         field("features", &format!("level {}", status.feature_level)),
+        field("privacy", privacy),
         "members".into(),
     ];
     let names: Vec<_> = status.members.iter().map(|one| shortened(one.name.as_deref())).collect();

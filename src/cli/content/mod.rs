@@ -16,6 +16,7 @@ mod pin_remote;
 pub mod refs;
 pub mod registry;
 pub mod resolve;
+pub mod share;
 pub mod stat;
 pub mod unpin;
 pub mod why;
@@ -37,6 +38,8 @@ pub enum Command {
     Stat(stat::StatArgs),
     /// Write files and folders to disk
     Get(get::GetArgs),
+    /// Print a link to content at the gateway
+    Share(share::ShareArgs),
     /// Add, list and check pins
     Pin(pin::PinArgs),
     /// Remove pins
@@ -74,6 +77,7 @@ pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
         Command::Ls(args) => ls::run(args, context).await,
         Command::Stat(args) => stat::run(args, context).await,
         Command::Get(args) => get::run(args, context).await,
+        Command::Share(args) => share::run(args, context).await,
         Command::Pin(args) => pin::run(args, context).await,
         Command::Unpin(args) => unpin::run(args, context).await,
         Command::ListPins(args) => list_pins::run(args, context).await,

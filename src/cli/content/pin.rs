@@ -116,6 +116,9 @@ pub struct AddPinArgs {
     /// Pin only the block itself: the same as --recursive=false
     #[arg(long)]
     pub direct: bool,
+    /// In a private cluster, also ask other peers, routers and gateways, which learn the CIDs
+    #[arg(long)]
+    pub outside: bool,
     /// Name of the pins
     #[arg(short, long)]
     pub name: Option<String>,
@@ -195,7 +198,8 @@ async fn add(args: AddPinArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let progress = Progress::new(context, args.progress, "fetched", paths.len());
     let client = node.client();
-    let pinning = client.pin(&paths, recursive, args.name.as_deref(), |blocks, bytes| progress.blocks(blocks, bytes));
+    let fetcher = if args.outside { client.clone().with_outside() } else { client.clone() };
+    let pinning = fetcher.pin(&paths, recursive, args.name.as_deref(), |blocks, bytes| progress.blocks(blocks, bytes));
     let counting = async { if recursive { expected(client, &paths).await } else { None } };
     let pins = progress.while_counting(pinning, counting).await;
     // Either all paths are pinned or none.

@@ -57,13 +57,13 @@ impl Cluster {
         }
     }
 
-    /// Warnings for the operator, one sentence each: wrong clocks, and another cluster at the join addresses.
+    /// Warnings for the operator, one sentence each: wrong clocks, gaps in its privacy, and another cluster at the join addresses.
     ///
     /// # Errors
     /// [`ClusterError::NotMember`].
     pub fn warnings(&self) -> Result<Vec<String>, ClusterError> {
         let link = self.link()?;
-        Ok(link.stranding().into_iter().chain(clock::warnings(&link)).collect())
+        Ok(link.stranding().into_iter().chain(clock::warnings(&link)).chain(self.privacy_warnings()).collect())
     }
 
     /// Says so, with the remedy, if this member's join addresses lead to another cluster.

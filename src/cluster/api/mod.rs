@@ -13,6 +13,7 @@ pub mod job_leader;
 mod leave;
 mod members;
 mod pins;
+mod privacy;
 mod probes;
 mod recovery;
 pub mod rollout;

@@ -21,6 +21,7 @@ pub mod tables;
 pub mod worker_messages;
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex, OnceLock, Weak},
     time::Duration,
 };
@@ -36,6 +37,7 @@ use super::{
         lock,
         member_file::{self, MemberFile, NextRole},
         metrics::ClusterMetrics,
+        seen_leechers::SeenLeechers,
     },
     model::{Certificate, ClusterError, ClusterId, ClusterKey, MasterInfo},
     raft::{ProposeError, Raft, Timing},
@@ -110,6 +112,7 @@ pub struct Link {
     pub switching: CancellationToken,
     /// While this member has no leader: a master of another cluster that answers at its join addresses.
     pub(crate) foreign_master: Mutex<Option<(PeerId, ClusterId)>>,
+    pub(crate) leechers: SeenLeechers,
     pub(crate) pipelines: Pipelines,
     /// Set once the features exist.
     pub handler: OnceLock<Weak<dyn Handler>>,
@@ -145,6 +148,7 @@ impl Link {
             removed: CancellationToken::new(),
             switching: CancellationToken::new(),
             foreign_master: Mutex::default(),
+            leechers: SeenLeechers::default(),
             pipelines: Pipelines::default(),
             outer: Mutex::default(),
             file: Mutex::new(file),
@@ -173,6 +177,19 @@ impl Link {
     /// Whether `peer` is a member in the applied state, which only masters have.
     pub fn is_member(&self, peer: &PeerId) -> bool {
         self.master.as_ref().is_some_and(|side| side.raft.state().is_member(peer))
+    }
+
+    /// On a master, records the holder of a verified certificate for the roster.
+    pub fn note_member(&self, certificate: &Certificate) {
+        if let (Some(_), Role::Leecher, Some(expires_ms)) = (&self.master, certificate.role, certificate.expires_ms) {
+            self.leechers.note(certificate.peer, expires_ms);
+        }
+    }
+
+    /// The connected daemons, of any cluster, whose release knows no privacy. Sorted.
+    pub fn outdated_peers(&self) -> Vec<PeerId> {
+        let speaking = |protocol| BTreeSet::from_iter(self.net.peers().speaking(protocol));
+        speaking(rpc::PROTOCOL).difference(&speaking(rpc::PROTOCOL_1_4)).copied().collect()
     }
 
     /// The log's time, which decides whether tasks have expired.

@@ -521,6 +521,8 @@ pub enum RpcResponse {
     Members(std::collections::BTreeMap<PeerId, crate::cluster::state::facts::Facts>),
     /// Lets a member return that the leader has removed by itself.
     Readmission(Box<super::member_messages::Readmission>),
+    /// As [`RpcResponse::Admitted`], to a private cluster: the new member closes before it gets any content.
+    AdmittedPrivately(Box<Admission>),
 }
 
 /// Opens a stream to a member and sends the call.

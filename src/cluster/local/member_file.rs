@@ -81,7 +81,7 @@ pub fn damaged(path: &Path, reason: impl ToString) -> ClusterError {
     ClusterError::Membership { path: path.display().to_string(), reason: reason.to_string() }
 }
 
-fn storage(path: &Path, e: io::Error) -> ClusterError {
+pub(super) fn storage(path: &Path, e: io::Error) -> ClusterError {
     ClusterError::Storage { kind: HasKind::kind(&e), message: format!("{}: {e}", path.display()) }
 }
 

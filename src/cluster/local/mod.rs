@@ -7,7 +7,9 @@ pub mod member_values;
 pub mod metrics;
 pub mod options;
 pub mod peer_limits;
+pub mod privacy_marks;
 pub mod resources;
+pub mod seen_leechers;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -13,7 +13,7 @@ use crate::cluster::model::{
     Certificate, ClusterError, MasterInfo, MemberInfo, Subject, cert::CERTIFICATE_MS, refused, storage,
     token::TokenProof,
 };
-use crate::cluster::state::{Command, FIRST_EPOCH, Reply};
+use crate::cluster::state::{Command, FIRST_EPOCH, PRIVACY_LEVEL, Reply};
 use crate::net::Stream;
 
 pub(crate) async fn join(
@@ -40,6 +40,17 @@ pub(crate) async fn join(
     if request.role == Role::Master && level < needed {
         return Err(ClusterError::Level { needed, supported: level });
     }
+
+    // Pubsub clients name no level.
+    let is_client = level == 0 && request.role == Role::Leecher;
+    let must_close = link.net.filter().is_private() && !is_client;
+    if must_close && level < PRIVACY_LEVEL {
+        return Err(refused(
+            Kind::Denied,
+            "the cluster is private, and this release would serve every peer; upgrade it",
+        ));
+    }
+
     request.addrs.truncate(MAX_ADDRS);
     let JoinRequest { role, storage_id, addrs, .. } = request;
     let node = match role {
@@ -58,12 +69,10 @@ pub(crate) async fn join(
     let certificate = side.key.certify(Subject { peer_key, node, role, epoch }, link.clock.now_ms());
     let cluster_key = (role == Role::Master).then(|| serde_bytes::ByteBuf::from(side.key.to_bytes()));
     tracing::info!(%peer, %role, "admitted to the cluster");
-    Ok(RpcResponse::Admitted(Box::new(Admission {
-        certificate,
-        masters: link.masters(),
-        cluster_key,
-        timing: link.timing,
-    })))
+    link.note_member(&certificate);
+
+    let admission = Box::new(Admission { certificate, masters: link.masters(), cluster_key, timing: link.timing });
+    Ok(if must_close { RpcResponse::AdmittedPrivately(admission) } else { RpcResponse::Admitted(admission) })
 }
 
 async fn admit(link: &Link, member: MemberInfo, token_id: [u8; 16]) -> Result<crate::base::NodeId, ClusterError> {
@@ -88,7 +97,7 @@ async fn admit(link: &Link, member: MemberInfo, token_id: [u8; 16]) -> Result<cr
     }
 }
 
-/// Fails, on a master, for the certificate of a removed member.
+/// Fails, on a master, for the verified certificate of a removed member. Any other is noted for the roster.
 pub(crate) async fn refuse_removed(link: &Arc<Link>, from: &Certificate) -> Result<(), ClusterError> {
     let removed = match (&link.master, from.node) {
         (Some(side), Some(node)) if side.raft.state().is_current(&from.peer, node).map_err(storage)? => false,
@@ -101,6 +110,7 @@ pub(crate) async fn refuse_removed(link: &Arc<Link>, from: &Certificate) -> Resu
     if removed {
         return Err(refused(Kind::Denied, format!("{} was removed from the cluster", from.peer)));
     }
+    link.note_member(from);
     Ok(())
 }
 

@@ -35,6 +35,8 @@ pub async fn announce(link: Arc<Link>) {
 
 /// Looks for masters whenever this member has been without one for a while.
 pub async fn look(link: Arc<Link>) {
+    // Joining nodes may ask this one for the masters.
+    let _disclosed = link.net.filter().disclose(&key(&link.cluster));
     let mut events = link.net.peers().subscribe();
     loop {
         let reached = async {

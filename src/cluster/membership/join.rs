@@ -35,6 +35,7 @@ pub struct Joined {
     pub admission: Admission,
     /// The cluster's key, for masters only.
     pub key: Option<ClusterKey>,
+    pub is_private: bool,
 }
 
 /// Joins through the first of `addrs` that admits the node; all are dialled at once. Members that are no masters
@@ -217,7 +218,11 @@ async fn ask(
     certificate.require(Role::Master)?;
     let proof = token.prove(&net.local_peer(), &request.storage_id, &nonce);
     frame::write(&mut stream, &proof).await?;
-    let RpcResponse::Admitted(admission) = read_answer(&mut stream, peer).await? else { return Err(unexpected(peer)) };
+    let (admission, is_private) = match read_answer(&mut stream, peer).await? {
+        RpcResponse::Admitted(admission) => (admission, false),
+        RpcResponse::AdmittedPrivately(admission) => (admission, true),
+        _ => return Err(unexpected(peer)),
+    };
     let own = &admission.certificate;
     // It was just issued, so `issued_ms` is the cluster's time.
     own.verify_shown_by(net.local_peer(), &token.cluster, own.issued_ms)?;
@@ -230,5 +235,5 @@ async fn ask(
     if admission.masters.is_empty() {
         admission.masters.push(MasterInfo { peer, addrs: net.peers().addresses_of(&peer) });
     }
-    Ok(Attempt::Joined(Box::new(Joined { admission, key })))
+    Ok(Attempt::Joined(Box::new(Joined { admission, key, is_private })))
 }

@@ -114,9 +114,13 @@ impl Link {
     }
 }
 
-/// Has this node's membership ended in the log. Leechers are not there.
+/// Has this node's membership ended in the log. A leecher's is there only in a private cluster.
 pub(crate) async fn leave(link: &Arc<Link>) -> Result<(), ClusterError> {
     let left = match (link.role, link.node) {
+        // Its certificate would open the content until it expires.
+        (Role::Leecher, _) if link.net.filter().is_private() => {
+            link.call_any_master(RpcRequest::Leave, HAND_OVER_LIMIT).await.map(drop)
+        }
         (Role::Leecher, _) | (_, None) => return Ok(()),
         (Role::Worker, _) => link.call_any_master(RpcRequest::Leave, HAND_OVER_LIMIT).await.map(drop),
         (Role::Master, Some(node)) => remove(link, node).await,

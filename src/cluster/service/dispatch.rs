@@ -3,7 +3,7 @@
 use futures::{FutureExt, future::BoxFuture};
 
 use super::Services;
-use crate::base::{HasKind, PeerId, Role};
+use crate::base::{HasKind, Kind, PeerId, Role};
 use crate::cluster::health::{Monitor, status::status};
 use crate::cluster::link::{
     Handler, LOG_LIMIT, Response, RpcRequest, RpcResponse,
@@ -15,7 +15,7 @@ use crate::cluster::link::{
     tables, unexpected,
 };
 use crate::cluster::local::{boot_ms, lock};
-use crate::cluster::membership::{admission, facts, introduction, manage, readmission};
+use crate::cluster::membership::{admission, facts, introduction, leechers, manage, readmission};
 use crate::cluster::model::{Certificate, ClusterError, refused, storage};
 use crate::cluster::pins;
 use crate::cluster::raft::ProposeError;
@@ -65,6 +65,14 @@ impl Handler for Services {
 impl Services {
     async fn as_member(&self, from: &Certificate, level: u32, request: RpcRequest) -> Response {
         let link = &self.link;
+
+        // A removed member's certificate stays valid, and only masters have the log that says so.
+        let is_shut_out =
+            self.master.is_none() && from.peer != link.peer && !link.net.filter().admitted().to_content(&from.peer);
+        if is_shut_out && !matches!(request, RpcRequest::Hello { .. } | RpcRequest::Status | RpcRequest::Elected(_)) {
+            return Err(refused(Kind::Offline, format!("{} does not know the caller as a member", link.peer)));
+        }
+
         match request {
             RpcRequest::SwitchRole { role, token } => {
                 from.require(Role::Master)?;
@@ -159,6 +167,9 @@ impl Services {
             RpcRequest::Output { task, fence, offset, .. } => tasks::output(tasks, task, fence, offset, wait_ms).await,
             RpcRequest::Leave => match from.node {
                 Some(node) => manage::remove(link, node).await.map(|()| RpcResponse::Done),
+                None if link.net.filter().is_private() => {
+                    leechers::set_removed(link, &from.peer, true).await.map(|()| RpcResponse::Done)
+                }
                 None => Ok(RpcResponse::Done),
             },
             RpcRequest::Introduce { peer, addrs } => introduction::introduce(link, from, peer, addrs).await,

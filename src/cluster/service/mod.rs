@@ -25,8 +25,9 @@ use super::{
     },
     model::{ClusterError, ClusterKey, MasterInfo, MemberInfo, Subject},
     pins::{self, PinTracker, Replicator},
+    privacy::{self, RosterFeed},
     raft::{self, CertifiedMasters, NetLink, Raft, RaftOptions, SnapshotPolicy, Timing},
-    settings::{feed::ValueFeed, members},
+    settings::{feed::ValueFeed, members, privacy::adopt_founders},
     state::{Command, FIRST_EPOCH, FOUNDER},
     tasks::{
         Submitter, TaskServer, Worker, intake,
@@ -42,6 +43,7 @@ const FOUND_LIMIT: Duration = Duration::from_secs(10);
 /// The features of one membership. Only this module and the public handle see them all.
 pub struct Services {
     pub link: Arc<Link>,
+    pub roster: Arc<RosterFeed>,
     values: Arc<ValueFeed>,
     replicator: Arc<Replicator>,
     pub submitter: Arc<Submitter>,
@@ -80,6 +82,7 @@ impl Services {
         let (logged, replicas, receipts, specs, stopping, tasks_returned) = Default::default();
         let services = Arc::new(Services {
             link: link(),
+            roster: Arc::new(RosterFeed::new(link())),
             values: Arc::new(ValueFeed { link: link(), adopted: parts.member_values.clone(), logged }),
             replicator: Arc::new(Replicator { link: link(), data: data(), replicas }),
             submitter: Arc::new(Submitter { link: link(), receipts, specs, server: server.clone() }),
@@ -125,15 +128,17 @@ pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
     let master = if asked.is_some() { Some(start_raft(parts, &file, &tasks).await?) } else { None };
     let (leader_task, inbox) = mpsc::channel(leader::INBOX_SIZE);
     let services = Services::new(parts, Link::new(parts, tasks.clone(), file, master), leader_task);
-    let Services { link, values, replicator, submitter, worker, master, .. } = &*services;
+    let Services { link, roster, values, replicator, submitter, worker, master, .. } = &*services;
     tasks.spawn("cluster rpc server", server::run(link.clone()));
     tasks.spawn("cluster connections", connections::dial_masters(link.clone()));
     tasks.spawn("clock comparison", clock::compare(link.clone()));
+    tasks.spawn("roster", privacy::follower::run(roster.clone()));
     tasks.spawn("task specs", intake::specs(submitter.clone()));
     tasks.spawn("task receipts", intake::receipts(submitter.clone()));
     if let Some((master, asked)) = master.as_ref().zip(asked) {
         tasks.spawn("leader", leader::run(master.tasks.clone(), submitter.clone(), inbox));
-        tasks.spawn("duties of the leader", lead(master.clone()));
+        tasks.spawn("duties of the leader", lead(master.clone(), roster.clone()));
+        tasks.spawn("roster server", privacy::server::run(roster.clone()));
         tasks.spawn("durations of tasks", master.clone().time_tasks());
         tasks.spawn("settings of members", members::follow_log(values.clone()));
         tasks.spawn("placement of pins", pins::groups::follow_log(master.pins.clone()));
@@ -172,7 +177,7 @@ pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
 }
 
 /// Runs the features' duties whenever this master leads.
-async fn lead(master: Arc<Monitor>) {
+async fn lead(master: Arc<Monitor>, roster: Arc<RosterFeed>) {
     let mut leads = master.raft.watch_leads();
     while leads.wait_for(|leads| *leads).await.is_ok() {
         tracing::info!(term = master.raft.status().term, "this master is now the leader");
@@ -182,7 +187,8 @@ async fn lead(master: Arc<Monitor>) {
                 tokio::time::sleep(TICK).await;
             }
             let evicting = async { tokio::join!(master.keep_slots_free(), master.forget_lost_workers()) };
-            tokio::join!(biased; master.members.lead(), master.pins.lead(), master.watch_alerts(), evicting);
+            let listing = privacy::leader::run(&roster, &master.raft);
+            tokio::join!(biased; master.members.lead(), master.pins.lead(), master.watch_alerts(), evicting, listing);
         };
         alongside(async { drop(leads.wait_for(|leads| !leads).await) }, Some(duties)).await;
         *master.members.heard() = Default::default();
@@ -229,5 +235,6 @@ async fn found_log(link: &Arc<Link>) -> Result<(), ClusterError> {
     }
     let storage_id = link.repo.storage_id();
     let founder = MemberInfo { peer: link.peer, storage_id, role: Role::Master, addrs: link.own_addrs() };
-    link.propose_one(Command::Found { cluster: link.cluster, founder }, FOUND_LIMIT).await.map(drop)
+    link.propose_one(Command::Found { cluster: link.cluster, founder }, FOUND_LIMIT).await?;
+    adopt_founders(link, side.raft.state()).await
 }

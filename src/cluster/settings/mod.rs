@@ -3,9 +3,11 @@
 
 pub(super) mod feed;
 pub mod members;
+pub(super) mod privacy;
 
 use std::collections::BTreeSet;
 
+use self::privacy::Policy;
 use super::{
     link::{Link, REQUEST_TIMEOUT},
     local::options::DataPlane,
@@ -121,6 +123,20 @@ const LATER_KEYS: &[ClusterKey] = &[
         allowed: Allowed::Read(seconds),
         guarded: false,
         about: "seconds after which a lost worker is removed, unless a pin may need its copies; 0 is never",
+    },
+    ClusterKey {
+        name: privacy::PRIVATE,
+        default: 0,
+        allowed: Allowed::Read(privacy::read_flag),
+        guarded: true,
+        about: "1 = only members get content and CIDs, and gateways need a token or a signed link",
+    },
+    ClusterKey {
+        name: privacy::PRIVATE_TOPICS,
+        default: 0,
+        allowed: Allowed::Read(privacy::read_flag),
+        guarded: true,
+        about: "1 = only members hear the cluster's topics; new clusters are founded with it",
     },
 ];
 
@@ -330,15 +346,23 @@ pub(super) async fn change<T>(
     let members = side.raft.state().members().map_err(storage)?;
     let masters = members.iter().filter(|member| member.role == Role::Master).map(|member| member.node).collect();
     let node = link.node.ok_or(ClusterError::NotMember)?;
-    link.update::<Settings, _>("", REQUEST_TIMEOUT, |row, writes| {
+    let updating = link.update::<Settings, _>("", REQUEST_TIMEOUT, |row, writes| {
         let document = row.get_or_insert_default();
         document.expire_proposals(link.clock.now_ms());
+        let before = Policy::of(document);
         let done = edit(document, &masters, Author { node, time_ms: link.clock.now_ms() })?;
+        privacy::review(link, side.raft.state(), before, document)?;
         for change in document.changes.drain(..) {
             writes.push(History::write(&History::key(change.revision), Some(&change)));
             writes.push(History::write(&History::key(change.revision.saturating_sub(MAX_HISTORY)), None));
         }
-        check(document).map(|()| done)
-    })
-    .await
+        check(document).map(|()| (done, Policy::of(document)))
+    });
+    let (done, policy) = updating.await?;
+
+    // The caller's next command may add content.
+    let mut filter = link.net.filter().watch();
+    let in_force = filter.wait_for(|now| policy.applied_to(now.privacy) == now.privacy);
+    let late = |_| ClusterError::Timeout { what: "the saved setting to take effect".into(), limit: REQUEST_TIMEOUT };
+    tokio::time::timeout(REQUEST_TIMEOUT, in_force).await.map(|_| done).map_err(late)
 }

@@ -35,7 +35,7 @@ pub use apply::{Applied, apply};
 pub use command::{Command, Entry, Event, PinChange, Reply, Request};
 pub use error::StateError;
 pub use level::FEATURE_LEVEL;
-pub(crate) use level::{HOLDS_LEVEL, ROWS_LEVEL};
+pub(crate) use level::{HOLDS_LEVEL, PRIVACY_LEVEL, ROWS_LEVEL};
 pub(crate) use members::{NewEpoch, begin_epoch};
 pub(crate) use pruning::PRUNE_ABOVE;
 pub use reader::StateReader;

@@ -118,6 +118,7 @@ fn judge(
         verify_spec(signed, masters_only.then_some(message.author), cluster, now_ms)
             .inspect_err(|e| refuse(signed, e.kind(), e.to_string()))
             .map_err(rejected)?;
+        submitter.link.note_member(&signed.certificate);
     }
     Ok(specs)
 }

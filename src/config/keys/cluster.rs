@@ -53,6 +53,7 @@ pub(super) const KEYS: &[Key] = &[
     Key::new("cluster.secret_file", "IPFS_KIT_CLUSTER_SECRET_FILE", Shape::Text("a path; ~ is the home folder, a relative one begins in the repo"), "the file with the cluster's secrets, one a line, instead of a token; read at each use").unset("none"),
     Key::new("cluster.expect", "IPFS_KIT_CLUSTER_EXPECT", Shape::Number(1, 9), "how many masters found the cluster together; more than half of cluster.join").unset("this node founds none"),
     Key::new("cluster.timing", "IPFS_KIT_CLUSTER_TIMING", Shape::Choice(&["lan", "wan"]), "Raft's timeouts in a cluster that is founded by cluster.expect").default(|| Value::Text("lan".into())),
+    Key::new("cluster.private", "IPFS_KIT_CLUSTER_PRIVATE", Shape::Flag, "whether a node in no cluster keeps its content to itself, and founds a private cluster; a member follows its cluster's setting").unset("as the node was before"),
     Key::new("node.name", "IPFS_KIT_NODE_NAME", Shape::Text("up to 63 letters, digits, '-', '_' and '.'"), "this member's name, which commands show and accept like its peer ID").unset("the host name")
     .check(|value| match Facts::is_name(text(value)?) {
         true => Ok(()),

@@ -14,6 +14,7 @@ use super::{
 use crate::{
     base::{Cid, PeerId},
     exchange::message::WantKind,
+    net::Privacy,
 };
 
 /// How long connected peers have to offer a block before the routers are asked.
@@ -62,6 +63,9 @@ impl BitswapClient {
     ) -> Vec<(SessionId, Fallback, Cid)> {
         let mut due = Vec::new();
         for (&id, session) in &mut self.sessions {
+            if self.admitted.privacy == Privacy::Private && !session.asks_outside {
+                continue;
+            }
             let stuck = session.stuck.iter().find(|cid| session.wants.contains(cid));
             let Some((&missing, want)) = stuck.and_then(|cid| self.wants.get_key_value(cid)) else { continue };
             let (http, waited) = (&mut session.http, now.saturating_duration_since(want.since));
@@ -102,6 +106,9 @@ impl BitswapClient {
 
     /// Lets a session ask an HTTP source; false if the session has ended or has enough providers.
     pub(crate) fn add_source(&mut self, id: SessionId, source: PeerId, is_gateway: bool) -> bool {
+        if self.is_confined(id) {
+            return false;
+        }
         let Some(SessionState { http, stuck, .. }) = self.sessions.get_mut(&id) else { return false };
         if !is_gateway && http.providers.len() >= MAX_PROVIDERS {
             // Those that have failed or lack the block give way, since records outlive their providers.

@@ -7,6 +7,7 @@ mod arrivals;
 mod first_blocks;
 mod http;
 mod limits;
+mod outsiders;
 mod oversized;
 mod peer;
 mod samples;
@@ -29,6 +30,7 @@ use self::session::SessionState;
 use super::message::{WantKind, WantlistEntry};
 use crate::{
     base::{Cid, Codec, PeerId},
+    net::Admitted,
     routing::Observation,
 };
 
@@ -112,6 +114,7 @@ pub struct BitswapClient {
     hedges: u64,
     /// Sessions blocked by the full windows of their peers, the longest waiting first.
     blocked: VecDeque<SessionId>,
+    admitted: Admitted,
 }
 
 impl BitswapClient {
@@ -127,6 +130,7 @@ impl BitswapClient {
             next_priority: i32::MAX,
             hedges: 0,
             blocked: VecDeque::new(),
+            admitted: Admitted::default(),
         }
     }
 
@@ -556,6 +560,9 @@ impl BitswapClient {
     }
 
     fn queue_entry(&mut self, peer_id: PeerId, cid: Cid, kind: WantKind) {
+        if self.wants.get(&cid).is_some_and(|want| !self.may_ask(&peer_id, want)) {
+            return;
+        }
         let Some(want) = self.wants.get_mut(&cid) else { return };
         if !want.sent_to.contains(&peer_id) {
             want.sent_to.push(peer_id);

@@ -153,6 +153,7 @@ impl BitswapClient {
         for id in candidates {
             let Some(peer) = self.peers.get(&id) else { continue };
             if !peer.reachable()
+                || !self.may_ask(&id, want)
                 || [&want.refused[..], &want.requests[..], &want.oversized_at[..]].iter().any(|l| l.contains(&id))
             {
                 continue;
@@ -291,10 +292,11 @@ impl BitswapClient {
             session.next_round = Some(now + wait);
         }
         let breadth = session.breadth;
+        let asks_outside = session.asks_outside;
         let mut likely: Vec<(PeerId, f64)> = self
             .peers
             .iter()
-            .filter(|(id, p)| p.reachable() && !is_endpoint(id))
+            .filter(|(id, p)| p.reachable() && !is_endpoint(id) && (asks_outside || self.admitted.to_content(id)))
             .map(|(id, p)| (*id, p.score))
             .collect();
         likely.sort_by(|a, b| b.1.total_cmp(&a.1).then_with(|| a.0.cmp(&b.0)));

@@ -78,6 +78,8 @@ pub(super) struct SessionState {
     /// The request it belongs to, for [`BitswapClient::waits`](super::BitswapClient::waits).
     pub(super) request: Option<Arc<str>>,
     pub(super) http: HttpState,
+    /// Whether it asks outsiders also on a private node.
+    pub(super) asks_outside: bool,
 }
 
 impl SessionState {
@@ -108,6 +110,7 @@ impl SessionState {
             too_large: Vec::new(),
             request: None,
             http: HttpState::default(),
+            asks_outside: false,
         }
     }
 

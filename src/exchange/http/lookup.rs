@@ -16,6 +16,7 @@ const DIALS: usize = 8;
 const WANTED_EVERY: Duration = Duration::from_millis(250);
 
 pub(super) async fn run(inner: Arc<Inner>, session: SessionId, cid: Cid) {
+    let _disclosed = inner.disclose(session, &cid);
     let mut records = inner.http.routing.providers_at_routers(&cid);
     let (mut waiting, mut dials) = (Vec::<PeerRecord>::new(), FuturesUnordered::new());
     let (mut is_open, mut dialled) = (true, HashSet::new());

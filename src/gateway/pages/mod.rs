@@ -30,7 +30,11 @@ pub struct Links<'a> {
 impl Links<'_> {
     /// The requested path on this origin.
     pub fn own(&self) -> String {
-        if *self.mount == Mount::Path { self.path.prefix() + &self.path.rest() } else { self.path.rest() }
+        match self.mount {
+            Mount::Path => self.path.prefix() + &self.path.rest(),
+            Mount::Link(link) => link.clone() + &self.path.rest(),
+            Mount::Subdomain(_) | Mount::DnsLink => self.path.rest(),
+        }
     }
 
     /// The same with a trailing slash.
@@ -47,6 +51,7 @@ impl Links<'_> {
         let (base, slash) = match self.mount {
             Mount::Path => (self.path.prefix(), ""),
             Mount::Subdomain(gateway) => (format!("//{gateway}{}", self.path.prefix()), ""),
+            Mount::Link(link) => (link.clone(), "/"),
             Mount::DnsLink => (format!("//{}", self.host), "/"),
         };
         html! {
@@ -68,6 +73,7 @@ impl Links<'_> {
         let href = match self.mount {
             Mount::Path => format!("/ipfs/{cid}{}", query.unwrap_or_default()),
             Mount::Subdomain(gateway) => format!("//{gateway}/ipfs/{cid}{}", query.unwrap_or_default()),
+            Mount::Link(_) => return html! { span class="ipfs-hash" translate="no" { (label) } },
             Mount::DnsLink => format!("https://cid.ipfs.tech/#{cid}"),
         };
         let outside = |value| (*self.mount == Mount::DnsLink).then_some(value);

@@ -67,7 +67,7 @@ pub async fn content(
     path: &ContentPath,
     mount: &Mount,
 ) -> Result<Response> {
-    if *mount == Mount::Path && request.headers.contains_key("service-worker") && !is_below_root(url) {
+    if mount.shares_origin() && request.headers.contains_key("service-worker") && !is_below_root(url) {
         return Err(GatewayError::BadRequest("a service worker here would control all content on this host".into()));
     }
     let accept: Vec<_> = request.headers.get_all(header::ACCEPT).iter().flat_map(|value| value.to_str()).collect();
@@ -85,7 +85,9 @@ pub async fn content(
             (resolved.path, resolved.via, resolved.ttl.map_or(Freshness::Unknown, Freshness::For))
         }
     };
-    let pin = covering_pin(gateway, base.root).await?;
+    // A member has chosen this root, which may be a file in a pinned folder.
+    let is_granted = matches!(mount, Mount::Link(_)) && gateway.node.is_private();
+    let pin = if is_granted { None } else { covering_pin(gateway, base.root).await? };
     let reader = Reader {
         gateway: gateway.clone(),
         blocks: if only_if_cached { &gateway.stored } else { &gateway.content }.block_reader(base.root),
@@ -117,7 +119,7 @@ impl Reply<'_> {
             return Box::pin(self.download(format)).await;
         }
         let found = match self.find(names).await {
-            Err(missing @ GatewayError::NoEntry { .. }) if *self.mount != Mount::Path => {
+            Err(missing @ GatewayError::NoEntry { .. }) if !self.mount.shares_origin() => {
                 return Box::pin(self.apply_redirects()).await?.ok_or(missing);
             }
             found => found?,

@@ -36,6 +36,14 @@ pub enum Mount {
     Subdomain(String),
     /// At `/`, on the domain that names the content.
     DnsLink,
+    /// At this path of a signed link, on the shared origin.
+    Link(String),
+}
+
+impl Mount {
+    pub fn shares_origin(&self) -> bool {
+        matches!(self, Mount::Path | Mount::Link(_))
+    }
 }
 
 /// What a URL leads to.

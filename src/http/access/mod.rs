@@ -180,6 +180,30 @@ impl Access {
         }
     }
 
+    /// Checks that a request to a private node's gateway has a token with the scope `read`.
+    pub async fn check_reader(&self, headers: &HeaderMap) -> Result<(), (StatusCode, String)> {
+        let checking = async {
+            let token = self.authenticate(headers, None).await?.0.ok_or(Refusal::InvalidToken)?;
+            self.check_rate(&token)?;
+            if !token.has_any(&[Scope::Read]) {
+                return Err(Refusal::Scope {
+                    path: "the gateway",
+                    needed: "read".into(),
+                    token: token.grant.name.clone(),
+                });
+            }
+            Ok(())
+        };
+        checking.await.map_err(|refusal| (refusal.status_and_kind().0, refusal.to_string()))
+    }
+
+    fn check_rate(&self, token: &Token) -> Result<(), Refusal> {
+        match token.grant.rate_limit.or(self.options.rate_limit) {
+            Some(rate) if !token.admit(rate) => Err(Refusal::Rate(rate)),
+            _ => Ok(()),
+        }
+    }
+
     fn guard(&self, route: &Route, request: &Request) -> Result<(), &'static str> {
         // A page that has rebound its name to this address has no token, and no page reaches a socket.
         let any_host = self.options.requires_token || matches!(remote(request), Some(Remote::Unix { .. }));
@@ -211,11 +235,7 @@ impl Access {
 
     fn authorize(&self, caller: Caller, route: &'static Route, request: &mut Request) -> Result<Caller, Refusal> {
         let Some(token) = &caller.0 else { return Ok(caller) };
-        if let Some(rate) = token.grant.rate_limit.or(self.options.rate_limit)
-            && !token.admit(rate)
-        {
-            return Err(Refusal::Rate(rate));
-        }
+        self.check_rate(token)?;
         if token.has_any(&route.scopes) {
             return Ok(caller);
         }

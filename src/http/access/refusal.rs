@@ -33,7 +33,7 @@ pub(super) enum Refusal {
 }
 
 impl Refusal {
-    fn status_and_kind(&self) -> (StatusCode, Kind) {
+    pub fn status_and_kind(&self) -> (StatusCode, Kind) {
         match self {
             Refusal::WebPage(_) | Refusal::Scope { .. } => (StatusCode::FORBIDDEN, Kind::Denied),
             Refusal::NoToken | Refusal::InvalidToken => (StatusCode::UNAUTHORIZED, Kind::Denied),

@@ -145,6 +145,12 @@ impl Client {
         self
     }
 
+    /// Lets a private node fetch pins from outside its cluster.
+    pub(crate) fn with_outside(mut self) -> Self {
+        self.every.push(("outside", true.to_string()));
+        self
+    }
+
     /// Reverts [`Client::with_cid_base`].
     pub(crate) fn without_cid_base(mut self) -> Self {
         self.every.retain(|(name, _)| *name != "cid-base");

@@ -254,13 +254,17 @@ pub struct MemberReply {
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
+pub(super) fn timing_of(request: &InitRequest) -> Result<Timing, HttpError> {
+    match request.timing.as_deref() {
+        None | Some("lan") => Ok(Timing::LAN),
+        Some("wan") => Ok(Timing::WAN),
+        Some(other) => Err(HttpError::invalid(format!("timing '{other}' is not known; use lan or wan"))),
+    }
+}
+
 /// Creates a cluster with this node as its first master.
 pub async fn init(State(node): State<Node>, Json(request): Json<InitRequest>) -> Reply<StatusReply> {
-    let timing = match request.timing.as_deref() {
-        None | Some("lan") => Timing::LAN,
-        Some("wan") => Timing::WAN,
-        Some(other) => return Err(HttpError::invalid(format!("timing '{other}' is not known; use lan or wan"))),
-    };
+    let timing = timing_of(&request)?;
     node.online()?.cluster.check_may_init()?;
     let status = node.online()?.cluster.init_with(timing).await?;
     Ok(axum::Json(status_reply(status)))

@@ -26,7 +26,7 @@ pub struct DoctorReply {
 /// One finding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier`, `cluster` or `handler`
+    /// `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier`, `cluster`, `privacy` or `handler`
     pub about: String,
     /// Whether it is as it should be
     pub ok: bool,
@@ -36,7 +36,7 @@ pub struct Finding {
     pub advice: Option<String>,
 }
 
-fn finding(about: &str, found: impl Into<String>, advice: Option<String>) -> Finding {
+pub(super) fn finding(about: &str, found: impl Into<String>, advice: Option<String>) -> Finding {
     Finding { about: about.into(), ok: advice.is_none(), found: found.into(), advice }
 }
 
@@ -61,6 +61,7 @@ pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpE
     findings.extend(online.cluster.stranding().map(|problem| {
         finding("cluster", "This member reaches no leader of its cluster.", Some(format!("The cause: {problem}.")))
     }));
+    findings.extend(super::privacy::findings(&online.cluster));
     findings.extend(super::tier::findings(&node));
     findings.extend(node.handler_notes().await.into_iter().map(|note| finding("handler", note.found, note.advice)));
     Ok(Json(DoctorReply { healthy: findings.iter().all(|finding| finding.ok), findings }))

@@ -14,6 +14,7 @@ use crate::{
     cluster::state::facts::Facts,
     dag::cids,
     http::HttpError,
+    net::Privacy,
     node::Node,
 };
 
@@ -56,6 +57,9 @@ pub struct NamedStatus {
     /// Risks that leave it healthy, such as members that archive to one bucket
     #[serde(default)]
     pub(crate) notes: Vec<String>,
+    /// What only members get: nothing (`open`), the `topics`, or those and all content (`private`)
+    #[serde(default)]
+    pub(crate) privacy: Privacy,
 }
 
 /// The members that have told their names.
@@ -109,6 +113,7 @@ pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpE
         warnings,
         healthy,
         notes,
+        privacy: node.online()?.cluster.privacy(),
     }))
 }
 

@@ -27,6 +27,8 @@ struct Session {
     role: Option<String>,
     /// URL of this node's gateway, as programs on its machine reach it; null without one
     gateway: Option<String>,
+    /// Whether the gateway needs a token or a signed link
+    private: bool,
 }
 
 /// The URL that the running gateway has written to the repo (IPIP-280).
@@ -43,5 +45,6 @@ async fn session(State(node): State<Node>, caller: Caller) -> Json<Session> {
         expires_ms: grant.and_then(|grant| grant.expires_ms),
         role: node.online().ok().and_then(|online| online.cluster.membership()).map(|member| member.role.to_string()),
         gateway: gateway_url(&node),
+        private: node.is_private(),
     })
 }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{cluster, cluster_config, content, doctor, jobs, members, peers, repo, tasks, waits};
+use super::{cluster, cluster_config, content, doctor, jobs, members, peers, privacy, repo, tasks, waits};
 use crate::{
     content::repo_transfer::ImportEvent,
     http::route::{
@@ -16,6 +16,7 @@ pub(in crate::http) const GROUPS: &[Group] = &[
     ("Node", node),
     ("Node", super::local_pins::rows),
     ("Node", super::why::rows),
+    ("Node", super::share::rows),
     ("Node", super::settings::rows),
     ("API tokens", super::session::rows),
     ("API tokens", super::auth::rows),
@@ -72,7 +73,7 @@ fn node() -> Vec<Route> {
 
 fn cluster() -> Vec<Route> {
     vec![
-        Route::post("/api/v1/cluster/init", Admin, "Create a cluster with this node as its master", cluster::init),
+        Route::post("/api/v1/cluster/init", Admin, "Create a cluster with this node as its master", privacy::init),
         Route::get("/api/v1/cluster/status", Read, "Show the cluster", super::member_names::status)
             .note("As `cluster status`."),
         Route::get("/api/v1/cluster/names", Read, "List the members' names and labels", super::member_names::names),

@@ -54,7 +54,10 @@ fn name(params: &Params) -> Result<Option<String>, HttpError> {
 /// Adds pins concurrently and fetches missing blocks; when one pin fails, the others stay.
 pub async fn add(State(node): State<Node>, Args(params): Args) -> Result<Response<Body>, HttpError> {
     let params = params.resolved(&node).await?;
-    let content = content(&node, &params)?;
+    let mut content = content(&node, &params)?;
+    if params.flag("outside")?.unwrap_or(false) {
+        content = content.with_outside();
+    }
     let kind = if params.flag("recursive")?.unwrap_or(true) { PinKind::Recursive } else { PinKind::Direct };
     let (name, with_progress) = (name(&params)?, params.flag("progress")?.unwrap_or(false));
     let text = params.cid_text()?;

@@ -100,6 +100,7 @@ fn pins() -> Vec<Route> {
             .args("CIDs or paths")
             .flag("recursive", "Pin the whole DAG; true by default")
             .text("name", "Name of the pins")
+            .flag("outside", "In a private cluster, also ask other peers, routers and gateways")
             .flag("progress", "Send lines with the blocks fetched so far")
             .lines::<PinEvent>(),
         Route::post("/api/v0/pin/rm", Write, "Remove pins", pin::remove)

@@ -21,6 +21,7 @@ impl<R: Remote> Kademlia<R> {
     /// Looks up the addresses of a peer, and dials them. Returns them, the last named first, and how many servers have
     /// answered.
     pub(super) async fn find_peer(&self, peer: PeerId) -> (Vec<Multiaddr>, usize) {
+        let _disclosed = self.disclose(&peer.to_bytes());
         let (mut addrs, mut answers) = (Vec::new(), 0);
         {
             let ((to_dial, named), addrs, answers) = (mpsc::channel(MAX_ADDRESSES), &mut addrs, &mut answers);

@@ -8,6 +8,7 @@ use futures::{StreamExt, stream};
 use super::{
     Dht,
     kademlia::{Kademlia, Remote},
+    provide::with_hubs,
     values::{Version, validate},
     wire::{self, MessageType, Record},
 };
@@ -31,7 +32,7 @@ impl<R: Remote> Kademlia<R> {
         let mut newest = self.records.values().get(key, now).and_then(judged);
         let own = newest.as_ref().map(|(version, _)| *version);
         let mut found: Vec<(PeerId, Option<Version>)> = Vec::new();
-        let on_answer = |server, answer: &wire::Message| {
+        let mut on_answer = |server, answer: &wire::Message| {
             let value = answer.record.as_ref().and_then(|record| judged(record.value.clone()));
             found.push((server, value.as_ref().map(|(version, _)| *version)));
             if value.as_ref().map(|(version, _)| version) > newest.as_ref().map(|(version, _)| version) {
@@ -39,7 +40,16 @@ impl<R: Remote> Kademlia<R> {
             }
             ControlFlow::Continue(())
         };
-        let closest = self.lookup(wire::request(MessageType::GetValue, key), on_answer).await;
+        let request = wire::request(MessageType::GetValue, key);
+        let closest = self.lookup(request.clone(), &mut on_answer).await;
+        for hub in self.hubs_for_values() {
+            if !closest.contains(&hub)
+                && let Ok(answer) = self.exchange(hub, vec![request.clone()]).await
+            {
+                let _ = on_answer(hub, &answer);
+            }
+        }
+
         if let Some((version, value)) = &newest {
             if own.is_some_and(|own| own < *version) {
                 let _ = self.records.values().put(key, value, now);
@@ -52,7 +62,13 @@ impl<R: Remote> Kademlia<R> {
 
     /// Stores a value at the closest servers; returns how many have accepted it.
     pub(super) async fn put_value(&self, key: &[u8], value: &Bytes) -> usize {
-        self.put_at(self.closest(key).await, key, value).await
+        let servers = with_hubs(self.closest(key).await, &self.hubs_for_values());
+        self.put_at(servers, key, value).await
+    }
+
+    /// Lookups that skip the outsiders of a large DHT need not end at the same servers.
+    fn hubs_for_values(&self) -> Vec<PeerId> {
+        if self.is_private() { self.remote.hubs() } else { Vec::new() }
     }
 
     async fn put_at(&self, servers: Vec<PeerId>, key: &[u8], value: &Bytes) -> usize {

@@ -16,7 +16,7 @@ use futures::{
 use tokio::sync::{Notify, Semaphore};
 
 use super::{
-    super::{address, error::NetError},
+    super::{Disclosure, PeerFilter, address, error::NetError},
     backoff::ServerBackoff,
     lookup::{Lookup, LookupStep, Params},
     position::{KadId, flipped, kad_id, key_near},
@@ -61,6 +61,10 @@ pub(super) trait Remote: Send + Sync + 'static {
     fn connected(&self) -> Vec<PeerId>;
     /// Those of them that are [hubs](crate::net::HUB).
     fn hubs(&self) -> Vec<PeerId>;
+    /// Which peers may see which keys; `None` for all.
+    fn filter(&self) -> Option<&PeerFilter> {
+        None
+    }
     /// The connection limit of this node.
     fn max_connections(&self) -> usize {
         usize::MAX
@@ -131,6 +135,19 @@ impl<R: Remote> Kademlia<R> {
         self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(super) fn is_private(&self) -> bool {
+        self.remote.filter().is_some_and(PeerFilter::is_private)
+    }
+
+    /// On a private node, every key may be a CID or a name unless it is disclosed.
+    fn may_see(&self, peer: &PeerId, key: &[u8]) -> bool {
+        self.remote.filter().is_none_or(|filter| filter.may_see_key(peer, key)) || key == self.local.to_bytes()
+    }
+
+    pub(super) fn disclose(&self, key: &[u8]) -> Option<Disclosure> {
+        self.remote.filter().map(|filter| filter.disclose(key))
+    }
+
     /// Records that a server did not answer.
     fn failed(&self, peer: PeerId) {
         self.table().failed(&peer);
@@ -169,6 +186,10 @@ impl<R: Remote> Kademlia<R> {
                 // The peer itself is asked for, and may be no server.
                 let wanted = PeerId::from_bytes(key).ok().filter(|peer| *peer != from);
                 answer.closer_peers.extend(wanted.and_then(|peer| self.named(peer)));
+            }
+            MessageType::GetProviders | MessageType::GetValue if !self.may_see(&from, key) => {}
+            MessageType::AddProvider | MessageType::PutValue if !self.may_see(&from, key) => {
+                return Err("a private node keeps no records of outsiders".into());
             }
             MessageType::GetProviders => answer.provider_peers = self.providers(key),
             MessageType::AddProvider => {
@@ -228,6 +249,10 @@ impl<R: Remote> Kademlia<R> {
     /// Sends messages to a server, and records in the routing table whether it answers.
     pub(super) fn exchange(&self, peer: PeerId, messages: Vec<Message>) -> BoxFuture<'_, Result<Message, NetError>> {
         Box::pin(async move {
+            if !messages.iter().all(|message| self.may_see(&peer, &message.key)) {
+                return Err(NetError::Closed { peer });
+            }
+
             let puts = messages.iter().any(|message| message.record.is_some() || !message.provider_peers.is_empty());
             let done = self.remote.exchange(peer, messages).await;
             match &done {
@@ -275,7 +300,8 @@ impl<R: Remote> Kademlia<R> {
     ) -> Lookup {
         let target = kad_id(&request.key);
         let seeds = self.table().closest(&target, K).into_iter().chain(self.remote.connected());
-        let mut lookup = Lookup::new(target, self.local, seeds, Params::default());
+        let may_ask = |peer: &PeerId| self.may_see(peer, &request.key);
+        let mut lookup = Lookup::new(target, self.local, seeds.filter(may_ask), Params::default());
         let mut in_flight = FuturesUnordered::new();
         loop {
             match lookup.next() {
@@ -293,7 +319,8 @@ impl<R: Remote> Kademlia<R> {
             match in_flight.next().await {
                 Some((peer, Reply::Done(Ok(answer)))) => {
                     let closer: Vec<_> = wire::peers(&answer.closer_peers).collect();
-                    lookup.answered(&peer, closer.iter().map(|(peer, _)| *peer).filter(|peer| Some(*peer) != wanted));
+                    let next = closer.iter().map(|(peer, _)| *peer).filter(|peer| Some(*peer) != wanted);
+                    lookup.answered(&peer, next.filter(may_ask));
                     closer.into_iter().for_each(|(peer, addrs)| self.remote.learn(peer, addrs));
                     if on_answer(peer, &answer).is_break() {
                         return lookup;
@@ -336,7 +363,9 @@ impl<R: Remote> Kademlia<R> {
         }
         let own: KadId = kad_id(&self.local.to_bytes());
         for bit in 0..=depth.min(MAX_BITS) {
-            self.closest(&key_near(&flipped(&own, bit), bit + 1, random::bytes())).await;
+            let key = key_near(&flipped(&own, bit), bit + 1, random::bytes());
+            let _disclosed = self.disclose(&key);
+            self.closest(&key).await;
         }
     }
 }

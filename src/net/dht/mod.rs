@@ -50,7 +50,7 @@ use self::{
     reach::MovedProviders,
 };
 pub(crate) use self::{provide::is_announced, sweep_order::SweepOrder};
-use super::{error::NetError, peers::Peers};
+use super::{PeerFilter, error::NetError, peers::Peers};
 use crate::base::{Multiaddr, PeerId, Tasks, time};
 
 /// The queue of found providers of one search.
@@ -142,12 +142,13 @@ pub struct Dht {
     limits: Arc<LookupLimits>,
     dhts: Arc<[Arc<Kademlia<SwarmRemote>>]>,
     pub(super) peers: Peers,
+    pub(super) filter: PeerFilter,
     tasks: Tasks,
 }
 
 impl Dht {
-    pub(super) fn new(servers: &Servers, peers: Peers, tasks: Tasks) -> Self {
-        Dht { limits: LookupLimits::new(), dhts: servers.dhts(), peers, tasks }
+    pub(super) fn new(servers: &Servers, peers: Peers, filter: PeerFilter, tasks: Tasks) -> Self {
+        Dht { limits: LookupLimits::new(), dhts: servers.dhts(), peers, filter, tasks }
     }
 
     /// A handle with its own limits of concurrent lookups, so that one group of callers does not delay another.
@@ -334,6 +335,11 @@ impl Dht {
     pub(crate) fn buckets(&self, public: bool) -> Vec<Vec<(PeerId, std::time::Instant)>> {
         let dht = self.dhts.iter().find(|dht| matches!(dht.remote.scope, super::address::Scope::Public) == public);
         dht.map(|dht| dht.table().buckets()).unwrap_or_default()
+    }
+
+    /// Whether keys and records go to admitted peers only.
+    pub(crate) fn is_private(&self) -> bool {
+        self.filter.is_private()
     }
 
     /// Whether no DHT server is known.

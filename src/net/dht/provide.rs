@@ -52,7 +52,7 @@ impl ProvideLimits {
     }
 }
 
-fn with_hubs(mut servers: Vec<PeerId>, hubs: &[PeerId]) -> Vec<PeerId> {
+pub(super) fn with_hubs(mut servers: Vec<PeerId>, hubs: &[PeerId]) -> Vec<PeerId> {
     servers.retain(|server| !hubs.contains(server));
     servers.extend(hubs);
     servers

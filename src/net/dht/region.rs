@@ -51,7 +51,8 @@ impl<R: Remote> Kademlia<R> {
         let request = wire::request(MessageType::FindNode, key);
         let lookup = self.walk(request, None, |_, _| ControlFlow::Continue(())).await;
         let servers: BTreeMap<_, _> = lookup.answered_peers().map(|peer| (kad_id(&peer.to_bytes()), peer)).collect();
-        let doubtful = servers.is_empty() || servers.len() < K / 2 && self.table().known() >= K;
+        let expects_many = !self.is_private() && self.table().known() >= K;
+        let doubtful = servers.is_empty() || servers.len() < K / 2 && expects_many;
         let bits = lookup.covered_bits().clamp(if doubtful { DOUBTFUL_BITS } else { 0 }, MAX_BITS);
         Region { position: kad_id(key), bits, servers, doubtful }
     }

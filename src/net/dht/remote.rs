@@ -7,7 +7,7 @@ use tokio::sync::Semaphore;
 
 use super::{
     super::{
-        HUB, NetError, Stream, Streams,
+        HUB, NetError, PeerFilter, Stream, Streams,
         address::{self, Scope},
         peers::{AddressSource, Dialer},
     },
@@ -29,6 +29,7 @@ pub(in super::super) struct SwarmRemote {
     pub(in super::super) scope: Scope,
     pub(in super::super) streams: Streams,
     dialer: Dialer,
+    filter: PeerFilter,
     max_connections: u32,
     /// Bounds the memory of answers being read.
     pub(in super::super) read_permits: Semaphore,
@@ -103,6 +104,10 @@ impl Remote for SwarmRemote {
         hubs
     }
 
+    fn filter(&self) -> Option<&PeerFilter> {
+        Some(&self.filter)
+    }
+
     fn max_connections(&self) -> usize {
         self.max_connections as usize
     }
@@ -119,9 +124,10 @@ impl SwarmRemote {
         scope: Scope,
         streams: Streams,
         dialer: Dialer,
+        filter: PeerFilter,
         max_connections: u32,
     ) -> Self {
-        SwarmRemote { protocol, scope, streams, dialer, max_connections, read_permits: wire::read_permits() }
+        SwarmRemote { protocol, scope, streams, dialer, filter, max_connections, read_permits: wire::read_permits() }
     }
 
     /// Whether this is the LAN DHT of a public node, and the peer is in the internet. Most peers there speak that protocol

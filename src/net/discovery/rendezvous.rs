@@ -29,6 +29,7 @@ pub fn rendezvous_key(kind: &str, name: &[u8]) -> Vec<u8> {
 impl Dht {
     /// Announces this node under a key until the future is dropped, also after its address has changed.
     pub async fn stay_announced(&self, key: &[u8]) {
+        let _disclosed = self.filter.disclose(key);
         let (mut failures, mut moved, clock) = (0, self.peers.address_changes(), WallClock::default());
         loop {
             let wait = match self.provide(key).await {
@@ -54,6 +55,7 @@ impl Dht {
 
     /// Searches until other nodes are found under a key, or the timeout expires. Their addresses are hints in the address book.
     pub async fn find_announced(&self, key: &[u8], limit: Duration) -> Vec<PeerId> {
+        let _disclosed = self.filter.disclose(key);
         let searching = async {
             for tries in 1.. {
                 let (mut providers, mut found) = (self.find_providers(key, MAX_FOUND).await, Vec::new());

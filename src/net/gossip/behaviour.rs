@@ -14,7 +14,11 @@ use libp2p::gossipsub::{
 };
 use prometheus_client::registry::Registry;
 
-use crate::{base::Keypair, net::NetError};
+use super::FilteredGossipsub;
+use crate::{
+    base::Keypair,
+    net::{NetError, PeerFilter},
+};
 
 /// Topics one peer may subscribe to, and the bytes of a name.
 const MAX_TOPICS: usize = 100;
@@ -68,8 +72,9 @@ fn setup(error: impl ToString) -> NetError {
 pub(in crate::net) fn build(
     keypair: &Keypair,
     messages: MessageFilter,
+    peers: PeerFilter,
     registry: &mut Registry,
-) -> Result<Gossipsub, NetError> {
+) -> Result<FilteredGossipsub, NetError> {
     let frame_bytes = messages.max_bytes + FRAME_OVERHEAD;
     let config = ConfigBuilder::default()
         .validation_mode(ValidationMode::Strict)
@@ -101,7 +106,7 @@ pub(in crate::net) fn build(
         score_buckets: vec![0.0],
         ..Default::default()
     };
-    Ok(gossip.with_metrics(registry.sub_registry_with_prefix("gossipsub"), metrics))
+    Ok(FilteredGossipsub::new(gossip.with_metrics(registry.sub_registry_with_prefix("gossipsub"), metrics), peers))
 }
 
 /// Makes unanswered IWANTs expire. Without peer scores libp2p remembers them for ever, and never asks again; so scores are

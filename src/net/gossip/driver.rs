@@ -89,7 +89,11 @@ impl Driver {
             Command::Publish { topic, data, reply } => {
                 let bytes = data.len();
                 let done = match gossip.publish(IdentTopic::new(&topic), data) {
-                    Ok(_) | Err(PublishError::Duplicate) => Ok(()),
+                    Ok(id) => {
+                        gossip.requests.note(&topic, &id);
+                        Ok(())
+                    }
+                    Err(PublishError::Duplicate) => Ok(()),
                     Err(PublishError::NoPeersSubscribedToTopic) => Err(NetError::NoPeers { what: topic }),
                     Err(PublishError::MessageTooLarge) => {
                         Err(NetError::TooLarge { bytes, limit: self.filter.max_bytes })
@@ -157,6 +161,7 @@ impl Driver {
     /// Queues a message for the subscriber of its topic.
     pub(in super::super) fn on_event(&mut self, swarm: &mut NetSwarm, event: gossipsub::Event) {
         let gossipsub::Event::Message { propagation_source: via, message_id, message } = event else { return };
+        swarm.behaviour().gossip.requests.note(message.topic.as_str(), &message_id);
         let ignore = |driver: &Self, swarm: &mut NetSwarm, id| {
             driver.on_validation(swarm, ValidationResult { id, via, acceptance: MessageAcceptance::Ignore });
         };

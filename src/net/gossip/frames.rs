@@ -21,10 +21,16 @@ use libp2p::{
     },
 };
 
-use super::Gossipsub;
-use crate::base::PeerId;
+use super::{
+    Gossipsub,
+    reserved::{RequestFilter, Withheld},
+};
+use crate::{
+    base::PeerId,
+    net::{Admitted, PeerFilter},
+};
 
-type HandlerEvent = THandlerOutEvent<Gossipsub>;
+pub(super) type HandlerEvent = THandlerOutEvent<Gossipsub>;
 type Upgrade = <THandler<Gossipsub> as ConnectionHandler>::OutboundProtocol;
 
 /// The next frame of at most `limit` bytes, with its length.
@@ -42,11 +48,10 @@ async fn next_frame(stream: &mut Stream, limit: usize) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The decoded frames of a stream.
-fn events(stream: Stream, upgrade: Upgrade) -> BoxStream<'static, HandlerEvent> {
-    let limit = upgrade.max_transmit_size_for_topic(&TopicHash::from_raw(""));
+/// A function that decodes one frame with its length.
+pub(super) fn decoder(upgrade: Upgrade) -> impl FnMut(Vec<u8>) -> Option<HandlerEvent> + Send {
     let mut kept = None;
-    let mut decode = move |frame| {
+    move |frame| {
         // libp2p's codec is private, but its upgrade takes any reader.
         let new = || {
             upgrade
@@ -63,24 +68,32 @@ fn events(stream: Stream, upgrade: Upgrade) -> BoxStream<'static, HandlerEvent> 
         // After an error it would still hold the frame.
         kept = Some((decoder, kind));
         Some(event)
-    };
+    }
+}
+
+/// The decoded frames of a stream.
+fn events(stream: Stream, upgrade: Upgrade, peer: PeerId, requests: RequestFilter) -> BoxStream<'static, HandlerEvent> {
+    let limit = upgrade.max_transmit_size_for_topic(&TopicHash::from_raw(""));
+    let mut decode = decoder(upgrade);
     let frames = futures::stream::unfold(stream, move |mut stream| async move {
         Some((next_frame(&mut stream, limit).await.ok()?, stream))
     });
-    frames.filter_map(move |frame| std::future::ready(decode(frame))).boxed()
+    frames.filter_map(move |frame| std::future::ready(requests.apply(&peer, frame).and_then(&mut decode))).boxed()
 }
 
 /// libp2p's handler, without its inbound stream.
 pub(in crate::net) struct Handler {
     inner: THandler<Gossipsub>,
+    peer: PeerId,
+    requests: RequestFilter,
     inbound: Option<BoxStream<'static, HandlerEvent>>,
     /// Both directions tell the peer's version of the protocol; the behaviour expects it once.
     has_reported_kind: bool,
 }
 
 impl Handler {
-    fn new(inner: THandler<Gossipsub>) -> Self {
-        Handler { inner, inbound: None, has_reported_kind: false }
+    fn new(inner: THandler<Gossipsub>, peer: PeerId, requests: RequestFilter) -> Self {
+        Handler { inner, peer, requests, inbound: None, has_reported_kind: false }
     }
 
     fn poll_inbound(&mut self, cx: &mut Context<'_>) -> Poll<HandlerEvent> {
@@ -135,45 +148,71 @@ impl ConnectionHandler for Handler {
             }) => {
                 let first = futures::stream::iter([HandlerEvent::PeerKind(kind)]);
                 let upgrade = self.listen_protocol().into_upgrade().0.left();
-                self.inbound = upgrade.map(|upgrade| first.chain(events(framed.into_inner(), upgrade)).boxed());
+                let rest =
+                    upgrade.map(|upgrade| events(framed.into_inner(), upgrade, self.peer, self.requests.clone()));
+                self.inbound = rest.map(|rest| first.chain(rest).boxed());
             }
             event => self.inner.on_connection_event(event),
         }
     }
 }
 
-/// Gossipsub with that handler.
-pub(in crate::net) struct SkipBadFrames(pub(in crate::net) Gossipsub);
+/// Gossipsub with that handler, and without outsiders on [reserved](super::reserved) topics.
+pub(in crate::net) struct FilteredGossipsub {
+    inner: Gossipsub,
+    pub(super) requests: RequestFilter,
+    withheld: Withheld,
+}
 
-impl Deref for SkipBadFrames {
+impl FilteredGossipsub {
+    pub(super) fn new(inner: Gossipsub, peers: PeerFilter) -> Self {
+        FilteredGossipsub { inner, withheld: Withheld::new(peers.admitted()), requests: RequestFilter::new(peers) }
+    }
+
+    pub(in crate::net) fn set_admitted(&mut self, admitted: Admitted) {
+        self.withheld.update(&mut self.inner, admitted);
+    }
+}
+
+impl Deref for FilteredGossipsub {
     type Target = Gossipsub;
 
     fn deref(&self) -> &Gossipsub {
-        &self.0
+        &self.inner
     }
 }
 
-impl DerefMut for SkipBadFrames {
+impl DerefMut for FilteredGossipsub {
     fn deref_mut(&mut self) -> &mut Gossipsub {
-        &mut self.0
+        &mut self.inner
     }
 }
 
-impl NetworkBehaviour for SkipBadFrames {
+impl NetworkBehaviour for FilteredGossipsub {
     type ConnectionHandler = Handler;
     type ToSwarm = Event;
 
-    crate::net::swarm::forward::forward_connections!(|this, _| this.0, Handler::new);
+    crate::net::swarm::forward::forward_connections!(|this, peer| this.inner, |inner| Handler::new(
+        inner,
+        peer,
+        this.requests.clone()
+    ));
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
-        self.0.on_swarm_event(event);
+        if let FromSwarm::ConnectionClosed(closed) = &event
+            && closed.remaining_established == 0
+        {
+            self.withheld.disconnected(&closed.peer_id);
+        }
+        self.inner.on_swarm_event(event);
     }
 
-    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: HandlerEvent) {
-        self.0.on_connection_handler_event(peer, id, event);
+    fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, mut event: HandlerEvent) {
+        self.withheld.take_from(peer, &mut event);
+        self.inner.on_connection_handler_event(peer, id, event);
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Event, THandlerInEvent<Self>>> {
-        self.0.poll(cx)
+        self.inner.poll(cx)
     }
 }

@@ -1,10 +1,12 @@
 //! Publish and subscribe on gossipsub: signed messages, forwarded only after validation, with bounded queues.
 //!
-//! `behaviour.rs` configures libp2p's gossipsub, and `driver.rs` runs it in the swarm task; this file has the handle.
+//! `behaviour.rs` configures libp2p's gossipsub, and `driver.rs` runs it in the swarm task; `reserved.rs` keeps
+//! outsiders from a cluster's topics. This file has the handle.
 
 mod behaviour;
 mod driver;
 mod frames;
+mod reserved;
 
 use bytes::Bytes;
 use libp2p::gossipsub::MessageAcceptance;
@@ -14,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 pub(super) use self::behaviour::{Gossipsub, MessageFilter, build};
 use self::driver::PendingValidation;
 pub(super) use self::driver::{Command, Driver, ValidationResult};
-pub(super) use self::frames::SkipBadFrames;
+pub(super) use self::frames::FilteredGossipsub;
 use super::{error::NetError, service};
 use crate::base::PeerId;
 

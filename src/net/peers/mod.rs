@@ -161,6 +161,11 @@ impl Peers {
         self.dialer.state.is_connected(peer)
     }
 
+    /// The connected peers that have announced a protocol.
+    pub(crate) fn speaking(&self, protocol: &str) -> Vec<PeerId> {
+        self.dialer.state.speaking(protocol)
+    }
+
     /// The round trip of the last ping to a connected peer.
     pub(crate) fn latency(&self, peer: &PeerId) -> Option<Duration> {
         self.dialer.state.latency(peer)

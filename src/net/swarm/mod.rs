@@ -20,7 +20,7 @@ use self::boxed::BoxedHandlers;
 use super::{
     Connectivity, NetError, NetOptions, Profile, address,
     discovery::mdns,
-    gossip::{Gossipsub, SkipBadFrames},
+    gossip::FilteredGossipsub,
     peers::AddressBook,
     reachability::{autonat_client, observed, relay_client, relay_server},
     streams,
@@ -40,7 +40,7 @@ pub(super) struct Behaviour {
     pub(super) streams: streams::Behaviour,
     pub(super) identify: identify::Behaviour,
     pub(super) ping: pings::Behaviour,
-    pub(super) gossip: SkipBadFrames,
+    pub(super) gossip: FilteredGossipsub,
     pub(super) mdns: mdns::Behaviour,
     pub(super) observed: observed::Behaviour,
     pub(super) autonat_client: Toggle<autonat_client::Behaviour>,
@@ -58,7 +58,7 @@ pub(super) fn build(
     tunnels: Tunnels,
     bandwidth: &Arc<super::Bandwidth>,
     streams: streams::Behaviour,
-    gossip: Gossipsub,
+    gossip: FilteredGossipsub,
     tasks: &Tasks,
 ) -> Result<NetSwarm, NetError> {
     let limits = &options.limits;
@@ -82,7 +82,7 @@ pub(super) fn build(
         limits: connection_limits::Behaviour::new(connection_limits),
         identify: identify::Behaviour::new(identify, profile),
         ping: pings::Behaviour::new(streams.protected.clone()),
-        gossip: SkipBadFrames(gossip),
+        gossip,
         mdns: mdns::Behaviour::new(local, !options.listen.iter().all(address::is_loopback)),
         observed: observed::Behaviour::default(),
         autonat_client: profile.is_public().then(autonat_client::Behaviour::default).into(),

@@ -129,7 +129,8 @@ async fn a_connection_from_a_crowded_address_is_denied_before_gossipsub_sees_it(
     let (commands, state) = (mpsc::channel(1).0, Arc::new(SwarmState::new()));
     let dialer = Dialer { commands, book: book.clone(), state, limit, has_swarm_key: false };
     let (streams, mut registry) = (Streams::new(1, limit, &connectivity, dialer).1, Registry::default());
-    let gossip = gossip::build(&options.keypair, gossip::MessageFilter::new(1), &mut registry).unwrap();
+    let gossip =
+        gossip::build(&options.keypair, gossip::MessageFilter::new(1), Default::default(), &mut registry).unwrap();
     let mut swarm =
         swarm::build(&options, &connectivity, book, Tunnels::default(), &Default::default(), streams, gossip, &tasks)
             .unwrap();

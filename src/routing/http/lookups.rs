@@ -1,6 +1,6 @@
 //! Lookups at all routers at once, alone or beside the DHT.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, sync::Arc};
 
 use futures::{
     FutureExt, StreamExt,
@@ -9,16 +9,22 @@ use futures::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{HttpRouting, records::PeerRecord};
+use super::{HttpRouting, Router, records::PeerRecord};
 use crate::{
     base::{Cid, Multiaddr, PeerId},
     net::{NetError, ProviderRecord},
 };
 
 impl HttpRouting {
+    /// The routers that may be told a CID.
+    fn routers_for(&self, cid: &Cid) -> impl Iterator<Item = &Arc<Router>> {
+        let key = cid.hash().to_bytes();
+        self.routers().iter().filter(move |router| self.0.net.filter().may_see_key(&router.endpoint.id(), &key))
+    }
+
     /// The providers that the routers name. A peer may have several records.
     pub(crate) fn providers_at_routers(&self, cid: &Cid) -> BoxStream<'static, PeerRecord> {
-        stream::select_all(self.routers().iter().map(|router| router.providers(cid))).boxed()
+        stream::select_all(self.routers_for(cid).map(|router| router.providers(cid))).boxed()
     }
 
     async fn peer_at_routers(&self, peer: PeerId) -> Option<Vec<Multiaddr>> {
@@ -31,7 +37,7 @@ impl HttpRouting {
     pub(crate) async fn find_providers(&self, cid: &Cid, limit: usize) -> BoxStream<'static, ProviderRecord> {
         let of_dht = self.0.net.dht().find_providers(&cid.hash().to_bytes(), limit).await;
         let mut all = vec![ReceiverStream::new(of_dht).boxed()];
-        for router in self.routers() {
+        for router in self.routers_for(cid) {
             let from = router.endpoint.id();
             let convert = move |PeerRecord { peer, addrs, .. }| ProviderRecord { peer, addrs, from };
             all.push(router.providers(cid).map(convert).boxed());

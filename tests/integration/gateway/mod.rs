@@ -3,6 +3,7 @@
 mod archives;
 mod files;
 mod operation;
+mod private;
 
 use std::{
     fs,

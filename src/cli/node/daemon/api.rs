@@ -8,6 +8,7 @@ use crate::{
     base::Multiaddr,
     cli::{Context, Failure},
     config::repo,
+    gateway::TokenCheck,
     http::{self, serving::Serving},
     node::Node,
 };
@@ -30,6 +31,15 @@ impl Api {
         let api = http::Api::open(node, context.settings()?.access(node.config()), bound)?;
         api.notices().iter().for_each(|notice| context.note(notice));
         Ok(Api { listener, socket: api.bind_socket().await?, api })
+    }
+
+    /// Lets the gateway check the API's tokens.
+    pub(super) fn token_check(&self) -> TokenCheck {
+        let access = self.api.access();
+        Arc::new(move |headers| {
+            let access = access.clone();
+            Box::pin(async move { access.check_reader(&headers).await })
+        })
     }
 
     /// Starts to answer requests; returns the address.

@@ -99,9 +99,10 @@ async fn become_ready(
     let api = Api::bind(node, context).await?;
     supervision::listen(node, serving).await?;
     let gateway = context.settings()?.gateway(node.config(), args.gateway.as_deref())?;
-    let gateway =
-        crate::gateway::start(node, gateway, |server, handler| serving.serve_beside(server, handler, node.tasks()))
-            .await?;
+    let gateway = crate::gateway::start(node, gateway, api.token_check(), |server, handler| {
+        serving.serve_beside(server, handler, node.tasks())
+    })
+    .await?;
     let cluster = &node.online()?.cluster;
     membership.begin(node).await?;
     // A start that has failed by now must not replace the record of the usual daemon.

@@ -39,7 +39,17 @@ pub(super) async fn start(args: &DaemonArgs, config: Config, context: &Context) 
     if let Some((name, authors)) = space {
         builder = builder.metadata_space(MetadataSpace { name, authors });
     }
+    let is_private = context.settings()?.is_private();
+    if let Some(is_private) = is_private {
+        builder = builder.private(is_private);
+    }
     let node = builder.task_programs(handlers).start().await?;
+    if is_private == Some(true) && !node.is_private() {
+        context.note(
+            "warning: cluster.private is set here, but this node's cluster is not private; on a master, run \
+             'ipfs-kit cluster config propose cluster.private true'",
+        );
+    }
     // A program may be installed later, so the daemon starts all the same.
     for note in node.handler_notes().await {
         if let Some(advice) = note.advice {

@@ -1,0 +1,53 @@
+//! This node's privacy before, during and after a membership.
+
+use std::path::Path;
+
+use crate::base::PeerId;
+use crate::cluster::local::{Dependencies, member_file, privacy_marks};
+use crate::cluster::{Cluster, ClusterError, ClusterId};
+use crate::net::Privacy;
+
+impl Cluster {
+    /// The privacy with which the node of the repo at `dir` starts.
+    pub(crate) fn privacy_on_disk(dir: &Path) -> Privacy {
+        privacy_marks::load(dir)
+    }
+
+    /// Applies the node's own setting `cluster.private`, which counts only outside a cluster.
+    pub(crate) fn preset_privacy(dir: &Path, is_private: bool) -> Result<(), ClusterError> {
+        if member_file::load(dir)?.is_some() {
+            return Ok(());
+        }
+        privacy_marks::save(dir, if is_private { Privacy::Private } else { Privacy::Open })
+    }
+
+    pub(crate) fn privacy(&self) -> Privacy {
+        self.inner.parts.net.filter().privacy()
+    }
+
+    /// Closes this node at least this far. A cluster gets the privacy of its founder.
+    pub(crate) fn raise_privacy(&self, privacy: Privacy) -> Result<(), ClusterError> {
+        let Dependencies { net, repo, .. } = &self.inner.parts;
+        privacy_marks::apply(net, repo.dir(), self.privacy().max(privacy))
+    }
+
+    /// Opens the topics of a node that is not private, unless it joins its former cluster again.
+    pub(in crate::cluster) fn reset_topics(&self, next: Option<ClusterId>) -> Result<(), ClusterError> {
+        let Dependencies { net, repo, .. } = &self.inner.parts;
+        let former = member_file::load(repo.dir())?.map(|file| file.cluster);
+        if self.privacy() != Privacy::Topics || (next.is_some() && next == former) {
+            return Ok(());
+        }
+        privacy_marks::apply(net, repo.dir(), Privacy::Open)
+    }
+
+    /// What keeps this member's content from staying private.
+    pub(crate) fn privacy_warnings(&self) -> Vec<String> {
+        self.services().map(|services| services.roster.warnings()).unwrap_or_default()
+    }
+
+    /// The connected members whose release serves every peer.
+    pub(crate) fn outdated_members(&self) -> Vec<PeerId> {
+        self.services().map(|services| services.roster.outdated_members()).unwrap_or_default()
+    }
+}

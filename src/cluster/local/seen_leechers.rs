@@ -1,0 +1,68 @@
+//! The leechers that have lately shown this master their certificates. The log does not list leechers.
+
+use std::{collections::HashMap, sync::Mutex};
+
+use tokio::sync::watch;
+
+use super::{boot_ms, lock};
+use crate::base::PeerId;
+
+/// A further leecher displaces the one that was not seen for the longest time.
+const MAX_LEECHERS: usize = 20_000;
+/// How long a leecher is remembered without a connection or a call.
+const KEEP_MS: u64 = 600_000;
+
+struct Sighting {
+    /// When its certificate expires, by the cluster's clock.
+    expires_ms: u64,
+    /// When it was last seen, since boot.
+    seen_ms: u64,
+}
+
+#[derive(Default)]
+pub struct SeenLeechers {
+    sightings: Mutex<HashMap<PeerId, Sighting>>,
+    added: watch::Sender<()>,
+}
+
+impl SeenLeechers {
+    /// Records a leecher whose certificate was verified.
+    pub fn note(&self, peer: PeerId, expires_ms: u64) {
+        let mut sightings = lock(&self.sightings);
+        let seen_ms = boot_ms();
+        if let Some(known) = sightings.get_mut(&peer) {
+            *known = Sighting { expires_ms: known.expires_ms.max(expires_ms), seen_ms };
+            return;
+        }
+
+        if sightings.len() >= MAX_LEECHERS
+            && let Some((&oldest, _)) = sightings.iter().min_by_key(|(_, sighting)| sighting.seen_ms)
+        {
+            sightings.remove(&oldest);
+        }
+        sightings.insert(peer, Sighting { expires_ms, seen_ms });
+        self.added.send_replace(());
+    }
+
+    pub fn forget(&self, peer: &PeerId) {
+        lock(&self.sightings).remove(peer);
+    }
+
+    /// Changes when a leecher is added.
+    pub fn watch(&self) -> watch::Receiver<()> {
+        self.added.subscribe()
+    }
+
+    /// Forgets those that have gone or expired at `now_ms`; returns the others with the ends of their certificates.
+    pub fn current(&self, now_ms: u64, is_connected: impl Fn(&PeerId) -> bool) -> Vec<(PeerId, u64)> {
+        let mut sightings = lock(&self.sightings);
+        let boot_ms = boot_ms();
+        sightings.retain(|peer, sighting| {
+            if is_connected(peer) {
+                sighting.seen_ms = boot_ms;
+            }
+            now_ms < sighting.expires_ms && boot_ms < sighting.seen_ms + KEEP_MS
+        });
+        sightings.iter().map(|(peer, sighting)| (*peer, sighting.expires_ms)).collect()
+    }
+}

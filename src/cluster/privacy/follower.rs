@@ -1,0 +1,92 @@
+//! Follows the roster: a master at the leader, another member at any master.
+
+use std::{collections::HashSet, sync::Arc, time::Duration};
+
+use futures::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::time::{timeout, timeout_at};
+
+use super::{
+    MAX_FRAME_BYTES, PROTOCOL, REVIEW, RosterFeed, SILENCE,
+    roster::{Opening, Roster},
+};
+use crate::base::{PeerId, backoff::Backoff, cbor, frame, random, time};
+use crate::cluster::link::Link;
+use crate::net::{Class, NetError};
+
+const RETRY: Backoff = Backoff { base: Duration::from_millis(20), max: Duration::from_secs(1) };
+
+/// Runs until the membership ends.
+pub async fn run(feed: Arc<RosterFeed>) {
+    let mut failures = 0u32;
+    loop {
+        let mut elections = feed.link.elections();
+        let began = time::now();
+        let round = async {
+            for master in sources(&feed.link) {
+                follow(&feed, master).await;
+            }
+            failures = if began.elapsed() > SILENCE { 1 } else { failures.saturating_add(1) };
+            tokio::time::sleep(RETRY.wait(failures, random::fraction())).await;
+        };
+
+        tokio::select! {
+            biased;
+            Ok(()) = elections.0.changed() => {}
+            () = round => {}
+        }
+    }
+}
+
+fn sources(link: &Link) -> Vec<PeerId> {
+    let mut masters = if link.master.is_some() { Vec::from_iter(link.leader()) } else { link.candidates(None) };
+    masters.retain(|master| link.net.peers().is_connected(master));
+    masters
+}
+
+/// Ends when the master refuses, or falls silent.
+async fn follow(feed: &RosterFeed, master: PeerId) -> Option<()> {
+    let opened = timeout(SILENCE, feed.link.net.streams().open(master, &[PROTOCOL], Class::Control)).await.ok()?;
+    if matches!(opened, Err(NetError::Unsupported { .. })) {
+        feed.is_answered.send_replace(true);
+    }
+    let (_, mut stream) = opened.ok()?;
+
+    let known = feed.roster().unwrap_or_default();
+    let opening = Opening { certificate: feed.link.certificate(), digest: known.digest };
+    timeout(SILENCE, frame::write(&mut stream, &opening)).await.ok()?.ok()?;
+
+    let (reader, writer) = stream.split();
+    tokio::select! {
+        ended = receive_updates(feed, known, reader) => ended,
+        ended = report_leechers(feed, writer), if feed.link.master.is_some() => ended,
+    }
+}
+
+async fn receive_updates(feed: &RosterFeed, mut roster: Arc<Roster>, mut reader: impl AsyncRead + Unpin) -> Option<()> {
+    loop {
+        let length = timeout(SILENCE, frame::read_length(&mut reader, MAX_FRAME_BYTES)).await.ok()?.ok()??;
+        let limit = SILENCE + frame::transfer_time(length);
+        let body = timeout(limit, frame::read_body(&mut reader, length)).await.ok()?.ok()?;
+
+        if let Some(changed) = roster.updated(cbor::from_slice(&body, MAX_FRAME_BYTES).ok()?) {
+            roster = Arc::new(changed);
+        }
+        feed.adopt(roster.clone());
+    }
+}
+
+/// Tells the leader of each new leecher at once, and of all again before it would forget them.
+async fn report_leechers(feed: &RosterFeed, mut writer: impl AsyncWrite + Unpin) -> Option<()> {
+    let mut added = feed.link.leechers.watch();
+    loop {
+        let mut reported = HashSet::new();
+        let next_review = time::timer_now() + REVIEW;
+
+        while time::timer_now() < next_review {
+            let mut leechers = feed.seen_leechers();
+            leechers.retain(|(peer, _)| reported.insert(*peer));
+            frame::write(&mut writer, &leechers).await.ok()?;
+            let _ = timeout_at(next_review, added.changed()).await;
+        }
+    }
+}

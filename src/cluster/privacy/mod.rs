@@ -1,0 +1,138 @@
+//! Tells every member who the other members are, and what only they may get; `net` and `exchange` enforce it.
+//!
+//! The [`leader`] makes the [`roster`], masters pass it on ([`server`]), and every other member follows one of them
+//! ([`follower`]). Invariants: a roster comes from a leader that a majority has just confirmed, and is never saved; until the
+//! first arrives, a member admits only its masters.
+
+pub mod follower;
+pub mod leader;
+mod roster;
+pub mod server;
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::sync::watch;
+
+use self::roster::Roster;
+use super::{
+    link::Link,
+    local::{boot_ms, privacy_marks},
+    settings::privacy::{PRIVATE, Policy},
+};
+use crate::base::PeerId;
+use crate::net::Privacy;
+
+const PROTOCOL: &str = "/ipfs-kit/roster/1.0.0";
+/// How often the leader confirms an unchanged roster.
+const HEARTBEAT: Duration = Duration::from_secs(2);
+/// A stream ends after this time without a frame.
+const SILENCE: Duration = Duration::from_secs(6);
+/// How often leechers that have gone are dropped, and masters repeat the others to the leader.
+const REVIEW: Duration = Duration::from_secs(60);
+const MAX_FRAME_BYTES: usize = 4 << 20;
+
+/// A roster with the time of its last confirmation, in milliseconds since boot.
+#[derive(Clone)]
+struct Confirmed {
+    roster: Arc<Roster>,
+    at_ms: u64,
+}
+
+/// This member's copy of the roster.
+pub struct RosterFeed {
+    link: Arc<Link>,
+    latest: watch::Sender<Option<Confirmed>>,
+    /// Set once a master has sent a roster, or has turned out to be of a release without one.
+    is_answered: watch::Sender<bool>,
+}
+
+impl RosterFeed {
+    pub fn new(link: Arc<Link>) -> Self {
+        let filter = link.net.filter();
+        filter.set_peers(link.masters().iter().map(|master| master.peer).collect());
+
+        // A master that was restored into a new repo has the setting, but no mark yet.
+        if let Some(Ok(policy)) = link.master.as_ref().map(|master| Policy::read(master.raft.state())) {
+            filter.set_privacy(filter.privacy().max(policy.applied_to(Privacy::Open)));
+        }
+        RosterFeed { link, latest: Default::default(), is_answered: Default::default() }
+    }
+
+    fn roster(&self) -> Option<Arc<Roster>> {
+        self.latest.borrow().as_ref().map(|latest| latest.roster.clone())
+    }
+
+    /// Puts a roster in force, and passes it on to those that follow this member.
+    fn adopt(&self, roster: Arc<Roster>) {
+        let Link { net, repo, .. } = &*self.link;
+        let before = self.roster();
+        let is_new = before.as_ref().is_none_or(|before| !Arc::ptr_eq(before, &roster));
+
+        self.link.while_member(|| {
+            if is_new {
+                net.filter().set_peers(roster.members.keys().copied().collect());
+
+                // A leecher that has become a worker must not stay listed when that worker is removed.
+                let has_new_role =
+                    |peer: &PeerId| before.as_ref().is_none_or(|before| before.members.get(peer) != Some(&None));
+                let nodes = roster.members.iter().filter(|(peer, end)| end.is_none() && has_new_role(peer));
+                nodes.for_each(|(peer, _)| self.link.leechers.forget(peer));
+            }
+
+            let privacy = roster.policy.applied_to(net.filter().privacy());
+            if privacy != net.filter().privacy() {
+                tracing::info!(?privacy, "the cluster's privacy is adopted");
+            }
+            // A failure is tried again with each heartbeat, and shows in `warnings`.
+            let _ = privacy_marks::apply(net, repo.dir(), privacy);
+        });
+
+        self.latest.send_replace(Some(Confirmed { roster, at_ms: boot_ms() }));
+        self.is_answered.send_replace(true);
+    }
+
+    /// Waits briefly until the masters admit this new member, so that its first request is not ignored.
+    pub async fn until_listed(&self) {
+        let mut answers = self.is_answered.subscribe();
+        let _ = tokio::time::timeout(HEARTBEAT, answers.wait_for(|is_answered| *is_answered)).await;
+    }
+
+    fn seen_leechers(&self) -> Vec<(PeerId, u64)> {
+        let link = &self.link;
+        link.leechers.current(link.clock.now_ms(), |peer| link.net.peers().is_connected(peer))
+    }
+
+    /// The connected members whose release serves every peer.
+    pub fn outdated_members(&self) -> Vec<PeerId> {
+        let admitted = self.link.net.filter().admitted();
+        let mut outdated = self.link.outdated_peers();
+        outdated.retain(|peer| admitted.peers.contains(peer) || self.link.is_member(peer));
+        outdated
+    }
+
+    /// What keeps a private member's content from staying private.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if !self.link.net.filter().is_private() {
+            return warnings;
+        }
+
+        if privacy_marks::load(self.link.repo.dir()) != Privacy::Private {
+            warnings.push(
+                "this node cannot write cluster/private in its repo, and would serve every peer after a restart; free \
+                 some disk space"
+                    .into(),
+            );
+        }
+        if self.roster().is_some_and(|roster| roster.policy.private.is_none()) {
+            warnings.push(format!(
+                "this node is private but its cluster is not, as after restoring an older backup; decide with \
+                 'ipfs-kit cluster config propose {PRIVATE} true' or 'false'"
+            ));
+        }
+        for peer in self.outdated_members() {
+            warnings.push(format!("{peer} runs an earlier release, which serves its copies to every peer; upgrade it"));
+        }
+        warnings
+    }
+}

@@ -1,0 +1,94 @@
+//! Sans-IO: the list of members, and the frames that carry it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::base::{PeerId, cbor};
+use crate::cluster::{model::Certificate, settings::privacy::Policy};
+
+/// The members; a leecher has the end of its certificate, in milliseconds since 1970.
+pub type Members = BTreeMap<PeerId, Option<u64>>;
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Roster {
+    pub policy: Policy,
+    pub members: Members,
+    /// The hash of `members`.
+    pub digest: [u8; 32],
+}
+
+/// A member's first frame.
+#[derive(Serialize, Deserialize)]
+pub struct Opening {
+    pub certificate: Certificate,
+    /// The digest of the roster that it has, which is then not sent again.
+    #[serde(with = "serde_bytes")]
+    pub digest: [u8; 32],
+}
+
+/// A master's frame.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Update {
+    policy: Policy,
+    /// Whether `added` replaces all members.
+    is_whole: bool,
+    added: Members,
+    removed: Vec<PeerId>,
+}
+
+impl Roster {
+    pub fn new(policy: Policy, members: Members) -> Self {
+        Roster { digest: Sha256::digest(cbor::to_vec(&members)).into(), policy, members }
+    }
+
+    /// The update for a member that has `known`.
+    pub fn since(&self, known: Option<&Roster>) -> Update {
+        let unchanged = Update { policy: self.policy, ..Update::default() };
+        let Some(known) = known else { return Update { is_whole: true, added: self.members.clone(), ..unchanged } };
+        if known.digest == self.digest {
+            return unchanged;
+        }
+
+        let added = self.members.iter().filter(|(peer, end)| known.members.get(peer) != Some(end));
+        let removed = known.members.keys().filter(|peer| !self.members.contains_key(peer));
+        Update {
+            added: added.map(|(peer, end)| (*peer, *end)).collect(),
+            removed: removed.copied().collect(),
+            ..unchanged
+        }
+    }
+
+    /// The roster after an update; `None` after a heartbeat.
+    pub fn updated(&self, Update { policy, is_whole, added, removed }: Update) -> Option<Roster> {
+        if policy == self.policy && !is_whole && added.is_empty() && removed.is_empty() {
+            return None;
+        }
+
+        let mut members = if is_whole { Members::new() } else { self.members.clone() };
+        members.extend(added);
+        for peer in &removed {
+            members.remove(peer);
+        }
+        Some(Roster::new(policy, members))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn updates_lead_to_the_senders_roster() {
+        let [kept, renewed, removed, added] = [(); 4].map(|()| PeerId::random());
+        let old = Roster::new(Policy::default(), [(kept, None), (renewed, Some(1)), (removed, None)].into());
+        let policy = Policy { private: Some(true), private_topics: None };
+        let new = Roster::new(policy, [(kept, None), (renewed, Some(2)), (added, None)].into());
+
+        assert_eq!(new.since(Some(&old)).added.len(), 2);
+        assert_eq!(old.updated(new.since(Some(&old))).as_ref(), Some(&new));
+        assert_eq!(old.updated(new.since(None)).as_ref(), Some(&new));
+        assert_eq!(new.updated(new.since(Some(&new))), None);
+    }
+}

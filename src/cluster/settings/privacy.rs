@@ -1,0 +1,119 @@
+//! The two settings that keep outsiders from the cluster's topics and content.
+//!
+//! Only the value `false` opens a closed member. A missing value does not, since a restored backup may be older than the
+//! decision to close.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::{Kind, Role};
+use crate::cluster::link::{Link, REQUEST_TIMEOUT};
+use crate::cluster::model::{ClusterError, refused, storage};
+use crate::cluster::raft::State;
+use crate::cluster::state::{
+    PRIVACY_LEVEL, StateError,
+    settings::{Document, Settings},
+};
+use crate::net::Privacy;
+
+pub const PRIVATE: &str = "cluster.private";
+pub const PRIVATE_TOPICS: &str = "cluster.private_topics";
+
+pub(super) fn read_flag(name: &str, text: &str) -> Result<u64, String> {
+    match text {
+        "true" | "1" => Ok(1),
+        "false" | "0" => Ok(0),
+        _ => Err(format!("{name} is true or false, not '{text}'")),
+    }
+}
+
+/// The values of both settings, where they are set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Policy {
+    pub private: Option<bool>,
+    pub private_topics: Option<bool>,
+}
+
+impl Policy {
+    pub(super) fn of(document: &Document) -> Policy {
+        let flag = |name| document.value(name).map(|value| value > 0);
+        Policy { private: flag(PRIVATE), private_topics: flag(PRIVATE_TOPICS) }
+    }
+
+    pub fn read(state: &State) -> Result<Policy, StateError> {
+        Ok(Policy::of(&super::read(state)?))
+    }
+
+    /// The privacy of a member that had `before`.
+    pub fn applied_to(self, before: Privacy) -> Privacy {
+        if self.private.unwrap_or(before == Privacy::Private) {
+            Privacy::Private
+        } else if self.private_topics.unwrap_or(before == Privacy::Topics) {
+            Privacy::Topics
+        } else {
+            Privacy::Open
+        }
+    }
+}
+
+/// Completes a change of settings, or refuses one that members could not enforce.
+pub(super) fn review(link: &Link, state: &State, before: Policy, document: &mut Document) -> Result<(), ClusterError> {
+    // A return to the default has to open the members too.
+    for (name, value) in [(PRIVATE, before.private), (PRIVATE_TOPICS, before.private_topics)] {
+        if value.is_some() {
+            document.values.entry(name.into()).or_insert((0, document.revision));
+        }
+    }
+
+    if Policy::of(document).applied_to(Privacy::Open) <= before.applied_to(Privacy::Open) {
+        return Ok(());
+    }
+    if state.level().map_err(storage)? < PRIVACY_LEVEL {
+        let why = format!("this needs feature level {PRIVACY_LEVEL}; upgrade all masters first");
+        return Err(refused(Kind::Conflict, why));
+    }
+    let admitted = link.net.filter().admitted();
+    if let Some(peer) = link.outdated_peers().into_iter().find(|peer| admitted.peers.contains(peer)) {
+        let why = format!("{peer} runs an earlier release, which serves every peer; upgrade or remove it first");
+        return Err(refused(Kind::Conflict, why));
+    }
+    Ok(())
+}
+
+/// Gives the only master's own privacy to a cluster that has no such setting: a new or a restored one. This is no revision,
+/// so no rollback reverts it.
+pub async fn adopt_founders(link: &Link, state: &State) -> Result<(), ClusterError> {
+    let own = link.net.filter().privacy();
+    let policy = Policy::read(state).map_err(storage)?;
+    let members = state.members().map_err(storage)?;
+    let masters = members.iter().filter(|member| member.role == Role::Master).count();
+    if masters != 1 || policy.applied_to(own) == policy.applied_to(Privacy::Open) {
+        return Ok(());
+    }
+
+    link.update::<Settings, _>("", REQUEST_TIMEOUT, |row, _| {
+        let values = &mut row.get_or_insert_default().values;
+        values.entry(PRIVATE_TOPICS.into()).or_insert((1, 0));
+        if own == Privacy::Private {
+            values.entry(PRIVATE.into()).or_insert((1, 0));
+        }
+        Ok(())
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_explicit_value_opens_a_member() {
+        for privacy in [Privacy::Open, Privacy::Topics, Privacy::Private] {
+            assert_eq!(Policy::default().applied_to(privacy), privacy);
+        }
+
+        let older_backup = Policy { private: None, private_topics: Some(true) };
+        assert_eq!(older_backup.applied_to(Privacy::Private), Privacy::Private);
+        let opened = Policy { private: Some(false), ..older_backup };
+        assert_eq!(opened.applied_to(Privacy::Private), Privacy::Topics);
+    }
+}

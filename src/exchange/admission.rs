@@ -1,0 +1,47 @@
+//! Follows the network's filter of peers. A private node answers an outsider's wants with silence, whatever it stores.
+
+use std::sync::Arc;
+
+use super::{
+    client::SessionId,
+    service::{Exchange, Inner},
+};
+use crate::{
+    base::{Cid, PeerId},
+    net::Disclosure,
+};
+
+impl Exchange {
+    /// The same service, whose sessions ask outsiders too, and so reveal their CIDs.
+    pub(crate) fn with_outside(&self) -> Exchange {
+        Exchange { inner: self.inner.clone(), asks_outside: true }
+    }
+}
+
+impl Inner {
+    /// Lets the DHT and the routers see a CID, if the session asks outsiders.
+    pub(super) fn disclose(&self, session: SessionId, cid: &Cid) -> Option<Disclosure> {
+        let asks_outside = self.fetching().client.asks_outside(session);
+        asks_outside.then(|| self.net.filter().disclose(&cid.hash().to_bytes()))
+    }
+
+    pub(super) fn serves(&self, peer: &PeerId) -> bool {
+        self.net.filter().admitted().to_content(peer)
+    }
+}
+
+pub(super) async fn follow_filter(inner: Arc<Inner>) {
+    let mut filter = inner.net.filter().watch();
+    filter.mark_changed();
+
+    while filter.changed().await.is_ok() {
+        let admitted = filter.borrow_and_update().clone();
+        let new = inner.with_client(|client, now| client.set_admitted(admitted, now));
+
+        // A new member may have asked before this node knew of it.
+        for peer in new {
+            let wanted = inner.server().missing(&peer);
+            inner.stored(&wanted).await;
+        }
+    }
+}

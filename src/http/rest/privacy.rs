@@ -1,0 +1,63 @@
+//! Founds a private cluster, and says for `doctor` who can read this node's content.
+
+use axum::extract::State;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{
+    Json,
+    cluster::{self, InitRequest, StatusReply},
+    doctor::{Finding, finding},
+};
+use crate::{cluster::Cluster, http::HttpError, net::Privacy, node::Node};
+
+/// The request body of `POST /api/v1/cluster/init`.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(rename = "InitRequest")]
+pub(super) struct InitOptions {
+    /// Raft's timers: `lan` or `wan`; by default `lan`.
+    timing: Option<String>,
+    /// Whether only members get the cluster's content.
+    private: Option<bool>,
+}
+
+pub(super) async fn init(
+    State(node): State<Node>,
+    Json(options): Json<InitOptions>,
+) -> Result<axum::Json<StatusReply>, HttpError> {
+    let request = InitRequest { timing: options.timing };
+    if options.private == Some(true) {
+        // A refused request must leave the node as it was.
+        cluster::timing_of(&request)?;
+        node.online()?.cluster.check_may_init()?;
+        node.online()?.cluster.raise_privacy(Privacy::Private)?;
+    }
+    cluster::init(State(node), Json(request)).await
+}
+
+pub(super) fn findings(cluster: &Cluster) -> Vec<Finding> {
+    let (found, advice) = match (cluster.privacy(), cluster.membership().is_some()) {
+        (Privacy::Open | Privacy::Topics, false) => return Vec::new(),
+        (Privacy::Private, false) => (
+            "This node is private and in no cluster, so it serves no peer. To publish what it stores, restart it with \
+             the setting cluster.private: false.",
+            None,
+        ),
+        (Privacy::Private, true) => ("Only members get the cluster's content and topics.", None),
+        (Privacy::Topics, true) => (
+            "Only members hear the cluster's topics. Any peer that knows a CID can read its content.",
+            cluster.outdated_members().first().map(|peer| format!("Upgrade {peer}, which passes the topics on.")),
+        ),
+        (Privacy::Open, true) => (
+            "Any connected peer can hear the cluster's file names, CIDs and task parameters, and read the content.",
+            Some("On a master, run: ipfs-kit cluster config propose cluster.private_topics true".into()),
+        ),
+    };
+
+    let mut findings = vec![finding("privacy", found, advice)];
+    for warning in cluster.privacy_warnings() {
+        findings.push(finding("privacy", "Content may reach other peers.", Some(format!("The cause: {warning}."))));
+    }
+    findings
+}

@@ -1,0 +1,95 @@
+//! `/api/v1/share`: makes a link to content at the gateway.
+
+use std::num::NonZeroU64;
+
+use axum::extract::State;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Json, session::gateway_url};
+use crate::{
+    base::{Kind, time},
+    dag::DagPath,
+    http::{Caller, HttpError, Route, Scope, params::Params, rpc},
+    node::Node,
+};
+
+const HOUR_SECONDS: u64 = 3600;
+const DEFAULT_SECONDS: u64 = 24 * HOUR_SECONDS;
+const MAX_SECONDS: u64 = 30 * DEFAULT_SECONDS;
+
+/// This file's rows of the route table.
+pub(super) fn rows() -> Vec<Route> {
+    let mut route = Route::post("/api/v1/share", Scope::Read, "Make a link to content at the gateway", share)
+        .duration("timeout", "Time limit for each missing block")
+        .note("As `share`. Without the scope `write`, a link lasts an hour at most.");
+    route.is_audited = true;
+    vec![route]
+}
+
+/// Content to share.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ShareRequest {
+    /// A CID, or a path below one
+    pub path: String,
+    /// Lifetime of the link: a day by default, 30 days at most
+    pub ttl_seconds: Option<NonZeroU64>,
+}
+
+/// A link to content.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct SharedLink {
+    /// CID of what the link opens, with everything below it
+    pub cid: String,
+    /// Its path, at the gateway of any member
+    pub path: String,
+    /// Its URL at this node's gateway, as programs on that machine reach it; null without a gateway
+    pub url: Option<String>,
+    /// When it expires, in milliseconds since 1970; null if the content is public
+    pub expires_ms: Option<u64>,
+}
+
+async fn share(
+    State(node): State<Node>,
+    caller: Caller,
+    params: Params,
+    Json(request): Json<ShareRequest>,
+) -> Result<axum::Json<SharedLink>, HttpError> {
+    let expires_ms = match (node.is_private(), request.ttl_seconds) {
+        (true, ttl) => Some(expiry(&caller, ttl)?),
+        (false, None) => None,
+        (false, Some(_)) => {
+            let why = "this node's content is public, so a link cannot expire; leave out the lifetime, or see the \
+                       cluster's setting cluster.private";
+            return Err(HttpError::new(Kind::Conflict, why));
+        }
+    };
+
+    // Reading the block shows that the link leads somewhere.
+    let cid = rpc::content(&node, &params)?.node_stat(&request.path.parse::<DagPath>()?).await?.cid;
+
+    let path = match expires_ms {
+        Some(end) => {
+            node.sign_link(cid, end).ok_or_else(|| HttpError::new(Kind::Bug, "this node's key cannot sign"))?
+        }
+        None => format!("/ipfs/{cid}"),
+    };
+    let url = gateway_url(&node).map(|gateway| gateway + &path);
+    Ok(axum::Json(SharedLink { cid: cid.to_string(), path, url, expires_ms }))
+}
+
+/// A link outlasts the revocation of the caller's token, but not its expiry.
+fn expiry(caller: &Caller, ttl: Option<NonZeroU64>) -> Result<u64, HttpError> {
+    let may_write = caller.has(Scope::Write);
+    let seconds = ttl.map_or(if may_write { DEFAULT_SECONDS } else { HOUR_SECONDS }, NonZeroU64::get);
+    if seconds > MAX_SECONDS {
+        return Err(HttpError::invalid("a link lasts 30 days at most"));
+    }
+    if seconds > HOUR_SECONDS && !may_write {
+        return Err(HttpError::new(Kind::Denied, "a link for more than an hour needs the scope write"));
+    }
+
+    let of_token = caller.grant().and_then(|grant| grant.expires_ms).unwrap_or(u64::MAX);
+    Ok(of_token.min(time::unix_ms() + seconds * 1000))
+}

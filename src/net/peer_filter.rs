@@ -1,0 +1,126 @@
+//! Which peers may see a node's reserved topics and its content. A higher layer names them; an unknown peer is an outsider.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::base::PeerId;
+
+/// What only members get: nothing (`open`), the cluster's `topics`, or those and all content (`private`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Privacy {
+    #[default]
+    Open,
+    Topics,
+    Private,
+}
+
+/// The state of a [`PeerFilter`] at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Admitted {
+    pub privacy: Privacy,
+    pub peers: Arc<HashSet<PeerId>>,
+}
+
+impl Admitted {
+    pub fn to_topics(&self, peer: &PeerId) -> bool {
+        self.privacy == Privacy::Open || self.peers.contains(peer)
+    }
+
+    pub fn to_content(&self, peer: &PeerId) -> bool {
+        self.privacy != Privacy::Private || self.peers.contains(peer)
+    }
+}
+
+/// See the module. Clones share their state.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PeerFilter {
+    admitted: watch::Sender<Admitted>,
+    /// The DHT keys that outsiders may see, each with the number of its [`Disclosure`]s.
+    disclosed: Arc<Mutex<HashMap<Vec<u8>, usize>>>,
+}
+
+impl PeerFilter {
+    pub fn privacy(&self) -> Privacy {
+        self.admitted.borrow().privacy
+    }
+
+    pub fn is_private(&self) -> bool {
+        self.privacy() == Privacy::Private
+    }
+
+    pub fn admitted(&self) -> Admitted {
+        self.admitted.borrow().clone()
+    }
+
+    pub fn watch(&self) -> watch::Receiver<Admitted> {
+        self.admitted.subscribe()
+    }
+
+    pub fn set_privacy(&self, privacy: Privacy) {
+        self.admitted.send_if_modified(|admitted| std::mem::replace(&mut admitted.privacy, privacy) != privacy);
+    }
+
+    pub fn set_peers(&self, peers: HashSet<PeerId>) {
+        self.admitted.send_modify(|admitted| admitted.peers = Arc::new(peers));
+    }
+
+    /// Lets outsiders see a key of the DHT until the result is dropped.
+    pub fn disclose(&self, key: &[u8]) -> Disclosure {
+        *self.disclosed().entry(key.to_vec()).or_default() += 1;
+        Disclosure { filter: self.clone(), key: key.to_vec() }
+    }
+
+    /// Whether `peer` may be sent a key of the DHT, and the records under it.
+    pub fn may_see_key(&self, peer: &PeerId, key: &[u8]) -> bool {
+        self.admitted().to_content(peer) || self.disclosed().contains_key(key)
+    }
+
+    fn disclosed(&self) -> MutexGuard<'_, HashMap<Vec<u8>, usize>> {
+        self.disclosed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// See [`PeerFilter::disclose`].
+#[must_use]
+pub(crate) struct Disclosure {
+    filter: PeerFilter,
+    key: Vec<u8>,
+}
+
+impl Drop for Disclosure {
+    fn drop(&mut self) {
+        let mut disclosed = self.filter.disclosed();
+        match disclosed.get_mut(&self.key) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(disclosed.remove(&self.key)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outsider_sees_a_key_until_its_last_disclosure_ends() {
+        let filter = PeerFilter::default();
+        let outsider = PeerId::random();
+        filter.set_privacy(Privacy::Private);
+
+        let first = filter.disclose(b"key");
+        let second = filter.disclose(b"key");
+        drop(first);
+        assert!(filter.may_see_key(&outsider, b"key"));
+        assert!(!filter.may_see_key(&outsider, b"other"));
+
+        drop(second);
+        assert!(!filter.may_see_key(&outsider, b"key"));
+    }
+}

@@ -1,0 +1,76 @@
+//! Signed links, with which anyone reads one DAG at the gateways of a private cluster until the link expires.
+
+use data_encoding::BASE64URL_NOPAD;
+use libp2p::identity::PublicKey;
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+
+use super::Node;
+use crate::{
+    base::{Cid, cbor, time},
+    cluster::Cluster,
+    net::Privacy,
+};
+
+/// The start of a link's path.
+pub(crate) const PREFIX: &str = "/share/ipks_";
+const TAG: &[u8] = b"ipfs-kit link v1\0";
+/// A link of a node with the largest RSA key fits.
+const MAX_LINK_BYTES: usize = 4096;
+
+/// The root, the expiry in milliseconds since 1970, the signer's public key, and its signature.
+#[derive(Serialize, Deserialize)]
+struct Link(Cid, u64, ByteBuf, ByteBuf);
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum LinkError {
+    #[error("this link is incomplete or was altered")]
+    Invalid,
+    #[error("this link has expired; ask for a new one")]
+    Expired,
+    #[error("this link was made by a node that is not known here as a member of the cluster")]
+    UnknownSigner,
+}
+
+fn signed_bytes(root: &Cid, expires_ms: u64) -> Vec<u8> {
+    [TAG, &expires_ms.to_be_bytes(), &root.to_bytes()].concat()
+}
+
+impl Node {
+    /// Whether this node keeps its content from outsiders.
+    pub(crate) fn is_private(&self) -> bool {
+        match self.online() {
+            Ok(online) => online.net.filter().is_private(),
+            Err(_) => Cluster::privacy_on_disk(self.repo().dir()) == Privacy::Private,
+        }
+    }
+
+    /// The path of a link to `root`; `None` if this node's key cannot sign.
+    pub(crate) fn sign_link(&self, root: Cid, expires_ms: u64) -> Option<String> {
+        let keypair = self.repo().keypair();
+        let signature = keypair.sign(&signed_bytes(&root, expires_ms)).ok()?;
+        let link = Link(root, expires_ms, keypair.public().encode_protobuf().into(), signature.into());
+        Some(format!("{PREFIX}{}", BASE64URL_NOPAD.encode(&cbor::to_vec(&link))))
+    }
+
+    /// The root of a link, given as the text after [`PREFIX`].
+    pub(crate) fn verify_link(&self, text: &str) -> Result<Cid, LinkError> {
+        let bytes = BASE64URL_NOPAD.decode(text.as_bytes()).map_err(|_| LinkError::Invalid)?;
+        let Link(root, expires_ms, key, signature) =
+            cbor::from_slice(&bytes, MAX_LINK_BYTES).map_err(|_| LinkError::Invalid)?;
+        let key = PublicKey::try_decode_protobuf(&key).map_err(|_| LinkError::Invalid)?;
+
+        let signer = key.to_peer_id();
+        let is_member = self.online().is_ok_and(|online| online.net.filter().admitted().peers.contains(&signer));
+        if signer != self.peer_id() && !is_member {
+            return Err(LinkError::UnknownSigner);
+        }
+        if !key.verify(&signed_bytes(&root, expires_ms), &signature) {
+            return Err(LinkError::Invalid);
+        }
+        if time::unix_ms() >= expires_ms {
+            return Err(LinkError::Expired);
+        }
+        Ok(root)
+    }
+}
