@@ -5,7 +5,7 @@ use std::{env, path::PathBuf};
 use super::{ConfigError, Settings, value::Value};
 use crate::{
     net::Connectivity,
-    routing::http::{Endpoint, HttpOptions},
+    routing::http::{Endpoint, HttpOptions, hide_path},
 };
 
 /// In a list of routers: those of the profile.
@@ -52,6 +52,16 @@ fn endpoints<'a>(
 pub(super) fn routers(urls: &[String], is_public: bool) -> Result<Vec<Endpoint>, String> {
     let public = PUBLIC_ROUTERS.into_iter().filter(|_| is_public && urls.iter().any(|url| url == AUTO));
     endpoints(urls.iter().map(String::as_str).filter(|url| *url != AUTO).chain(public), Endpoint::router)
+}
+
+/// The value of the setting `name` without the paths of URLs, which may hold access keys.
+pub(super) fn redact(name: &str, value: Value) -> Value {
+    match value {
+        Value::List(urls) if matches!(name, "retrieval.routers" | "retrieval.gateways") => {
+            Value::List(urls.iter().map(|url| hide_path(url)).collect())
+        }
+        other => other,
+    }
 }
 
 pub(super) fn gateways(urls: &[String]) -> Result<Vec<Endpoint>, String> {

@@ -280,7 +280,7 @@ impl Settings {
         if key.is_in_config() && !is_preset {
             key.value(config)
         } else {
-            handler_tables::redact(key.name, self.get(key.name))
+            super::retrieval::redact(key.name, handler_tables::redact(key.name, self.get(key.name)))
         }
     }
 

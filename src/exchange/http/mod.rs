@@ -4,6 +4,7 @@
 //! source ([`source`]) turns a want-have into `HEAD` and a want-block into `GET` ([`request`]).
 
 mod lookup;
+mod pace;
 mod request;
 mod source;
 

@@ -15,7 +15,7 @@ use crate::{
         inbound::{Hashed, ReceiveGuard, take_blocks},
         service::Inner,
     },
-    routing::http::{Endpoint, Failure, has_type},
+    routing::http::{Endpoint, Failure, RAW_BLOCK, has_type},
     web::{Body, Response},
 };
 
@@ -70,13 +70,15 @@ pub(super) async fn download(inner: &Arc<Inner>, source: &Endpoint, cid: Cid) ->
     Ok(Answer::Delivered)
 }
 
-/// What it means if the body of this response does not match the CID. Only wrong bytes lead to a ban.
+/// What it means if the body of this response does not match the CID. Only wrong bytes that claim to be a block
+/// lead to a ban: proxies send their notices in any type.
 fn cause_of_mismatch(response: &Response) -> Failure {
     let ends_by_close = response.version() < Version::HTTP_2
         && response.body().size_hint().exact().is_none()
         && !response.headers().contains_key(TRANSFER_ENCODING);
     match has_type(response, "text/html") {
         true => Failure::WebPage,
+        false if !has_type(response, RAW_BLOCK) => Failure::NO_BLOCK,
         false if ends_by_close => Failure::CUT_OFF,
         false => Failure::WrongBytes,
     }

@@ -1,9 +1,9 @@
-//! The task of one HTTP source: runs the requests of its wantlist, and pauses after a failure.
+//! The task of one HTTP source: runs the requests of its wantlist at a pace that it admits, and pauses after a failure.
 
 use std::{
     collections::{HashMap, VecDeque},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use futures::{
@@ -14,6 +14,7 @@ use futures::{
 
 use super::{
     Source,
+    pace::Pace,
     request::{self, Answer},
 };
 use crate::{
@@ -32,12 +33,12 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_
 
 pub(super) async fn run(inner: Arc<Inner>, source: Arc<Source>) {
     let (id, url) = (source.endpoint.id(), &source.endpoint);
-    while let Err(failure) = serve(&inner, &source).await {
+    let mut pace = Pace::default();
+    while let Err(failure) = serve(&inner, &source, &mut pace).await {
         match failure {
             Failure::WrongBytes => tracing::warn!(%url, %id, %failure, "an HTTP source is banned"),
             _ => tracing::debug!(%url, %failure, "an HTTP source failed"),
         }
-        *source.status() = failure.to_string();
         inner.routing.note(id, failure.observation());
         inner.with_client(|client, now| client.disconnected(&id, now));
         let backoff_ms = inner.routing.score(&id).retry_at_ms.unwrap_or(0).saturating_sub(time::unix_ms());
@@ -47,7 +48,7 @@ pub(super) async fn run(inner: Arc<Inner>, source: Arc<Source>) {
 }
 
 /// Runs requests until the source fails or is retired.
-async fn serve(inner: &Arc<Inner>, source: &Source) -> Result<(), Failure> {
+async fn serve(inner: &Arc<Inner>, source: &Source, pace: &mut Pace) -> Result<(), Failure> {
     let (id, endpoint) = (source.endpoint.id(), &source.endpoint);
     let (mut probes, mut downloads) = (Requests::default(), Requests::default());
     loop {
@@ -63,17 +64,55 @@ async fn serve(inner: &Arc<Inner>, source: &Source) -> Result<(), Failure> {
                 probes.add(entry.cid);
             }
         }
-        probes.start(PROBES, |cid| request::probe(inner, endpoint, cid).boxed());
-        downloads.start(DOWNLOADS, |cid| request::download(inner, endpoint, cid).boxed());
-        let ended = tokio::select! {
+
+        // The two kinds take turns, so that neither uses up a slow pace.
+        let now = time::now();
+        while pace.wait(now).is_none() {
+            let may_download = downloads.may_start(DOWNLOADS);
+            if probes.may_start(PROBES) && (!may_download || probes.last_start < downloads.last_start) {
+                probes.start(now, |cid| request::probe(inner, endpoint, cid).boxed());
+            } else if may_download {
+                downloads.start(now, |cid| request::download(inner, endpoint, cid).boxed());
+            } else {
+                break;
+            }
+            pace.started(now);
+        }
+
+        let wait = pace.wait(now);
+        let (kind, ended) = tokio::select! {
             () = source.wake.notified() => continue,
-            () = tokio::time::sleep(IDLE) => if inner.retire_source(id) { return Ok(()) } else { continue },
-            ended = probes.next() => ended,
-            ended = downloads.next() => ended,
+            () = tokio::time::sleep(wait.unwrap_or(IDLE)) => {
+                if wait.is_none() && inner.retire_source(id) { return Ok(()) } else { continue }
+            }
+            ended = probes.next() => (WantKind::Have, ended),
+            ended = downloads.next() => (WantKind::Block, ended),
         };
-        let Some((cid, answer)) = ended else { continue };
-        let answer = answer?;
-        *source.status() = if answer == Answer::DontHave { "it does not have it" } else { "it has not sent it" }.into();
+        let Some(Ended { cid, began, outcome }) = ended else { continue };
+
+        *source.status() = match &outcome {
+            Ok(Answer::DontHave) => "it does not have it".into(),
+            Ok(_) => "it has not sent it".into(),
+            Err(failure) => failure.to_string(),
+        };
+        let answer = match outcome {
+            Ok(answer) => answer,
+            Err(failure) if failure.concerns_one_block() => Answer::DontHave,
+            Err(failure @ (Failure::WrongBytes | Failure::Silent)) => return Err(failure),
+            Err(failure) => {
+                pace.refused(began, failure.retry_after(), time::now());
+
+                // The downloads that the source has admitted are never dropped for one that it has not.
+                if downloads.running.is_empty() && (!failure.is_busy() || pace.refuses_all()) {
+                    return Err(failure);
+                }
+                let requests = if kind == WantKind::Block { &mut downloads } else { &mut probes };
+                requests.repeat(cid);
+                continue;
+            }
+        };
+
+        pace.answered(began);
         if answer != Answer::Delivered {
             inner.with_client(|client, now| client.source_presence(id, &cid, answer == Answer::Have, now));
         }
@@ -82,13 +121,20 @@ async fn serve(inner: &Arc<Inner>, source: &Source) -> Result<(), Failure> {
 
 type Outcome = Result<Answer, Failure>;
 
+struct Ended {
+    cid: Cid,
+    began: Instant,
+    outcome: Outcome,
+}
+
 /// The requests of one kind, at most one for each block. The client's windows bound their number.
 #[derive(Default)]
 struct Requests<'a> {
     /// With a handle once it runs.
     wanted: HashMap<Cid, Option<AbortHandle>>,
     queue: VecDeque<Cid>,
-    running: FuturesUnordered<Abortable<BoxFuture<'a, (Cid, Outcome)>>>,
+    running: FuturesUnordered<Abortable<BoxFuture<'a, Ended>>>,
+    last_start: Option<Instant>,
 }
 
 impl<'a> Requests<'a> {
@@ -107,21 +153,29 @@ impl<'a> Requests<'a> {
         }
     }
 
-    fn start(&mut self, limit: usize, request: impl Fn(Cid) -> BoxFuture<'a, Outcome>) {
-        while self.running.len() < limit
-            && let Some(cid) = self.queue.pop_front()
-        {
-            let (running, handle) = abortable(request(cid).map(move |outcome| (cid, outcome)).boxed());
-            self.wanted.insert(cid, Some(handle));
-            self.running.push(running);
-        }
+    /// Queues a request that has failed, ahead of the others: a reader most likely waits for its block.
+    fn repeat(&mut self, cid: Cid) {
+        self.wanted.insert(cid, None);
+        self.queue.push_front(cid);
+    }
+
+    fn may_start(&self, limit: usize) -> bool {
+        !self.queue.is_empty() && self.running.len() < limit
+    }
+
+    fn start(&mut self, began: Instant, request: impl FnOnce(Cid) -> BoxFuture<'a, Outcome>) {
+        let Some(cid) = self.queue.pop_front() else { return };
+        let (running, handle) = abortable(request(cid).map(move |outcome| Ended { cid, began, outcome }).boxed());
+        self.wanted.insert(cid, Some(handle));
+        self.running.push(running);
+        self.last_start = Some(began);
     }
 
     /// Waits until a request ends; `None` for a cancelled one.
-    async fn next(&mut self) -> Option<(Cid, Outcome)> {
+    async fn next(&mut self) -> Option<Ended> {
         let Some(ended) = self.running.next().await else { return std::future::pending().await };
-        let (cid, outcome) = ended.ok()?;
-        self.wanted.remove(&cid);
-        Some((cid, outcome))
+        let ended = ended.ok()?;
+        self.wanted.remove(&ended.cid);
+        Some(ended)
     }
 }

@@ -181,8 +181,8 @@ async fn failures_are_named_and_lead_to_no_ban() {
     let failures: [(Respond, &str); 4] = [
         (endless, "too long"),
         (|| reply(200, ("content-type", "text/html; charset=utf-8"), "for sale"), "web page"),
-        (|| reply(302, ("location", "/elsewhere"), ""), "302 Found"),
-        (|| reply(502, ("age", "0"), ""), "502 Bad Gateway"),
+        (|| reply(401, ("age", "0"), ""), "401 Unauthorized"),
+        (|| reply(503, ("age", "0"), ""), "503 Service Unavailable"),
     ];
     for (respond, text) in failures {
         let mock = serve(None, move |_| std::future::ready(respond())).await;

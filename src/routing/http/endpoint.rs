@@ -20,9 +20,11 @@ const ID_MARK: &[u8] = b"http";
 const ID_DIGEST_BYTES: usize = 20;
 const MAX_URL_BYTES: usize = 1024;
 const ROUTING_PATH: &str = "/routing/v1";
+/// Shown for a path, which may hold an access key.
+const HIDDEN: &str = "(hidden)";
 
-/// A URL to which paths are appended.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A URL to which paths are appended. It is formatted as its origin, so no log has its path.
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     base: Arc<str>,
     id: PeerId,
@@ -35,15 +37,32 @@ pub(crate) fn is_endpoint(id: &PeerId) -> bool {
     id.as_ref().code() == 0 && id.as_ref().digest().starts_with(ID_MARK)
 }
 
+/// A URL for display: without its path, unless that is one of the protocols' own.
+pub(crate) fn hide_path(url: &str) -> String {
+    let host = url.find("://").map_or(0, |scheme| scheme + "://".len());
+    let Some(slash) = url[host..].find('/') else { return url.to_owned() };
+
+    let (origin, path) = url.split_at(host + slash);
+    match path.trim_end_matches('/') {
+        "" | "/ipfs" | ROUTING_PATH | "/routing/v1/providers" => url.to_owned(),
+        _ => format!("{origin}/{HIDDEN}"),
+    }
+}
+
 /// A URL in its normal form, without a trailing slash.
 fn normalize(text: &str) -> Result<String, String> {
     // It is not quoted, since it may have a password.
     if text.contains(['@', '?', '#']) {
         return Err("a URL with a user, a query or a fragment".into());
     }
+    if text.ends_with(HIDDEN) {
+        return Err(format!("{HIDDEN} in place of a URL's path"));
+    }
+
     let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let url = url.filter(|url| url.as_str().len() <= MAX_URL_BYTES && url.as_str().parse::<Uri>().is_ok());
-    let url = url.ok_or_else(|| format!("'{text:.80}', which is no URL that begins with https:// or http://"))?;
+    let url =
+        url.ok_or_else(|| format!("'{:.80}', which is no URL that begins with https:// or http://", hide_path(text)))?;
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
@@ -121,7 +140,13 @@ impl Endpoint {
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.base)
+        f.write_str(self.origin())
+    }
+}
+
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 
@@ -136,7 +161,7 @@ mod tests {
         assert_eq!(Endpoint::gateway("http://ipfs/").unwrap().to_string(), "http://ipfs");
         for text in ["https://a.example", "https://a.example/routing/v1/", "https://a.example/routing/v1/providers"] {
             let router = Endpoint::router(text).unwrap();
-            assert_eq!(router.to_string(), "https://a.example/routing/v1");
+            assert_eq!(&*router.base, "https://a.example/routing/v1");
             assert!(router.providers_only == text.ends_with("providers") && router.id() != plain.id());
         }
         assert!(is_endpoint(&plain.id()) && !is_endpoint(&PeerId::random()));

@@ -20,6 +20,7 @@ use std::{
 
 use hyper::{
     Method,
+    body::Body as _,
     header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue},
 };
 use lru::LruCache;
@@ -31,14 +32,16 @@ use crate::{
     web::{Client, ClientOptions, IpFilter, Response, WebError},
 };
 
-pub(crate) use endpoint::{Endpoint, is_endpoint};
+pub(crate) use endpoint::{Endpoint, hide_path, is_endpoint};
 pub(crate) use failure::Failure;
 pub(crate) use router::Router;
 
 /// The media type of a block.
-const RAW_BLOCK: &str = "application/vnd.ipld.raw";
+pub(crate) const RAW_BLOCK: &str = "application/vnd.ipld.raw";
 /// The empty inline block, which every trustless gateway serves.
 const PROBE_CID: &str = "bafkqaaa";
+/// No CID: for a valid one a router may search half a minute before it answers.
+const ROUTER_PROBE: &str = "/providers/probe";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Providers whose URLs are remembered, to show them beside their scores.
 const MAX_REMEMBERED: NonZeroUsize = NonZeroUsize::new(1024).unwrap();
@@ -175,13 +178,13 @@ impl HttpRouting {
         let (began, endpoint) = (time::now(), &service.endpoint);
         let (path, media_type) = match service.kind {
             ServiceKind::Gateway => (format!("/ipfs/{PROBE_CID}?format=raw"), RAW_BLOCK),
-            // No CID: for a valid one a router may search half a minute before it answers.
-            ServiceKind::Router => ("/providers/probe".to_owned(), records::JSON),
+            ServiceKind::Router => (ROUTER_PROBE.to_owned(), records::JSON),
         };
         let sending = self.0.named.send(endpoint.request(Method::GET, &path, media_type));
         let response = tokio::time::timeout(PROBE_TIMEOUT, sending).await??;
         match (service.kind, response.status().as_u16()) {
             (_, 200) if has_type(&response, "text/html") => return Err(Failure::WebPage),
+            (ServiceKind::Gateway, 200) if response.body().size_hint().lower() > 0 => return Err(Failure::NO_BLOCK),
             (_, 200) | (ServiceKind::Router, 400 | 422) => {}
             _ => return Err(Failure::of_status(&response)),
         }

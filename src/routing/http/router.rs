@@ -5,7 +5,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -19,14 +19,14 @@ use hyper::{
     header::{CONTENT_TYPE, HeaderValue},
 };
 use tokio::{
-    sync::{Semaphore, mpsc},
-    time::timeout,
+    sync::{Mutex, Semaphore, mpsc},
+    time::{sleep, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
-    Endpoint, Failure, has_type,
-    records::{Decoder, IPNS_RECORD, MAX_RECORDS, NDJSON, PeerRecord},
+    Endpoint, Failure, PROBE_TIMEOUT, ROUTER_PROBE, has_type,
+    records::{Decoder, IPNS_RECORD, JSON, MAX_RECORDS, NDJSON, PeerRecord},
 };
 use crate::{
     base::{Cid, PeerId, ipns::MAX_RECORD_BYTES, time},
@@ -38,6 +38,11 @@ use crate::{
 const MAX_REQUESTS: usize = 64;
 /// For the head of a response, and again for its body. Routers search the DHT for up to 30 s.
 const TIMEOUT: Duration = Duration::from_secs(35);
+/// When a request has waited so long, a probe tells a router that searches from one that is silent. Callers give up
+/// before [`TIMEOUT`], which alone would never start a backoff.
+const PROBE_AFTER: Duration = Duration::from_secs(1);
+/// How long the result of a probe holds. It is the shortest backoff of a silent router, as each try costs seconds.
+const PROBE_TTL: Duration = Duration::from_secs(30);
 const LIBP2P_KEY: u64 = 0x72;
 /// Keeps providers that speak neither from filling an answer.
 const USABLE: &str = "filter-protocols=transport-bitswap,transport-ipfs-gateway-http,unknown";
@@ -50,6 +55,10 @@ pub(crate) struct Router {
     requests: Semaphore,
     /// The end of its last `Retry-After`.
     paused_until_ms: AtomicU64,
+    /// When it last answered a probe; locked while one runs.
+    probed: Mutex<Option<Instant>>,
+    /// Until then it counts as silent, unless it has answered since.
+    silent_until_ms: AtomicU64,
 }
 
 fn key_cid(peer: PeerId) -> ::cid::Cid {
@@ -58,7 +67,15 @@ fn key_cid(peer: PeerId) -> ::cid::Cid {
 
 impl Router {
     pub(super) fn new(endpoint: Endpoint, client: Client, routing: Routing) -> Router {
-        Router { endpoint, client, routing, requests: Semaphore::new(MAX_REQUESTS), paused_until_ms: 0.into() }
+        Router {
+            endpoint,
+            client,
+            routing,
+            requests: Semaphore::new(MAX_REQUESTS),
+            paused_until_ms: 0.into(),
+            probed: Mutex::default(),
+            silent_until_ms: 0.into(),
+        }
     }
 
     /// Whether it is asked for peers and names too.
@@ -113,7 +130,7 @@ impl Router {
     /// The successful response, if the router may be asked and has one.
     async fn send(&self, request: Request) -> Option<Response> {
         let (id, began) = (self.endpoint.id(), time::now());
-        if !self.routing.usable(&id) || time::unix_ms() < self.paused_until_ms.load(Relaxed) {
+        if !self.routing.usable(&id) || time::unix_ms() < self.paused_until_ms.load(Relaxed) || self.is_silent() {
             return None;
         }
         let response = self.exchange(request).await.inspect_err(|failure| self.failed(failure)).ok()?;
@@ -123,7 +140,10 @@ impl Router {
     }
 
     async fn exchange(&self, request: Request) -> Result<Option<Response>, Failure> {
-        let response = timeout(TIMEOUT, self.client.send(request)).await??;
+        let response = tokio::select! {
+            response = timeout(TIMEOUT, self.client.send(request)) => response??,
+            true = self.turns_out_silent() => return Err(Failure::Silent),
+        };
         match response.status().as_u16() {
             200 if has_type(&response, "text/html") => Err(Failure::WebPage),
             200..300 => Ok(Some(response)),
@@ -131,6 +151,33 @@ impl Router {
             400 | 404 | 405 | 409 | 410 | 422 | 451 | 500 | 501 | 504 => Ok(None),
             _ => Err(Failure::of_status(&response)),
         }
+    }
+
+    fn is_silent(&self) -> bool {
+        time::unix_ms() < self.silent_until_ms.load(Relaxed)
+            && self.routing.score(&self.endpoint.id()).failures_in_a_row > 0
+    }
+
+    /// Runs beside a request. Waiting requests share one probe.
+    async fn turns_out_silent(&self) -> bool {
+        sleep(PROBE_AFTER).await;
+        let mut probed = self.probed.lock().await;
+        if self.is_silent() {
+            return true;
+        }
+        if probed.is_some_and(|answered| answered.elapsed() < PROBE_TTL) {
+            return false;
+        }
+
+        let probe = self.client.send(self.endpoint.request(Method::GET, ROUTER_PROBE, JSON));
+        if timeout(PROBE_TIMEOUT, probe).await.is_ok() {
+            *probed = Some(time::now());
+            return false;
+        }
+
+        self.silent_until_ms.store(time::unix_ms() + PROBE_TTL.as_millis() as u64, Relaxed);
+        self.failed(&Failure::Silent);
+        true
     }
 
     fn failed(&self, failure: &Failure) {
