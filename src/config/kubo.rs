@@ -79,7 +79,7 @@ const INSTEAD: &[(&str, &str)] = &[
     ("DNS", "see the setting names.dns_servers"),
     ("Gateway.PublicGateways", "see the setting gateway.hosts"),
     ("Identity", "the node's key is the repo's file identity.key, which the API neither shows nor changes"),
-    ("Ipns", "'name publish' takes --lifetime and --ttl"),
+    ("Ipns", "'name publish' takes --lifetime and --ttl; the setting names.max_ttl limits caching"),
     ("Routing.Type", "see the setting network.profile"),
 ];
 

@@ -1,6 +1,6 @@
 //! The settings of names.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use super::{ConfigError, Settings, value::Value};
 use crate::names::NameOptions;
@@ -25,6 +25,7 @@ impl Settings {
         Ok(NameOptions {
             dns_servers: dns_servers(&self.get("names.dns_servers"))
                 .map_err(|reason| ConfigError::Setting { reason })?,
+            max_ttl: Duration::from_millis(self.get("names.max_ttl").number().unwrap_or(0)),
             fixed: fixed.map_err(|error| ConfigError::Setting { reason: format!("{MAP_VARIABLE}: {error}") })?,
         })
     }

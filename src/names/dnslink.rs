@@ -8,38 +8,33 @@ use hickory_resolver::{
     net::NetError,
     proto::rr::RData,
 };
-use tokio::sync::Semaphore;
 
 use super::{ContentPath, Name, NameError};
 use crate::base::Kind;
 
-/// Concurrent lookups; each has its own sockets.
-const MAX_LOOKUPS: usize = 64;
-const LOOKUP_LIMIT: Duration = Duration::from_secs(10);
+pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Dns {
     servers: Vec<SocketAddr>,
-    permits: Semaphore,
 }
 
 impl Dns {
     pub fn new(servers: Vec<SocketAddr>) -> Self {
-        Dns { servers, permits: Semaphore::new(MAX_LOOKUPS) }
+        Dns { servers }
     }
 
     /// The path of a domain, and its TTL.
     pub async fn link(&self, domain: &Name) -> Result<(ContentPath, Duration), NameError> {
         let failed = |kind, what: &str| NameError::unresolved(domain, kind, format!("_dnslink.{domain} {what}"));
         let lookup = async {
-            let _permit = self.permits.acquire().await;
             // The last dot keeps the system's search domains out.
             self.resolver()?.txt_lookup(format!("_dnslink.{domain}.").as_str()).await
         };
-        let answers = match tokio::time::timeout(LOOKUP_LIMIT, lookup).await {
+        let answers = match tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await {
             Ok(Ok(lookup)) => lookup.answers().to_vec(),
             Ok(Err(error)) if error.is_no_records_found() => Vec::new(),
             Ok(Err(error)) => return Err(failed(Kind::Offline, &format!("cannot be looked up in DNS: {error}"))),
-            Err(_) => return Err(failed(Kind::Timeout, "got no answer from DNS; see the setting names.dns_servers")),
+            Err(_) => return Err(unanswered(domain)),
         };
         let texts = answers.iter().filter_map(|record| match &record.data {
             // A record of more than 255 bytes comes in parts.
@@ -67,6 +62,11 @@ impl Dns {
         builder.options_mut().edns0 = true;
         builder.build()
     }
+}
+
+pub(super) fn unanswered(domain: &Name) -> NameError {
+    let reason = format!("_dnslink.{domain} got no answer from DNS; see the setting names.dns_servers");
+    NameError::unresolved(domain, Kind::Timeout, reason)
 }
 
 /// The link among TXT records. Of several, the first in sorted order counts: DNS servers shuffle them.

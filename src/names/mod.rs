@@ -1,12 +1,13 @@
 //! Names whose content can change: IPNS, its keys, and DNSLink.
 //!
 //! The HTTP API and the gateway resolve names here, so `content` sees only CIDs. Invariants: every record from outside
-//! is verified; a record is durable before it leaves the node; the sequence number of a name never goes back; no result
-//! is used past its TTL or its expiry. Start with `resolve.rs` and `publish.rs`; `service.rs` republishes, and
-//! `base::ipns` has the format of records.
+//! is verified; a record is durable before it leaves the node; the sequence number of a name never goes back; no record
+//! is used past its expiry, and a DNSLink past its TTL only while DNS fails. Start with `resolve.rs` and `publish.rs`;
+//! `service.rs` republishes, and `base::ipns` has the format of records.
 
 mod cache;
 mod dnslink;
+mod domains;
 mod error;
 #[cfg(any(fuzzing, test))]
 pub mod fuzz;
@@ -24,6 +25,7 @@ mod transfer;
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 pub use error::NameError;
@@ -38,6 +40,7 @@ pub(crate) use transfer::ExportedName;
 use self::{
     cache::Cache,
     dnslink::Dns,
+    domains::Domains,
     routers::{Reach, Routers},
     service::Schedule,
     table::Table,
@@ -63,7 +66,8 @@ struct Inner {
     schedule: Schedule,
     cache: Mutex<Cache>,
     fixed: HashMap<Name, ContentPath>,
-    dns: Dns,
+    domains: Arc<Domains>,
+    max_ttl: Duration,
     dht: Option<Dht>,
     delegated: Mutex<Vec<Arc<dyn RecordRouter>>>,
     /// Stays locked while a blocking call uses its files.
@@ -83,7 +87,8 @@ impl Names {
             schedule: Schedule::default(),
             cache: Mutex::new(Cache::new()),
             fixed: options.fixed,
-            dns: Dns::new(options.dns_servers),
+            domains: Domains::new(Dns::new(options.dns_servers), tasks.clone()),
+            max_ttl: options.max_ttl,
             dht: net.map(|net| net.dht().separate()),
             delegated: Mutex::default(),
             _repo: repo.clone(),
@@ -98,6 +103,21 @@ impl Names {
     /// Uses a router beside the DHT, if the node has a network.
     pub fn add_router(&self, router: Arc<dyn RecordRouter>) {
         lock(&self.inner.delegated).push(router);
+    }
+
+    /// Marks a domain as the operator's: lookups of others neither delay its own nor evict its last link.
+    pub fn reserve(&self, domain: Name) {
+        self.inner.domains.reserve(domain);
+    }
+
+    /// Whether a domain is known to have a DNSLink, without a lookup.
+    pub fn has_link(&self, domain: &Name) -> bool {
+        self.inner.fixed.contains_key(domain) || self.inner.domains.last_link(domain).is_some()
+    }
+
+    /// The longest time for which any cache is to keep a name.
+    pub fn max_ttl(&self) -> Duration {
+        self.inner.max_ttl
     }
 
     /// A handle that asks neither the DHT nor routers. It still asks DNS.

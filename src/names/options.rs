@@ -6,17 +6,26 @@ use super::{ContentPath, Name, NameError};
 
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(48 * 3600);
 const DEFAULT_TTL: Duration = Duration::from_secs(300);
+const DEFAULT_MAX_TTL: Duration = Duration::from_secs(24 * 3600);
 const MIN_LIFETIME: Duration = Duration::from_secs(1);
 /// Go's durations, and so the TTLs that Kubo reads, end at 292 years.
 const MAX_LIFETIME: Duration = Duration::from_secs(200 * 365 * 24 * 3600);
 
 /// How a node resolves names.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct NameOptions {
     /// The DNS servers for DNSLink; empty for those of the system.
     pub dns_servers: Vec<SocketAddr>,
     /// Names that are never looked up, with their paths.
     pub fixed: HashMap<Name, ContentPath>,
+    /// The longest use of a result, whatever its TTL.
+    pub max_ttl: Duration,
+}
+
+impl Default for NameOptions {
+    fn default() -> Self {
+        NameOptions { dns_servers: Vec::new(), fixed: HashMap::new(), max_ttl: DEFAULT_MAX_TTL }
+    }
 }
 
 impl NameOptions {

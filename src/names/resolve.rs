@@ -12,16 +12,16 @@ use super::{
     routers::{Found, GRACE, ROUTING_LIMIT, Routers, dht_key, newest},
 };
 use crate::{
-    base::{Kind, PeerId, time},
+    base::{HasKind, Kind, PeerId, time},
     dag::DagPath,
 };
 
 /// The longest chain of names.
 const MAX_DEPTH: usize = 32;
-/// The longest use of a result, whatever its TTL.
-const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
 /// How long a domain is known to have no DNSLink: the gateway asks for the host of every request.
-const DNS_FAILURE_TTL: Duration = Duration::from_secs(10);
+const NO_LINK_TTL: Duration = Duration::from_secs(10);
+/// How long an error of the DNS server is cached; the next query often succeeds.
+const DNS_ERROR_TTL: Duration = Duration::from_secs(1);
 
 /// Where a name leads.
 #[derive(Debug, Clone)]
@@ -104,9 +104,10 @@ impl Names {
     fn look_up<'a>(&'a self, name: &'a Name, held: Option<Bytes>) -> BoxFuture<'a, Entry> {
         async move {
             let (target, ttl) = match name {
-                Name::Domain(_) => match self.inner.dns.link(name).await {
+                Name::Domain(_) => match self.find_link(name).await {
                     Ok((path, ttl)) => (Ok(Target::Link(path)), ttl),
-                    Err(error) => (Err(error), DNS_FAILURE_TTL),
+                    Err(error) if error.kind() == Kind::Offline => (Err(error), DNS_ERROR_TTL),
+                    Err(error) => (Err(error), NO_LINK_TTL),
                 },
                 Name::Key(id) => match self.find_record(*id).await {
                     Ok(record) => {
@@ -116,17 +117,27 @@ impl Names {
                     Err(error) => (Err(error), Duration::ZERO),
                 },
             };
-            Entry { target, until: time::since_boot() + ttl.min(MAX_TTL), held }
+            // The failure of `--nocache` must not hide a stale link from other callers.
+            let ttl = if self.fresh && target.is_err() { Duration::ZERO } else { ttl };
+            Entry { target, until: time::since_boot() + ttl.min(self.max_ttl()), held }
         }
         .boxed()
     }
 
+    async fn find_link(&self, domain: &Name) -> Result<(ContentPath, Duration), NameError> {
+        let domains = &self.inner.domains;
+        if self.fresh { domains.fresh_link(domain).await } else { domains.link(domain).await }
+    }
+
     async fn find_record(&self, name: PeerId) -> Result<Record, NameError> {
-        let row = self.inner.table.get(name)?;
-        let published_here = row.is_some_and(|row| row.renewal.is_some() && !row.has_expired(time::unix_ms()));
+        let row = self.inner.table.get(name)?.filter(|row| !row.has_expired(time::unix_ms()));
         let found = match self.routers() {
             Some(routers) if self.fresh => routers.get(name, ROUTING_LIMIT, ROUTING_LIMIT).await,
-            Some(routers) => routers.get(name, if published_here { GRACE } else { ROUTING_LIMIT }, GRACE).await,
+            // A stored record counts as the first answer. For another's name a walk of the DHT may finish, though.
+            Some(routers) if row.as_ref().is_some_and(|row| row.renewal.is_some() || routers.dht.is_alone()) => {
+                routers.get(name, GRACE, GRACE).await
+            }
+            Some(routers) => routers.get(name, ROUTING_LIMIT, GRACE).await,
             None => Found::default(),
         };
         self.newest_known(name, found.newest)?.ok_or_else(|| {

@@ -1,13 +1,22 @@
 //! Sans-IO: settings of names.
 
-use super::{Key, Shape};
-use crate::config::names::dns_servers;
+use super::{HOUR_MS, Key, SECOND_MS, Shape, Value};
+use crate::{config::names::dns_servers, names::NameOptions};
 
-pub(super) const KEYS: &[Key] = &[Key::new(
-    "names.dns_servers",
-    "IPFS_KIT_NAMES_DNS_SERVERS",
-    Shape::List("IP or IP:PORT"),
-    "the DNS servers that are asked for DNSLinks",
-)
-.unset("those of the system")
-.check(|value| dns_servers(value).map(drop))];
+pub(super) const KEYS: &[Key] = &[
+    Key::new(
+        "names.dns_servers",
+        "IPFS_KIT_NAMES_DNS_SERVERS",
+        Shape::List("IP or IP:PORT"),
+        "the DNS servers that are asked for DNSLinks",
+    )
+    .unset("those of the system")
+    .check(|value| dns_servers(value).map(drop)),
+    Key::new(
+        "names.max_ttl",
+        "IPFS_KIT_NAMES_MAX_TTL",
+        Shape::Time { min_ms: SECOND_MS, max_ms: 24 * HOUR_MS, zero: false },
+        "the longest time for which this node and the gateway's clients cache a name, whatever its TTL",
+    )
+    .default(|| Value::Time(NameOptions::default().max_ttl)),
+];

@@ -1,0 +1,139 @@
+//! Keeps DNSLink sites up while DNS fails or is slow: their last link is served stale, as in RFC 8767, and lookups of
+//! other domains cannot take their permits.
+
+use std::{
+    collections::HashMap,
+    num::NonZeroUsize,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use lru::LruCache;
+use tokio::{
+    sync::{Semaphore, oneshot},
+    time::timeout,
+};
+
+use super::{
+    ContentPath, Name, NameError,
+    dnslink::{self, Dns, LOOKUP_TIMEOUT},
+    lock,
+};
+use crate::base::{HasKind, Kind, Tasks, time};
+
+/// Concurrent lookups for each of the three groups of domains; each has its own sockets.
+const MAX_LOOKUPS: usize = 64;
+const MAX_LINKS: NonZeroUsize = NonZeroUsize::new(1024).expect("it is not zero");
+/// How long a link is used beyond its TTL while DNS fails.
+const MAX_STALE: Duration = Duration::from_secs(24 * 3600);
+/// How long a caller waits for DNS when there is a stale link.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+const STALE_TTL: Duration = Duration::from_secs(5);
+
+/// A path and its TTL.
+type Link = (ContentPath, Duration);
+
+pub(super) struct Domains {
+    dns: Dns,
+    tasks: Tasks,
+    links: Mutex<Links>,
+    reserved_lookups: Arc<Semaphore>,
+    known_lookups: Arc<Semaphore>,
+    new_lookups: Arc<Semaphore>,
+}
+
+struct Links {
+    /// The operator's domains, which are never evicted.
+    reserved: HashMap<Name, Option<LastLink>>,
+    others: LruCache<Name, LastLink>,
+}
+
+struct LastLink {
+    path: ContentPath,
+    /// The end of its use, as time since boot.
+    until: Duration,
+}
+
+impl Domains {
+    pub fn new(dns: Dns, tasks: Tasks) -> Arc<Self> {
+        let permits = || Arc::new(Semaphore::new(MAX_LOOKUPS));
+        let links = Mutex::new(Links { reserved: HashMap::new(), others: LruCache::sparse(MAX_LINKS) });
+        Arc::new(Domains {
+            dns,
+            tasks,
+            links,
+            reserved_lookups: permits(),
+            known_lookups: permits(),
+            new_lookups: permits(),
+        })
+    }
+
+    pub fn reserve(&self, domain: Name) {
+        lock(&self.links).reserved.entry(domain).or_default();
+    }
+
+    pub fn last_link(&self, domain: &Name) -> Option<ContentPath> {
+        let Links { reserved, others } = &mut *lock(&self.links);
+        let last = reserved.get(domain).map_or_else(|| others.get(domain), Option::as_ref)?;
+        (last.until > time::since_boot()).then(|| last.path.clone())
+    }
+
+    /// The link in DNS, or else the last one, unless DNS says that there is none.
+    pub async fn link(self: &Arc<Self>, domain: &Name) -> Result<Link, NameError> {
+        let Some(stale) = self.last_link(domain) else { return self.fresh_link(domain).await };
+        match timeout(REFRESH_TIMEOUT, self.fresh_link(domain)).await {
+            Ok(Ok(link)) => Ok(link),
+            Ok(Err(error)) if error.kind() == Kind::NotFound => Err(error),
+            _ => Ok((stale, STALE_TTL)),
+        }
+    }
+
+    /// Asks DNS. The lookup outlives its caller, so that a slow server still replaces a stale link.
+    pub async fn fresh_link(self: &Arc<Self>, domain: &Name) -> Result<Link, NameError> {
+        let lookup = async {
+            let permit = self.permits(domain).acquire_owned().await;
+            let (sender, result) = oneshot::channel();
+            let domains = self.clone();
+            let domain = domain.clone();
+            self.tasks.spawn("DNSLink lookup", async move {
+                let found = domains.dns.link(&domain).await;
+                domains.remember(domain, &found);
+                drop(permit);
+                let _ = sender.send(found);
+            });
+            result.await.unwrap_or(Err(NameError::Stopped))
+        };
+        timeout(LOOKUP_TIMEOUT, lookup).await.unwrap_or_else(|_| Err(dnslink::unanswered(domain)))
+    }
+
+    fn permits(&self, domain: &Name) -> Arc<Semaphore> {
+        let links = lock(&self.links);
+        if links.reserved.contains_key(domain) {
+            self.reserved_lookups.clone()
+        } else if links.others.contains(domain) {
+            self.known_lookups.clone()
+        } else {
+            self.new_lookups.clone()
+        }
+    }
+
+    fn remember(&self, domain: Name, found: &Result<Link, NameError>) {
+        let Links { reserved, others } = &mut *lock(&self.links);
+        let last = match found {
+            Ok((path, ttl)) => Some(LastLink { path: path.clone(), until: time::since_boot() + *ttl + MAX_STALE }),
+            Err(error) if error.kind() == Kind::NotFound => None,
+            Err(error) => {
+                if matches!(reserved.get(&domain), Some(Some(_))) {
+                    tracing::warn!(%error, "DNS fails for a site of the gateway; its last link is served for a day");
+                }
+                return;
+            }
+        };
+
+        match (reserved.get_mut(&domain), last) {
+            (Some(kept), last) => *kept = last,
+            (None, Some(last)) => drop(others.put(domain, last)),
+            (None, None) => drop(others.pop(&domain)),
+        }
+    }
+}
