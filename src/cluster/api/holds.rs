@@ -84,7 +84,7 @@ impl Cluster {
         }
     }
 
-    fn ask_holds(
+    pub(super) fn ask_holds(
         &self,
         request: HoldsRequest,
         timeout: Duration,

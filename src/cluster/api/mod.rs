@@ -17,6 +17,7 @@ mod probes;
 mod recovery;
 pub mod rollout;
 mod settings;
+mod shown;
 pub mod space;
 mod tasks;
 mod tokens;

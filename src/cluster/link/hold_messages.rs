@@ -36,12 +36,24 @@ pub enum HoldsRequest {
     CopyBuckets(Cid, Vec<PeerId>),
     /// From a master to a holder: the buckets on which its copy depends.
     OwnBuckets(Cid),
+    /// To the leader: the caller's gateway has shown these links of a block.
+    Shown(Cid, Vec<Cid>),
+    /// To the leader: the blocks by which gateways have led to this one.
+    ShownAbove(Cid),
 }
 
 impl HoldsRequest {
     /// Whether its answer may take [`WAIT_MS`].
     pub(super) fn walks(&self) -> bool {
-        !matches!(self, Self::Lowered(..) | Self::Expiring(_) | Self::ArchivesTo(_) | Self::SharedBuckets)
+        !matches!(
+            self,
+            Self::Lowered(..)
+                | Self::Expiring(_)
+                | Self::ArchivesTo(_)
+                | Self::SharedBuckets
+                | Self::Shown(..)
+                | Self::ShownAbove(_)
+        )
     }
 }
 
@@ -63,6 +75,8 @@ pub enum HoldsResponse {
     /// Without the members that did not tell.
     CopyBuckets(BTreeMap<PeerId, Vec<String>>),
     OwnBuckets(Vec<String>),
+    Shown,
+    ShownAbove(Vec<Cid>),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

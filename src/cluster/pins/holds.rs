@@ -71,6 +71,13 @@ pub async fn answer(
             tracker.progress.buckets.record(from, &buckets);
             HoldsResponse::ArchivesTo
         }
+        (HoldsRequest::Shown(parent, links), Some(tracker)) => {
+            tracker.progress.shown.record(parent, links);
+            HoldsResponse::Shown
+        }
+        (HoldsRequest::ShownAbove(cid), Some(tracker)) => {
+            HoldsResponse::ShownAbove(tracker.progress.shown.ancestors(cid))
+        }
         (HoldsRequest::SharedBuckets, Some(tracker)) => HoldsResponse::SharedBuckets(tracker.progress.buckets.shared()),
         (HoldsRequest::CopyBuckets(root, holders), Some(tracker)) => {
             HoldsResponse::CopyBuckets(buckets::of_copies(tracker, root, holders).await)

@@ -27,6 +27,7 @@ pub mod replicator;
 mod roll_call;
 pub mod rollout;
 pub mod server;
+pub mod shown;
 mod sites;
 pub mod space;
 pub mod status;
