@@ -109,6 +109,8 @@ impl GatewayError {
             Self::Busy => StatusCode::TOO_MANY_REQUESTS,
             Self::Timeout { .. } => StatusCode::GATEWAY_TIMEOUT,
             Self::Name(error) if error.kind() == Kind::Timeout => StatusCode::GATEWAY_TIMEOUT,
+            // A circle of names, or too long a chain.
+            Self::Name(error) if error.kind() == Kind::Invalid => StatusCode::BAD_REQUEST,
             Self::Name(_) => StatusCode::BAD_GATEWAY,
             Self::Dag(_) => StatusCode::UNPROCESSABLE_ENTITY,
             Self::Fetch(error) => match error.kind() {
@@ -119,6 +121,12 @@ impl GatewayError {
                 _ => StatusCode::BAD_GATEWAY,
             },
         }
+    }
+}
+
+impl From<ClusterError> for GatewayError {
+    fn from(error: ClusterError) -> Self {
+        Self::Cluster(Some(Box::new(error)))
     }
 }
 

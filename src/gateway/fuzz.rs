@@ -27,7 +27,7 @@ pub fn request(data: &[u8]) {
                 let host = rest.split(['/', ':', '?', '#', '\\']).next().unwrap_or_default();
                 assert!(host.trim_end_matches('.').ends_with(".localhost"), "{location}");
             }
-            None => assert!(location.starts_with("/ip"), "{location}"),
+            None => assert!(location.starts_with('/') && !location.starts_with("//"), "{location}"),
         },
         _ => {}
     }
@@ -46,7 +46,7 @@ pub fn redirects(data: &[u8]) {
     let (path, query) = request.trim_end().split_once('?').unwrap_or((request.trim_end(), ""));
     let (Ok(rules), Ok(path)) = (redirects::parse(file), decode_segments(path)) else { return };
     let names_hosts = encoding_rs::UTF_8.decode(file).0.contains("//");
-    for target in rules.iter().filter_map(|rule| rule.target(&path)) {
+    for target in rules.iter().filter_map(|rule| rule.target(&path, request.trim_end().ends_with('/'))) {
         let location = redirects::merge_query(&target, query);
         assert!(names_hosts || location.starts_with('/') && !location.starts_with("//"), "{location}");
     }

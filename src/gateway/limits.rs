@@ -5,14 +5,14 @@
 
 use std::{
     collections::{HashMap, hash_map::Entry},
-    net::{IpAddr, Ipv6Addr},
+    net::{IpAddr, Ipv6Addr, SocketAddr},
     pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll, ready},
     time::Duration,
 };
 
-use axum::{body::Body, response::Response};
+use axum::{body::Body, http::HeaderMap, response::Response};
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use prometheus_client::metrics::gauge::Gauge;
@@ -40,6 +40,20 @@ pub fn is_nearby(client: IpAddr) -> bool {
         IpAddr::V4(ip) => ip.is_loopback() || ip.is_private() || ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_loopback() || ip.is_unique_local() || ip.is_unicast_link_local(),
     }
+}
+
+/// The address whose share a request takes. Each nearby proxy appends its client to `X-Forwarded-For`; what comes
+/// before the last public address is the visitor's own claim.
+pub fn visitor(mut client: IpAddr, headers: &HeaderMap) -> IpAddr {
+    let lists = headers.get_all("x-forwarded-for").into_iter().rev();
+    for hop in lists.flat_map(|list| list.as_bytes().rsplit(|byte| *byte == b',')) {
+        let hop = std::str::from_utf8(hop).unwrap_or_default().trim();
+        match hop.parse::<IpAddr>().or_else(|_| hop.parse().map(|address: SocketAddr| address.ip())) {
+            Ok(address) if is_nearby(client) => client = address,
+            _ => break,
+        }
+    }
+    client
 }
 
 impl Limits {

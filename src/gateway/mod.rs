@@ -17,6 +17,7 @@ mod reply;
 mod request;
 mod routing;
 mod service;
+mod sites;
 
 use std::{
     io,

@@ -1,17 +1,22 @@
 //! Sans-IO: the `_redirects` file of a site (<https://specs.ipfs.tech/http-gateways/web-redirects-file/>).
 
 use axum::http::StatusCode;
-use percent_encoding::percent_encode;
+use percent_encoding::{AsciiSet, percent_encode};
 
 use super::{
     error::{GatewayError, Result},
-    request::{UNRESERVED, decode_segments},
+    request::{SEGMENT, UNRESERVED, decode_segments},
 };
 
 /// Largest file, by the specification.
 pub const MAX_BYTES: u64 = 64 * 1024;
 /// Longest target with its placeholders replaced.
 const MAX_TARGET_BYTES: usize = 32 * 1024;
+/// Encodes a match for a query or a host, where it must not end its part of the URL.
+const OUTSIDE_PATH: &AsciiSet = &UNRESERVED.remove(b'/');
+/// Keeps all that RFC 3986 allows in a path: encoded, it would make another URL.
+const IN_PATH: &AsciiSet =
+    &SEGMENT.remove(b'/').remove(b'!').remove(b'\'').remove(b'(').remove(b')').remove(b'*').remove(b';');
 
 /// A line: `FROM TO [STATUS]`.
 #[derive(Debug)]
@@ -69,8 +74,7 @@ impl Rule {
     }
 
     /// Where the rule sends a path, if it matches.
-    pub fn target(&self, path: &[Vec<u8>]) -> Option<String> {
-        let encode = |name: &[u8]| percent_encode(name, UNRESERVED).to_string();
+    pub fn target(&self, path: &[Vec<u8>], has_trailing_slash: bool) -> Option<String> {
         let (matched, rest) = path.split_at_checked(self.from.len())?;
         let pairs = self.from.iter().zip(matched);
         if pairs.clone().any(|(pattern, name)| !pattern.starts_with(b":") && pattern != name) {
@@ -80,21 +84,31 @@ impl Rule {
         if let Some(prefix) = &self.splat_prefix {
             let first = rest.first().map_or(&[][..], Vec::as_slice).strip_prefix(prefix.as_slice())?;
             let names = [first].into_iter().chain(rest.iter().skip(1).map(Vec::as_slice));
-            values.push((&b"splat"[..], names.map(encode).collect::<Vec<_>>().join("/")));
+            let mut splat = names.collect::<Vec<_>>().join(&b'/');
+
+            let ends_path = self.to.split(['?', '#']).next().is_some_and(|path| path.ends_with(":splat"));
+            if has_trailing_slash && ends_path && !splat.is_empty() {
+                splat.push(b'/');
+            }
+            values.push((&b"splat"[..], splat));
         } else if !rest.is_empty() {
             return None;
         }
-        values.extend(pairs.filter_map(|(pattern, name)| Some((pattern.strip_prefix(b":")?, encode(name)))));
+        values.extend(pairs.filter_map(|(pattern, name)| Some((pattern.strip_prefix(b":")?, name.clone()))));
         self.substitute(&values)
     }
 
-    fn substitute(&self, values: &[(&[u8], String)]) -> Option<String> {
+    fn substitute(&self, values: &[(&[u8], Vec<u8>)]) -> Option<String> {
         let mut parts = self.to.split(':');
         let mut target = parts.next()?.to_owned();
         for part in parts {
             let known = values.iter().filter(|(name, _)| !name.is_empty() && part.as_bytes().starts_with(name));
             match known.max_by_key(|(name, _)| name.len()) {
-                Some((name, value)) => target.extend([value, part.get(name.len()..)?]),
+                Some((name, value)) => {
+                    let encoded = if ends_in_path(&target) { IN_PATH } else { OUTSIDE_PATH };
+                    target.extend(percent_encode(value, encoded));
+                    target.push_str(part.get(name.len()..)?);
+                }
                 None => target.extend([":", part]),
             }
             if target.len() > MAX_TARGET_BYTES {
@@ -107,6 +121,12 @@ impl Rule {
         }
         Some(target)
     }
+}
+
+/// Whether the start of a URL has passed its host, and not reached its query.
+fn ends_in_path(start: &str) -> bool {
+    let from_host = start.split_once("//").map_or(start, |(_, rest)| rest);
+    from_host.contains('/') && !start.contains(['?', '#'])
 }
 
 /// Adds the request's query to a target; its parameters replace those of the same name.
@@ -133,7 +153,7 @@ mod tests {
         for (rule, path, expected) in [
             ("\u{feff}/a/ /b # moved\r\n", "/a", Some("/b")),
             ("/a /b", "/a/c", None),
-            ("/:id/:id2 https://example.org:8/:id2/:id.html", "/:id2/y", Some("https://example.org:8/y/%3Aid2.html")),
+            ("/:id/:id2 https://example.org:8/:id2/:id.html", "/:id2/y", Some("https://example.org:8/y/:id2.html")),
             ("/s/:word /find?q=:word", "/s/a&b%0d%0a", Some("/find?q=a%26b%0D%0A")),
             ("/old/* /new/:splat", "/old/a/b", Some("/new/a/b")),
             ("/old/* /new/:splat", "/old", Some("/new/")),
@@ -141,7 +161,8 @@ mod tests {
             ("/old* /:splat", "/old/other.example", Some("/other.example")),
             ("/ä%20b /c", "/%C3%A4%20b", Some("/c")),
         ] {
-            let target = parse(rule.as_bytes()).unwrap()[0].target(&decode_segments(path).unwrap());
+            let target =
+                parse(rule.as_bytes()).unwrap()[0].target(&decode_segments(path).unwrap(), path.ends_with('/'));
             assert_eq!(target.as_deref(), expected, "{rule} {path}");
         }
         assert_eq!(merge_query("/a?x=1&y=2#f", "y=3&z"), "/a?x=1&y=3&z#f");

@@ -16,11 +16,12 @@ use prometheus_client::metrics::{counter::Counter, family::Family};
 
 use super::{
     error::{GatewayError, Result},
-    limits::{Limits, is_nearby},
+    limits::{Limits, is_nearby, visitor},
     pinned::Pinned,
     reply,
     request::{Route, Url, header_text, route},
     routing::{self, RoutingApi},
+    sites::Sites,
 };
 use crate::{
     base::{Cid, HasKind, Kind},
@@ -50,6 +51,7 @@ pub struct Gateway {
     pub stored: Content,
     pub names: Names,
     pub pinned: Pinned,
+    sites: Sites,
     limits: Arc<Limits>,
     routing: Option<RoutingApi>,
     responses: Family<[(&'static str, u16); 1], Counter>,
@@ -70,7 +72,8 @@ impl Gateway {
             registry.register("requests", "Requests that count for gateway.max_requests", limits.in_use.clone());
         }
         let (stored, routing) = (content.offline(), RoutingApi::new(&node).filter(|_| options.routing));
-        Gateway { stored, node, options, content, names, pinned: Pinned::new(), limits, routing, responses }
+        let sites = Sites::new(names.clone(), &options.hosts);
+        Gateway { stored, node, options, content, names, pinned: Pinned::new(), sites, limits, routing, responses }
     }
 
     pub async fn handle(self: Arc<Self>, request: Request, connection: Connection) -> Response {
@@ -91,7 +94,7 @@ impl Gateway {
             path: request.uri.path(),
             query: request.uri.query().unwrap_or_default(),
         };
-        let outcome = self.limits.run(client, pin!(self.respond(&request, url, body))).await;
+        let outcome = self.limits.run(visitor(client, &request.headers), pin!(self.respond(&request, url, body))).await;
         let mut response = outcome.unwrap_or_else(|error| reply::failure(&request, url, &error));
         if request.method == Method::HEAD {
             response = response.map(|_| reply::no_body());
@@ -105,6 +108,7 @@ impl Gateway {
         }
         let vary = if forwarded_host.is_some() { "Accept, X-Forwarded-Host" } else { "Accept" };
         headers.insert(header::VARY, HeaderValue::from_static(vary));
+        reply::fit_for_proxies(headers);
         self.responses.get_or_create(&[("status", response.status().as_u16())]).inc();
         response
     }
@@ -132,14 +136,22 @@ impl Gateway {
     }
 
     async fn route_unlisted(&self, domain: &Name, url: Url<'_>) -> Result<Route> {
+        let is_gateway_path = url.path.starts_with("/ipfs/") || url.path.starts_with("/ipns/") || self.is_routing(url);
+        if is_gateway_path && !self.sites.is_site(domain).await {
+            return url.route_as(HostKind::Path);
+        }
+
         let error = match self.look_up(domain, || self.names.resolve(domain)).await {
             Ok(_) => return url.route_as(HostKind::DnsLink),
             Err(GatewayError::Name(why)) => match &*why {
                 // It is a site whose DNSLink leads nowhere now. Other content must not get its origin.
-                NameError::Unresolved { name, .. } if **name != *domain => return Err(GatewayError::Name(why)),
+                NameError::Unresolved { name, .. } if **name != *domain || why.kind() == Kind::Invalid => {
+                    return Err(GatewayError::Name(why));
+                }
                 _ if why.kind() == Kind::NotFound => GatewayError::NoSite(why),
                 _ => GatewayError::Name(why),
             },
+            Err(error) if self.names.has_link(domain) => return Err(error),
             Err(error) => error,
         };
         match url.route_as(HostKind::Path)? {

@@ -7,34 +7,45 @@ use crate::{
 
 /// Deepest rule that is looked for; the work for an entry grows with its square.
 const MAX_RULE_NAMES: usize = 32;
+/// Most blocks above an entry whose rules are looked for. Shards add blocks without names.
+const MAX_RULE_BLOCKS: usize = 4 * MAX_RULE_NAMES;
 
-/// The path to the current entry of a depth-first walk, from each name and folder above it.
+/// The path to the current entry of a depth-first walk, from each name and block above it.
 pub struct Ancestry {
     names: Vec<Vec<u8>>,
     /// Each with the index of the first name below it.
     roots: Vec<(Root, usize)>,
-    /// The number of names that lead to the start of the walk.
+    /// The number of roots up to the start of the walk.
     start: usize,
 }
 
 impl Ancestry {
-    /// For a walk that starts at the end of `names`.
+    /// For a walk that starts at the end of `names`, at the last of `roots`.
     pub fn new(names: Vec<Vec<u8>>, roots: Vec<(Root, usize)>) -> Self {
-        Ancestry { start: names.len(), names, roots }
+        Ancestry { start: roots.len(), names, roots }
     }
 
-    /// Moves to an entry of the folder `level` levels below the start. Errors if a rule denies it.
-    pub(super) fn enter(&mut self, gateway: &Gateway, level: usize, name: Vec<u8>, cid: Cid) -> Result<()> {
-        self.names.truncate(self.start + level);
-        self.roots.retain(|(_, first)| *first <= self.names.len());
-        self.names.push(name);
-        for (root, first) in self.roots.iter().filter(|(_, first)| self.names.len() - first <= MAX_RULE_NAMES) {
+    /// Follows a link, whose name may be empty, of the block `depth` links below the start. Errors if a rule denies it.
+    pub(super) fn enter(&mut self, gateway: &Gateway, depth: usize, name: Vec<u8>, cid: Cid) -> Result<()> {
+        self.roots.truncate(self.start + depth);
+        self.names.truncate(self.roots.last().map_or(0, |(_, first)| *first));
+
+        if !name.is_empty() {
+            self.names.push(name);
+            self.check(gateway)?;
+        }
+        self.roots.push((Root::Cid(cid), self.names.len()));
+        Ok(())
+    }
+
+    fn check(&self, gateway: &Gateway) -> Result<()> {
+        let near = self.roots.iter().rev().filter(|(_, first)| self.names.len() - first <= MAX_RULE_NAMES);
+        for (root, first) in near.take(MAX_RULE_BLOCKS) {
             match root {
                 Root::Cid(folder) => gateway.check_path(folder, &self.names[*first..])?,
                 Root::Name(name) => gateway.check_name(name, &self.names[*first..])?,
             }
         }
-        self.roots.push((Root::Cid(cid), self.names.len()));
         Ok(())
     }
 }

@@ -12,12 +12,21 @@ use super::{
 use crate::{
     base::{Cid, Codec, Hash},
     content::CidSet,
-    dag::{self, car, hamt::slot_digits, pb::PbNode, unixfs::UnixFs},
+    dag::{
+        self, car,
+        codec::{self, Ipld},
+        hamt::slot_digits,
+        pb::PbNode,
+        unixfs::UnixFs,
+    },
     gateway::{
         error::Result,
         request::{CarOptions, Scope},
     },
 };
+
+/// Longest path inside an IPLD node that is kept for a link.
+const MAX_KEY_PATH_BYTES: usize = 256;
 
 /// The walk from the end of the path on.
 enum Walk {
@@ -29,9 +38,8 @@ enum Walk {
 
 #[derive(Default)]
 struct Place {
-    /// The links above it, and how many of those have names.
+    /// The links above it.
     depth: usize,
-    level: usize,
     name: Vec<u8>,
 }
 
@@ -104,18 +112,17 @@ impl CarWalk {
                 }
             }
             Walk::Links(stack, ancestry) => {
-                while let Some((cid, Place { depth, mut level, name })) = stack.pop(reader).await {
+                while let Some((cid, Place { depth, name })) = stack.pop(reader).await {
                     if self.sent.as_ref().is_some_and(|sent| sent.contains(&cid)) {
                         continue;
                     }
                     check_limit("levels of a DAG", depth, MAX_DEPTH)?;
-                    if !name.is_empty() {
-                        ancestry.enter(&reader.gateway, level, name, cid)?;
-                        level += 1;
+                    if let Some(above) = depth.checked_sub(1) {
+                        ancestry.enter(&reader.gateway, above, name, cid)?;
                     }
                     let block = reader.get(&cid).await?;
-                    let link = |(cid, name)| Link { cid, weight: None, place: Place { depth: depth + 1, level, name } };
-                    stack.push(named_links(&cid, &block)?.into_iter().map(link))?;
+                    let link = |(cid, name)| Link { cid, weight: None, place: Place { depth: depth + 1, name } };
+                    stack.push(named_links(reader, &cid, &block)?.into_iter().map(link))?;
                     return Ok(Some((cid, block)));
                 }
             }
@@ -124,14 +131,49 @@ impl CarWalk {
     }
 }
 
-/// The links of a block, with the names of those that are entries of a directory.
-fn named_links(cid: &Cid, block: &Bytes) -> Result<Vec<(Cid, Vec<u8>)>> {
-    if Codec::from(cid.codec()) != Codec::DagPb {
+/// The links of a block, with the names by which a path follows them.
+fn named_links(reader: &Reader, cid: &Cid, block: &Bytes) -> Result<Vec<(Cid, Vec<u8>)>> {
+    let codec = Codec::from(cid.codec());
+
+    // Only deny lists need the keys. No path leads through a node that does not decode.
+    if matches!(codec, Codec::DagCbor | Codec::DagJson)
+        && !reader.gateway.node.deny_list().is_empty()
+        && let Ok(node) = codec::decode(codec, block)
+    {
+        let mut links = Vec::new();
+        collect_links(&node, &[], &mut links);
+        return Ok(links);
+    }
+    if codec != Codec::DagPb {
         return Ok(dag::links(cid, block)?.into_iter().map(|cid| (cid, Vec::new())).collect());
     }
+
     let PbNode { links, data } = PbNode::decode_shared(block)?;
     let fanout = data.and_then(|data| UnixFs::decode(&data).ok()?.fanout).filter(|fanout| *fanout > 0);
     let digits = fanout.map_or(0, |fanout| slot_digits(fanout as usize));
     let name = |name: &[u8]| name.iter().skip(digits).take(MAX_NAME_BYTES).copied().collect();
     Ok(links.iter().map(|link| (link.cid, name(&link.name))).collect())
+}
+
+/// Adds the links in the value at `path`, each with its keys and indexes as `a/0/b/`. The decoders limit the depth.
+fn collect_links(value: &Ipld, path: &[u8], links: &mut Vec<(Cid, Vec<u8>)>) {
+    let below = |key: &str| -> Vec<u8> {
+        path.iter().chain(key.as_bytes()).chain(b"/").take(MAX_KEY_PATH_BYTES).copied().collect()
+    };
+    match value {
+        Ipld::Link(cid) => links.push((**cid, path.to_vec())),
+        Ipld::Map(entries) => {
+            for (key, value) in entries {
+                collect_links(value, &below(key), links);
+            }
+        }
+        Ipld::List(items) => {
+            for (index, item) in items.iter().enumerate() {
+                if matches!(item, Ipld::Link(_) | Ipld::Map(_) | Ipld::List(_)) {
+                    collect_links(item, &below(&index.to_string()), links);
+                }
+            }
+        }
+        _ => {}
+    }
 }

@@ -53,15 +53,28 @@ pub struct Reader {
     pub blocks: BlockReader,
     /// The cluster's pin that covers the request, if the client may ask for the links of these blocks next.
     pub pin: Option<Arc<Cid>>,
+    /// Whether it may ask another gateway of the cluster for them.
+    pub reports_links: bool,
 }
 
 impl Reader {
     /// A block for the response, unless a deny list has it.
     pub async fn get(&self, cid: &Cid) -> Result<Bytes> {
         self.gateway.node.deny_list().check_block(cid)?;
-        let block = self.blocks.get(cid).await?;
+        let block = self.pass(cid).await?;
         if let Some(pin) = &self.pin {
             self.gateway.pinned.cover(pin, crate::dag::links(cid, &block).unwrap_or_default());
+        }
+        Ok(block)
+    }
+
+    /// A block on a path, which the deny lists have seen as a whole.
+    pub async fn pass(&self, cid: &Cid) -> Result<Bytes> {
+        let block = self.blocks.get(cid).await?;
+        if self.reports_links
+            && let Ok(online) = self.gateway.node.online()
+        {
+            Box::pin(self.gateway.pinned.report(&online.cluster, *cid, &block)).await;
         }
         Ok(block)
     }

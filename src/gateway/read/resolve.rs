@@ -108,11 +108,6 @@ impl Reader {
         }
     }
 
-    /// A block on a path, which the deny lists have seen as a whole.
-    async fn pass(&self, cid: &Cid) -> Result<Bytes> {
-        Ok(self.blocks.get(cid).await?)
-    }
-
     /// The target of a name in a DAG-PB node or its shards.
     async fn find(&self, mut cid: Cid, name: &[u8], proof: &mut Vec<Cid>) -> Result<Option<Cid>> {
         // Ends, as a name's hash has bits for a limited number of levels.

@@ -76,7 +76,7 @@ async fn next_item(walk: Option<TarWalk>) -> Result<Option<(Pieces, Option<TarWa
 
 impl TarWalk {
     async fn next_entry(&mut self) -> Result<Option<(Cid, Path)>> {
-        while let Some(directory) = self.open.last_mut() {
+        while let Some((directory, above)) = self.open.split_last_mut() {
             let entry = match &mut directory.entries {
                 Entries::Plain(links) => links.next().map(|link| (link.cid, link.name)),
                 Entries::Sharded(walk) => match walk.next(&self.reader).await? {
@@ -87,7 +87,7 @@ impl TarWalk {
             };
             if let Some((cid, name)) = entry {
                 let (kept, name) = locate(directory.path.len(), &name)?;
-                self.ancestry.enter(&self.reader.gateway, directory.path.len(), name.to_vec(), cid)?;
+                self.ancestry.enter(&self.reader.gateway, above.len(), name.to_vec(), cid)?;
                 self.has_relative_names |= kept < directory.path.len();
                 return Ok(Some((cid, [&directory.path[..kept], &[name.to_vec()]].concat())));
             }

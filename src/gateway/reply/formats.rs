@@ -12,6 +12,7 @@ use super::{
     Found, Reply, accepts_html,
     file::Source,
     headers::{Freshness, Head, disposition},
+    is_only_if_cached,
 };
 use crate::{
     base::{Codec, time},
@@ -62,7 +63,11 @@ impl Reply<'_> {
     /// A node that is no UnixFS: its block, or a page for browsers. Codecs are not converted (IPIP-524).
     pub(super) async fn ipld_node(&self, Found { trail, block, .. }: Found) -> Result<Response> {
         let codec = Codec::from(trail.cid.codec());
-        self.show_links(self.pin.iter().flat_map(|_| dag::links(&trail.cid, &block).unwrap_or_default()));
+        if self.pin.is_some() {
+            self.page_reader(&trail).await?.pass(&trail.cid).await?;
+            self.show_links(dag::links(&trail.cid, &block).unwrap_or_default());
+        }
+
         let format = match (codec, self.wanted.format) {
             (Codec::Json, None) | (Codec::Json | Codec::DagJson, Some(Format::Json)) => Format::Json,
             (_, None) if accepts_html(self.request) && !self.wanted.download => {
@@ -119,9 +124,10 @@ pub(super) async fn ipns_record(
         return Err(GatewayError::BadRequest("only /ipns/KEY, without a path, has an IPNS record".into()));
     };
     gateway.check_name(name, &[])?;
-    let record = gateway.look_up(name, || gateway.names.get(*key)).await?;
+    let names = if is_only_if_cached(request) { &gateway.names.local() } else { &gateway.names };
+    let record = gateway.look_up(name, || names.get(*key)).await?;
     let valid_ms = u64::try_from(record.expires().as_millisecond()).unwrap_or(0).saturating_sub(time::unix_ms());
-    let freshness = Freshness::For(record.ttl().min(Duration::from_millis(valid_ms)));
+    let freshness = Freshness::For(record.ttl().min(names.max_ttl()).min(Duration::from_millis(valid_ms)));
     let mut head = Head::cached(&fingerprint(record.bytes()), freshness);
     if head.is_cached_by(&request.headers) {
         return Ok(head.not_modified());

@@ -17,6 +17,9 @@ pub const IPFS_URI: HeaderName = HeaderName::from_static("ipfs-uri");
 pub const X_IPFS_PATH: HeaderName = HeaderName::from_static("x-ipfs-path");
 pub const X_IPFS_ROOTS: HeaderName = HeaderName::from_static("x-ipfs-roots");
 
+/// nginx takes a head of 4 KiB by default; the rest is for the status line and the headers of the server.
+const MAX_HEADER_BYTES: usize = 3900;
+
 /// How long a response may be cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
@@ -122,6 +125,17 @@ impl Head {
         let mut response = Response::new(body);
         (*response.status_mut(), *response.headers_mut()) = (self.status, self.headers);
         response
+    }
+}
+
+/// Leaves out headers that only describe the path, until a reverse proxy takes the others.
+pub fn fit_for_proxies(headers: &mut HeaderMap) {
+    for optional in [IPFS_URI, header::CONTENT_LOCATION, X_IPFS_ROOTS, X_IPFS_PATH] {
+        let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len()).sum();
+        if bytes <= MAX_HEADER_BYTES {
+            return;
+        }
+        headers.remove(optional);
     }
 }
 

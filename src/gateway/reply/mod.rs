@@ -7,7 +7,10 @@ mod listing;
 mod media_type;
 mod site;
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use axum::{
     body::Body,
@@ -17,6 +20,7 @@ use axum::{
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 
+pub(super) use self::headers::fit_for_proxies;
 use self::headers::{Freshness, Head};
 #[cfg(any(fuzzing, test))]
 pub(super) use self::{headers::disposition, media_type::sniff};
@@ -28,8 +32,9 @@ use super::{
     service::{Gateway, METHODS},
 };
 use crate::{
-    base::{Cid, Hash},
+    base::{Cid, Hash, time},
     config::gateway::Serve,
+    content::Content,
     dag::{DagPath, unixfs::Attributes},
     names::Name,
 };
@@ -85,13 +90,27 @@ pub async fn content(
             (resolved.path, resolved.via, resolved.ttl.map_or(Freshness::Unknown, Freshness::For))
         }
     };
-    let pin = covering_pin(gateway, base.root).await?;
+
+    let content = if only_if_cached { &gateway.stored } else { &gateway.content };
+    let pin = check_served(gateway, content, base.root).await?;
     let reader = Reader {
         gateway: gateway.clone(),
-        blocks: if only_if_cached { &gateway.stored } else { &gateway.content }.block_reader(base.root),
+        blocks: content.block_reader(base.root),
         pin: pin.clone().filter(|_| wanted.format.is_some()),
+        reports_links: pin.is_some() && wanted.is_part_of_dag(),
     };
-    Reply { request, url, path, mount, wanted, base, via, freshness, reader, pin }.respond().await
+
+    let mut response = Reply { request, url, path, mount, wanted, base, via, freshness, reader, pin }.respond().await?;
+    if freshness != Freshness::Immutable && response.status().is_success() {
+        set_modified_now(&mut response);
+    }
+    Ok(response)
+}
+
+/// Dates content under a name by its resolution. The date validates no request: a name may move twice in a second.
+fn set_modified_now(response: &mut Response) {
+    let now = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(time::unix_ms()));
+    response.headers_mut().insert(header::LAST_MODIFIED, now.parse().expect("a date is ASCII"));
 }
 
 /// Whether the URL has a slash after `/ipfs/CID`, which limits the scope of a service worker to that root.
@@ -99,14 +118,20 @@ fn is_below_root(url: Url<'_>) -> bool {
     url.path.trim_start_matches('/').matches('/').count() > 1
 }
 
-async fn covering_pin(gateway: &Gateway, root: Cid) -> Result<Option<Arc<Cid>>> {
-    // Clients test a gateway with the empty identity block, `bafkqaaa`.
-    let is_probe = root.hash().code() == Hash::Identity.code() && root.hash().size() == 0;
-    if gateway.options.serve != Serve::Cluster || is_probe {
-        return Ok(None);
+/// Errors if `gateway.serve` excludes the root. Returns the pin that covers it, if only the cluster's pins are served.
+async fn check_served(gateway: &Gateway, content: &Content, root: Cid) -> Result<Option<Arc<Cid>>> {
+    let is_inline = root.hash().code() == Hash::Identity.code();
+    match gateway.options.serve {
+        // Clients test a gateway with the empty identity block, `bafkqaaa`.
+        _ if is_inline && root.hash().size() == 0 => Ok(None),
+        // Its content comes from the visitor, and not from the store.
+        Serve::Local if is_inline && content.pinned(&root)?.is_none() => Err(GatewayError::NotStored(Box::new(root))),
+        Serve::All | Serve::Local => Ok(None),
+        Serve::Cluster => {
+            let online = gateway.node.online().map_err(|_| GatewayError::Cluster(None))?;
+            gateway.pinned.pin_of(&online.cluster, content, root).await.map(Some)
+        }
     }
-    let online = gateway.node.online().map_err(|_| GatewayError::Cluster(None))?;
-    gateway.pinned.pin_of(&online.cluster, root).await.map(Some)
 }
 
 impl Reply<'_> {
@@ -127,6 +152,7 @@ impl Reply<'_> {
             (_, None) | (NodeKind::File { .. }, Some(Format::Json | Format::Cbor)) => {}
             // Many HTTP libraries accept JSON by default.
             (_, Some(Format::Json)) if self.wanted.is_negotiated => {}
+            _ if self.wanted.is_negotiated && self.wanted.accepts_page => {}
             (_, Some(format)) => return Err(GatewayError::NotAcceptable { found: "UnixFS", wanted: format.name() }),
         }
         if found.kind.is_directory() {
@@ -169,6 +195,17 @@ impl Reply<'_> {
 
     fn links(&self) -> Links<'_> {
         Links { path: self.path, mount: self.mount, host: self.url.host }
+    }
+
+    /// The reader for a page with links by CID. The cluster's other gateways learn of them, and of the path to them.
+    async fn page_reader(&self, trail: &Trail) -> Result<Reader> {
+        let reader = Reader { reports_links: self.pin.is_some(), ..self.reader.clone() };
+        if reader.reports_links {
+            for cid in &trail.proof {
+                reader.pass(cid).await?;
+            }
+        }
+        Ok(reader)
     }
 
     /// Lets a client follow the links of a page by CID.

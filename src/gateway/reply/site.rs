@@ -20,8 +20,9 @@ const REDIRECTS: &[u8] = b"_redirects";
 
 impl Reply<'_> {
     pub(super) async fn directory(&self, directory: Found) -> Result<Response> {
-        // Relative links need the slash.
-        if !self.path.has_trailing_slash {
+        // Relative links need the slash. `go get` reads the page at the path of its module.
+        let is_go_get = self.url.query.split('&').any(|pair| pair == "go-get=1");
+        if !self.path.has_trailing_slash && !is_go_get {
             return Ok(self.redirect(StatusCode::MOVED_PERMANENTLY, &self.url.with_query(self.links().folder())));
         }
         match self.file_in(&self.path.segments, INDEX).await? {
@@ -40,8 +41,9 @@ impl Reply<'_> {
         while let Some(piece) = pieces.try_next().await? {
             text.extend_from_slice(&piece);
         }
-        let matched =
-            redirects::parse(&text)?.iter().find_map(|rule| Some((rule.status, rule.target(&self.path.segments)?)));
+        let matched = redirects::parse(&text)?
+            .iter()
+            .find_map(|rule| Some((rule.status, rule.target(&self.path.segments, self.path.has_trailing_slash)?)));
         match matched {
             Some((status, target)) if status.is_redirection() => {
                 Ok(Some(self.redirect(status, &redirects::merge_query(&target, self.url.query))))

@@ -98,6 +98,8 @@ pub struct Wanted {
     pub format: Option<Format>,
     /// Whether the format comes from `Accept`.
     pub is_negotiated: bool,
+    /// Whether `Accept` also allows a web page.
+    pub accepts_page: bool,
     pub car: CarOptions,
     pub filename: Option<String>,
     pub download: bool,
@@ -112,7 +114,8 @@ impl Wanted {
         pairs.retain(|(_, value)| !value.is_empty());
         let parameter = |name: &str| pairs.iter().find(|(key, _)| key == name).map(|(_, value)| &**value);
         let named = Format::ALL.into_iter().find(|format| parameter("format") == Some(format.name()));
-        let accepted = preferred(accept, named);
+        let html = weight_of(accept, "text/html");
+        let accepted = preferred(accept, named).filter(|(_, item)| named.is_some() || weight(item) >= html);
         let format = named.or(accepted.map(|(format, _)| format));
         let car = match format {
             Some(Format::Car) => car_options(parameter, accepted.map_or("", |(_, item)| item))?,
@@ -122,11 +125,17 @@ impl Wanted {
         Ok(Wanted {
             format,
             is_negotiated: named != format,
+            accepts_page: html > 0.0 || weight_of(accept, "*/*") > 0.0,
             car,
             filename: parameter("filename").map(decode_filename),
             download: parameter("download") == Some("true"),
             after: after.map(|name| percent_decode_str(name).collect()),
         })
+    }
+
+    /// Whether the response has blocks without all that they link to.
+    pub fn is_part_of_dag(&self) -> bool {
+        self.format == Some(Format::Raw) || self.car.scope != Scope::All
     }
 }
 
@@ -140,15 +149,27 @@ fn decode_filename(name: &str) -> String {
 fn preferred(accept: &str, only: Option<Format>) -> Option<(Format, &str)> {
     let (mut best, mut best_weight) = (None, 0.0);
     for item in accept.split(',') {
-        let media_type = item.split(';').next().unwrap_or_default().trim();
-        let format = Format::ALL.into_iter().find(|format| format.media_type().eq_ignore_ascii_case(media_type));
+        let format = Format::ALL.into_iter().find(|format| has_type(item, format.media_type()));
         let Some(format) = format.filter(|format| only.is_none_or(|only| only == *format)) else { continue };
-        let weight = item_parameter(item, "q").and_then(|weight| weight.parse::<f32>().ok()).unwrap_or(1.0);
+        let weight = weight(item);
         if weight > best_weight {
             (best, best_weight) = (Some((format, item)), weight);
         }
     }
     best
+}
+
+fn has_type(item: &str, media_type: &str) -> bool {
+    item.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case(media_type)
+}
+
+fn weight(item: &str) -> f32 {
+    item_parameter(item, "q").and_then(|weight| weight.parse().ok()).unwrap_or(1.0)
+}
+
+/// 0 for a type that `Accept` does not list.
+fn weight_of(accept: &str, media_type: &str) -> f32 {
+    accept.split(',').find(|item| has_type(item, media_type)).map_or(0.0, weight)
 }
 
 fn item_parameter<'a>(item: &'a str, name: &str) -> Option<&'a str> {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use axum::http::StatusCode;
 use multibase::Base;
 
-use super::{ContentPath, Root};
+use super::{ContentPath, Root, path::without_dots};
 use crate::{
     base::{Cid, PeerId, cid},
     config::gateway::{HostKind, Hosts},
@@ -52,6 +52,10 @@ pub enum Route {
 /// Routes a request by its host.
 pub fn route(hosts: &Hosts, url: Url<'_>) -> Result<Route> {
     let (name, port) = url.name_and_port()?;
+    if let Some(path) = without_dots(url.path) {
+        return Ok(Route::Redirect(StatusCode::TEMPORARY_REDIRECT, url.with_query(path)));
+    }
+
     let listed = hosts.known.iter().map(|(known, kind)| (known.as_str(), *kind));
     let known = listed.chain([("localhost", HostKind::Subdomain)]);
     if let Some((_, kind)) = known.clone().find(|(known, _)| *known == name) {
@@ -87,6 +91,14 @@ impl Url<'_> {
         if below.is_empty() {
             return self.route_uri();
         }
+        // Programs append a whole content path to a gateway's `/ipfs/`.
+        if let ("ipfs", Some((meant @ ("ipfs" | "ipns"), below))) =
+            (namespace, below.trim_start_matches('/').split_once('/'))
+        {
+            let path = content_path(meant, below)?;
+            return Ok(Route::Redirect(StatusCode::MOVED_PERMANENTLY, self.with_query(path.prefix() + &path.rest())));
+        }
+
         let path = content_path(namespace, below)?;
         Ok(match &path.root {
             _ if kind == HostKind::Subdomain => self.redirect_to_subdomain(&path, self.host)?,

@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, header::AsHeaderName};
 pub(super) use self::{
     format::{CarOptions, Format, Scope, Wanted},
     host::{Mount, Route, Url, route},
-    path::{ContentPath, Root, UNRESERVED, decode_segments, encode_segments},
+    path::{ContentPath, Root, SEGMENT, UNRESERVED, decode_segments, encode_segments},
 };
 
 /// The first header of a name, if it is ASCII.

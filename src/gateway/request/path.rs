@@ -15,7 +15,7 @@ use crate::{
 /// Encodes all but the unreserved characters of RFC 3986.
 pub const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The same for a path segment, with the exceptions that other gateways make.
-const SEGMENT: &AsciiSet =
+pub const SEGMENT: &AsciiSet =
     &UNRESERVED.remove(b'$').remove(b'&').remove(b'+').remove(b',').remove(b':').remove(b'=').remove(b'@');
 /// Longest CID or name. Some bases take quadratic time to decode.
 const MAX_ROOT_BYTES: usize = 512;
@@ -91,6 +91,24 @@ pub fn decode_segments(path: &str) -> Result<Vec<Vec<u8>>> {
     }
     names.clone().try_for_each(check_entry).map_err(|error| bad_path(path, error.to_string()))?;
     Ok(names.map(<[u8]>::to_vec).collect())
+}
+
+/// The path without its `.` and `..` (RFC 3986), if it has any. It never begins with `//`, which would name a host.
+pub fn without_dots(path: &str) -> Option<String> {
+    path.split('/').find(|name| matches!(*name, "." | ".."))?;
+
+    let mut names = Vec::new();
+    for name in path.split('/') {
+        match name {
+            "" | "." => {}
+            ".." => names.truncate(names.len().saturating_sub(1)),
+            name => names.push(name),
+        }
+    }
+    if matches!(path.rsplit('/').next(), Some("" | "." | "..")) {
+        names.push("");
+    }
+    Some(format!("/{}", names.join("/")))
 }
 
 /// `/name/name`, percent-encoded.

@@ -39,7 +39,7 @@ impl RoutingApi {
         let name = self.allowed_name(name)?;
         require_accept(request, IPNS_RECORD)?;
         match timeout(LOOKUP_TIMEOUT, self.node.names().without_routers().get(name)).await {
-            Ok(Ok(record)) => Ok(record_reply(&record)),
+            Ok(Ok(record)) => Ok(record_reply(&record, self.node.names().max_ttl())),
             Ok(Err(error)) if matches!(error.kind(), Kind::Busy | Kind::Corrupt | Kind::Bug) => Err(refusal(&error)),
             // Clients tell it from a record by its type (IPIP-513).
             _ => Ok((cache_headers(MISS_TTL, MISS_TTL), "no record was found").into_response()),
@@ -59,9 +59,9 @@ impl RoutingApi {
     }
 }
 
-fn record_reply(record: &Record) -> Response {
+fn record_reply(record: &Record, max_ttl: Duration) -> Response {
     let valid = record.remaining(time::unix_ms()).min(MAX_VALIDITY);
-    let fresh = if record.ttl().is_zero() { DEFAULT_TTL } else { record.ttl() }.min(valid);
+    let fresh = if record.ttl().is_zero() { DEFAULT_TTL } else { record.ttl() }.min(valid).min(max_ttl);
     let etag = format!("\"{}\"", HEXLOWER.encode(&Sha256::digest(record.bytes())[..16]));
     let headers =
         [(header::CONTENT_TYPE, IPNS_RECORD.into()), (header::ETAG, etag), (header::EXPIRES, http_date(valid))];
