@@ -231,12 +231,19 @@ impl Daemon {
     }
 
     /// Stops the daemon with SIGTERM and expects exit code 0.
-    pub fn stop(mut self) -> PathBuf {
+    pub fn stop(self) -> PathBuf {
+        let repo = self.repo.clone();
+        self.stop_for_log();
+        repo
+    }
+
+    /// As [`Daemon::stop`]; returns what the daemon has logged.
+    pub fn stop_for_log(mut self) -> String {
         self.signal(rustix::process::Signal::TERM);
         let status = self.child.wait().expect("the child can be waited for");
         let stderr = self.stderr.take().and_then(|s| s.join().ok()).unwrap_or_default();
         assert!(status.success(), "SIGTERM must end a daemon cleanly: {status}\n{stderr}");
-        self.repo.clone()
+        stderr
     }
 }
 

@@ -118,3 +118,32 @@ fn an_endless_response_holds_its_slot_until_its_time_is_up() {
     assert!(!Answer::read(endless).is_complete);
     crate::common::eventually("the slot is free", || (gateway.ipfs(&leaf, "?format=car").status == 200).then_some(()));
 }
+
+#[test]
+fn a_denied_path_cuts_off_an_archive_however_its_root_is_linked() {
+    let gateway = Gateway::start("");
+    let [site, other] = ["secret 1", "secret 2"].map(|text| gateway.add(&[("drafts/a", text)], &[]));
+    let wrap = |key: &str, cid: &str| {
+        let node = serde_json::json!({key: [{"/": cid}], "z": {"/": other}});
+        gateway.run(&["dag", "put", &gateway.file(node.to_string())])
+    };
+    let around_site = wrap("a", &site);
+    let with_own_rule = wrap("b", &other);
+    let allowed = wrap("long", &gateway.add(&[("a", "fine")], &[]));
+    let mut dag = Dag::default();
+    let unnamed = dag.folder(&[("", &site)]);
+    let relative = dag.folder(&[("../moved", &site)]);
+    let moved = dag.folder(&[("in", &relative)]);
+    dag.store(&gateway);
+
+    let lists = gateway.daemon.repo.join("denylists");
+    fs::create_dir_all(&lists).unwrap();
+    fs::write(lists.join("own.deny"), format!("/ipfs/{with_own_rule}/b/0/drafts/a\n/ipfs/{site}/drafts*\n")).unwrap();
+    crate::common::eventually("the list is read", || (gateway.ipfs(&site, "/drafts").status == 410).then_some(()));
+
+    for (root, format) in [(&around_site, "car"), (&with_own_rule, "car"), (&unnamed, "car"), (&moved, "tar")] {
+        let answer = gateway.ipfs(root, &format!("?format={format}"));
+        assert!(!answer.is_complete && !String::from_utf8_lossy(&answer.body).contains("secret"), "{root}");
+    }
+    assert!(gateway.ipfs(&allowed, "?format=car").body == gateway.daemon.ok(&["dag", "export", &allowed]));
+}

@@ -1,8 +1,12 @@
 //! The gateway of a real daemon, over raw HTTP.
 
 mod archives;
+mod cluster;
+mod dnslink;
 mod files;
 mod operation;
+mod requests;
+mod upstreams;
 
 use std::{
     fs,
@@ -14,6 +18,9 @@ use crate::common::{Daemon, Start, WAIT_LIMIT};
 
 /// A block that no node has.
 const MISSING: &str = "bafkreicysg23kiwv34eg2d7qweipxwosdo2py4ldv42nbauguluen5v6am";
+/// The files `one` and `two`, within their CIDs.
+const ONE: &str = "/ipfs/bafkqaa3pnzsq";
+const TWO: &str = "/ipfs/bafkqaa3uo5xq";
 
 struct Gateway {
     daemon: Daemon,
@@ -32,14 +39,29 @@ struct Answer {
 impl Gateway {
     /// `settings` are those under `gateway`, in YAML's flow style.
     fn start(settings: &str) -> Gateway {
+        Gateway::start_with(settings, Start::default())
+    }
+
+    fn start_with(settings: &str, start: Start) -> Gateway {
         let folder = tempfile::tempdir().unwrap();
         let config = folder.path().join("config.yaml");
         let text = format!("discovery: {{mdns: false}}\ngateway: {{address: '127.0.0.1:0', {settings}}}\n");
         fs::write(&config, text).unwrap();
-        let start = Start { extra: vec!["--config", config.to_str().unwrap()], ..Start::default() };
+        let start = Start { extra: vec!["--config", config.to_str().unwrap()], ..start };
         let daemon = Daemon::start(&folder.path().join("repo"), &start);
         let address = fs::read_to_string(daemon.repo.join("gateway")).unwrap().replace("http://", "");
         Gateway { daemon, address, folder }
+    }
+
+    fn with_env(settings: &str, env: &[(&str, &str)]) -> Gateway {
+        Gateway::start_with(settings, Start { env: env.to_vec(), ..Start::default() })
+    }
+
+    /// Writes a file beside the repo; returns its path.
+    fn file(&self, bytes: impl AsRef<[u8]>) -> String {
+        let path = self.folder.path().join("input");
+        fs::write(&path, bytes).unwrap();
+        path.to_str().unwrap().to_owned()
     }
 
     fn run(&self, args: &[&str]) -> String {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{Answer, Gateway, MISSING, counting, subdomain};
+use super::{Answer, Gateway, MISSING, ONE, counting, subdomain};
 use crate::common::{Daemon, Start, eventually, http};
 
 #[test]
@@ -107,4 +107,18 @@ fn denied_content_is_gone_in_every_form() {
     }
     assert_eq!(gateway.get("/ipns/bad.test", &[]).status, 410);
     gateway.ipfs(&root, "/ok").expect(200, "fine");
+}
+
+#[test]
+fn a_local_gateway_serves_no_content_from_the_url() {
+    let gateway = Gateway::with_env("serve: local", &[("IPFS_NS_MAP", &format!("site.example.org:{ONE}"))]);
+    for path in [ONE, &format!("{ONE}?format=raw"), "/ipns/site.example.org"] {
+        gateway.get(path, &[]).expect(404, "not stored");
+    }
+    assert_eq!(gateway.ipfs("bafkqaaa", "").status, 200);
+
+    let root = gateway.add(&[("small", "inlined"), ("large", &"x".repeat(100))], &["--inline"]);
+    gateway.ipfs(&root, "/small").expect(200, "inlined");
+    gateway.run(&["pin", "add", ONE]);
+    gateway.get(ONE, &[]).expect(200, "\r\n\r\none");
 }
