@@ -182,7 +182,7 @@ async fn failures_are_named_and_lead_to_no_ban() {
         (endless, "too long"),
         (|| reply(200, ("content-type", "text/html; charset=utf-8"), "for sale"), "web page"),
         (|| reply(401, ("age", "0"), ""), "401 Unauthorized"),
-        (|| reply(503, ("age", "0"), ""), "503 Service Unavailable"),
+        (|| reply(200, ("content-type", "application/json"), "{}"), "no block"),
     ];
     for (respond, text) in failures {
         let mock = serve(None, move |_| std::future::ready(respond())).await;

@@ -92,6 +92,15 @@ fn a_download_keeps_what_a_limited_gateway_has_admitted() {
 }
 
 #[test]
+fn a_gateway_that_admits_nothing_counts_as_failing() {
+    let origin = Gateway::start("");
+    let client = Gateway::with_env("timeout: 10m", &[(GATEWAYS, &proxy(&origin, |_| Action::Answer(503)))]);
+
+    let _waiting = client.send(&format!("GET /ipfs/{MISSING}"), &[]);
+    eventually("its backoff begins", || has_failing_source(&client).then_some(()));
+}
+
+#[test]
 fn a_502_or_a_redirect_concerns_one_block() {
     let origin = Gateway::start("");
     let root = origin.add(&[("a", "present")], &[]);
