@@ -18,6 +18,7 @@ mod reply;
 mod request;
 mod routing;
 mod service;
+mod sites;
 
 use std::{
     io,
