@@ -89,6 +89,11 @@ impl Space {
     }
 
     async fn hear(&self, message: Incoming) {
+        // A removed member's certificate is still valid. The comparison finds the entries of a new member.
+        if !self.net.filter().admitted().to_topics(&message.via) {
+            return message.ignore();
+        }
+
         let taken = match Message::decode(&message.data) {
             // A former member may publish nothing new.
             Ok(message) => self.replica.take(message, Some(time::unix_ms())).await,

@@ -84,7 +84,7 @@ pub(super) struct RequestFilter {
 
 impl RequestFilter {
     pub fn new(peers: PeerFilter) -> Self {
-        RequestFilter { peers, public_ids: Arc::new(Mutex::new(LruCache::new(MAX_PUBLIC_IDS))) }
+        RequestFilter { peers, public_ids: Arc::new(Mutex::new(LruCache::sparse(MAX_PUBLIC_IDS))) }
     }
 
     /// Records a message that was published or received.
