@@ -1,10 +1,12 @@
 #!/bin/bash
 # A Go program that knows the protocols only submits a task over gossipsub, checks its receipts and reads the result.
+#   pubsub.sh [open|topics|private]     the cluster's privacy (topics)
 . "$(dirname "$0")/../rigs/lib.sh"
+MODE=${1:-topics}
 PROGRAM=$SCRATCH/pubsub
 (cd "$ROOT/examples/pubsub" && go vet . && go build -o "$PROGRAM" .) || { echo "examples/pubsub does not build"; exit 1; }
 start_daemon node || exit 1
-kit node cluster init >/dev/null || exit 1
+found_cluster "$MODE" kit node || exit 1
 TOKEN=$(kit node cluster token create --role leecher)
 printf 'four words are here\n' >"$SCRATCH/words"
 CID=$(kit node add -q "$SCRATCH/words")
@@ -17,4 +19,4 @@ start_daemon worker --join "${SWARM_OF[node]}" --token "$(kit node cluster token
 printf 'these are four longer-words\n' >"$SCRATCH/words"
 CID=$(kit worker add -q "$SCRATCH/words")
 check "and reads a result that only a worker has" counts
-verdict "interop pubsub"
+verdict "interop pubsub ($MODE)"

@@ -90,6 +90,15 @@ stop_daemon() {
 # kit NAME ARGUMENT…: runs one command against that daemon's repo.
 kit() { local name=$1; shift; IPFS_KIT_PATH=${REPO_OF[$name]} "$BIN" "$@"; }
 
+# found_cluster MODE COMMAND…: founds a cluster whose privacy is open, topics or private. COMMAND runs ipfs-kit on the founder.
+found_cluster() {
+  local mode=$1 flags=(); shift
+  [ "$mode" != private ] || flags=(--private)
+  "$@" cluster init "${flags[@]}" >/dev/null || return 1
+  [ "$mode" != open ] || wait_for 300 "$@" cluster config propose cluster.private_topics false
+  [ "$("$@" cluster status --format json | jq -r .privacy)" = "$mode" ] || { echo "the cluster's privacy is not $mode"; return 1; }
+}
+
 # http_of NAME: the API's address as http://HOST:PORT.
 http_of() { sed -E 's#^/ip[46]/([^/]+)/tcp/([0-9]+).*#http://\1:\2#' <<<"${API_OF[$1]}"; }
 

@@ -1,7 +1,9 @@
 #!/bin/bash
 # A cluster whose members are in different networks, with default settings, in network namespaces: masters behind the NAT of a cloud,
 # public workers, and leechers behind routers. Content passes between any two of them. Run as root.
+#   sites.sh [open|topics|private]     the cluster's privacy (topics)
 . "$(dirname "$0")/internet.sh"
+MODE=${1:-topics}
 declare -A ID_OF
 
 join() { # MACHINE ROLE
@@ -12,7 +14,7 @@ join() { # MACHINE ROLE
 }
 found() {
   home master 0 cone && public one 1 && public two 2 && home flat 3 port && home office 4 port && home mobile 5 symmetric &&
-    run_daemon master "ipfs-kit daemon" && on master "ipfs-kit cluster init" &&
+    run_daemon master "ipfs-kit daemon" && found_cluster "$MODE" on master ipfs-kit &&
     join one worker && join two worker && join flat leecher && join office leecher && join mobile leecher
 }
 add() { make_file "$SCRATCH/$1/file" 2000000 "$RANDOM" && on "$1" "ipfs-kit add --quiet file"; }
@@ -53,4 +55,4 @@ check "another finds a file that no provider record names" part
 check "members behind two routers connect directly" fetches flat office direct
 check "a symmetric router leaves only the master's relay" fetches office mobile relayed
 check "two more masters behind NATs continue without the first" replaced
-verdict "sites"
+verdict "sites ($MODE)"
