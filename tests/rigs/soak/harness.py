@@ -228,10 +228,10 @@ class Cluster:
     def members(self) -> list[Node]:
         return self.masters + self.workers
 
-    def found(self) -> None:
+    def found(self, is_private: bool) -> None:
         self.masters.append(self.add_node(DISK_BYTES))
         # On a busy machine, the default timing would elect leaders all the time.
-        self.masters[0].post("cluster/init", {"timing": "wan"})
+        self.masters[0].post("cluster/init", {"timing": "wan"} | ({"private": True} if is_private else {}))
         self.manage("config", key="pins.repair_delay", value="2")
         self.manage("config", key="pins.min_copies", value=str(COPIES))
 

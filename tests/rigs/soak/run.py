@@ -42,6 +42,8 @@ WITHOUT_TIERS = 1 / 3
 class Run:
     def __init__(self, folder: pathlib.Path, seed: int, seconds: int, workloads: list[str], s3: Bucket | None):
         self.s3 = s3
+        # Not drawn at random, which would shift the seed's other choices.
+        self.is_private = seed % 2 == 0
         self.seconds = seconds
         self.began = time.monotonic()
         self.cluster = Cluster(folder)
@@ -59,11 +61,11 @@ class Run:
         self.verdict: queue.Queue[str | None] = queue.Queue()
 
     def phases(self) -> None:
-        self.cluster.found()
+        self.cluster.found(self.is_private)
         self.checks.settle()
         for workload in self.workloads.values():
             workload.prepare()
-        self.say("the cluster is founded")
+        self.say("the private cluster is founded" if self.is_private else "the cluster is founded")
 
         for name in self.workloads.keys() - {"tiers"}:
             self.start_client(name)
@@ -160,6 +162,11 @@ class Run:
 
     def check_what_is_kept(self) -> None:
         self.checks.settle()
+        if self.is_private:
+            for node in [*self.cluster.members, self.cluster.leecher]:
+                session = until(f"the session of {node}", functools.partial(node.get, "session"))
+                require(session.get("private"), f"{node} is not private")
+
         for name, workload in self.workloads.items():
             workload.check()
             self.say(f"{name}: " + ", ".join(f"{count} {action}" for action, count in workload.done.items()))
