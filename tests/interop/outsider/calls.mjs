@@ -8,6 +8,8 @@ import { encode, framed, framesOf, sendFrame } from './wire.mjs'
 
 const METADATA = '/ipfs-kit/metadata/1.0.0'
 const CLUSTER = '/ipfs-kit/cluster/1.0.0'
+const ROSTER = '/ipfs-kit/roster/1.0.0'
+export const FEEDS = ['/ipfs-kit/events/1.0.0', ROSTER]
 const LEVEL = 6
 const REQUESTS = [{ pins: { group: null, since: 0, after: null } }, { tasks: { state: 'completed', after: null } }]
 /** A step of negentropy: the sender has no ID in the whole range. */
@@ -44,7 +46,7 @@ export class Calls {
       const { value: frame } = await frames.next()
       if (!frame) return
       this.peer.recording.add(channel, name, frame)
-      return cbor.decode(frame)
+      return cbor.decode(frame, { useMaps: channel === ROSTER })
     }
     return { call, close: () => stream?.close().catch(() => {}) }
   }
@@ -122,8 +124,11 @@ export class Calls {
   async follow (member, protocol) {
     const key = `${protocol} ${member.name}`
     if (this.feeds.has(key)) return
+
+    const { certificate } = this
+    const opening = protocol === ROSTER ? { certificate, digest: new Uint8Array(ID_BYTES) } : certificate
     const { call, close } = await this.#open(member, protocol)
-    if (!await call(this.certificate)) return close()
+    if (!await call(opening)) return close()
 
     const record = async () => {
       do this.peer.recording.note(protocol, member.name, 'feed')

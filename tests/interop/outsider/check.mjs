@@ -3,8 +3,9 @@
 import assert from 'node:assert/strict'
 import { killAll } from '../../../sdk/js/scripts/daemon.mjs'
 import { WANTS } from './bitswap.mjs'
+import { FEEDS } from './calls.mjs'
 import { cidOf, secret, until } from './cluster.mjs'
-import { FEEDS, Trial } from './trial.mjs'
+import { Trial } from './trial.mjs'
 import { protobuf } from './wire.mjs'
 
 const fromAll = text => ['master', 'follower', 'worker', 'leecher'].map(name => `${text} from ${name}`)
@@ -122,7 +123,7 @@ async function meetsLoneWorker (trial) {
 
   await cluster.publish(worker, await cluster.addEverywhere(secret('block')))
   await cluster.lookForMissing(worker)
-  await worker.run('meta', 'sync')
+  await assert.rejects(worker.run('meta', 'sync'), /no other member was reached/)
   await trial.askAfterChatter()
   await trial.askForEveryBlock()
   await trial.seesNothing()

@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { WANTS } from './bitswap.mjs'
+import { FEEDS } from './calls.mjs'
 import { Cluster, secret, until } from './cluster.mjs'
 import { Peer } from './peer.mjs'
 
-export const FEEDS = ['/ipfs-kit/events/1.0.0', '/ipfs-kit/roster/1.0.0']
 /** Bitswap refuses by silence, so no event says that a block will not come. */
 const SILENCE_MS = 500
-const ROUND_PAUSE_MS = 1000
+const ROUND_PAUSE_MS = 3000
 
 export class Trial {
   async start (mode) {
