@@ -315,7 +315,8 @@ func main() {
 	if err := cbor.Unmarshal(text, &admits); err != nil {
 		log.Fatalf("-token is no token: %v", err)
 	}
-	self := must(libp2p.New(libp2p.ListenAddrStrings("/ip4/0.0.0.0/tcp/0")))
+	// It must not listen: gossipsub and Bitswap would pass the cluster's messages and blocks on to any peer that connects.
+	self := must(libp2p.New(libp2p.NoListenAddrs))
 	// Members close the stream after a larger message.
 	gossip := must(pubsub.NewGossipSub(ctx, self, pubsub.WithMaxMessageSize(64<<10)))
 	// Before the connection, because Bitswap learns of peers when they connect.
