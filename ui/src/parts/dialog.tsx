@@ -131,8 +131,8 @@ export function Field({ name, label, hint, value, required, type, options, sugge
     if (options)
       return (
         <select {...common}>
-          {Object.entries(options).map(([value, title]) => (
-            <option key={value} value={value}>
+          {Object.entries(options).map(([option, title]) => (
+            <option key={option} value={option} selected={option === value}>
               {title}
             </option>
           ))}

@@ -59,6 +59,7 @@ export function useSession() {
     role,
     tokenName: session?.token,
     gateway: session?.gateway ? reachable(session.gateway) : undefined,
+    isPrivate: session?.private ?? false,
     /** Only masters change members and the cluster's settings. */
     canManage: can('admin') && role === 'master',
     canPinInCluster: can('write') && (role === 'master' || role === 'worker'),

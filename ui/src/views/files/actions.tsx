@@ -1,40 +1,11 @@
 /** The dialogs for a file or folder. */
 import type { DirectoryEntry } from 'ipfs-kit-sdk'
-import { Snippet } from '../../parts/basics'
 import { Field, ask } from '../../parts/dialog'
-import { api, client, isLoopback } from '../../state/session'
-import { gatewayLink, join, namesIn } from './paths'
+import { api, client } from '../../state/session'
+import { Links } from './links'
+import { join, namesIn } from './paths'
 
-function Links({ address, link }: { address: string; link?: string }) {
-  return (
-    <>
-      {link && (
-        <div class="field">
-          <b>For a browser</b>
-          <Snippet text={link} />
-          {isLoopback(new URL(link).hostname) && (
-            <small>
-              This link works on this machine only. The setting gateway.address opens the gateway to others.
-            </small>
-          )}
-        </div>
-      )}
-      <div class="field">
-        <b>For any IPFS node that reaches this one</b>
-        <Snippet text={address} />
-      </div>
-    </>
-  )
-}
-
-export function share(entry: DirectoryEntry, gateway?: string) {
-  ask({
-    title: `Share ${entry.name}`,
-    body: <Links address={`ipfs://${entry.cid}`} link={gateway && gatewayLink(gateway, entry)} />,
-  })
-}
-
-export function publish({ cid, name }: DirectoryEntry, gateway?: string) {
+export function publish({ cid, name }: DirectoryEntry, isPrivate: boolean) {
   ask({
     title: `Publish ${name}`,
     body: (
@@ -59,7 +30,7 @@ export function publish({ cid, name }: DirectoryEntry, gateway?: string) {
       if (!Keys.some(({ Name, Id }) => Name === key || Id === key))
         await api.call('POST /api/v0/key/gen', { query: { arg: key } })
       const path = await client.publish(cid, { key })
-      return <Links address={path.replace('/ipns/', 'ipns://')} link={gateway && gateway + path} />
+      return <Links address={path.replace('/ipns/', 'ipns://')} path={isPrivate ? undefined : path} />
     },
   })
 }

@@ -9,7 +9,8 @@ import { type Params, go, href } from '../../state/route'
 import { client, useSession } from '../../state/session'
 import { submitJob } from '../jobs/submit'
 import { addPin } from '../pins/actions'
-import { createFolder, describe, publish, remove, rename, share } from './actions'
+import { createFolder, describe, publish, remove, rename } from './actions'
+import { share } from './links'
 import { contentPath, isInTree, join, stat } from './paths'
 import { Preview } from './preview'
 import { DropZone, UploadButtons, Uploads } from './upload'
@@ -90,10 +91,10 @@ function Crumbs({ path }: { path: string }) {
 }
 
 function Actions({ entry }: { entry: DirectoryEntry }) {
-  const { can, role, gateway, canPinInCluster } = useSession()
+  const { can, role, isPrivate, canPinInCluster } = useSession()
   return (
     <div class="row">
-      <button onClick={() => share(entry, gateway)}>
+      <button onClick={() => share(entry, isPrivate)}>
         <Link />
         Share
       </button>
@@ -110,7 +111,7 @@ function Actions({ entry }: { entry: DirectoryEntry }) {
         </button>
       )}
       {can('admin') && (
-        <button onClick={() => publish(entry, gateway)}>
+        <button onClick={() => publish(entry, isPrivate)}>
           <Radio />
           Publish
         </button>
@@ -137,7 +138,7 @@ async function readPage(cid: string, first: number, signal: AbortSignal) {
 }
 
 function Listing({ path, cid, isWritable }: { path: string; cid: string; isWritable: boolean }) {
-  const { can, gateway, canPinInCluster } = useSession()
+  const { can, isPrivate, canPinInCluster } = useSession()
   const pages = usePages<number>(path)
   const query = useQuery((signal) => readPage(cid, pages.after ?? 0, signal), [cid, pages.after], { once: true })
   return (
@@ -158,7 +159,7 @@ function Listing({ path, cid, isWritable }: { path: string; cid: string; isWrita
               Size: ({ type, size }) => type === 'file' && bytes(size),
               Actions: (entry) => (
                 <>
-                  <IconButton label={`Share ${entry.name}`} icon={Link} onClick={() => share(entry, gateway)} />
+                  <IconButton label={`Share ${entry.name}`} icon={Link} onClick={() => share(entry, isPrivate)} />
                   {can('write') && (
                     <IconButton label={`Pin ${entry.name}`} icon={Pin} onClick={() => addPin(canPinInCluster, entry)} />
                   )}

@@ -43,7 +43,3 @@ export async function namesIn(folder: string): Promise<Set<string>> {
   const { Entries } = await api.call('POST /api/v0/files/ls', { query: { arg: folder } })
   return new Set(Entries?.map(({ Name }) => Name))
 }
-
-export function gatewayLink(gateway: string, { cid, name, type }: DirectoryEntry): string {
-  return `${gateway}/ipfs/${cid}${type === 'directory' ? '/' : `?filename=${encodeURIComponent(name)}`}`
-}

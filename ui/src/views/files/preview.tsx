@@ -5,7 +5,7 @@ import { bytes } from '../../format'
 import { Empty, Loaded, Snippet } from '../../parts/basics'
 import { useQuery } from '../../state/query'
 import { useSession } from '../../state/session'
-import { gatewayLink } from './paths'
+import { useGatewayPath } from './links'
 
 const MAX_TEXT_BYTES = 64 * 1024
 
@@ -33,15 +33,19 @@ async function readBeginning(link: string, size: number, signal: AbortSignal) {
 
 export function Preview({ entry }: { entry: DirectoryEntry }) {
   const { gateway } = useSession()
-  const link = gateway ? gatewayLink(gateway, entry) : ''
-  const query = useQuery((signal) => readBeginning(link, entry.size, signal), [link], { once: true, paused: !link })
-  if (!link)
+  const path = useGatewayPath(entry)
+  if (!gateway)
     return (
       <Empty icon={EyeOff} title="Previews need the gateway">
         <p>Set gateway.address and restart the daemon, or fetch the file with:</p>
         <Snippet text={`ipfs-kit get ${entry.cid}`} />
       </Empty>
     )
+  return <Loaded query={path}>{(path) => <Content entry={entry} link={gateway + path} />}</Loaded>
+}
+
+function Content({ entry, link }: { entry: DirectoryEntry; link: string }) {
+  const query = useQuery((signal) => readBeginning(link, entry.size, signal), [link], { once: true })
   return (
     <div class="preview">
       <Loaded query={query}>

@@ -29,11 +29,12 @@ export function createCluster() {
       <>
         <p>This node becomes its first master, and keeps its content.</p>
         <Field name="timing" label="The masters will be" options={{ lan: 'In one network', wan: 'At distant sites' }} />
+        <Checkbox name="private" label="Keep its content private" />
       </>
     ),
     verb: 'Create',
     async run(values) {
-      await api.call('POST /api/v2/cluster/init', { body: { timing: values('timing') } })
+      await api.call('POST /api/v2/cluster/init', { body: { timing: values('timing'), private: !!values('private') } })
       return 'The cluster was created'
     },
   })

@@ -13,6 +13,11 @@ import { Topology } from './topology'
 
 /** A longer time between two samples is a gap in the charts. */
 const MAX_GAP_SECONDS = 15
+const PRIVACY: Record<string, string> = {
+  open: 'Open: content and topics are public',
+  topics: 'Content is public; topics are for members only',
+  private: 'Private: content and topics are for members only',
+}
 
 export function Overview() {
   const { role } = useSession()
@@ -27,7 +32,8 @@ export function Overview() {
         about={
           cluster ? (
             <>
-              Cluster <Id id={cluster.cluster} />
+              Cluster <Id id={cluster.cluster} />{' '}
+              {cluster.privacy && <span class="chip">{PRIVACY[cluster.privacy]}</span>}
             </>
           ) : (
             node && (

@@ -10,6 +10,12 @@ import { useQuery } from '../../state/query'
 import { api, useSession } from '../../state/session'
 
 const FORMATS: Record<string, (value: number) => string> = { bytes, ms: span, flag: (value) => String(value > 0) }
+/** The units of the settings that only a cluster has. */
+const UNITS: Record<string, string> = {
+  'pins.copy_rate': 'bytes',
+  'cluster.private': 'flag',
+  'cluster.private_topics': 'flag',
+}
 
 /** Changes `setting`, or one that the user names. */
 export function change({ setting, suggestions }: { setting?: Schemas['SettingReply']; suggestions?: string[] }) {
@@ -22,7 +28,7 @@ export function change({ setting, suggestions }: { setting?: Schemas['SettingRep
         ) : (
           <Field name="key" label="Setting" suggestions={suggestions} required />
         )}
-        <Field name="value" label="New value" hint="Such as 3, 50MiB, 30m or default" required />
+        <Field name="value" label="New value" hint="Such as 3, 50MiB, 30m, true or default" required />
         {setting?.guarded ? (
           <p class="muted">Most masters have to agree to this change.</p>
         ) : (
@@ -75,7 +81,7 @@ export function ClusterSettings({ shared }: { shared: Schemas['DaemonSetting'][]
     { once: true, paused: !query.data },
   )
   const shown = (key: string, value: number | null) => {
-    const unit = key === 'pins.copy_rate' ? 'bytes' : shared.find((setting) => setting.key === key)?.unit
+    const unit = UNITS[key] ?? shared.find((setting) => setting.key === key)?.unit
     return value === null ? 'default' : (FORMATS[unit ?? ''] ?? count)(value)
   }
   return (
