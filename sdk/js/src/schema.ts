@@ -654,7 +654,7 @@ export interface components {
     }
     /** One finding. */
     Finding: {
-      /** `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier`, `cluster` or `handler` */
+      /** `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier`, `cluster`, `privacy` or `handler` */
       about: string
       /** The remedy; null when none is needed */
       advice: string | null
@@ -1478,6 +1478,11 @@ export interface components {
        * @default []
        */
       notes: string[]
+      /**
+       * What only members get: nothing (`open`), the `topics`, or those and all content (`private`)
+       * @default open
+       */
+      privacy: components['schemas']['Privacy']
       /** Raft term */
       term: number
       /**
@@ -1812,6 +1817,11 @@ export interface components {
       active: number
       max_workers: number
     }
+    /**
+     * What only members get: nothing (`open`), the cluster's `topics`, or those and all content (`private`).
+     * @enum {string}
+     */
+    Privacy: 'open' | 'topics' | 'private'
     /** The process that has answered. */
     Process: {
       /** Whether there are several; all run in this process */
@@ -2243,6 +2253,8 @@ export interface components {
       expires_ms: number | null
       /** URL of this node's gateway, as programs on its machine reach it; null without one */
       gateway: string | null
+      /** Whether the gateway needs a token or a signed link */
+      private: boolean
       /** This node's role: `master`, `worker` or `leecher`; null outside a cluster */
       role: string | null
       /** Its permissions, with those that `admin` includes */
@@ -2276,6 +2288,17 @@ export interface components {
     Settled: {
       /** true: a node that has not settled answers with an error */
       settled: boolean
+    }
+    /** A link to content. */
+    SharedLink: {
+      /** CID of what the link opens, with everything below it */
+      cid: string
+      /** When it expires, in milliseconds since 1970; null if the content is public */
+      expires_ms: number | null
+      /** Its path, at the gateway of any member */
+      path: string
+      /** Its URL at this node's gateway, as programs on that machine reach it; null without a gateway */
+      url: string | null
     }
     /** An item that was not imported. */
     Skipped: {
@@ -4485,6 +4508,8 @@ export interface components {
             recursive?: boolean
             /** Name of the pins */
             name?: string
+            /** In a private cluster, also ask other peers, routers and gateways */
+            outside?: boolean
             /** Send lines with the blocks fetched so far */
             progress?: boolean
             /** Time limit of the whole request */
@@ -5625,6 +5650,11 @@ export interface components {
         request: {
           /** The request body of `POST /api/v1/cluster/init`. */
           body: {
+            /**
+             * Whether only members get the cluster's content.
+             * @default null
+             */
+            private?: boolean | null
             /**
              * Raft's timers: `lan` or `wan`; by default `lan`.
              * @default null
@@ -6896,6 +6926,23 @@ export interface components {
       'GET /api/v2/session': {
         request: unknown
         json: components['schemas']['Session']
+      }
+      /** Make a link to content at the gateway */
+      'POST /api/v2/share': {
+        request: {
+          query?: {
+            /** Time limit for each missing block */
+            timeout?: string
+          }
+          /** Content to share. */
+          body: {
+            /** A CID, or a path below one */
+            path: string
+            /** Lifetime of the link: a day by default, 30 days at most */
+            ttl_seconds?: number | null
+          }
+        }
+        json: components['schemas']['SharedLink']
       }
       /** Show the type and size of a block */
       'GET /api/v2/stat': {
