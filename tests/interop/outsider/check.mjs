@@ -59,6 +59,16 @@ async function seesNothing (trial) {
   await trial.seesNothing()
 }
 
+async function seesClusterClose (trial) {
+  const { cluster } = trial
+  const { proposal, state } = await cluster.master.json('cluster', 'config', 'propose', 'cluster.private', 'true')
+  if (state === 'open') await cluster.follower.run('cluster', 'config', 'vote', `${proposal}`)
+  await cluster.each(member => until(`a private ${member.name}`, async () => (await member.get('session')).private))
+
+  await trial.untilShutOut()
+  await seesNothing(trial)
+}
+
 async function providesFromOutside (trial) {
   const { peer, cluster } = trial
   const leaves = ['from ', 'outside'].map(text => Buffer.from(text))
@@ -100,13 +110,7 @@ async function isRemoved (trial) {
   await cluster.master.run('cluster', 'remove', '--force', peer.id)
 
   await until(() => `the end of ${[...peer.calls.feeds]}`, () => !peer.calls.feeds.size)
-  let found
-  await until(() => `the end of:\n${found.join('\n')}`, async () => {
-    peer.recording.clear()
-    await trial.askAfterChatter()
-    found = await trial.findings()
-    return !found.length
-  })
+  await trial.untilShutOut()
 
   assert(cidOf(later).equals(await cluster.addEverywhere(later, 'cid-version=1')))
   await seesNothing(trial)
@@ -130,7 +134,10 @@ async function meetsLoneWorker (trial) {
 }
 
 const CHECKS = {
-  open: { 'an outsider sees names, parameters, CIDs and blocks': seesAll },
+  open: {
+    'an outsider sees names, parameters, CIDs and blocks': seesAll,
+    'and nothing more once the cluster is made private': seesClusterClose
+  },
   topics: { 'it gets content, but no message of the topics': seesNoTopic },
   private: {
     'it sees nothing': seesNothing,

@@ -87,6 +87,17 @@ export class Trial {
     })
   }
 
+  /** Forgets what the peer has seen, up to the first round of questions without a finding. */
+  async untilShutOut () {
+    let found
+    await until(() => `the end of:\n${found.join('\n')}`, async () => {
+      this.peer.recording.clear()
+      await this.askAfterChatter()
+      found = await this.findings()
+      return !found.length
+    })
+  }
+
   async seesNothing (isForbidden = () => true) {
     await sleep(SILENCE_MS)
     const found = (await this.findings()).filter(isForbidden)
