@@ -30,6 +30,14 @@ impl Settings {
         items.iter().map(|item| handler_tables::item(item).map_err(wrong)).collect()
     }
 
+    /// The limit of the cache of unpacked programs and inputs, in bytes.
+    pub(crate) fn task_cache(&self) -> u64 {
+        match self.get("tasks.cache") {
+            Value::Bytes(bytes) => bytes,
+            _ => 0,
+        }
+    }
+
     /// The authors whose programs may run: peer IDs, `self` or `any`.
     pub(crate) fn program_authors(&self) -> Vec<String> {
         match self.get("tasks.program_authors") {

@@ -32,8 +32,27 @@ impl Content {
     /// Streams a file, a symbolic link or a whole directory. Entries are fetched ahead, so that small files do not cost
     /// a round trip each.
     pub fn walk(&self, root: Cid) -> impl Stream<Item = Result<TreeEvent, ContentError>> + Send + Unpin + 'static {
-        let source = self.source(root).caching().with_prefetch(root, Follow::Entries);
-        channel_stream(8, move |sender| TreeSender { source, sender }.send_tree(root))
+        self.walk_below(root, root)
+    }
+
+    /// Walks `cid`, and asks the providers of `root` for it: only roots are announced.
+    pub(crate) fn walk_below(
+        &self,
+        root: Cid,
+        cid: Cid,
+    ) -> impl Stream<Item = Result<TreeEvent, ContentError>> + Send + Unpin + 'static {
+        let source = self.source(root).caching().with_prefetch(cid, Follow::Entries);
+        channel_stream(8, move |sender| TreeSender { source, sender }.send_tree(cid, Vec::new()))
+    }
+
+    /// Walks a directory without its entries `skipped`. It has no prefetch, which would fetch those too.
+    pub(crate) fn walk_except(
+        &self,
+        root: Cid,
+        skipped: Vec<Vec<u8>>,
+    ) -> impl Stream<Item = Result<TreeEvent, ContentError>> + Send + Unpin + 'static {
+        let source = self.source(root).caching();
+        channel_stream(8, move |sender| TreeSender { source, sender }.send_tree(root, skipped))
     }
 }
 
@@ -52,7 +71,7 @@ struct TreeSender {
 }
 
 impl TreeSender {
-    async fn send_tree(self, root: Cid) -> Result<(), ContentError> {
+    async fn send_tree(self, root: Cid, skipped: Vec<Vec<u8>>) -> Result<(), ContentError> {
         let permits = Arc::new(Semaphore::new(AHEAD_BLOCKS));
         let mut walk = LinkWalk::new(Repeats::Visit);
         walk.add_root(root, Entry::default());
@@ -76,7 +95,8 @@ impl TreeSender {
                 entry.started = Some((self.request(*cid), permit));
             }
 
-            let entries = self.send_node(cid, block.finish().await?, path.clone()).await?;
+            let mut entries = self.send_node(cid, block.finish().await?, path.clone()).await?;
+            entries.retain(|entry| depth > 0 || !skipped.contains(&entry.name));
             let note = |entry: DirEntry| (entry.cid, Entry { name: entry.name, depth: depth + 1, started: None });
             walk.follow_noted(entries.into_iter().map(note))?;
         }

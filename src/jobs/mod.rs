@@ -5,6 +5,7 @@
 //! `reuse`, and `results` merges them. Invariant: the result does not depend on where or in which order tasks run. Start
 //! with [`Jobs::run`] and [`Jobs::submit`].
 
+mod bundles;
 mod calls;
 mod chunks;
 mod error;
@@ -33,6 +34,7 @@ use tokio::sync::oneshot;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub(crate) use self::{
+    bundles::{BundleParts, PackedBundle, WorkerPythons},
     calls::Request,
     error::Error,
     logs::JobLog,

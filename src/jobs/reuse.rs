@@ -26,7 +26,7 @@ use crate::{
         TaskId, TaskSpec, TaskState,
         job_leader::JobLeader,
         model::{
-            handlers::BYTES,
+            handlers::{BYTES, SHARED},
             spec::{BULK, IN_JOB, NEAR},
         },
         state::rows::Table,
@@ -53,7 +53,7 @@ pub(crate) struct Key(#[serde(with = "serde_bytes")] [u8; 32]);
 
 impl Key {
     fn of(kind: &str, params: &BTreeMap<String, String>, input: &Cid) -> Self {
-        let seen = params.iter().filter(|(name, _)| ![IN_JOB, NEAR, BULK, BYTES].contains(&name.as_str()));
+        let seen = params.iter().filter(|(name, _)| ![IN_JOB, NEAR, BULK, BYTES, SHARED].contains(&name.as_str()));
         Key(digest(&(kind, Vec::from_iter(seen), input)))
     }
 

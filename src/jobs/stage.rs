@@ -100,8 +100,9 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
         handlers::run_for_each_file(&mut params, &Vec::from_iter(plan.with.keys().map(String::as_str)));
     }
     if let Some(program) = &plan.program {
-        handlers::send_program(&mut params, jobs.resolve(program).await?, run.author);
+        run.send_program(&mut params, jobs.resolve(program).await?).boxed().await?;
     }
+    run.share_entries(&mut params, plan).boxed().await;
     let version = if is_reused { version(run, number, &mut notes).await? } else { None };
     let reuse = version.map(|version| {
         handlers::require_version(&mut params, &version);

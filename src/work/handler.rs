@@ -10,7 +10,10 @@ use bytes::Bytes;
 use futures::Stream;
 use tokio_util::sync::CancellationToken;
 
-use super::{InputTask, ProcessHandler, Programs, WordCount, WorkError, process::Printer};
+use super::{
+    InputTask, ProcessHandler, Programs, WordCount, WorkError,
+    process::{Cache, Printer},
+};
 use crate::{
     base::Cid,
     cluster::{BoxFuture, Fence, TaskId, model::handlers::Invocation},
@@ -50,6 +53,7 @@ pub struct TaskContext {
     /// The owner of holds on outputs; without one the runner holds the result.
     pub(super) owner: Option<String>,
     pub(super) printed: Printer,
+    pub(super) cache: Arc<Cache>,
     /// The runner's protection of new blocks, which lasts until the result is held.
     pub(super) adding: Weak<Mutex<Option<AddGuard>>>,
 }

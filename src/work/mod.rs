@@ -5,6 +5,7 @@
 //! reported; a refused attempt loses only its own hold; memory does not grow with the input.
 
 mod builtin;
+mod bundle;
 mod compat;
 mod error;
 mod handler;
@@ -17,6 +18,7 @@ mod tests;
 mod word_count;
 
 pub use builtin::InputTask;
+pub(crate) use bundle::Bundle;
 pub use error::WorkError;
 pub use handler::{Noop, Registry, TaskContext, TaskHandler, TaskResult};
 pub use process::{ProcessHandler, ProcessLimits, run_supervisor};

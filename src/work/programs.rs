@@ -6,10 +6,14 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use super::{ProcessHandler, ProcessLimits, process::Stamp};
+use super::{
+    ProcessHandler, ProcessLimits,
+    process::{Cache, Stamp},
+};
 use crate::{
     base::{PeerId, id_text, spawn_blocking},
     cluster::model::{
+        bundle::RUNS_BUNDLES,
         handlers::{self, ANY_AUTHOR, EACH, SENT_KIND},
         needs::FEATURE,
     },
@@ -39,6 +43,7 @@ pub(crate) struct Programs {
     /// Those of the files that may have the settings; locked during a reload.
     stamps: Mutex<Vec<Option<Stamp>>>,
     loaded: Mutex<Loaded>,
+    pub(super) cache: Arc<Cache>,
 }
 
 impl Programs {
@@ -46,7 +51,8 @@ impl Programs {
     pub fn new(settings: &Settings, search: Search, repo: PathBuf) -> Result<Arc<Self>, ConfigError> {
         // A file that appears in the working or home folder may come from a download, or from a task.
         let search = Search { named: settings.file.clone(), here: repo.clone(), home: None, ..search };
-        let programs = Programs { search, repo, stamps: Mutex::default(), loaded: Mutex::default() };
+        let programs =
+            Programs { search, repo, stamps: Mutex::default(), loaded: Mutex::default(), cache: Arc::default() };
         programs.adopt(settings)?;
         Ok(Arc::new(programs))
     }
@@ -76,8 +82,12 @@ impl Programs {
             let handler = self.get(&kind).filter(|old| old.has_settings_of(&new)).unwrap_or(new);
             // `notes` reports the error.
             let _ = handler.refresh_version();
+            if kind == SENT_KIND {
+                handler.refresh_python();
+            }
             handlers.insert(kind, handler);
         }
+        self.cache.set_limit(settings.task_cache());
         *self.loaded() = Loaded { handlers, authors, error: None };
         Ok(())
     }
@@ -117,7 +127,7 @@ impl Programs {
         self.loaded().handlers.keys().cloned().collect()
     }
 
-    /// The entries among the kinds of the member `own` that announce authors and slots.
+    /// The entries among the kinds of the member `own` that announce authors, slots and what bundles need.
     pub(super) fn features(&self, own: PeerId) -> Vec<String> {
         let loaded = self.loaded();
         let authors = loaded.authors.iter().filter_map(|author| match author.as_str() {
@@ -127,7 +137,11 @@ impl Programs {
         });
         let slots =
             loaded.handlers.iter().filter_map(|(kind, one)| Some(handlers::slots_entry(kind, one.table().slots?)));
-        authors.chain([EACH.into()]).map(|name: String| format!("{FEATURE}{name}")).chain(slots).collect()
+        let python = loaded.handlers.get(SENT_KIND).and_then(ProcessHandler::python);
+        let features = authors
+            .chain([EACH.into(), RUNS_BUNDLES.into()])
+            .chain(python.into_iter().flat_map(|python| python.features()));
+        features.map(|name: String| format!("{FEATURE}{name}")).chain(slots).collect()
     }
 
     /// Examines the handlers, of which `parallel` run at once in `memory` bytes. It blocks.

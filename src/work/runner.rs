@@ -205,6 +205,7 @@ impl TaskRunner {
             invocation: invocation.clone(),
             owner: Some(owner.key()),
             printed: process::Printer::default(),
+            cache: self.registry.programs().map(|programs| programs.cache.clone()).unwrap_or_default(),
             adding: Arc::downgrade(&adding),
         };
         let run = async move { handler.run(context).await };

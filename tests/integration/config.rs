@@ -315,6 +315,7 @@ fn settings_that_are_set_at_the_same_time_are_all_kept() {
     let settings = [
         ("tasks.memory", "1GiB"),
         ("tasks.disk", "2GiB"),
+        ("tasks.cache", "3GiB"),
         ("tasks.processes", "9"),
         ("storage.max", "3GiB"),
         ("logging.level", "warn"),

@@ -439,7 +439,7 @@ fn members(printed: &mut Printed) {
 }
 
 fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
-    let settings = write(&at("settings.yaml"), "tasks: {handlers: [fail=/bin/false]}\n");
+    let settings = write(&at("settings.yaml"), "tasks: {handlers: [fail=/bin/false], program_authors: [self]}\n");
     let extra = vec!["--config", settings.as_str()];
     let start = common::Start { namespace: "json", extra, ..Default::default() };
     let lonely = common::Daemon::start(&at("lonely"), &start);
@@ -454,6 +454,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let failed = printed.run(&["--api-url", &lonely.api], "task explain", &[&text(&job["failed"][0], "id")]);
     assert!(text(&failed["failures"][0], "error").contains("exit status 1"), "{failed}");
     let mut job = |command: &str, args: &[&str]| printed.run(&["--api-url", &lonely.api], command, args);
+    job("job pack", &[at("over/one").to_str().unwrap(), "--this-node"]);
     let id = text(&job("job run", &["fail", "--over", &over, "--detach"]), "id");
     assert_eq!(job("job wait", &[&id]), job("job status", &[&id]));
     assert_eq!(job("job list", &[])["jobs"][0]["id"], job("job retry", &[&id])["id"]);

@@ -3,13 +3,17 @@
 //! Each request is a [need](super::needs) that begins with `ipfs-kit.`, so no leader assigns the task to a worker that
 //! would ignore it. The worker checks it again, and hides it from the handler.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::needs::{FEATURE, NEEDS};
+use super::{
+    bundle::{Python, RUNS_BUNDLES},
+    needs::{FEATURE, NEEDS},
+    spec::{MAX_PARAM_BYTES, MAX_PARAMS},
+};
 use crate::base::{Cid, PeerId, id_text};
 
 type Params = BTreeMap<String, String>;
@@ -23,6 +27,8 @@ pub const BYTES: &str = "ipfs-kit.bytes";
 /// The need and the parameter of a task whose program runs once for each file. The value has the entries to skip, with `/`
 /// between them.
 pub const EACH: &str = "ipfs-kit.each";
+/// The parameter with the entries that all tasks of a stage have, written in the same way. A worker may cache them.
+pub(crate) const SHARED: &str = "ipfs-kit.shared";
 /// Part of the error of a task whose version is not installed.
 pub const OTHER_VERSION: &str = "the handler has changed since the task was submitted";
 /// The feature of a worker that runs the programs of all authors.
@@ -31,6 +37,9 @@ pub const ANY_AUTHOR: &str = "ipfs-kit.author.any";
 pub(super) const AUTHOR: &str = "ipfs-kit.author.";
 const VERSION: &str = "ipfs-kit.version.";
 const SLOTS: &str = "#ipfs-kit.slots ";
+/// The parameters, and their bytes, that a job adds to those of a stage for scheduling.
+const SCHEDULING_PARAMS: usize = 5;
+const SCHEDULING_BYTES: usize = 512;
 
 /// A handler of one member, or of all members that have the same version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +54,12 @@ pub struct HandlerInfo {
     pub each: bool,
     /// How many of its tasks run at once.
     pub slots: u32,
+    /// Whether all of the members know the parameter [`SHARED`].
+    pub(crate) caches: bool,
+    /// Whether one of them runs bundles.
+    pub(crate) bundles: bool,
+    /// Their Pythons for bundles.
+    pub(crate) pythons: BTreeSet<Python>,
 }
 
 /// A hash that fits into the name of a feature.
@@ -88,7 +103,7 @@ pub fn read_slots(entry: &str) -> Option<(&str, u64)> {
     Some((kind, slots.parse().ok()?))
 }
 
-fn add_need(params: &mut Params, need: &str) {
+pub(crate) fn add_need(params: &mut Params, need: &str) {
     params.entry(NEEDS.into()).and_modify(|needs| *needs = format!("{needs} {need}")).or_insert_with(|| need.into());
 }
 
@@ -106,6 +121,15 @@ pub fn required_version(params: &Params) -> Option<&str> {
 pub fn run_for_each_file(params: &mut Params, shared: &[&str]) {
     add_need(params, EACH);
     params.insert(EACH.into(), shared.join("/"));
+}
+
+/// Lets the worker cache the entries `shared` of the input, if the parameters have room for that.
+pub(crate) fn share_entries(params: &mut Params, shared: &[&str]) {
+    let names = shared.join("/");
+    let bytes: usize = params.iter().map(|(name, value)| name.len() + value.len()).sum();
+    if params.len() + SCHEDULING_PARAMS < MAX_PARAMS && bytes + names.len() + SCHEDULING_BYTES < MAX_PARAM_BYTES {
+        params.insert(SHARED.into(), names);
+    }
 }
 
 /// Names the program of `author`'s task of the kind [`SENT_KIND`].
@@ -127,19 +151,28 @@ pub struct Invocation {
     /// The entries to skip, if the program runs once for each file.
     pub each: Option<Vec<String>>,
     pub program: Option<Cid>,
+    pub is_bundle: bool,
+    /// The entries of the input that other tasks have too.
+    pub shared: Vec<String>,
 }
 
 impl Invocation {
     /// Takes it out of a task's parameters, so that the result cannot depend on its form.
     pub fn take(params: &mut Params) -> Self {
         let (version, own) = (required_version(params).map(str::to_owned), own_needs(params));
+        let is_bundle =
+            params.get(NEEDS).is_some_and(|needs| needs.split_whitespace().any(|need| need == RUNS_BUNDLES));
         if own.is_empty() {
             params.remove(NEEDS);
         } else {
             params.insert(NEEDS.into(), own.join(" "));
         }
-        let each = params.remove(EACH).map(|shared| shared.split_terminator('/').map(str::to_owned).collect());
-        Invocation { version, each, program: params.remove(PROGRAM).and_then(|cid| id_text::decode(&cid).ok()) }
+
+        let entries = |names: String| Vec::from_iter(names.split_terminator('/').map(str::to_owned));
+        let each = params.remove(EACH).map(entries);
+        let shared = params.remove(SHARED).map(entries).unwrap_or_default();
+        let program = params.remove(PROGRAM).and_then(|cid| id_text::decode(&cid).ok());
+        Invocation { version, each, program, is_bundle, shared }
     }
 }
 
@@ -161,7 +194,10 @@ mod tests {
         };
         assert!(fits(ANY_AUTHOR) && fits(&author_feature(author)) && !fits(&author_feature(PeerId::random())));
         let (each, program) = (Some(vec!["a".into(), "b".into()]), Some(cid("program")));
-        assert_eq!(Invocation::take(&mut params), Invocation { version: Some(version), each, program });
+        assert_eq!(
+            Invocation::take(&mut params),
+            Invocation { version: Some(version), each, program, ..Invocation::default() }
+        );
         assert_eq!(params, own);
     }
 }

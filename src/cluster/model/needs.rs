@@ -4,7 +4,10 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
-use super::handlers::{self, ANY_AUTHOR, AUTHOR};
+use super::{
+    bundle::ONE_PYTHON,
+    handlers::{self, ANY_AUTHOR, AUTHOR},
+};
 
 /// The parameter with a task's needs: words such as `gpu` or `memory=8589934592`, with spaces between them.
 pub const NEEDS: &str = "ipfs-kit.needs";
@@ -95,12 +98,19 @@ impl Needs {
 
     /// Whether a member with these kinds and features has everything.
     pub fn are_met_by(&self, kinds: &[String]) -> bool {
-        self.0.iter().all(|need| need.is_met_by(kinds))
+        self.0.iter().all(|need| self.is_met(need, kinds))
+    }
+
+    /// A bundle has libraries for several Pythons, of which a member needs one.
+    fn is_met(&self, need: &Feature, kinds: &[String]) -> bool {
+        let is_python = |need: &Feature| need.name.starts_with(ONE_PYTHON);
+        need.is_met_by(kinds)
+            || (is_python(need) && self.0.iter().any(|other| is_python(other) && other.is_met_by(kinds)))
     }
 
     /// The requirements that a member with these kinds and features misses, for users; empty when it has everything.
     pub fn missing(&self, kinds: &[String]) -> String {
-        let missing = self.0.iter().filter(|need| !need.is_met_by(kinds)).map(ToString::to_string);
+        let missing = self.0.iter().filter(|need| !self.is_met(need, kinds)).map(ToString::to_string);
         missing.collect::<Vec<_>>().join(" and ")
     }
 }

@@ -115,6 +115,9 @@ async fn handlers(server: &TaskServer, kind: String, author: PeerId) -> Result<V
                 known.slots = known.slots.saturating_add(handler.slots);
                 known.deterministic &= handler.deterministic;
                 known.each |= handler.each;
+                known.caches &= handler.caches;
+                known.bundles |= handler.bundles;
+                known.pythons.extend(handler.pythons);
             }
             None => versions.push(handler),
         }

@@ -71,6 +71,13 @@ pub(super) const KEYS: &[Key] = &[
         "most disk space of the files that such a program writes",
     )
     .default(|| Value::Bytes(4 << 30)),
+    Key::new(
+        "tasks.cache",
+        "IPFS_KIT_TASKS_CACHE",
+        Shape::Bytes(1 << 20, 1 << 50),
+        "most disk space of the unpacked programs, libraries and --with inputs that are kept for later tasks",
+    )
+    .default(|| Value::Bytes(10 << 30)),
 ];
 
 fn author(text: &str) -> Result<(), String> {

@@ -17,7 +17,9 @@ use crate::{
         params::Params,
         reply,
     },
-    jobs::{JobList, JobLog, JobState, JobStatus, JobTasks, RemovedJob, Request},
+    jobs::{
+        BundleParts, JobList, JobLog, JobState, JobStatus, JobTasks, PackedBundle, RemovedJob, Request, WorkerPythons,
+    },
     node::{Job, JobOutput, JobProgress, Node},
 };
 
@@ -60,7 +62,7 @@ pub async fn run(State(node): State<Node>, params: Params, Json(job): Json<Job>)
     reply::lines(params.trailers, events).await
 }
 
-/// The rows of the route table for detached jobs.
+/// The rows of the route table for detached jobs and bundles.
 pub(super) fn rows() -> Vec<Route> {
     let of_job = |route: Route| route.text("id", "The job's ID").required();
     vec![
@@ -87,6 +89,11 @@ pub(super) fn rows() -> Vec<Route> {
             .flag("from_scratch", "Discard its results so far, and run everything again"),
         of_job(Route::post("/api/v1/jobs/rm", Tasks, "Remove an ended job, and release its input and results", remove))
             .note("A token without the scope `write` removes only the jobs that it has submitted."),
+        Route::get("/api/v1/jobs/pythons", Read, "List the Pythons of the workers, for a job's libraries", pythons)
+            .or(Tasks)
+            .flag("this-node", "Only this node's, as without a cluster"),
+        Route::post("/api/v1/jobs/pack", Write, "Make a bundle of a program's folder and libraries", pack)
+            .note("The node keeps it from garbage collection for an hour."),
     ]
 }
 
@@ -126,6 +133,15 @@ async fn submit(
     }
 
     Ok(axum::Json(node.jobs()?.submit(job, text(&params, "key"), limited_token(&caller)).boxed().await?))
+}
+
+async fn pythons(State(node): State<Node>, params: Params) -> Reply<WorkerPythons> {
+    let is_local = params.flag("this-node")?.unwrap_or(false);
+    Ok(axum::Json(node.jobs()?.pythons(is_local).boxed().await?))
+}
+
+async fn pack(State(node): State<Node>, Json(parts): Json<BundleParts>) -> Reply<PackedBundle> {
+    Ok(axum::Json(node.jobs()?.pack(parts).boxed().await?))
 }
 
 async fn list(State(node): State<Node>, params: Params) -> Reply<JobList> {

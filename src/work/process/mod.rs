@@ -4,10 +4,13 @@
 //! `params.json` (the parameters), `output` (becomes the result) and `tmp`. The program runs below a
 //! [supervisor], which ends when nothing of the attempt runs any more, and below a [launcher] if it has a [sandbox].
 
+mod cache;
 mod descendants;
 mod folder;
 mod launcher;
+mod prepare;
 mod printed;
+mod python;
 mod sandbox;
 mod supervisor;
 mod version;
@@ -20,43 +23,43 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, TryStreamExt};
+use futures::FutureExt;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::AsyncReadExt,
     process::{Child, Command},
     sync::{Semaphore, SemaphorePermit},
 };
 
+pub(super) use self::{
+    cache::Cache,
+    printed::{Printer, printed},
+    version::Stamp,
+};
 use self::{
     descendants::Roots,
     folder::{Folder, Output},
+    prepare::Launch,
     sandbox::Sandbox,
     supervisor::{End, Job, Verdict},
     version::Version,
-};
-pub(super) use self::{
-    printed::{Printer, printed},
-    version::Stamp,
 };
 use super::{TaskContext, TaskHandler, TaskResult, WorkError};
 use crate::{
     base::platform,
     cluster::{
         BoxFuture,
-        model::handlers::{PROGRAM, SENT_KIND},
+        model::{bundle::Python, handlers::SENT_KIND},
     },
     config::HandlerTable,
     content::{AddOptions, ContentError},
-    dag::DagPath,
 };
 
 /// The exit status by which a program says that another worker may succeed: `EX_TEMPFAIL` of sysexits.h.
 const TRY_ELSEWHERE: i32 = 75;
 /// The time from SIGTERM to SIGKILL, unless the handler has its own.
 const GRACE: Duration = Duration::from_secs(5);
-/// Where a program that was sent with its task is in the attempt's folder, and its largest size in bytes.
+/// Where a program that was sent with its task is in the attempt's folder.
 pub(super) const SENT_PROGRAM: &str = "./program";
-const MAX_SENT_BYTES: u64 = 256 << 20;
 /// The signals by which a program's own fault ends it, and some that come from outside.
 const CRASHES: [(i32, &str); 8] = [
     (libc::SIGSEGV, "SIGSEGV"),
@@ -99,6 +102,7 @@ pub struct ProcessHandler {
     /// The paths that its sandbox must not show.
     private: Vec<PathBuf>,
     version: Arc<Version>,
+    python: Arc<python::Finder>,
     /// For tasks without a cluster; in one the leader counts them.
     slots: Arc<Semaphore>,
 }
@@ -115,7 +119,14 @@ impl ProcessHandler {
 
     pub(super) fn from_table(table: HandlerTable, limits: ProcessLimits, private: Vec<PathBuf>) -> Self {
         let slots = Arc::new(Semaphore::new(table.slots.map_or(Semaphore::MAX_PERMITS, |slots| slots as usize)));
-        ProcessHandler { table: Arc::new(table), limits, private, version: Arc::default(), slots }
+        ProcessHandler {
+            table: Arc::new(table),
+            limits,
+            private,
+            version: Arc::default(),
+            python: Arc::default(),
+            slots,
+        }
     }
 
     pub(super) fn has_settings_of(&self, other: &Self) -> bool {
@@ -137,6 +148,21 @@ impl ProcessHandler {
     /// Reads the program's files for [`TaskHandler::version`]. It blocks.
     pub(super) fn refresh_version(&self) -> std::io::Result<()> {
         self.version.refresh(&self.table)
+    }
+
+    /// Looks for the Python that runs bundles. It blocks.
+    pub(super) fn refresh_python(&self) {
+        self.python.refresh(self.search_path().as_ref(), self.sandbox().ok().flatten().as_ref());
+    }
+
+    pub(super) fn python(&self) -> Option<Python> {
+        self.python.last().map(|interpreter| interpreter.python)
+    }
+
+    /// The `PATH` of its program.
+    fn search_path(&self) -> String {
+        let own = self.table.env.get("PATH").cloned();
+        own.or_else(|| std::env::var("PATH").ok()).unwrap_or_else(|| "/usr/bin:/bin".into())
     }
 
     /// Says why no attempt could start. It blocks.
@@ -165,26 +191,9 @@ impl ProcessHandler {
         }
         let folder = Folder::create(&context).await?;
         let is_sent = context.kind == SENT_KIND;
-        if is_sent {
-            fetch_program(&folder, &context).await?;
-        }
-        if let Some(input) = context.input {
-            let (path, out) = (DagPath::from(input), folder.input());
-            // A small DAG can stand for any number of files.
-            let outgrown = tokio::select! {
-                written = context.content.get_to(&path, &out).boxed() => {
-                    written?;
-                    folder.takes_more_than(self.limits.disk).await?
-                }
-                grown = folder.outgrows(self.limits.disk) => grown.map(|()| true)?,
-            };
-            if outgrown {
-                let limit = size(self.limits.disk);
-                return Err(WorkError::failed(format!("the input takes more than {limit}, the limit tasks.disk")));
-            }
-            folder.protect_input().await?;
-        }
-        let Verdict { end, tail, file, survivor } = context.without_blocks(self.supervise(&folder, &context)).await?;
+        let launch = prepare::prepare(&self, &folder, &context).boxed().await?;
+        let Verdict { end, tail, file, survivor } =
+            context.without_blocks(self.supervise(&folder, &context, &launch)).await?;
         // Progress bars end their lines with a carriage return.
         let last = printable(tail.trim_end().rsplit(['\n', '\r']).next().unwrap_or_default().trim());
         let said = match survivor {
@@ -193,7 +202,7 @@ impl ProcessHandler {
             None => format!(": {last}"),
         };
         let on_file = file.map(|file| format!(" on {}", printable(&file))).unwrap_or_default();
-        let program = format!("{}{on_file}", self.table.command[0]);
+        let program = format!("{}{on_file}", launch.name);
         let failed = |retryable, message| Err(WorkError::Failed { message, retryable });
         let too_large = || failed(false, format!("{program} wrote more than {} of files", size(self.limits.disk)));
         match end {
@@ -252,7 +261,7 @@ impl ProcessHandler {
 
     /// Starts the supervisor and awaits its verdict. When this future is dropped, the supervisor sees its standard input
     /// end, kills all processes and removes the folder.
-    async fn supervise(&self, folder: &Folder, context: &TaskContext) -> Result<Verdict, WorkError> {
+    async fn supervise(&self, folder: &Folder, context: &TaskContext, launch: &Launch) -> Result<Verdict, WorkError> {
         let ProcessLimits { time, memory, processes, disk } = self.limits;
         let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (repo, task, fence) = (context.content.repo().dir().to_owned(), context.task, context.fence);
@@ -260,13 +269,14 @@ impl ProcessHandler {
         let prepared = crate::base::spawn_blocking(move || (printed::prepare(&repo, &task, &fence), handler.sandbox()));
         let (printed, sandbox) = prepared.await.map_err(|_| WorkError::Stopped)?;
         let printed = printed.map_err(|e| io(folder.path(), e))?;
-        let (command, each) = (self.table.command.clone(), context.invocation.each.clone());
+        let (command, each) = (launch.command.clone(), launch.each.clone());
         let refused = |why| WorkError::Failed { message: format!("{} is not run: {why}", command[0]), retryable: true };
         let (sandbox, grace_ms) = (sandbox.map_err(refused)?, self.table.grace.unwrap_or(GRACE).as_millis() as u64);
+        let sandbox = sandbox.map(|sandbox| launch.widen(sandbox));
         let job = Job { command, sandbox, each, time_ms, grace_ms, memory, processes, disk, printed };
         let job = serde_json::to_string(&job).map_err(|e| WorkError::failed(e.to_string()))?;
         let here = folder.path();
-        let mut supervisor = start(here, &job, &self.table, context).map_err(|e| internal("cannot be started", e))?;
+        let mut supervisor = start(here, &job, launch, context).map_err(|e| internal("cannot be started", e))?;
         let (mut answer, lifeline) = (String::new(), supervisor.stdin.take());
         folder.lend(true);
         let read = match supervisor.stdout.take() {
@@ -303,7 +313,7 @@ pub fn run_supervisor() -> Option<ExitCode> {
     supervisor::run_if_asked()
 }
 
-fn start(here: &Path, job: &str, table: &HandlerTable, context: &TaskContext) -> std::io::Result<Child> {
+fn start(here: &Path, job: &str, launch: &Launch, context: &TaskContext) -> std::io::Result<Child> {
     // Not the binary's path, where an upgrade may have put another one or none.
     let mut command = Command::new("/proc/self/exe");
     command.arg0(supervisor::NAME).args([supervisor::ARGUMENT, job]).current_dir(here).env_clear();
@@ -315,24 +325,7 @@ fn start(here: &Path, job: &str, table: &HandlerTable, context: &TaskContext) ->
     command.envs(TMP_VARIABLES.map(|name| (name, here.join("tmp"))));
     command.envs([("LANG", "C.UTF-8"), ("IPFS_KIT_KIND", &context.kind)]);
     command.env("IPFS_KIT_TASK", context.task.to_string()).env("IPFS_KIT_FENCE", context.fence.to_string());
-    command.env(launcher::ENVIRONMENT, serde_json::to_string(&table.env)?).spawn()
-}
-
-/// Writes the program that was sent with a task into the attempt's folder.
-async fn fetch_program(folder: &Folder, context: &TaskContext) -> Result<(), WorkError> {
-    let unnamed = || WorkError::failed(format!("the parameter {PROGRAM} has no CID of a program"));
-    let mut pieces = context.content.cat(context.invocation.program.ok_or_else(unnamed)?, None);
-    let (path, mut bytes) = (folder.path().join(SENT_PROGRAM), 0);
-    let file = tokio::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o700).open(&path).await;
-    let mut file = file.map_err(|e| io(&path, e))?;
-    while let Some(piece) = pieces.try_next().await? {
-        bytes += piece.len() as u64;
-        if bytes > MAX_SENT_BYTES {
-            return Err(WorkError::failed(format!("the program has more than {}", size(MAX_SENT_BYTES))));
-        }
-        file.write_all(&piece).await.map_err(|e| io(&path, e))?;
-    }
-    file.flush().await.map_err(|e| io(&path, e))
+    command.env(launcher::ENVIRONMENT, serde_json::to_string(&launch.env)?).spawn()
 }
 
 /// The name of a common signal, in parentheses after a space.

@@ -42,7 +42,7 @@ pub struct Sandbox {
 }
 
 impl Sandbox {
-    fn readable(&self) -> impl Iterator<Item = PathBuf> {
+    pub fn readable(&self) -> impl Iterator<Item = PathBuf> {
         let programs = PREFIXES.into_iter().flat_map(|prefix| FOLDERS.map(|folder| Path::new(prefix).join(folder)));
         programs.chain(SYSTEM.iter().map(PathBuf::from)).chain(self.read.clone())
     }

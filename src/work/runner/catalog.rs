@@ -29,11 +29,12 @@ impl TaskRunner {
         }
     }
 
-    /// Adopts changes of the handlers in the settings, until it is dropped.
+    /// Adopts changes of the handlers in the settings, and trims their cache, until it is dropped.
     pub(crate) async fn follow_settings(self) {
-        while self.registry.programs().is_some() {
+        while let Some(programs) = self.registry.programs() {
             tokio::time::sleep(CHECK).await;
             self.reload().await;
+            programs.cache.trim(self.content.repo().dir()).await;
         }
     }
 
@@ -58,12 +59,18 @@ impl TaskRunner {
         }
         self.registry.get(kind)?;
         let (version, program) = (self.current_version(kind).await, self.registry.program(kind));
+        if let Some(sent) = program.clone().filter(|_| kind == SENT_KIND) {
+            spawn_blocking(move || sent.refresh_python()).await.map_err(|_| WorkError::Stopped)?;
+        }
         let table = program.as_ref().map(|program| program.table());
         Ok(HandlerInfo {
             version,
             deterministic: table.is_some_and(|table| table.deterministic),
             each: table.is_some(),
             slots: table.and_then(|table| table.slots).unwrap_or(u32::MAX).min(self.capacity),
+            caches: true,
+            bundles: kind == SENT_KIND,
+            pythons: program.iter().filter_map(|program| program.python()).collect(),
         })
     }
 

@@ -1,5 +1,7 @@
 //! Jobs on a cluster of processes: tasks run next to their entries, and outlive the leader and workers.
 
+mod bundles;
+mod cache;
 mod chunks;
 mod detached;
 mod files;

@@ -47,10 +47,6 @@ pub fn read(path: &Path) -> Result<Job, Failure> {
 /// Adds the inputs that are local files or folders, as `add -r` does, and names them by their CIDs. Those of a
 /// detached job get no pin here, which would outlast the job.
 pub async fn add(client: &Client, job: &mut Job, is_detached: bool) -> Result<(), Failure> {
-    let programs = job.stages.iter().map(|stage| &stage.program).chain([&job.program]);
-    if let Some(folder) = programs.flatten().find(|program| is_local(program) && Path::new(program).is_dir()) {
-        return Err(Failure::new(format!("{folder} is a folder; a program is one file, and --with passes others")));
-    }
     let mut local = job.inputs();
     local.retain(|input| is_local(input));
     for input in &local {

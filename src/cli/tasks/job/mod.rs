@@ -2,6 +2,7 @@
 
 mod control;
 mod files;
+mod program;
 mod report;
 mod run;
 
@@ -22,6 +23,8 @@ pub struct JobArgs {
 enum JobCommand {
     /// Run a kind of task over the entries of a folder, and put the results into one folder
     Run(Box<run::RunArgs>),
+    /// Store a program with its arguments and libraries, and print the CID for --program
+    Pack(program::PackArgs),
     #[command(flatten)]
     Control(control::ControlCommand),
 }
@@ -29,6 +32,7 @@ enum JobCommand {
 pub async fn run(args: JobArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         JobCommand::Run(args) => Box::pin(run::run(*args, context)).await,
+        JobCommand::Pack(args) => Box::pin(program::run(args, context)).await,
         JobCommand::Control(command) => Box::pin(control::run(command, context)).await,
     }
 }

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use super::{
     files,
+    program::{Packer, ProgramArgs},
     report::{self, Reporter},
 };
 use crate::{
@@ -43,8 +44,10 @@ pub struct RunArgs {
     #[arg(required_unless_present_any = ["program", "file"], conflicts_with_all = ["program", "file"])]
     kind: Option<String>,
     /// Send this program with the job; workers run it in a sandbox if their setting tasks.program_authors allows it
-    #[arg(long, value_name = "FILE", conflicts_with = "file")]
+    #[arg(long, value_name = "FILE|DIR", conflicts_with = "file")]
     program: Option<String>,
+    #[command(flatten)]
+    program_options: ProgramArgs,
     /// Read the job from a file in YAML or JSON; options override its settings for the whole job
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -141,12 +144,14 @@ impl RunArgs {
 }
 
 pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
+    let program_options = args.program_options.clone();
     let (detach, folder, mut job) = (args.detach, args.output.clone(), args.job()?);
     files::check_output(folder.as_deref())?;
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client().clone().with_timeout(context.timeout_or(None)).without_cid_base();
     let (mut stop, line) = (Stop::listen()?, Line::new(context, "reading the input".to_owned()));
     let running = async {
+        Packer { client: &client, context, line: &line }.pack_job(&mut job, &program_options).await?;
         files::add(&client, &mut job, detach).await?;
         if detach {
             line.set("members copy the input".into());

@@ -1,0 +1,153 @@
+//! `job pack`, and the same step of `job run`: makes a bundle of a program, its arguments and its libraries.
+
+mod environment;
+mod requirements;
+mod source;
+mod uv;
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+
+use clap::Args;
+
+use self::source::Source;
+use crate::{
+    cli::{
+        Context, Failure, Need, json_help,
+        node::daemon::Stop,
+        reach,
+        tasks::task::{Line, pair},
+    },
+    content::WalkOptions,
+    http::{Client, client::AddOptions},
+    jobs::{BundleParts, Job, PackedBundle, WorkerPythons},
+    names::ContentPath,
+};
+
+#[derive(Args, Clone, Debug, Default, PartialEq)]
+pub struct ProgramArgs {
+    /// The file to run in the program's folder [default: main.py, __main__.py or main]
+    #[arg(long, value_name = "NAME")]
+    entry: Option<String>,
+    /// An argument of the program; may be repeated
+    #[arg(long = "arg", value_name = "ARGUMENT", allow_hyphen_values = true)]
+    args: Vec<String>,
+    /// An environment variable of the program, which is no place for secrets; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    env: Vec<(String, String)>,
+    /// Python libraries to send with the program, besides its inline dependencies; needs uv
+    #[arg(long, value_name = "FILE")]
+    requirements: Option<PathBuf>,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = json_help::<PackedBundle>(
+    "Libraries are resolved for the workers that are connected now. The daemon keeps the bundle for an hour, and 'pin add' for longer.
+
+Examples:
+  ipfs-kit job pack ./resize.py
+  ipfs-kit job pack ./project --entry train.py --arg --fast --requirements requirements.txt"))]
+pub struct PackArgs {
+    /// The program
+    #[arg(value_name = "FILE|DIR")]
+    program: PathBuf,
+    #[command(flatten)]
+    options: ProgramArgs,
+    /// Resolve for the daemon's own Python, for jobs with --parallel 0
+    #[arg(long)]
+    this_node: bool,
+}
+
+pub async fn run(args: PackArgs, context: &Context) -> Result<(), Failure> {
+    let source = Source::read(&args.program, &args.options)?;
+    let node = reach::node(context, Need::Daemon).await?;
+    let client = node.client().clone().with_timeout(context.timeout_or(None)).without_cid_base();
+
+    let mut stop = Stop::listen()?;
+    let line = Line::new(context, "reading the program".to_owned());
+    let packer = Packer { client: &client, context, line: &line };
+    let mut bundle = tokio::select! {
+        bundle = packer.pack(source, args.this_node) => bundle,
+        never = line.draw() => never,
+        () = stop.wait() => Err(Failure::Stopped),
+    }?;
+    drop(line);
+
+    context.rebase(&mut bundle.cid)?;
+    context.show(&bundle, || bundle.cid.clone())
+}
+
+pub(super) struct Packer<'a> {
+    pub client: &'a Client,
+    pub context: &'a Context,
+    pub line: &'a Line,
+}
+
+impl Packer<'_> {
+    /// Replaces those of a job's local programs that need a bundle by its CID. `options` are those of the first.
+    pub async fn pack_job(&self, job: &mut Job, options: &ProgramArgs) -> Result<(), Failure> {
+        let is_local = job.parallel == Some(0);
+        let is_path = |program: &str| ContentPath::parse(program).is_err() && Path::new(program).exists();
+        let of_stages = job.stages.iter_mut().filter_map(|stage| stage.program.as_mut());
+        let programs: Vec<&mut String> = job.program.iter_mut().chain(of_stages).collect();
+
+        let mut options = options.clone();
+        if options != ProgramArgs::default() && !programs.first().is_some_and(|program| is_path(program)) {
+            let options = "--entry, --arg, --env and --requirements";
+            return Err(Failure::new(format!("{options} need a --program that is an existing file or folder")));
+        }
+
+        for program in programs.into_iter().filter(|program| is_path(program)) {
+            let source = Source::read(Path::new(program), &std::mem::take(&mut options))?;
+            if source.needs_bundle {
+                *program = Box::pin(self.pack(source, is_local)).await?.cid;
+                self.line.set("reading the input".into());
+            }
+        }
+        Ok(())
+    }
+
+    async fn pack(&self, source: Source, is_local: bool) -> Result<PackedBundle, Failure> {
+        let query = [("this-node", if is_local { "true" } else { "false" })];
+        let WorkerPythons { pythons } = self.client.get_json("/api/v1/jobs/pythons", &query).await?;
+        if pythons.is_empty() && (source.manifest.python || source.requirements.is_some()) {
+            let remedy = "install the system's python3 (CPython 3.8 or later) on one";
+            return Err(Failure::new(format!("no worker has a Python inside its sandbox; {remedy}")));
+        }
+
+        let staged = temporary_folder()?;
+        source.stage(staged.path())?.iter().for_each(|note| self.note(note));
+
+        let environments = match &source.requirements {
+            Some(requirements) => self.environments(requirements, pythons).await?,
+            None => BTreeMap::new(),
+        };
+        let parts = BundleParts { files: self.add(staged.path()).await?, manifest: source.manifest, environments };
+        Ok(self.client.post_json("/api/v1/jobs/pack", &parts).await?)
+    }
+
+    /// Adds a part of a bundle. Its CID depends only on names and bytes.
+    async fn add(&self, folder: &Path) -> Result<String, Failure> {
+        let options = AddOptions {
+            walk: WalkOptions { recursive: true, hidden: true, dereference: true, ..WalkOptions::default() },
+            pin: false,
+            profile: Some("unixfs-v1-2025".into()),
+            ..AddOptions::default()
+        };
+        Ok(self.client.clone().for_push().add(folder, &options, |_| {}).await?.cid)
+    }
+
+    fn note(&self, text: &str) {
+        self.line.note(self.context, &format!("note: {text}"));
+    }
+}
+
+fn temporary_folder() -> Result<tempfile::TempDir, Failure> {
+    tempfile::TempDir::with_prefix("ipfs-kit-").map_err(|error| failure(&std::env::temp_dir(), error))
+}
+
+fn failure(path: &Path, why: impl std::fmt::Display) -> Failure {
+    Failure::new(format!("{}: {why}", path.display()))
+}

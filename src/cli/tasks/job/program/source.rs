@@ -1,0 +1,144 @@
+//! A program on the submitter's disk: its entry point, and the files that are sent.
+
+use std::{
+    fs::{self, File},
+    io::Read,
+    os::unix::fs::symlink,
+    path::{Path, PathBuf},
+};
+
+use super::{ProgramArgs, failure, requirements::Requirements};
+use crate::{cli::Failure, cluster::model::bundle::Manifest};
+
+const DEFAULT_ENTRIES: [&str; 3] = ["main.py", "__main__.py", "main"];
+/// How much of an entry point is searched for inline metadata.
+const MAX_SCRIPT_BYTES: u64 = 16 << 20;
+const MAX_FILES: usize = 100_000;
+/// How many of the files that are left out a note names.
+const NAMED_FILES: usize = 10;
+
+pub struct Source {
+    path: PathBuf,
+    pub manifest: Manifest,
+    pub requirements: Option<Requirements>,
+    /// Otherwise it is one executable file, which workers of all releases run.
+    pub needs_bundle: bool,
+}
+
+impl Source {
+    pub fn read(path: &Path, options: &ProgramArgs) -> Result<Self, Failure> {
+        let is_folder = path.metadata().map_err(|error| failure(path, error))?.is_dir();
+        let entry = match (&options.entry, is_folder) {
+            (Some(entry), true) => entry.trim_start_matches("./").to_owned(),
+            (Some(_), false) => return Err(failure(path, "it is a file; --entry names the file to run in a folder")),
+            (None, true) => default_entry(path)?,
+            (None, false) => path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+        };
+        let script = if is_folder { path.join(&entry) } else { path.to_owned() };
+
+        let env = options.env.iter().cloned().collect();
+        let mut manifest = Manifest { entry, python: false, args: options.args.clone(), env };
+        manifest.check().map_err(Failure::new)?;
+        if !script.is_file() {
+            return Err(failure(&script, "the entry point is not a file"));
+        }
+
+        let mut bytes = Vec::new();
+        let read = File::open(&script).and_then(|file| file.take(MAX_SCRIPT_BYTES).read_to_end(&mut bytes));
+        read.map_err(|error| failure(&script, error))?;
+        let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
+
+        let interpreter = text.lines().next().filter(|line| line.starts_with("#!"));
+        manifest.python = manifest.entry.ends_with(".py")
+            || interpreter.is_some_and(|line| line.contains("python") || line.contains("uv run"));
+        let text = if manifest.python { &*text } else { "" };
+        let requirements = Requirements::read(&script, text, options.requirements.as_deref())?;
+
+        let needs_bundle = is_folder
+            || requirements.is_some()
+            || *options != ProgramArgs::default()
+            || (manifest.python && !bytes.starts_with(b"#!"));
+        Ok(Source { path: path.into(), manifest, requirements, needs_bundle })
+    }
+
+    /// Fills the empty folder `staged` with links to the files to send. Returns notes for the user.
+    pub fn stage(&self, staged: &Path) -> Result<Vec<String>, Failure> {
+        let root = self.path.canonicalize().map_err(|error| failure(&self.path, error))?;
+        let entry = staged.join(&self.manifest.entry);
+        if root.is_file() {
+            return symlink(root, &entry).map(|()| Vec::new()).map_err(|error| failure(&entry, error));
+        }
+
+        let left_out = link_files(&root, staged)?;
+        if !entry.exists() {
+            return Err(failure(
+                &self.path,
+                "the entry point is hidden or in a virtual environment, so it is not sent",
+            ));
+        }
+
+        let mut notes = Vec::new();
+        if !left_out.is_empty() {
+            let mut names = left_out[..left_out.len().min(NAMED_FILES)].join(", ");
+            if left_out.len() > NAMED_FILES {
+                names += &format!(" and {} more", left_out.len() - NAMED_FILES);
+            }
+            notes.push(format!("the program's dot files and virtual environments are not sent: {names}"));
+        }
+        let requirements = self.path.join("requirements.txt");
+        if self.requirements.is_none() && requirements.exists() {
+            notes.push(format!("no libraries are sent; pass --requirements {}", requirements.display()));
+        }
+        Ok(notes)
+    }
+}
+
+fn default_entry(folder: &Path) -> Result<String, Failure> {
+    match DEFAULT_ENTRIES.into_iter().find(|name| folder.join(name).is_file()) {
+        Some(name) => Ok(name.into()),
+        None => Err(failure(folder, "it has no main.py, __main__.py or main; name the file to run with --entry")),
+    }
+}
+
+/// Repeats the folders of `root` in `staged`, with links to its files. Returns the paths that are left out, sorted.
+fn link_files(root: &Path, staged: &Path) -> Result<Vec<String>, Failure> {
+    let mut left_out = Vec::new();
+    let mut folders = vec![PathBuf::new()];
+    let mut count = 0;
+
+    while let Some(folder) = folders.pop() {
+        let listed = root.join(&folder);
+        for entry in fs::read_dir(&listed).map_err(|error| failure(&listed, error))? {
+            let name = entry.map_err(|error| failure(&listed, error))?.file_name();
+            let relative = folder.join(&name);
+            let path = root.join(&relative);
+
+            // Bytecode appears when the program is tried here, which must not change the CID.
+            if name == "__pycache__" || path == staged {
+                continue;
+            }
+            if name.as_encoded_bytes().starts_with(b".") || path.join("pyvenv.cfg").exists() {
+                left_out.push(relative.to_string_lossy().escape_debug().to_string());
+                continue;
+            }
+            count += 1;
+            if count > MAX_FILES {
+                return Err(failure(root, format!("a program has at most {MAX_FILES} files; pass data by --with")));
+            }
+
+            let found = path.metadata().map_err(|error| failure(&path, error))?;
+            let link = staged.join(&relative);
+            let linked = if found.is_dir() {
+                folders.push(relative);
+                fs::create_dir(link)
+            } else if found.is_file() {
+                symlink(&path, link)
+            } else {
+                return Err(failure(&path, "it is neither a file nor a folder"));
+            };
+            linked.map_err(|error| failure(&path, error))?;
+        }
+    }
+    left_out.sort();
+    Ok(left_out)
+}

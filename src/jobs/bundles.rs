@@ -1,0 +1,146 @@
+//! The node's part in packing a [bundle](crate::cluster::model::bundle), and what a stage's tasks say about their program.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::FutureExt;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Error, Job, Jobs, run::Run, spec::Plan};
+use crate::{
+    base::{Cid, Kind},
+    cluster::model::{
+        bundle::{FILES, MANIFEST, Manifest, Python},
+        handlers::{self, SENT_KIND},
+    },
+    dag::ImportParams,
+    work::{Bundle, WorkError},
+};
+
+/// How long a new bundle is kept from garbage collection. The job's input may be added meanwhile.
+const BUNDLE_LEASE: Duration = Duration::from_secs(3600);
+/// How long, and how often, the workers are asked while none answers.
+const WORKERS_TIMEOUT: Duration = Duration::from_secs(30);
+const WORKERS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The Pythons of the workers that would run this node's programs.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct WorkerPythons {
+    /// The oldest patch release of each kind, by the name of its environment in a bundle.
+    pub pythons: BTreeMap<String, Python>,
+}
+
+/// The parts of a bundle, which the node stores already.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct BundleParts {
+    /// How the program is started.
+    pub manifest: Manifest,
+    /// CID of the program's folder.
+    pub files: String,
+    /// CIDs of folders with installed packages, by the names of their environments.
+    #[serde(default)]
+    pub environments: BTreeMap<String, String>,
+}
+
+/// A stored bundle.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct PackedBundle {
+    /// CID of the bundle, for a job's `program`
+    pub cid: String,
+}
+
+impl Jobs {
+    /// Asks the connected workers, or only this node if `is_local` or without a cluster. Fails if none runs bundles.
+    pub async fn pythons(&self, is_local: bool) -> Result<WorkerPythons, Error> {
+        let is_local = is_local || self.cluster.check_member().is_err();
+        let job = Job { parallel: is_local.then_some(0), ..Job::default() };
+        let asking = async {
+            loop {
+                match self.handlers(&job, SENT_KIND, self.content.repo().peer_id()).await {
+                    Ok(Some(none)) if none.is_empty() => tokio::time::sleep(WORKERS_INTERVAL).await,
+                    answer => return answer,
+                }
+            }
+        };
+        let Ok(answer) = tokio::time::timeout(WORKERS_TIMEOUT, asking.boxed()).await else {
+            let why = "no worker that runs this node's programs answers; see 'ipfs-kit cluster status'";
+            return Err(Error::refused(Kind::Offline, why));
+        };
+
+        let handlers = answer?.unwrap_or_default();
+        if !handlers.iter().any(|handler| handler.bundles) {
+            let why = "programs with libraries, folders, arguments or variables need a newer release; \
+                       upgrade the masters and at least one worker";
+            return Err(Error::Invalid(why.into()));
+        }
+
+        let mut all: Vec<Python> = handlers.into_iter().flat_map(|handler| handler.pythons).collect();
+        all.sort();
+        let mut pythons = BTreeMap::new();
+        for python in all {
+            pythons.entry(python.environment()).or_insert(python);
+        }
+        Ok(WorkerPythons { pythons })
+    }
+
+    /// Stores the bundle of these parts.
+    pub async fn pack(&self, parts: BundleParts) -> Result<PackedBundle, Error> {
+        let BundleParts { manifest, files, environments: mut folders } = parts;
+        manifest.check().and_then(|()| manifest.needs(folders.keys())).map_err(Error::Invalid)?;
+        folders.insert(FILES.into(), files);
+
+        // The CID must not depend on this node's settings.
+        let jobs = Jobs { content: self.content.offline(), import: ImportParams::default(), ..self.clone() };
+        let mut entries = Vec::new();
+        for (name, path) in &folders {
+            match jobs.link(name, jobs.resolve(path).await?).await? {
+                (entry, true) => entries.push(entry),
+                _ => return Err(Error::Invalid(format!("the bundle's '{name}' is not a folder"))),
+            }
+        }
+
+        let storing = async {
+            entries.push(jobs.put_file(MANIFEST, manifest.to_json()).await?);
+            jobs.content.put_directory(&entries, &jobs.import).await.map(|(root, _)| root)
+        };
+        let (root, hold) = jobs.write_held(storing.boxed()).await?;
+        if !jobs.content.has_all_blocks(&root).boxed().await? {
+            return Err(Error::refused(Kind::NotFound, "this node lacks blocks of the bundle's parts; pack it again"));
+        }
+
+        self.tasks.spawn("lease of a bundle", async move {
+            tokio::time::sleep(BUNDLE_LEASE).await;
+            drop(hold);
+        });
+        Ok(PackedBundle { cid: root.to_string() })
+    }
+}
+
+impl Run<'_> {
+    /// Names the program in a stage's parameters. A bundle also restricts the workers.
+    pub async fn send_program(&self, params: &mut BTreeMap<String, String>, program: Cid) -> Result<(), Error> {
+        handlers::send_program(params, program, self.author);
+        let (_, is_folder) = self.jobs.link("", program).await?;
+        if !is_folder {
+            return Ok(());
+        }
+
+        let bundle = Bundle::read(&self.jobs.content, program).await.map_err(|error| match error {
+            WorkError::Content(error) => Error::Content(error),
+            error => Error::Invalid(error.to_string()),
+        })?;
+        bundle.needs.iter().for_each(|need| handlers::add_need(params, need));
+        Ok(())
+    }
+
+    /// Tells the workers which entries to cache, unless one of an earlier release would show that to the program.
+    pub async fn share_entries(&self, params: &mut BTreeMap<String, String>, plan: &Plan) {
+        if !plan.with.is_empty()
+            && let Ok(Some(handlers)) = self.jobs.handlers(self.job, &plan.kind, self.author).await
+            && handlers.iter().all(|handler| handler.caches)
+        {
+            handlers::share_entries(params, &Vec::from_iter(plan.with.keys().map(String::as_str)));
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Reads a [bundle](crate::cluster::model::bundle), without its files and libraries.
+
+use std::collections::BTreeMap;
+
+use futures::{FutureExt, TryStreamExt};
+
+use super::WorkError;
+use crate::{
+    base::Cid,
+    cluster::model::bundle::{FILES, MANIFEST, MAX_MANIFEST_BYTES, Manifest},
+    content::{Content, TreeEvent},
+};
+
+pub(crate) struct Bundle {
+    pub manifest: Manifest,
+    /// The program's folder.
+    pub files: Cid,
+    pub environments: BTreeMap<String, Cid>,
+    /// What its tasks need of a worker.
+    pub needs: Vec<String>,
+}
+
+impl Bundle {
+    pub async fn read(content: &Content, root: Cid) -> Result<Self, WorkError> {
+        let invalid = |why: String| {
+            WorkError::failed(format!("the folder {root} is not a bundle, as 'ipfs-kit job pack' makes them: {why}"))
+        };
+
+        let links = content.directory_links(root).boxed().await?;
+        let mut entries: BTreeMap<String, Cid> =
+            links.iter().map(|link| (String::from_utf8_lossy(&link.name).into_owned(), link.cid)).collect();
+        let (Some(manifest), Some(files)) = (entries.remove(MANIFEST), entries.remove(FILES)) else {
+            return Err(invalid(format!("it lacks {MANIFEST} or {FILES}/")));
+        };
+
+        let mut json = Vec::new();
+        let mut events = content.walk_below(root, manifest);
+        while let Some(event) = events.try_next().await? {
+            match event {
+                TreeEvent::File { .. } | TreeEvent::Attributes(_) => {}
+                TreeEvent::Data(bytes) if json.len() + bytes.len() <= MAX_MANIFEST_BYTES => json.extend(bytes),
+                _ => return Err(invalid(format!("{MANIFEST} is not a file of at most 64 KiB"))),
+            }
+        }
+
+        let manifest = Manifest::parse(&json).map_err(invalid)?;
+        let needs = manifest.needs(entries.keys()).map_err(invalid)?;
+        Ok(Bundle { manifest, files, environments: entries, needs })
+    }
+}
