@@ -55,3 +55,7 @@ cargo test --locked --test integration -- --nocapture "${tests[@]}"
 if "$IPFS_KIT_RELEASED" tier recover --help >/dev/null 2>&1; then
   IPFS_KIT_BIN=$TARGET/debug/ipfs-kit tests/rigs/tier_losses.py --server garage released
 fi
+run_help=$("$IPFS_KIT_RELEASED" job run --help 2>&1 || true)
+if [[ $run_help == *--program* && $run_help != *--requirements* ]]; then
+  IPFS_KIT_BIN=$TARGET/debug/ipfs-kit tests/rigs/libraries.py released
+fi

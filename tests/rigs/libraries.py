@@ -1,0 +1,206 @@
+#!/usr/bin/env python3
+"""Libraries travel with the job: README's line with Pillow from PyPI, and the rest with wheels that are made here.
+
+    libraries.py [CASE…]
+
+UV names uv; by default it is installed from PyPI. The case `released` needs a binary in IPFS_KIT_RELEASED.
+"""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+from garage import KIT, MIB, TARGET, Node, eventually, scope
+
+ROOT = Path(__file__).resolve().parents[2]
+RELEASED = os.path.abspath(os.environ.get("IPFS_KIT_RELEASED", ""))
+UV_VERSION = "0.14.0"
+SCRIPT = '# /// script\n# dependencies = ["greeting"]\n# ///\nimport greeting\ngreeting.main()\n'
+
+
+def installed_uv() -> str:
+    venv = TARGET / f"ci-tools/uv-{UV_VERSION}"
+    if not (venv / "bin/uv").exists():
+        subprocess.run([sys.executable, "-m", "venv", venv], check=True)
+        subprocess.run([venv / "bin/pip", "install", "-q", f"uv=={UV_VERSION}"], check=True)
+    return str(venv / "bin/uv")
+
+
+UV = os.environ.get("UV") or installed_uv()
+
+
+def write(name: str, text: str, encoding: str = "utf-8") -> None:
+    Path(name).parent.mkdir(parents=True, exist_ok=True)
+    Path(name).write_bytes(text.encode(encoding))
+
+
+def wheel(version: int) -> str:
+    """Writes the package `greeting`, whose command `greet` prints its version."""
+    info = f"greeting-{version}.dist-info"
+    files = {
+        "greeting.py": "from importlib.metadata import version\ndef main(): print('hello', version('greeting'))\n",
+        f"{info}/METADATA": f"Metadata-Version: 2.1\nName: greeting\nVersion: {version}\n",
+        f"{info}/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+        f"{info}/entry_points.txt": "[console_scripts]\ngreet = greeting:main\n",
+    }
+    files[f"{info}/RECORD"] = "".join(f"{name},,\n" for name in [*files, f"{info}/RECORD"])
+
+    path = f"wheels/greeting-{version}-py3-none-any.whl"
+    os.makedirs("wheels", exist_ok=True)
+    with zipfile.ZipFile(path, "w") as archive:
+        for name, text in files.items():
+            archive.writestr(name, text)
+    return path
+
+
+def submitter(name: str, **settings: object) -> Node:
+    """A node whose commands have uv, and this user's settings for it."""
+    node = Node(name, **settings).start()
+    own = {key: value for key, value in os.environ.items() if not key.startswith("IPFS_KIT_")}
+    node.env = own | node.env | {"UV": UV, "UV_PYTHON": sys.executable, "XDG_CACHE_HOME": os.path.abspath(f"{name}.cache")}
+    return node
+
+
+def alone(name: str = "node") -> Node:
+    """A submitter that runs its own jobs, and finds only the wheels of this rig."""
+    wheel(1)
+    write("in/a", "a")
+    write("uv.toml", '[pip]\nno-index = true\nfind-links = ["wheels"]\n')
+    return submitter(name, tasks_program_authors="self")
+
+
+def result(node: Node, program: str) -> str:
+    node.ok(f"job run --parallel 0 --each --over ./in -o out --program {program}")
+    return Path("out/a").read_text().strip()
+
+
+def join(master: Node, name: str, program: str = KIT) -> Node:
+    token = master.json("cluster token create --role worker")["token"]
+    address = f"/ip4/127.0.0.1/tcp/{master.swarm.split(':')[1]}/p2p/{master.json('id')['id']}"
+    worker = Node(name, program, tasks_program_authors="any", tasks_labels=name)
+    worker.start("--role", "worker", "--join", address, "--token", token)
+    master.ok(f"task submit noop --needs {name} --wait")
+    return worker
+
+
+def readme() -> None:
+    master = submitter("master")
+    master.ok("cluster init")
+    workers = [join(master, name) for name in ("one", "two")]
+    shutil.copy(ROOT / "examples/resize.py", ".")
+    for number in range(4):
+        write(f"photos/{number}.ppm", "P6 512 128 255\n" + str(number) * (512 * 128 * 3))
+
+    lines = (ROOT / "README.md").read_text().splitlines()
+    [line] = [line.removeprefix("$ ipfs-kit ") for line in lines if line.startswith("$ ipfs-kit job run --program ./resize.py")]
+    master.ok(line)
+    for number in range(4):
+        assert Path(f"small/{number}.ppm").read_text() == "P6\n256 64\n255\n" + str(number) * (256 * 64 * 3)
+
+    # Later jobs resolve nothing, also with other arguments.
+    master.env["UV"] = "/bin/false"
+    assert master.json(line)["reused"] == 4
+    for worker in workers:
+        job = master.ok(f"job run --program ./resize.py --arg --size=8 --each --over ./photos --detach --needs {worker.name}")
+        master.ok(f"job wait {job} -o {worker.name}.out")
+        assert Path(f"{worker.name}.out/0.ppm").read_text().startswith("P6\n8 2\n")
+        assert len(list(Path(worker.name).glob("scratch/cache/*/files/PIL/__pycache__/Image.*.pyc"))) == 1
+
+
+def stable_cids() -> None:
+    first = alone("first")
+    write("greet.py", SCRIPT)
+    cid = first.json("job pack greet.py")["cid"]
+
+    second = alone("second")
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", "other python"], check=True)
+    second.env |= {"UV_PYTHON": os.path.abspath("other python/bin/python"), "UV_COMPILE_BYTECODE": "1", "UV_LINK_MODE": "symlink"}
+    assert second.ok("job pack greet.py") == cid
+    assert result(second, cid) == "hello 1"
+
+    # The remembered CID is of no use once its blocks are gone.
+    first.kill()
+    first.start().ok("repo gc")
+    first.fails(f"block stat --offline {cid}", cid)
+    assert first.ok("job pack greet.py") == cid
+
+
+def requirements() -> None:
+    node = alone()
+    write("p/main", "#!/bin/sh\ngreet\n")
+    write("all.txt", "-r base.txt\n")
+    for version in 1, 2:
+        wheel(version)
+        write("base.txt", f"greeting=={version}\n")
+        for file in "base.txt", "all.txt":
+            assert result(node, f"./p --requirements {file} --reuse") == f"hello {version}"
+
+    write("windows.py", SCRIPT.replace("\n", "\r\n"), "utf-8-sig")
+    write("windows.txt", "greeting<2\r\n", "utf-16")
+    assert result(node, "./windows.py") == "hello 2"
+    assert result(node, "./windows.py --requirements windows.txt") == "hello 1"
+
+    write("typo.py", SCRIPT.replace("greeting", "greting"))
+    node.fails("job pack typo.py", "greting")
+    node.env["UV"] = "./no-uv"
+    node.fails("job pack typo.py", "pip install uv")
+
+
+def full_disk() -> None:
+    if subprocess.run(["unshare", "-rm", "true"]).returncode != 0:
+        print("LOUD  the cache of tasks was NOT tried on a full disk: 'unshare -rm' is refused here")
+        return
+    subprocess.run(["unshare", "-rm", sys.executable, ROOT / "tests/rigs/libraries.py", "on_small_disk"], check=True)
+
+
+def on_small_disk() -> None:
+    os.mkdir("disk")
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", "disk"], check=True)
+    try:
+        node = alone("disk/node")
+        write("count", "#!/bin/sh\ncat input/model/* | wc -c\n")
+
+        # Equal files share their blocks, so only the unpacked copy is large.
+        write("part", "0" * MIB)
+        part = node.json("add part")["cid"]
+        models = {}
+        for count in 32, 33, 70:
+            links = [{"Hash": {"/": part}, "Name": f"{number:02}", "Tsize": MIB} for number in range(count)]
+            write("model.json", json.dumps({"Data": {"/": {"bytes": "CAE"}}, "Links": links}))
+            models[count] = node.ok("dag put --store-codec dag-pb model.json")
+
+        node.fails(f"job run --parallel 0 --over ./in --program ./count --with model={models[70]}", "MiB are free")
+        for count in 32, 33:
+            assert result(node, f"./count --with model={models[count]}") == str(count * MIB)
+        eventually("the cache gives its space back", lambda: not os.listdir("disk/node/scratch/cache"))
+    finally:
+        subprocess.run(["umount", "--lazy", "disk"], check=True)
+
+
+def released() -> None:
+    master = submitter("master")
+    master.ok("cluster init")
+    join(master, "old", RELEASED)
+    write("p/main", "#!/bin/sh\ncat params.json\n")
+    for number in range(8):
+        write(f"in/{number}", "")
+
+    job = "job run --each --over ./in --with all=./in -o out --program"
+    master.fails(f"{job} ./p", "need a newer release")
+    master.ok(f"{job} ./p/main")
+    assert Path("out/0").read_text() == "{}"
+
+    join(master, "new")
+    assert master.json(f"{job} ./p --chunk 1")["tasks"] == 8
+
+
+if __name__ == "__main__":
+    os.environ |= {"UV": UV, "IPFS_KIT_BIN": KIT}
+    for case in sys.argv[1:] or ["readme", "stable_cids", "requirements", "full_disk"]:
+        with scope():
+            globals()[case]()
+        print(f"ok    {case}", flush=True)
