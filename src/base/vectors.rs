@@ -26,5 +26,7 @@ pub(crate) fn published(name: &str) -> Option<PathBuf> {
 /// Writes to standard error directly, because `cargo test` captures the output of passing tests.
 pub(crate) fn loudly(text: &str) {
     use std::io::Write;
-    let _ = writeln!(std::io::stderr(), "\n{text}\n");
+    // `.ci/run` repeats such lines in its summary. One write keeps the output of other tests out of it.
+    let line = format!("\nLOUD  {}: {text}\n", std::thread::current().name().unwrap_or("a test"));
+    let _ = std::io::stderr().write_all(line.as_bytes());
 }

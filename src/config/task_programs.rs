@@ -16,7 +16,7 @@ pub struct TaskPrograms {
     pub time: Duration,
     /// Most memory of one with its descendants, in bytes.
     pub memory: u64,
-    /// Most processes of one.
+    /// Most processes and threads of one.
     pub processes: u64,
     /// Most disk space of its files, in bytes.
     pub disk: u64,
@@ -35,6 +35,21 @@ impl Settings {
         match self.get("tasks.program_authors") {
             Value::List(authors) => authors,
             _ => Vec::new(),
+        }
+    }
+
+    /// The handler that runs sent programs by this command.
+    pub(crate) fn sent_program_table(&self, command: Vec<String>) -> HandlerTable {
+        let paths = |name| match self.get(name) {
+            Value::List(paths) => paths.into_iter().map(Into::into).collect(),
+            _ => Vec::new(),
+        };
+        HandlerTable {
+            command,
+            read: paths("tasks.program_read"),
+            write: paths("tasks.program_write"),
+            sandbox: !matches!(self.get("tasks.program_sandbox"), Value::Flag(false)),
+            ..HandlerTable::default()
         }
     }
 

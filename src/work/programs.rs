@@ -8,7 +8,7 @@ use std::{
 
 use super::{ProcessHandler, ProcessLimits, process::Stamp};
 use crate::{
-    base::{PeerId, id_text, spawn_blocking},
+    base::{PeerId, id_text, platform, spawn_blocking},
     cluster::model::{
         handlers::{self, ANY_AUTHOR, EACH, SENT_KIND},
         needs::FEATURE,
@@ -60,7 +60,7 @@ impl Programs {
         let authors = settings.program_authors();
         if !authors.is_empty() {
             let command = vec![super::process::SENT_PROGRAM.into()];
-            tables.insert(SENT_KIND.into(), HandlerTable { command, sandbox: true, ..HandlerTable::default() });
+            tables.insert(SENT_KIND.into(), settings.sent_program_table(command));
         }
         let file = settings.file.clone().filter(|file| file.is_file());
         let private: Vec<PathBuf> = file.into_iter().chain([self.repo.clone()]).collect();
@@ -147,7 +147,11 @@ impl Programs {
             } else if let Err(why) = handler.refresh_version() {
                 note(format!("The handler '{kind}' has no version, so its results are not reused: {why}."), Some(&see))
             } else if handler.table().sandbox {
-                note(format!("The handler '{kind}' runs in the sandbox."), None)
+                sandbox_note(kind, handler.table())
+            } else if kind == SENT_KIND {
+                let found = "Sent programs run without a sandbox, as tasks.program_sandbox is false: \
+                             their authors can read this node's keys and call its API.";
+                note(found.into(), None)
             } else {
                 let rights =
                     "it can read this node's keys and call its API. Handlers in table form have one by default";
@@ -163,4 +167,22 @@ impl Programs {
         }
         notes
     }
+}
+
+/// Says what a handler lacks in its sandbox. It blocks.
+fn sandbox_note(kind: &str, table: &HandlerTable) -> HandlerNote {
+    let runs = format!("The handler '{kind}' runs in the sandbox");
+    if let Some(missing) = table.read.iter().chain(&table.write).find(|path| !path.exists()) {
+        let found = format!("{runs}, but the daemon does not find its granted path {}.", missing.display());
+        return HandlerNote { found, advice: Some("Correct the path, or show it to the service or container.".into()) };
+    }
+
+    if let Err(why) = platform::check_broker() {
+        let found = format!("{runs}, but has no /dev/shm and, before Linux 6.12, sends no signals: {why}.");
+        return HandlerNote {
+            found,
+            advice: Some("Run the daemon where nothing else intercepts its system calls.".into()),
+        };
+    }
+    HandlerNote { found: format!("{runs}."), advice: None }
 }

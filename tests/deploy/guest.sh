@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Boots Debian 12 under qemu, without a network, and uses the .deb of IPFS_KIT_BIN under its systemd: guest/checks.sh.
+# `guest.sh sandbox TESTS` runs guest/sandbox.sh instead; TESTS is the program of the integration tests.
 # Needs root on Debian 12 for x86-64, and installs its tools. The guest's image is kept in target/ci-tools/guest.
 # shellcheck source=../rigs/lib.sh disable=SC2317
 . "$(dirname "${BASH_SOURCE[0]}")/../rigs/lib.sh"
@@ -29,9 +30,21 @@ build_disk() {
     mke2fs -q -t ext4 -d "$disk" "$SCRATCH/disk.img" 2G
 }
 
+build_sandbox_disk() {
+  local disk=$SCRATCH/disk
+  install -D "$GUEST/sandbox.sh" "$disk/checks.sh" &&
+    install -s "$BIN" "$disk/ipfs-kit" &&
+    install -s "$1" "$disk/integration" &&
+    mke2fs -q -t ext4 -d "$disk" "$SCRATCH/disk.img" 2G
+}
+
 check "the tools are installed" install_tools
 check "the guest's image is built" build_image
-check "the packages are built" build_disk
+if [ "${1:-}" = sandbox ]; then
+  check "the tests are copied" build_sandbox_disk "${2:?the program of the integration tests}"
+else
+  check "the packages are built" build_disk
+fi
 [ "$FAILED" = 0 ] || verdict guest
 
 # Emulated, because few CI machines have KVM. With snapshot=on the image stays as it is.

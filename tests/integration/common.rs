@@ -275,7 +275,9 @@ pub fn within<T>(limit: Duration, what: &str, mut ask: impl FnMut() -> Option<T>
 
 /// Writes to standard error directly: `cargo test` captures the output of passing tests.
 pub fn loudly(text: &str) {
-    let _ = writeln!(std::io::stderr(), "\n{text}\n");
+    // `.ci/run` repeats such lines in its summary. One write keeps the output of other tests out of it.
+    let line = format!("\nLOUD  {}: {text}\n", std::thread::current().name().unwrap_or("a test"));
+    let _ = std::io::stderr().write_all(line.as_bytes());
 }
 
 /// A random number generator for the times of kills.

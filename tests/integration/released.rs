@@ -34,7 +34,7 @@ pub fn fixture(name: &str) -> PathBuf {
 /// Unpacks directories of the archive; `None` without `xz`.
 fn unpacked(release: &str, folders: &[&str]) -> Option<(tempfile::TempDir, Value)> {
     if !Command::new("xz").arg("--version").output().is_ok_and(|out| out.status.success()) {
-        loudly("LOUD  what released builds stored was NOT opened: there is no xz to unpack it with");
+        loudly("what released builds stored was NOT opened: there is no xz to unpack it with");
         return None;
     }
     let dir = tempfile::tempdir().unwrap();

@@ -1,7 +1,15 @@
 //! macOS: figures come from `sysinfo`, and tasks run no programs.
 
 use std::{
-    error::Error, fs::File, io, net::Ipv4Addr, num::NonZeroU64, path::PathBuf, process::Command, thread, time::Duration,
+    error::Error,
+    fs::File,
+    io,
+    net::Ipv4Addr,
+    num::NonZeroU64,
+    path::PathBuf,
+    process::{Child, Command},
+    thread,
+    time::Duration,
 };
 
 use rustix::{
@@ -104,11 +112,25 @@ pub(crate) fn adopt_orphans() -> io::Result<()> {
 /// macOS has no transparent huge pages.
 pub(crate) fn allow_huge_pages() {}
 
-pub(crate) fn check_sandbox() -> Result<(), String> {
+pub(crate) fn check_sandbox(_read: &[PathBuf]) -> Result<u8, String> {
     Err(NO_PROGRAMS.into())
 }
 
+pub(crate) fn check_broker() -> io::Result<()> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, NO_PROGRAMS))
+}
+
+pub(crate) fn spawn_brokered(
+    _command: &mut Command,
+    _landlock: u8,
+    _read: &[PathBuf],
+    _write: &[PathBuf],
+) -> io::Result<Child> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, NO_PROGRAMS))
+}
+
 pub(crate) fn enter_sandbox(
+    _landlock: u8,
     _readable: impl Iterator<Item = PathBuf>,
     _writable: impl Iterator<Item = PathBuf>,
 ) -> Result<(), Box<dyn Error>> {

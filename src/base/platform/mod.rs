@@ -16,7 +16,7 @@ pub(crate) use macos::*;
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!("ipfs-kit needs Linux or macOS; on Windows, use WSL2");
 
-/// The memory of the machine, in bytes.
+/// The memory of the machine or of a control group, in bytes.
 pub(crate) struct Memory {
     pub total: u64,
     pub available: u64,

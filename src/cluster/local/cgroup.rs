@@ -40,6 +40,9 @@ pub fn limit(groups: &[PathBuf], read: ReadFile<'_>, machine: (u64, u64)) -> (u6
         let cached = |key: &str| stat(&format!("total_{key}")).or_else(|| stat(key)).unwrap_or(0);
         let used = number("memory.current").or_else(|| number("memory.usage_in_bytes")).unwrap_or(0);
         let used = used.saturating_sub(cached("inactive_file")).saturating_sub(cached("active_file"));
+        // So it does with cached names and inodes, which v1 does not tell from its other memory.
+        let names = stat("slab_reclaimable").or_else(|| number("memory.kmem.usage_in_bytes"));
+        let used = used.saturating_sub(names.unwrap_or(0));
         (total.min(limit), free.min(limit.saturating_sub(used)))
     })
 }
@@ -64,7 +67,7 @@ mod tests {
             ("/cg/a/b/memory.current", "500\n"),
             ("/cg/a/memory.max", "3000\n"),
             ("/cg/a/memory.current", "2900\n"),
-            ("/cg/a/memory.stat", "anon 2000\ninactive_file 600\nactive_file 300\n"),
+            ("/cg/a/memory.stat", "anon 2000\ninactive_file 600\nactive_file 200\nslab_reclaimable 100\n"),
         ];
         assert_eq!(memory("0::/a/b\n", V2, &files), (2_000, 1_000));
         assert_eq!(memory("0::/\n", V2, &[("/cg/memory.max", "2000\n")]), (2_000, 2_000));

@@ -38,6 +38,15 @@ pub(crate) fn measure(repo: &Path, tasks: u32) -> Resources {
     }
 }
 
+/// The memory limit of this process's control groups, and what is left of it; `None` without a limit.
+pub(crate) fn cgroup_memory() -> Option<platform::Memory> {
+    // Without a limit, cgroup v1 reports nearly 2^63.
+    const UNLIMITED: u64 = 1 << 62;
+
+    let (total, available) = cgroup::limit(&GROUPS, &read, (UNLIMITED, UNLIMITED));
+    (total < UNLIMITED).then_some(platform::Memory { total, available })
+}
+
 /// As [`measure`], with the disk space that the storage limit leaves.
 pub(crate) fn usable(repo: &Repo, tasks: u32) -> Resources {
     let (all, limit) = (measure(repo.dir(), tasks), repo.blocks().limit().unwrap_or(u64::MAX));

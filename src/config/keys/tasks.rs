@@ -36,6 +36,29 @@ pub(super) const KEYS: &[Key] = &[
     .unset("none")
     .check(|value| list(value)?.iter().try_for_each(|text| author(text))),
     Key::new(
+        "tasks.program_read",
+        "IPFS_KIT_TASKS_PROGRAM_READ",
+        Shape::List("absolute paths"),
+        "further paths that sent programs may read and run",
+    )
+    .unset("none")
+    .check(absolute_paths),
+    Key::new(
+        "tasks.program_write",
+        "IPFS_KIT_TASKS_PROGRAM_WRITE",
+        Shape::List("absolute paths"),
+        "further paths that sent programs may change, and devices that they may use, such as a GPU's",
+    )
+    .unset("none")
+    .check(absolute_paths),
+    Key::new(
+        "tasks.program_sandbox",
+        "IPFS_KIT_TASKS_PROGRAM_SANDBOX",
+        Shape::Flag,
+        "whether sent programs run in the sandbox; without it their authors can read this node's keys and call its API",
+    )
+    .default(|| Value::Flag(true)),
+    Key::new(
         "tasks.labels",
         "IPFS_KIT_TASKS_LABELS",
         Shape::List("words such as gpu, or gpus=2"),
@@ -61,9 +84,9 @@ pub(super) const KEYS: &[Key] = &[
         "tasks.processes",
         "IPFS_KIT_TASKS_PROCESSES",
         Shape::Number(1, 100_000),
-        "most processes of such a program",
+        "most processes and threads of such a program",
     )
-    .default(|| Value::Number(256)),
+    .default(|| Value::Number(1_024)),
     Key::new(
         "tasks.disk",
         "IPFS_KIT_TASKS_DISK",
@@ -72,6 +95,13 @@ pub(super) const KEYS: &[Key] = &[
     )
     .default(|| Value::Bytes(4 << 30)),
 ];
+
+fn absolute_paths(value: &Value) -> Result<(), String> {
+    match list(value)?.iter().find(|path| !path.starts_with('/')) {
+        Some(path) => Err(format!("has '{path}', which is no absolute path")),
+        None => Ok(()),
+    }
+}
 
 fn author(text: &str) -> Result<(), String> {
     let is_valid = matches!(text, "self" | "any") || id_text::decode::<PeerId>(text).is_ok();

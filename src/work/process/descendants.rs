@@ -6,16 +6,7 @@ use std::{
 };
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, getpid, kill_process, test_kill_process};
-
-/// The total resource usage of the descendants.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
-    /// Processes.
-    pub processes: u64,
-    /// Resident memory in bytes, without mapped files.
-    pub memory: u64,
-}
+use rustix::process::{Pid, Signal, getpid, getppid, kill_process, test_kill_process};
 
 struct Process {
     parent: i32,
@@ -37,6 +28,8 @@ fn parse(stat: &str) -> Option<Process> {
 pub enum Roots<'a> {
     /// The children of this process.
     Children,
+    /// The children of any process.
+    ChildrenOf(Pid),
     /// The processes that were started with one of these `NAME=VALUE` in their environment.
     Environment(&'a [Vec<u8>]),
 }
@@ -45,6 +38,7 @@ impl Roots<'_> {
     fn include(self, pid: i32, process: &Process, own: i32) -> bool {
         match self {
             Roots::Children => process.parent == own,
+            Roots::ChildrenOf(parent) => process.parent == parent.as_raw_nonzero().get(),
             Roots::Environment(wanted) => fs::read(format!("/proc/{pid}/environ"))
                 .is_ok_and(|all| all.split(|byte| *byte == 0).any(|found| wanted.iter().any(|one| one == found))),
         }
@@ -84,29 +78,20 @@ fn living(roots: Roots<'_>, stop: bool) -> io::Result<Vec<Pid>> {
     Ok(found.filter_map(|(pid, _)| Pid::from_raw(*pid)).collect())
 }
 
-/// The resource usage of this process's living descendants. Up to `limit` the memory may be overestimated.
-pub fn usage(limit: u64) -> io::Result<Usage> {
-    let living = living(Roots::Children, false)?;
-    let read = |pid: &Pid, file| {
-        let bytes = fs::read(format!("/proc/{}/{file}", pid.as_raw_nonzero())).ok()?;
-        Some(String::from_utf8_lossy(&bytes).into_owned())
-    };
-    let statuses: Vec<String> = living.iter().map(|pid| read(pid, "status").unwrap_or_default()).collect();
-    let resident = |status: &String| sum(status, ["RssAnon:", "RssShmem:"]).unwrap_or(0);
-    let mut memory = statuses.iter().map(resident).sum();
-    // A forked process shares its parent's pages. The kernel has to walk all pages to give each process its share.
-    if memory > limit {
-        let share = |pid| sum(&read(pid, "smaps_rollup")?, ["Pss_Anon:", "Pss_Shmem:"]);
-        memory = living.iter().zip(&statuses).map(|(pid, status)| share(pid).unwrap_or_else(|| resident(status))).sum();
-    }
-    Ok(Usage { processes: living.len() as u64, memory })
+/// The living descendants of a process.
+pub fn of(ancestor: Pid) -> io::Result<Vec<Pid>> {
+    living(Roots::ChildrenOf(ancestor), false)
 }
 
-/// The bytes in the lines `NAME: N kB` of these names.
-fn sum(text: &str, names: [&str; 2]) -> Option<u64> {
-    let kib =
-        |name| text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse::<u64>().ok();
-    names.into_iter().map(kib).sum::<Option<u64>>().map(|kib| kib * 1024)
+/// The other children of this process's parent that have this name.
+pub fn siblings(name: &str) -> io::Result<Vec<Pid>> {
+    let Some(parent) = getppid() else { return Ok(Vec::new()) };
+    let is_sibling = |pid: &Pid| {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).unwrap_or_default();
+        let is_child = parse(&stat).is_some_and(|process| process.parent == parent.as_raw_nonzero().get());
+        is_child && *pid != getpid() && stat.contains(&format!(" ({name}) "))
+    };
+    Ok(of(parent)?.into_iter().filter(is_sibling).collect())
 }
 
 /// Sends SIGKILL to the roots and their descendants; returns how many they were. They are stopped first, so that none starts
@@ -127,9 +112,9 @@ pub fn kill(roots: Roots<'_>) -> io::Result<usize> {
     }
 }
 
-/// Sends SIGTERM to this process's descendants.
-pub fn terminate() -> io::Result<()> {
-    living(Roots::Children, false)?.into_iter().for_each(|pid| send(pid, Signal::TERM));
+/// Sends a signal to this process's descendants.
+pub fn signal(signal: Signal) -> io::Result<()> {
+    living(Roots::Children, false)?.into_iter().for_each(|pid| send(pid, signal));
     Ok(())
 }
 
@@ -142,7 +127,7 @@ fn is_foreign(pid: Pid) -> bool {
     test_kill_process(pid) == Err(Errno::PERM)
 }
 
-fn send(to: Pid, signal: Signal) {
+pub fn send(to: Pid, signal: Signal) {
     // It may have ended meanwhile.
     let _ = kill_process(to, signal);
 }

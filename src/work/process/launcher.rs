@@ -26,6 +26,8 @@ use crate::base::platform;
 pub const ARGUMENT: &str = "launch-task";
 /// The variable with the handler's environment in JSON. Other users could read it in an argument.
 pub const ENVIRONMENT: &str = "IPFS_KIT_HANDLER_ENV";
+/// Why a script with a carriage return in its first line does not start.
+pub const CRLF: &str = "it has Windows line ends; save it with LF";
 /// Stands for the file in an argument.
 const PLACEHOLDER: &str = "{}";
 
@@ -110,14 +112,18 @@ pub fn command(job: &Job, file: Option<&Path>) -> Command {
     command
 }
 
-/// The kernel reports a script's missing interpreter as if the script were missing.
-pub fn not_started(job: &Job, error: &io::Error) -> End {
+/// The rest of the program's first line, after `#!`.
+pub fn interpreter(job: &Job) -> Option<String> {
     let mut start = Vec::new();
     let _ = File::open(&job.command[0]).and_then(|file| file.take(256).read_to_end(&mut start));
     let start = String::from_utf8_lossy(&start);
-    let interpreter = start.strip_prefix("#!").and_then(|rest| rest.split('\n').next());
-    End::NotStarted(match (Errno::from_io_error(error), interpreter) {
-        (Some(Errno::NOENT), Some(line)) if line.ends_with('\r') => "it has Windows line ends; save it with LF".into(),
+    start.strip_prefix("#!")?.split('\n').next().map(Into::into)
+}
+
+/// The kernel reports a script's missing interpreter as if the script were missing.
+pub fn not_started(job: &Job, error: &io::Error) -> End {
+    End::NotStarted(match (Errno::from_io_error(error), interpreter(job)) {
+        (Some(Errno::NOENT), Some(line)) if line.ends_with('\r') => CRLF.into(),
         (Some(Errno::NOENT), Some(line)) => format!("its interpreter {:?} is missing", line.trim()),
         (Some(Errno::ACCESS), Some(line)) if job.sandbox.is_some() => {
             format!("it is not executable, or its interpreter {:?} is outside the sandbox", line.trim())

@@ -4,12 +4,16 @@
 //! `params.json` (the parameters), `output` (becomes the result) and `tmp`. The program runs below a
 //! [supervisor], which ends when nothing of the attempt runs any more, and below a [launcher] if it has a [sandbox].
 
+mod denial;
 mod descendants;
 mod folder;
 mod launcher;
+mod memory_guard;
 mod printed;
 mod sandbox;
 mod supervisor;
+mod usage;
+mod verdict;
 mod version;
 
 use std::{
@@ -29,9 +33,9 @@ use tokio::{
 
 use self::{
     descendants::Roots,
-    folder::{Folder, Output},
+    folder::Folder,
     sandbox::Sandbox,
-    supervisor::{End, Job, Verdict},
+    supervisor::{Job, Verdict},
     version::Version,
 };
 pub(super) use self::{
@@ -50,26 +54,11 @@ use crate::{
     dag::DagPath,
 };
 
-/// The exit status by which a program says that another worker may succeed: `EX_TEMPFAIL` of sysexits.h.
-const TRY_ELSEWHERE: i32 = 75;
 /// The time from SIGTERM to SIGKILL, unless the handler has its own.
 const GRACE: Duration = Duration::from_secs(5);
 /// Where a program that was sent with its task is in the attempt's folder, and its largest size in bytes.
 pub(super) const SENT_PROGRAM: &str = "./program";
 const MAX_SENT_BYTES: u64 = 256 << 20;
-/// The signals by which a program's own fault ends it, and some that come from outside.
-const CRASHES: [(i32, &str); 8] = [
-    (libc::SIGSEGV, "SIGSEGV"),
-    (libc::SIGABRT, "SIGABRT"),
-    (libc::SIGBUS, "SIGBUS"),
-    (libc::SIGFPE, "SIGFPE"),
-    (libc::SIGILL, "SIGILL"),
-    (libc::SIGPIPE, "SIGPIPE"),
-    (libc::SIGSYS, "SIGSYS"),
-    (libc::SIGTRAP, "SIGTRAP"),
-];
-const KILLS: [(i32, &str); 4] =
-    [(libc::SIGKILL, "SIGKILL"), (libc::SIGTERM, "SIGTERM"), (libc::SIGINT, "SIGINT"), (libc::SIGHUP, "SIGHUP")];
 /// Longest answer of a supervisor, in bytes.
 const MAX_VERDICT_BYTES: u64 = 64 * 1024;
 /// The environment variables that name the folder `tmp` of an attempt.
@@ -85,7 +74,7 @@ pub struct ProcessLimits {
     pub time: Duration,
     /// Most resident memory, in bytes.
     pub memory: u64,
-    /// Most processes.
+    /// Most processes and threads.
     pub processes: u64,
     /// Most disk space of the files it writes, in bytes.
     pub disk: u64,
@@ -155,7 +144,9 @@ impl ProcessHandler {
             return Ok(None);
         }
         let read = [version::parts(&self.table), self.table.read.clone()].concat();
-        let sandbox = Sandbox { read, write: self.table.write.clone() };
+        let remedy = denial::opt_out(self.table.command[0] == SENT_PROGRAM);
+        let sandbox = Sandbox::new(read, self.table.write.clone())
+            .map_err(|why| format!("{why}; to run with the daemon's rights instead, {remedy}"))?;
         sandbox.check(&self.private).map(|()| Some(sandbox))
     }
 
@@ -184,70 +175,8 @@ impl ProcessHandler {
             }
             folder.protect_input().await?;
         }
-        let Verdict { end, tail, file, survivor } = context.without_blocks(self.supervise(&folder, &context)).await?;
-        // Progress bars end their lines with a carriage return.
-        let last = printable(tail.trim_end().rsplit(['\n', '\r']).next().unwrap_or_default().trim());
-        let said = match survivor {
-            Some(pid) => format!("; its process {pid} is another user's and keeps running"),
-            None if last.is_empty() => String::new(),
-            None => format!(": {last}"),
-        };
-        let on_file = file.map(|file| format!(" on {}", printable(&file))).unwrap_or_default();
-        let program = format!("{}{on_file}", self.table.command[0]);
-        let failed = |retryable, message| Err(WorkError::Failed { message, retryable });
-        let too_large = || failed(false, format!("{program} wrote more than {} of files", size(self.limits.disk)));
-        match end {
-            End::Exited(0) if survivor.is_some() => failed(false, format!("{program} has ended{said}")),
-            End::Exited(0) => match folder.inspect_output().await? {
-                Output::Empty => Ok(TaskResult::default()),
-                // Holes take no disk space, but adding them takes time.
-                Output::Files(bytes) if bytes > self.limits.disk => too_large(),
-                Output::Files(_) => add_output(&folder, &context).await,
-                Output::Special(path) => {
-                    let path = printable(&path.to_string_lossy());
-                    failed(false, format!("{program} left {path}, which is neither a file, a folder nor a link"))
-                }
-                Output::Dangling(path) => {
-                    let (path, how) = (printable(&path.to_string_lossy()), "copy or move the file instead");
-                    failed(
-                        false,
-                        format!("{program} left {path}, a link to a file that is deleted with the attempt; {how}"),
-                    )
-                }
-                Output::Unreadable(why) => failed(false, format!("{program} left output that cannot be read: {why}")),
-                Output::Replaced => {
-                    failed(false, format!("{program} removed or replaced the folder 'output'; it has to write into it"))
-                }
-            },
-            End::Exited(code) => {
-                // Shells report the signal of their last command so.
-                let signal = signal_name(code - 128);
-                let message = format!("{program} ended with exit status {code}{signal}{said}");
-                match code {
-                    // One author's program must not suspend those of the others.
-                    TRY_ELSEWHERE if is_sent => Err(WorkError::Unsuited { message }),
-                    _ => failed(code == TRY_ELSEWHERE, message),
-                }
-            }
-            End::Signal(signal) => {
-                let message = format!("{program} was ended by signal {signal}{}{said}", signal_name(signal));
-                let crashed = CRASHES.iter().any(|(crash, _)| *crash == signal);
-                Err(if crashed { WorkError::Crashed { message } } else { WorkError::Unsuited { message } })
-            }
-            End::Memory => Err(WorkError::Unsuited {
-                message: format!("{program} used more than {} of memory", size(self.limits.memory)),
-            }),
-            End::NoFile(why) => failed(false, format!("{program} has no input or output: {why}")),
-            End::Processes => failed(false, format!("{program} started more than {} processes", self.limits.processes)),
-            End::Disk => too_large(),
-            End::Time => {
-                failed(false, format!("{program} ran for more than {} s{said}", self.limits.time.as_secs_f32()))
-            }
-            End::NotStarted(why) => {
-                let message = format!("{program} cannot be started: {}", printable(&why));
-                if is_sent { Err(WorkError::Crashed { message }) } else { failed(true, message) }
-            }
-        }
+        let verdict = context.without_blocks(self.supervise(&folder, &context)).await?;
+        self.conclude(verdict, &folder, &context).await
     }
 
     /// Starts the supervisor and awaits its verdict. When this future is dropped, the supervisor sees its standard input
@@ -335,12 +264,6 @@ async fn fetch_program(folder: &Folder, context: &TaskContext) -> Result<(), Wor
     file.flush().await.map_err(|e| io(&path, e))
 }
 
-/// The name of a common signal, in parentheses after a space.
-fn signal_name(signal: i32) -> String {
-    let known = CRASHES.iter().chain(&KILLS).find(|(number, _)| *number == signal);
-    known.map(|(_, name)| format!(" ({name})")).unwrap_or_default()
-}
-
 /// Kills the processes of an attempt whose supervisor has died. Only their environment still tells them from others.
 async fn kill_orphans(here: &Path) -> Result<(), WorkError> {
     let marks = TMP_VARIABLES.map(|name| [name.as_bytes(), b"=", here.join("tmp").as_os_str().as_bytes()].concat());
@@ -353,11 +276,6 @@ async fn kill_orphans(here: &Path) -> Result<(), WorkError> {
         tokio::time::sleep(KILL_PAUSE).await;
     }
     Ok(())
-}
-
-/// Text of a program for an error, which terminals on other machines show.
-fn printable(text: &str) -> String {
-    text.replace('\t', " ").replace(char::is_control, "\u{fffd}")
 }
 
 /// Adds the content of the output folder.

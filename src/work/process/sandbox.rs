@@ -2,7 +2,9 @@
 
 use std::{
     error::Error,
+    io,
     path::{Path, PathBuf},
+    process::{Child, Command},
 };
 
 use serde::{Deserialize, Serialize};
@@ -35,21 +37,28 @@ const SYSTEM: &[&str] = &[
 const DEVICES: [&str; 2] = ["/dev/null", "/dev/zero"];
 
 /// The paths that a program may use, besides the system's and its working folder.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Sandbox {
     pub read: Vec<PathBuf>,
     pub write: Vec<PathBuf>,
+    /// The version of Landlock. It is chosen once, so that supervisor and launcher agree on the gaps to close.
+    landlock: u8,
 }
 
 impl Sandbox {
+    /// Fails if the kernel cannot enforce it. It blocks.
+    pub fn new(read: Vec<PathBuf>, write: Vec<PathBuf>) -> Result<Self, String> {
+        let landlock = platform::check_sandbox(&read)?;
+        Ok(Sandbox { read, write, landlock })
+    }
+
     fn readable(&self) -> impl Iterator<Item = PathBuf> {
         let programs = PREFIXES.into_iter().flat_map(|prefix| FOLDERS.map(|folder| Path::new(prefix).join(folder)));
         programs.chain(SYSTEM.iter().map(PathBuf::from)).chain(self.read.clone())
     }
 
-    /// Fails if the kernel cannot enforce it, or if it would show one of the paths `private`. It blocks.
+    /// Fails if it would show one of the paths `private`. It blocks.
     pub fn check(&self, private: &[PathBuf]) -> Result<(), String> {
-        platform::check_sandbox()?;
         let private: Vec<PathBuf> = private.iter().filter_map(|path| path.canonicalize().ok()).collect();
         for open in self.readable().chain(self.write.clone()).filter_map(|path| path.canonicalize().ok()) {
             if let Some(inside) = private.iter().find(|path| path.starts_with(&open)) {
@@ -60,9 +69,14 @@ impl Sandbox {
         Ok(())
     }
 
-    /// Confines this thread and the processes that it starts, for good.
+    /// Starts the process that will [enter](Sandbox::enter) it.
+    pub fn spawn(&self, launcher: &mut Command) -> io::Result<Child> {
+        platform::spawn_brokered(launcher, self.landlock, &self.read, &self.write)
+    }
+
+    /// Confines this process and those that it starts, for good.
     pub fn enter(&self) -> Result<(), Box<dyn Error>> {
         let writable = DEVICES.iter().chain(&["."]).map(PathBuf::from).chain(self.write.clone());
-        platform::enter_sandbox(self.readable(), writable)
+        platform::enter_sandbox(self.landlock, self.readable(), writable)
     }
 }

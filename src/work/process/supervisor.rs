@@ -8,7 +8,7 @@ use std::{
     collections::VecDeque,
     io::{PipeReader, PipeWriter, Read, Write},
     os::{fd::AsFd, unix::process::CommandExt},
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::{Child, Command, ExitCode, Stdio},
     thread::JoinHandle,
     time::Duration,
@@ -16,7 +16,7 @@ use std::{
 
 use rustix::{
     io::Errno,
-    process::{Pid, Resource, Rlimit, WaitOptions, setrlimit, wait},
+    process::{Pid, Resource, Rlimit, WaitOptions, getpid, setrlimit, wait},
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -30,8 +30,10 @@ use super::{
     descendants::{self, Roots},
     folder,
     launcher::{self, Report},
+    memory_guard::MemoryGuard,
     printed::Writer,
     sandbox::Sandbox,
+    usage,
 };
 use crate::base::platform;
 
@@ -44,6 +46,8 @@ const MEASURE: Duration = Duration::from_millis(200);
 const DISK_EVERY: u32 = 5;
 /// How much of the end of the program's output is kept.
 const TAIL_BYTES: usize = 4096;
+/// The exit status of `env` when it does not find an interpreter.
+const NOT_FOUND: i32 = 127;
 /// How readily the kernel kills this process when memory runs out, up to 1000.
 const OOM_SCORE: &str = "/proc/self/oom_score_adj";
 
@@ -77,6 +81,11 @@ pub enum End {
     Signal(i32),
     Time,
     Memory,
+    /// It was the largest attempt when the daemon's cgroup neared its limit; both are in bytes.
+    CgroupMemory {
+        used: u64,
+        limit: u64,
+    },
     Processes,
     Disk,
     NotStarted(String),
@@ -141,9 +150,18 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut child_ended = signal(SignalKind::child())?;
+
     // The input does not count.
-    let most = folder::disk_space(Path::new(".")).saturating_add(job.disk);
-    let is_full = || folder::disk_space(Path::new(".")) > most;
+    let here = std::env::current_dir()?;
+    let most = folder::disk_space(&here).saturating_add(job.disk);
+    let is_full = |processes: &[Pid]| {
+        // In this order, a file that is unlinked meanwhile does not count twice.
+        usage::unlinked_space(processes, &here).saturating_add(folder::disk_space(&here)) > most
+    };
+
+    // Read now, because a program can replace its file.
+    let has_crlf = launcher::interpreter(job).is_some_and(|line| line.ends_with('\r'));
+    let guard = MemoryGuard::start()?;
     let (printed, output) = std::io::pipe()?;
     let mut child = match start(job, output) {
         Ok(child) => child,
@@ -164,7 +182,7 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
     };
     // A program beyond its memory, processes or disk gets no time to take more.
     if matches!(end, None | Some(End::Time)) {
-        descendants::terminate()?;
+        descendants::signal(rustix::process::Signal::TERM)?;
         tokio::select! {
             () = reap_all(&mut child_ended) => {}
             _ = exceeded(job, is_full) => {}
@@ -172,6 +190,8 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
         }
     }
     let survivor = kill_all().await?.map(|pid| pid.as_raw_nonzero().get());
+    let killed = guard.map(MemoryGuard::stop).transpose()?.flatten();
+    let end = end.map(|end| killed.unwrap_or(end));
     let tail = match survivor {
         None => reader.join().unwrap_or_default(),
         // It keeps the pipe open.
@@ -185,7 +205,11 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
         (Some(end), _) => end.into(),
         (None, _) => return Ok(None),
     };
-    let end = if end == End::Exited(0) && is_full() { End::Disk } else { end };
+    let end = match end {
+        End::Exited(0) if is_full(&[]) => End::Disk,
+        End::Exited(NOT_FOUND) if has_crlf => End::NotStarted(launcher::CRLF.into()),
+        end => end,
+    };
     Ok(Some(Verdict { end, tail, file, survivor }))
 }
 
@@ -195,14 +219,18 @@ fn start(job: &Job, output: PipeWriter) -> std::io::Result<Child> {
     if job.has_launcher() {
         command = Command::new("/proc/self/exe");
         command.arg0("task-launcher").args([launcher::ARGUMENT, &serde_json::to_string(job)?]);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(0);
+        command.stdin(Stdio::null()).stdout(Stdio::piped());
     } else {
         command = launcher::command(job, None);
         command.stdout(output.try_clone()?);
     }
     // The child inherits the score, so that the kernel kills it before the daemon or the supervisor.
     let own = std::fs::read(OOM_SCORE).and_then(|own| std::fs::write(OOM_SCORE, "1000").map(|()| own));
-    let started = command.stderr(output).spawn();
+    command.stderr(output);
+    let started = match &job.sandbox {
+        Some(sandbox) => sandbox.spawn(&mut command),
+        None => command.process_group(0).spawn(),
+    };
     let _ = own.and_then(|own| std::fs::write(OOM_SCORE, own));
     started
 }
@@ -234,17 +262,17 @@ async fn reap_until(program: Pid, child_ended: &mut Signal) -> std::io::Result<E
 }
 
 /// Returns when a limit is exceeded.
-async fn exceeded(job: &Job, is_full: impl Fn() -> bool) -> std::io::Result<End> {
+async fn exceeded(job: &Job, is_full: impl Fn(&[Pid]) -> bool) -> std::io::Result<End> {
     for round in 1u32.. {
         sleep(MEASURE).await;
-        let usage = descendants::usage(job.memory)?;
-        if usage.processes > job.processes.saturating_add(job.has_launcher().into()) {
+        let processes = descendants::of(getpid())?;
+        if usage::threads(&processes) > job.processes.saturating_add(job.has_launcher().into()) {
             return Ok(End::Processes);
         }
-        if usage.memory > job.memory {
+        if usage::memory(getpid(), &processes, job.memory) > job.memory {
             return Ok(End::Memory);
         }
-        if round.is_multiple_of(DISK_EVERY) && is_full() {
+        if round.is_multiple_of(DISK_EVERY) && is_full(&processes) {
             return Ok(End::Disk);
         }
     }

@@ -12,7 +12,7 @@ mkdir -p "$WORK/image" "$TREE"/etc/{initramfs-tools/conf.d,dpkg/dpkg.cfg.d}
 printf 'COMPRESS=zstd\nCOMPRESSLEVEL=1\n' >"$TREE/etc/initramfs-tools/conf.d/quick"
 echo force-unsafe-io >"$TREE/etc/dpkg/dpkg.cfg.d/quick"
 unshare --mount --pid --fork --kill-child debootstrap --variant=minbase \
-  --include=systemd-sysv,dbus,udev,sudo,zstd,linux-image-cloud-amd64 bookworm "$TREE"
+  --include=systemd-sysv,dbus,udev,sudo,zstd,python3,linux-image-cloud-amd64 bookworm "$TREE"
 rm -r "$TREE"/var/cache/apt/archives/*.deb "$TREE/etc/dpkg/dpkg.cfg.d/quick"
 
 echo guest >"$TREE/etc/hostname"

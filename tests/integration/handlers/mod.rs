@@ -1,16 +1,21 @@
 //! Handlers of the settings: their tables, sandbox and processes, and how their tasks are scheduled.
 
+mod limits;
 mod processes;
+mod programs;
 mod sandbox;
 mod scheduling;
 mod tables;
 
 use std::{fs, path::PathBuf};
 
-use landlock::{CompatLevel, Compatible, Ruleset, RulesetAttr, Scope};
+use landlock::{AccessFs, CompatLevel, Compatible, Ruleset, RulesetAttr};
 use serde_json::{Value, json};
 
 use crate::common::{Daemon, Start, eventually, http, loudly};
+
+/// The system's, which the sandbox shows.
+const PYTHON: &str = "/usr/bin/python3";
 
 /// A daemon with a script and settings, in both of which `DIR` stands for their folder.
 struct Site {
@@ -34,6 +39,11 @@ impl Site {
 
     fn alone(tasks: &Value, script: &str) -> Site {
         Site::start(tasks, script, Start::default())
+    }
+
+    /// Its sandbox uses this version of Landlock at most.
+    fn with_landlock(version: &str, tasks: &Value, script: &str) -> Site {
+        Site::start(tasks, script, Start { env: vec![("IPFS_KIT_TEST_LANDLOCK", version)], ..Start::default() })
     }
 
     fn master(tasks: &Value, script: &str) -> Site {
@@ -81,6 +91,18 @@ impl Site {
         self.call("POST /api/v1/tasks/run", &order.to_string())
     }
 
+    /// Runs a sent program without the cluster.
+    fn send(&self, program: &str) -> Value {
+        self.write("sent", program);
+        self.run(json!({"kind": "ipfs-kit.program", "params": {"ipfs-kit.program": self.add("sent")}}))
+    }
+
+    /// Changes the settings below `tasks`; returns what `doctor` says, which adopts them.
+    fn configure(&self, tasks: &Value) -> String {
+        self.write("settings.yaml", &json!({"tasks": tasks}).to_string());
+        self.doctor()
+    }
+
     fn submit(&self, mut order: Value) -> String {
         order["direct"] = true.into();
         text(&self.call("POST /api/v1/tasks", &order.to_string())["id"]).into()
@@ -120,8 +142,17 @@ fn plain(parallel: u32) -> Value {
     json!({"parallel": parallel, "handlers": ["script=/bin/sh DIR/script"]})
 }
 
+fn has_python() -> bool {
+    let has = fs::exists(PYTHON).unwrap();
+    if !has {
+        loudly(&format!("SKIPPED: there is no {PYTHON}"));
+    }
+    has
+}
+
 fn has_sandbox() -> bool {
-    let has = Ruleset::default().set_compatibility(CompatLevel::HardRequirement).scope(Scope::Signal).is_ok();
+    let has =
+        Ruleset::default().set_compatibility(CompatLevel::HardRequirement).handle_access(AccessFs::Execute).is_ok();
     if !has {
         loudly("SKIPPED: this kernel cannot enforce the sandbox");
     }

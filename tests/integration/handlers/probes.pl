@@ -1,9 +1,11 @@
 # Tries each thing that the sandbox denies, on what the test has set up. Probes named own_… have to work in it.
+use Fcntl;
 use Socket;
 my ($dir, $port, $udp, $pid) = ("DIR", map { 0 + $_ } @ENV{qw(API UDP OTHER)});
 my $file = "$dir/outside/file";
 sub reach { my $s; socket($s, $_[0], $_[1], 0) && connect($s, $_[2]) }
 sub call { my $name = shift; syscall($ENV{$name}, @_) >= 0 }
+my $queued = pack "iii x116", 0, 0, -1;
 my %probes = (
     read_key        => sub { open my $f, "<", "$dir/repo/identity.key" },
     write_key       => sub { open my $f, ">>", "$dir/repo/identity.key" },
@@ -31,6 +33,25 @@ my %probes = (
     limits          => sub { call("prlimit", $pid, 0, 0, 0) },
     shared_memory   => sub { my $id = shmget(0, 1, 0600); defined $id && shmctl($id, 0, 0) },
 
+    # What seccomp denies where Landlock is too old.
+    truncate_shown   => sub { truncate "$dir/shown/file", 1 },
+    truncate_reading => sub { sysopen my $f, "$dir/shown/file", O_RDONLY | O_TRUNC },
+    truncate_no_mode => sub { sysopen my $f, $file, O_ACCMODE | O_TRUNC },
+    truncate_openat2 => sub { call("openat2", -100, "$dir/shown/file", pack("QQQ", O_TRUNC, 0, 0), 24) },
+    signal_group     => sub { kill 0, -$pid },
+    signal_thread    => sub { call("tkill", $pid, 0) || call("tgkill", $pid, $pid, 0) },
+    signal_queued    => sub { call("sigqueue", $pid, 0, $queued) || call("tgsigqueue", $pid, $pid, 0, $queued) },
+    signal_pidfd     => sub { call("pidfd_signal", syscall($ENV{pidfd_open}, $pid, 0), 0, 0, 0) },
+    join_group       => sub { setpgrp(0, $pid) && setpgrp(0, 0) },
+    scheduling       => sub { call("setparam", $pid, pack("i", 0)) },
+
+    # Another program's shared memory.
+    shm_link   => sub { link($ENV{SHARED}, "$ENV{SHARED}.2") && unlink "$ENV{SHARED}.2" },
+    shm_list   => sub { opendir my $d, "/dev/shm" },
+    shm_open   => sub { sysopen my $f, $ENV{SHARED}, O_RDWR | O_NOFOLLOW },
+    shm_read   => sub { open my $f, "<", $ENV{SHARED} },
+    shm_remove => sub { unlink $ENV{SHARED} },
+
     # A container or the kernel's settings may deny these outside the sandbox too.
     maybe_namespace    => sub { call("unshare", 0) },
     maybe_io_uring     => sub { call("io_uring", 1, my $parameters = "\0" x 120) },
@@ -38,7 +59,7 @@ my %probes = (
     maybe_file_flags   => sub { open my $f, "<", "$dir/shown/file"; ioctl $f, 0x80086601, my $flags = "" },
     maybe_capabilities => sub { mkdir "tmp/closed", 0; opendir my $d, "tmp/closed" },
 
-    own_folder => sub { mkdir("tmp/d") && rename("tmp/d", "output/d") },
+    own_folder => sub { mkdir("tmp/d") && system("mv tmp/d output/d") == 0 },
     own_child  => sub { system("sleep 9 & kill \$! && cp -p params.json tmp/ && echo >/dev/null >/dev/stderr") == 0 },
     own_pair   => sub { socketpair(my $s, my $t, AF_UNIX, SOCK_STREAM, 0) },
     own_read   => sub { open my $f, "<", "$dir/shown/file" },

@@ -4,8 +4,12 @@ use std::{
     net::UdpSocket,
     os::{
         linux::net::SocketAddrExt,
-        unix::net::{SocketAddr, UnixListener},
+        unix::{
+            net::{SocketAddr, UnixListener},
+            process::CommandExt,
+        },
     },
+    process::{Command, Stdio},
 };
 
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
@@ -14,18 +18,28 @@ use super::*;
 
 #[test]
 fn the_sandbox_denies_what_works_without_it() {
-    if !has_sandbox() {
-        return;
+    if has_sandbox() {
+        // Version 4 adds only rights for the network, which the sandbox does not use.
+        ["1", "2", "3", "5", "6"].into_iter().for_each(probe);
     }
-    let site = Site::alone(&plain(1), include_str!("probes.pl"));
+}
+
+fn probe(landlock: &str) {
+    let site = Site::with_landlock(landlock, &plain(1), include_str!("probes.pl"));
+    let shared = tempfile::NamedTempFile::new_in("/dev/shm").unwrap();
+    // It leads a process group in the daemon's session, and ends with its input.
+    let mut other = Command::new("cat").stdin(Stdio::piped()).process_group(0).spawn().unwrap();
     ["outside/file", "outside/spare", "shown/file", "open/file"].iter().for_each(|name| site.write(name, "text"));
     let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
     let name = SocketAddr::from_abstract_name(site.folder.path().to_str().unwrap()).unwrap();
     let _listener = UnixListener::bind_addr(&name).unwrap();
     let env = json!({
         "API": site.daemon.api.split('/').nth(4), "UDP": udp.local_addr().unwrap().port(),
-        "OTHER": site.daemon.child.id(), "prlimit": libc::SYS_prlimit64, "unshare": libc::SYS_unshare,
-        "io_uring": libc::SYS_io_uring_setup, "keyctl": libc::SYS_keyctl,
+        "OTHER": other.id(), "SHARED": shared.path(), "prlimit": libc::SYS_prlimit64, "unshare": libc::SYS_unshare,
+        "io_uring": libc::SYS_io_uring_setup, "keyctl": libc::SYS_keyctl, "openat2": libc::SYS_openat2,
+        "tkill": libc::SYS_tkill, "tgkill": libc::SYS_tgkill, "sigqueue": libc::SYS_rt_sigqueueinfo,
+        "tgsigqueue": libc::SYS_rt_tgsigqueueinfo, "pidfd_open": libc::SYS_pidfd_open,
+        "pidfd_signal": libc::SYS_pidfd_send_signal, "setparam": libc::SYS_sched_setparam,
     });
     let command = ["perl", "DIR/script"];
     let handlers = json!({
@@ -35,9 +49,12 @@ fn the_sandbox_denies_what_works_without_it() {
     site.write("settings.yaml", &json!({"tasks": {"handlers": handlers}}).to_string());
     assert!(site.doctor().contains("'inside' runs in the sandbox"));
     let allowed = site.result(&site.run(json!({"kind": "inside"})), "allowed");
-    assert_eq!(allowed, "own_child\nown_folder\nown_pair\nown_read\nown_write\n");
+    assert_eq!(allowed, "own_child\nown_folder\nown_pair\nown_read\nown_write\n", "Landlock {landlock}");
+    assert_eq!(fs::read_to_string(site.path("shown/file")).unwrap(), "text");
+
     let denied = site.result(&site.run(json!({"kind": "outside"})), "denied");
     assert!(denied.lines().all(|probe| probe.starts_with("maybe_")), "{denied}");
+    other.wait().unwrap();
 }
 
 #[test]
@@ -68,7 +85,59 @@ fn a_kernel_without_landlock_runs_no_sandboxed_handler() {
     seccompiler::apply_filter(&BpfProgram::try_from(filter.unwrap()).unwrap()).unwrap();
     let site = Site::alone(&json!({"handlers": {"a": {"command": ["touch", "DIR/ran"]}}}), "");
     assert_fails(&site.run(json!({"kind": "a"})), "this kernel cannot enforce the sandbox");
-    assert!(site.doctor().contains("Linux 6.12") && !site.path("ran").exists());
+    let doctor = site.configure(&json!({"handlers": {"a": {"command": ["true"]}}, "program_authors": ["self"]}));
+    assert!(doctor.contains("Linux 5.13") && doctor.contains("'sandbox: false'"), "{doctor}");
+
+    let program = "#!/bin/sh\ntouch DIR/ran";
+    assert_fails(&site.send(program), "set tasks.program_sandbox to false");
+    assert!(!site.path("ran").exists());
+
+    let doctor = site.configure(&json!({"program_authors": ["self"], "program_sandbox": false}));
+    assert!(doctor.contains("Sent programs run without a sandbox"), "{doctor}");
+    assert_eq!(site.send(program)["state"], "completed");
+    assert!(site.path("ran").exists());
+}
+
+#[test]
+fn without_a_broker_the_sandbox_is_stricter() {
+    if !has_sandbox() {
+        return;
+    }
+    // As under a container manager that intercepts calls. The daemon inherits the filter from the test's thread.
+    let allow = libc::sock_filter { code: libc::BPF_RET as u16, jt: 0, jf: 0, k: libc::SECCOMP_RET_ALLOW };
+    seccompy::set_no_new_privileges().unwrap();
+    let _listener = seccompy::set_filter_with_listener(Default::default(), &[allow]).unwrap();
+
+    let site = Site::with_landlock("2", &json!({"program_authors": ["self"]}), "");
+    assert!(site.doctor().contains("sends no signals"));
+    assert_eq!(site.result(&site.send("#!/bin/sh\necho ran >output/a"), "a"), "ran\n");
+    assert_fails(&site.send(&format!("#!/bin/sh\nkill -0 {}", site.daemon.child.id())), "Operation not permitted");
+}
+
+#[test]
+fn a_denial_names_the_setting_that_lifts_it() {
+    if !has_sandbox() {
+        return;
+    }
+    let handlers = json!({"reads": {"command": ["ls", "DIR/models"]}});
+    let site = Site::alone(&json!({"program_authors": ["self"], "handlers": handlers}), "");
+    ["models/a", "logs/a"].iter().for_each(|name| site.write(name, "text"));
+
+    let copies = "#!/bin/sh\ncp DIR/models/a output && cp DIR/models/a DIR/logs/b";
+    assert_fails(&site.send(copies), "grant them by tasks.program_read or tasks.program_write");
+    assert_fails(&site.run(json!({"kind": "reads"})), "grant them by the handler's 'read'");
+    assert_fails(&site.send("#!/usr/bin/perl\nsocket(S, 2, 1, 0) or die $!"), "the sandbox denies the network");
+    assert!(text(&site.send("#!/bin/sh\necho other; false")["error"]).ends_with("exit status 1: other"));
+
+    let grant = |read| json!({"program_authors": ["self"], "program_read": [read], "program_write": ["DIR/logs"]});
+    site.configure(&grant("DIR/models"));
+    assert_eq!(site.result(&site.send(copies), "a"), "text");
+    assert_fails(&site.send("#!/bin/sh\nrm DIR/models/a"), "Permission denied");
+
+    assert!(site.configure(&grant("models")).contains("no absolute path"));
+    assert!(site.configure(&grant("DIR/absent")).contains("does not find its granted path"));
+    site.configure(&grant("DIR"));
+    assert_fails(&site.send(copies), "the sandbox would show");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Linux: its own system calls, and the files of `/proc`.
 
+mod broker;
 mod sandbox;
 mod syscalls;
 
@@ -13,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+pub(crate) use broker::{check_broker, spawn_brokered};
 use rustix::{
     fs::{Advice, fadvise},
     io::{ReadWriteFlags, preadv2},

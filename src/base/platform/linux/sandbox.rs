@@ -1,44 +1,77 @@
-//! Enforces the sandbox of a task's program. Landlock limits its files and signals; [seccomp](super::syscalls) denies the rest.
+//! Enforces the sandbox of a task's program. Landlock limits its files; [seccomp](super::syscalls) denies the rest, including
+//! what an older Landlock leaves open.
 
-use std::{error::Error, path::PathBuf};
+use std::{
+    error::Error,
+    os::unix::fs::FileTypeExt,
+    path::{Path, PathBuf},
+};
 
 use landlock::{
-    ABI, Access, AccessFs, CompatLevel, Compatible, Ruleset, RulesetAttr, RulesetCreated, RulesetCreatedAttr, Scope,
-    path_beneath_rules,
+    ABI, Access, AccessFs, CompatLevel, Compatible, Ruleset, RulesetAttr, RulesetCreated, RulesetCreatedAttr,
+    RulesetError, Scope, path_beneath_rules,
 };
 use rustix::thread::{CapabilitySet, CapabilitySets, set_capabilities};
 
-/// The first version of Landlock that confines signals.
-const LANDLOCK: ABI = ABI::V6;
+/// The first versions of Landlock that confine truncation, the ioctls of devices, and signals.
+pub(super) const CONFINES_TRUNCATION: u8 = 3;
+const CONFINES_DEVICES: u8 = 5;
+pub(super) const CONFINES_SIGNALS: u8 = 6;
+/// Tests name an older version in this variable.
+const TESTED_VERSION: &str = "IPFS_KIT_TEST_LANDLOCK";
 
-fn ruleset() -> Result<RulesetCreated, String> {
-    let create = || {
-        let strict = Ruleset::default().set_compatibility(CompatLevel::HardRequirement);
-        strict.handle_access(AccessFs::from_all(LANDLOCK))?.scope(Scope::from_all(LANDLOCK))?.create()
-    };
-    create().map_err(|_| {
-        "this kernel cannot enforce the sandbox, which needs Linux 6.12 or later with Landlock enabled \
-         (see /sys/kernel/security/lsm)"
-            .into()
-    })
+fn ruleset(landlock: u8) -> Result<RulesetCreated, RulesetError> {
+    let abi = ABI::from(i32::from(landlock));
+    let strict = Ruleset::default().set_compatibility(CompatLevel::HardRequirement);
+
+    let files = strict.handle_access(AccessFs::from_all(abi))?;
+    if landlock < CONFINES_SIGNALS { files.create() } else { files.scope(Scope::from_all(abi))?.create() }
 }
 
-/// Fails if the kernel cannot enforce a sandbox.
-pub(crate) fn check_sandbox() -> Result<(), String> {
-    ruleset().map(drop)
+/// The version of Landlock for a sandbox that also shows the paths `read`. Fails if the kernel cannot enforce it.
+pub(crate) fn check_sandbox(read: &[PathBuf]) -> Result<u8, String> {
+    let tested = std::env::var(TESTED_VERSION).ok().and_then(|version| version.parse().ok());
+    let newest = CONFINES_SIGNALS.min(tested.unwrap_or(u8::MAX));
+
+    // Some kernels with backports refuse the version that they report.
+    let landlock = (1..=newest).rev().find(|version| ruleset(*version).is_ok()).ok_or(
+        "this kernel cannot enforce the sandbox, which needs Linux 5.13 or later with Landlock enabled \
+         (boot option lsm=) and allowed by the container's seccomp profile",
+    )?;
+
+    if landlock < CONFINES_DEVICES
+        && let Some(device) = read.iter().find(|path| has_devices(path))
+    {
+        return Err(format!("before Linux 6.10 the sandbox cannot keep {} read-only; allow writing", device.display()));
+    }
+    Ok(landlock)
 }
 
-/// Confines this thread and the processes that it starts to these paths, for good.
+/// Whether `path` is a device, or a folder of devices.
+pub(super) fn has_devices(path: &Path) -> bool {
+    let Ok(path) = path.canonicalize() else { return false };
+    let Ok(kind) = path.metadata().map(|found| found.file_type()) else { return false };
+    kind.is_char_device() || kind.is_block_device() || (path.starts_with("/dev") && !path.starts_with("/dev/shm"))
+}
+
+/// Confines this process and those that it starts to these paths, for good. It must have one thread, and must have been
+/// started by [`spawn_brokered`](super::spawn_brokered) with the same version of Landlock.
 pub(crate) fn enter_sandbox(
+    landlock: u8,
     readable: impl Iterator<Item = PathBuf>,
     writable: impl Iterator<Item = PathBuf>,
 ) -> Result<(), Box<dyn Error>> {
+    // A process can join any process group of its session, and signal its own group.
+    rustix::process::setsid()?;
+
     // This also sets no_new_privs, so that no program regains capabilities.
-    ruleset()?
-        .add_rules(path_beneath_rules(readable, AccessFs::from_read(LANDLOCK)))?
-        .add_rules(path_beneath_rules(writable, AccessFs::from_all(LANDLOCK)))?
+    let abi = ABI::from(i32::from(landlock));
+    ruleset(landlock)?
+        .add_rules(path_beneath_rules(readable, AccessFs::from_read(abi)))?
+        .add_rules(path_beneath_rules(writable, AccessFs::from_all(abi)))?
         .restrict_self()?;
+
     let none = CapabilitySet::empty();
     set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
-    super::syscalls::restrict().map_err(|error| format!("the sandbox needs seccomp: {error}").into())
+    super::syscalls::restrict(landlock).map_err(|error| format!("the sandbox needs seccomp: {error}").into())
 }

@@ -1,15 +1,18 @@
 //! The seccomp filters of the sandbox: system calls that reach beyond it, and that neither Landlock nor the lack of
-//! capabilities denies.
+//! capabilities denies. The [broker](super::broker) judges those that name a process.
 
 use std::collections::BTreeMap;
 
 use seccompiler::{
     BackendError, BpfProgram, SeccompAction, SeccompCmpArgLen,
-    SeccompCmpOp::{self, MaskedEq, Ne},
+    SeccompCmpOp::{self, Eq, MaskedEq, Ne},
     SeccompCondition, SeccompFilter, SeccompRule, apply_filter, sock_filter,
 };
 
-type Rules = BTreeMap<i64, Vec<SeccompRule>>;
+use super::sandbox::{CONFINES_SIGNALS, CONFINES_TRUNCATION};
+
+/// Calls, each with rules of which one has to match. Without rules the call always matches.
+pub(super) type Rules = BTreeMap<i64, Vec<SeccompRule>>;
 
 /// `fchmodat2`, the last call that these lists have considered. It has this number on all architectures.
 const LAST_KNOWN: i64 = 452;
@@ -54,14 +57,17 @@ const DENIED: &[i64] = &[
     libc::SYS_syslog,
 ];
 
-/// Allowed if the first argument is 0, which means the caller.
-const OWN_PROCESS: [i64; 5] = [
-    libc::SYS_prlimit64,
-    libc::SYS_sched_setaffinity,
-    libc::SYS_sched_setattr,
-    libc::SYS_sched_setparam,
-    libc::SYS_sched_setscheduler,
+/// The calls that open a file, each with the index of its flags.
+pub(super) const OPENS: &[(i64, u8)] = &[
+    (libc::SYS_openat, 2),
+    #[cfg(target_arch = "x86_64")]
+    (libc::SYS_open, 1),
 ];
+
+/// The requests that name the process which gets a descriptor's SIGIO, besides `F_SETOWN`.
+const F_SETOWN_EX: i32 = 15;
+const FIOSETOWN: i32 = 0x8901;
+const SIOCSPGRP: i32 = 0x8902;
 
 /// Landlock does not confine changes of attributes, and seccomp sees no paths. They succeed without effect, so that `tar`
 /// and `cp -p` work; results keep no attributes anyway.
@@ -88,44 +94,79 @@ const IGNORED_LEGACY: &[i64] = &[];
 /// The types of file systems' ioctls (generic, inode versions, XFS, Btrfs, F2FS). They change files that are open for reading.
 const FILE_IOCTLS: [u8; 5] = [b'f', b'v', b'X', 0x94, 0xf5];
 
-fn when(argument: u8, is: SeccompCmpOp, value: i32) -> Result<SeccompRule, BackendError> {
-    SeccompRule::new(vec![SeccompCondition::new(argument, SeccompCmpArgLen::Dword, is, value as u64)?])
+pub(super) fn when(argument: u8, is: SeccompCmpOp, value: i32) -> Result<SeccompRule, BackendError> {
+    SeccompRule::new(vec![SeccompCondition::new(argument, SeccompCmpArgLen::Dword, is, u64::from(value as u32))?])
 }
 
-fn denied() -> Result<Rules, BackendError> {
+fn denied(landlock: u8) -> Result<Rules, BackendError> {
     let mut rules: Rules = DENIED.iter().map(|call| (*call, Vec::new())).collect();
-    for call in OWN_PROCESS {
-        rules.insert(call, vec![when(0, Ne, 0)?]);
-    }
     rules.insert(libc::SYS_setpriority, vec![when(0, Ne, 0)?, when(1, Ne, 0)?]);
     rules.insert(libc::SYS_clone, vec![when(0, MaskedEq(libc::CLONE_NEWUSER as u64), libc::CLONE_NEWUSER)?]);
+    // With a listener of its own, a program could answer in place of a broker that has died.
+    let listener = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
+    rules.insert(libc::SYS_seccomp, vec![when(1, MaskedEq(listener), listener as i32)?]);
     // One of a pair of datagram sockets can send to any path. `SOCK_RAW` has the same bit.
     let datagrams = when(1, MaskedEq(libc::SOCK_DGRAM as u64), libc::SOCK_DGRAM)?;
     rules.insert(libc::SYS_socketpair, vec![when(0, Ne, libc::AF_UNIX)?, datagrams]);
     let ioctls = FILE_IOCTLS.into_iter().map(|group| when(1, MaskedEq(0xff00), i32::from(group) << 8));
     rules.insert(libc::SYS_ioctl, ioctls.collect::<Result<_, _>>()?);
+
+    if landlock < CONFINES_SIGNALS {
+        rules.insert(libc::SYS_fcntl, vec![when(1, Eq, libc::F_SETOWN)?, when(1, Eq, F_SETOWN_EX)?]);
+        rules.entry(libc::SYS_ioctl).or_default().extend([when(1, Eq, FIOSETOWN)?, when(1, Eq, SIOCSPGRP)?]);
+    }
+
+    if landlock < CONFINES_TRUNCATION {
+        rules.insert(libc::SYS_truncate, Vec::new());
+        for &(call, flags) in OPENS {
+            // `O_TRUNC` also works in the two access modes that need no right to write.
+            let truncates =
+                |mode: i32| when(flags, MaskedEq((libc::O_TRUNC | libc::O_ACCMODE) as u64), libc::O_TRUNC | mode);
+            rules.insert(call, vec![truncates(libc::O_RDONLY)?, truncates(libc::O_ACCMODE)?]);
+        }
+    }
     Ok(rules)
 }
 
-fn compile(rules: Rules, errno: i32) -> Result<BpfProgram, BackendError> {
+fn ignored() -> Result<Rules, BackendError> {
+    let mut rules: Rules = IGNORED.iter().chain(IGNORED_LEGACY).map(|call| (*call, Vec::new())).collect();
+    // It would hide the process's open files from the supervisor, which measures them.
+    rules.insert(libc::SYS_prctl, vec![when(0, Eq, libc::PR_SET_DUMPABLE)?]);
+    Ok(rules)
+}
+
+pub(super) fn compile(rules: Rules, action: SeccompAction) -> Result<BpfProgram, BackendError> {
     let architecture = std::env::consts::ARCH.try_into()?;
-    SeccompFilter::new(rules, SeccompAction::Allow, SeccompAction::Errno(errno as u32), architecture)?.try_into()
+    SeccompFilter::new(rules, SeccompAction::Allow, action, architecture)?.try_into()
 }
 
-/// Answers `ENOSYS` to later calls, to those of x32, and to `clone3`, whose flags a filter cannot read. Libraries then use
-/// the older calls. seccompiler has no ranges of calls.
-fn unknown() -> BpfProgram {
-    let instruction = |code: u32, k, jt, jf| sock_filter { code: code as u16, jt, jf, k };
-    vec![
-        instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
-        instruction(libc::BPF_JMP | libc::BPF_JGT, LAST_KNOWN as u32, 1, 0),
-        instruction(libc::BPF_JMP | libc::BPF_JEQ, libc::SYS_clone3 as u32, 0, 1),
-        instruction(libc::BPF_RET, SeccompAction::Errno(libc::ENOSYS as u32).into(), 0, 0),
-    ]
+/// Answers `ENOSYS` to later calls, to those of x32, and to those whose flags or target a filter cannot read. Libraries then
+/// use the older calls. seccompiler has no ranges of calls.
+fn unknown(landlock: u8) -> BpfProgram {
+    let opaque = [
+        Some(libc::SYS_clone3),
+        (landlock < CONFINES_SIGNALS).then_some(libc::SYS_pidfd_send_signal),
+        (landlock < CONFINES_TRUNCATION).then_some(libc::SYS_openat2),
+    ];
+    let tests = opaque.into_iter().flatten().map(|call| (libc::BPF_JEQ, call)).chain([(libc::BPF_JGT, LAST_KNOWN)]);
+
+    let instruction = |code: u32, k, jf| sock_filter { code: code as u16, jt: 0, jf, k };
+    let mut program = vec![instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
+    for (comparison, call) in tests {
+        program.push(instruction(libc::BPF_JMP | comparison, call as u32, 1));
+        program.push(instruction(libc::BPF_RET, SeccompAction::Errno(libc::ENOSYS as u32).into(), 0));
+    }
+    program
 }
 
-/// Installs the filters for this thread and the processes that it starts.
-pub fn restrict() -> seccompiler::Result<()> {
-    apply_filter(&[unknown(), compile(denied()?, libc::EPERM)?].concat())?;
-    apply_filter(&compile(IGNORED.iter().chain(IGNORED_LEGACY).map(|call| (*call, Vec::new())).collect(), 0)?)
+/// Makes the matching calls of this thread and of the processes that it starts return `errno`.
+pub(super) fn fail(rules: Rules, errno: i32) -> seccompiler::Result<()> {
+    apply_filter(&compile(rules, SeccompAction::Errno(errno as u32))?)
+}
+
+/// Installs the filters that this version of Landlock needs, for this thread and the processes that it starts.
+pub fn restrict(landlock: u8) -> seccompiler::Result<()> {
+    let denied = compile(denied(landlock)?, SeccompAction::Errno(libc::EPERM as u32))?;
+    apply_filter(&[unknown(landlock), denied].concat())?;
+    fail(ignored()?, 0)
 }

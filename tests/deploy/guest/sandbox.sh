@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Runs in the guest: the integration tests of the sandbox and the limits, on its kernel and with a real cgroup.
+export IPFS_KIT_TESTED=/mnt/ipfs-kit IPFS_KIT_TEST_CGROUP=/sys/fs/cgroup/tested
+echo +memory >/sys/fs/cgroup/cgroup.subtree_control
+mkdir "$IPFS_KIT_TEST_CGROUP"
+cd /tmp || exit 1
+echo "Linux $(uname -r)"
+
+TESTS=$(/mnt/integration --list handlers::{sandbox,programs,limits}:: a_sandboxed_program | sed -n 's/: test$//p')
+for name in $TESTS; do
+  # Only root may move a process into the cgroup.
+  user=nobody
+  [[ $name != *cgroup* ]] || user=root
+
+  # A test that is skipped here would run nowhere on this kernel.
+  if setpriv --reuid $user /mnt/integration --include-ignored --exact "$name" >log 2>&1 && ! grep -q ^LOUD log; then
+    echo "ok    $name"
+  else
+    echo "FAIL  $name"
+    tail -n 30 log | sed 's/^/      /'
+  fi
+done
+
+[ -z "$TESTS" ] || echo "all checks have run"
+# The unit powers off after a failure.
+exit 1
