@@ -178,7 +178,8 @@ fn sandbox_note(kind: &str, table: &HandlerTable) -> HandlerNote {
     }
 
     if let Err(why) = platform::check_broker() {
-        let found = format!("{runs}, but has no /dev/shm and, before Linux 6.12, sends no signals: {why}.");
+        let found =
+            format!("{runs}, but has no /dev/shm or Unix sockets and, before Linux 6.12, sends no signals: {why}.");
         return HandlerNote {
             found,
             advice: Some("Run the daemon where nothing else intercepts its system calls.".into()),

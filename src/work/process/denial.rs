@@ -7,8 +7,6 @@ const PATHS: [&str; 3] = ["permission denied", "eacces", "outside the sandbox"];
 const CALLS: [&str; 6] =
     ["operation not permitted", "eperm", "name resolution", "resolve host", "failed to connect", "eai_again"];
 const MOVES: [&str; 1] = ["cross-device link"];
-/// Python's `multiprocessing` opens Unix sockets in these files.
-const PYTHON_SOCKETS: [&str; 2] = ["multiprocessing/forkserver.py", "multiprocessing/connection.py"];
 
 /// How an operator runs a sent program, or else a handler, without the sandbox.
 pub fn opt_out(is_sent: bool) -> &'static str {
@@ -27,13 +25,14 @@ pub fn advice(printed: &str, is_sent: bool) -> Option<String> {
     printed.lines().rev().find_map(|line| {
         if has(line, &PATHS) {
             Some(format!("the sandbox denies paths outside the task's folder; grant them by {grants}"))
-        } else if has(line, &CALLS) && has(&printed, &PYTHON_SOCKETS) {
-            Some("the sandbox denies sockets; use multiprocessing with the start method 'fork' or 'spawn', and no Manager".into())
         } else if has(line, &CALLS) {
             let remedy = opt_out(is_sent);
             Some(format!("the sandbox denies the network and some system calls; send data with the task, or {remedy}"))
         } else if has(line, &MOVES) {
-            Some("the sandbox denies some links and renames between folders, all before Linux 5.19; copy the file".into())
+            Some(
+                "the sandbox denies some links and renames between folders, all before Linux 5.19; copy the file"
+                    .into(),
+            )
         } else {
             None
         }

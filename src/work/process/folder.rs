@@ -18,6 +18,8 @@ use crate::{
 
 /// How often disk space is measured.
 const MEASURE_DISK: Duration = Duration::from_secs(1);
+/// How much of the task's ID is in the folder's name. The path of a Unix socket in `tmp` has 107 bytes at most.
+const ID_CHARS: usize = 17;
 /// The least disk space that a file or folder counts as, in bytes: empty ones use up inodes.
 const ENTRY_BYTES: u64 = 4096;
 
@@ -46,7 +48,7 @@ impl Folder {
     /// Creates it, with the parameters and an empty output folder.
     pub async fn create(context: &TaskContext) -> Result<Self, WorkError> {
         let scratch = context.content.repo().scratch().map_err(ContentError::from)?;
-        let path = scratch.join(format!("{}.{}", context.task, context.fence));
+        let path = scratch.join(format!("{:.ID_CHARS$}.{}", context.task.to_string(), context.fence));
         let folder =
             Folder { path: std::path::absolute(&path).map_err(|e| io(&path, e))?, lent: AtomicBool::new(false) };
         let params = serde_json::to_vec(&context.params).map_err(|e| WorkError::failed(e.to_string()))?;

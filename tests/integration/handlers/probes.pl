@@ -4,6 +4,7 @@ use Socket;
 my ($dir, $port, $udp, $pid) = ("DIR", map { 0 + $_ } @ENV{qw(API UDP OTHER)});
 my $file = "$dir/outside/file";
 sub reach { my $s; socket($s, $_[0], $_[1], 0) && connect($s, $_[2]) }
+sub serve { my $s; socket($s, AF_UNIX, SOCK_STREAM, 0) && bind($s, pack_sockaddr_un($_[0])) }
 sub call { my $name = shift; syscall($ENV{$name}, @_) >= 0 }
 my $queued = pack "iii x116", 0, 0, -1;
 my %probes = (
@@ -21,8 +22,13 @@ my %probes = (
     mode            => sub { chmod 0701, $file; (stat $file)[2] & 1 },
     mode_by_handle  => sub { open my $f, "<", "$dir/shown/file"; chmod 0701, $f; (stat $f)[2] & 1 },
     times           => sub { utime 1, 1, $file; (stat $file)[9] == 1 },
+    times_now       => sub { call("utimensat", -100, "$dir/outside/old", 0, 0); (stat "$dir/outside/old")[9] > 0 },
     api_port        => sub { reach(AF_INET, SOCK_STREAM, pack_sockaddr_in($port, INADDR_LOOPBACK)) },
     api_socket      => sub { reach(AF_UNIX, SOCK_STREAM, pack_sockaddr_un("$dir/repo/api.sock")) },
+    api_socket_link => sub { symlink("$dir/repo/api.sock", "tmp/a") && reach(AF_UNIX, SOCK_STREAM, pack_sockaddr_un("tmp/a")) },
+    bind_abstract   => sub { serve("\0$dir/new") },
+    bind_outside    => sub { symlink("$dir/outside", "tmp/o") && serve("tmp/o/socket") },
+    datagram        => sub { socket(my $s, AF_UNIX, SOCK_DGRAM, 0) },
     udp             => sub { reach(AF_INET, SOCK_DGRAM, pack_sockaddr_in($udp, INADDR_LOOPBACK)) },
     abstract_socket => sub { reach(AF_UNIX, SOCK_STREAM, pack("S", AF_UNIX) . "\0$dir") },
     datagram_pair   => sub { socketpair(my $s, my $t, AF_UNIX, SOCK_DGRAM, 0) },

@@ -17,7 +17,7 @@ fn cancel_after_a_trap(tasks: &Value) {
     site.daemon.ok(&["task", "cancel", &task]);
     eventually("the attempt's folder is gone", || {
         let mut folders = fs::read_dir(site.path("repo/scratch")).unwrap();
-        folders.all(|folder| !folder.unwrap().file_name().to_string_lossy().starts_with(&task)).then_some(())
+        folders.all(|folder| !folder.unwrap().file_name().to_string_lossy().starts_with(&task[..8])).then_some(())
     });
     assert!(site.path("marks/saved").exists());
 }

@@ -48,9 +48,13 @@ def signals() -> None:
     os.killpg(leader.pid, signal.SIGTERM)
     leader.communicate()
 
+    # The end of the first process must not interrupt the signal to the second.
+    pairs = "for n in $(seq 30); do sleep 600 & a=$!; sleep 600 & sleep 0.01; kill -9 $a $!; wait; done"
+    subprocess.check_call(["sh", "-ec", pairs])
+
 
 def pools() -> None:
-    for make in ThreadPool, multiprocessing.get_context("fork").Pool, multiprocessing.get_context("spawn").Pool:
+    for make in ThreadPool, *(multiprocessing.get_context(method).Pool for method in ("fork", "spawn", "forkserver")):
         with make(2) as pool:
             assert pool.map(abs, [-1, -2]) == [1, 2]
 
@@ -81,8 +85,23 @@ def shared_memory() -> None:
     assert error_of(SharedMemory, NAME, True, 1) == errno.ENOSPC
 
 
-def fork_server() -> None:
-    multiprocessing.get_context("forkserver").Pool(1)
+def sockets() -> None:
+    with multiprocessing.get_context("fork").Manager() as manager:
+        assert manager.list([7])[0] == 7
+
+    server = socket.socket(socket.AF_UNIX)
+    server.setblocking(False)
+    server.bind("tmp/socket")
+    server.listen()
+    assert not os.get_blocking(server.fileno()) and not server.get_inheritable()
+    assert error_of(socket.socket(socket.AF_UNIX).connect, "tmp/socket") is None
+
+
+def touch() -> None:
+    for _ in range(2):
+        Path("output/_SUCCESS").touch()
+        assert Path("output/_SUCCESS").exists()
+    os.utime("output/_SUCCESS")
 
 
 def rename() -> None:
@@ -101,6 +120,8 @@ def no_owner_of_signals() -> None:
 def first_attempt() -> None:
     memory = SharedMemory(NAME, True, 1)
     memory.buf[0] = 1
+    server = socket.create_server(os.path.abspath("socket"), family=socket.AF_UNIX)
+    (MARKS / "address").write_text(server.getsockname())
     (MARKS / "pid").write_text(str(os.getpid()))
     (MARKS / "first").touch()
 
@@ -111,6 +132,7 @@ def first_attempt() -> None:
 
 
 def second_attempt() -> None:
+    assert error_of(socket.socket(socket.AF_UNIX).connect, (MARKS / "address").read_text()) == errno.EPERM
     assert error_of(os.kill, int((MARKS / "pid").read_text()), 0) == errno.EPERM
     assert error_of(SharedMemory, NAME) == errno.ENOENT
 

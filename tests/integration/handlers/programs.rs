@@ -22,22 +22,21 @@ fn assert_passes(site: &Site, function: &str) {
 fn signals_and_pools_work_with_the_oldest_and_the_newest_landlock() {
     for landlock in ["1", "6"] {
         let Some(site) = site(landlock, &[]) else { return };
-        for function in ["signals", "pools", "shared_memory"] {
+        for function in ["signals", "pools", "shared_memory", "sockets", "touch"] {
             assert_passes(&site, function);
         }
     }
 }
 
 #[test]
-fn what_does_not_work_has_a_remedy() {
+fn the_oldest_landlock_is_stricter() {
     let Some(site) = site("1", &[]) else { return };
-    assert_fails(&site.run(order("fork_server")), "the start method 'fork' or 'spawn'");
     assert_fails(&site.run(order("rename")), "copy the file");
     assert_passes(&site, "no_owner_of_signals");
 }
 
 #[test]
-fn attempts_share_neither_memory_nor_signals() {
+fn attempts_share_no_memory_signals_or_sockets() {
     let Some(site) = site("2", &["DIR/marks"]) else { return };
     fs::create_dir(site.path("marks")).unwrap();
     site.daemon.json(&["cluster", "init"]);

@@ -30,6 +30,7 @@ fn probe(landlock: &str) {
     // It leads a process group in the daemon's session, and ends with its input.
     let mut other = Command::new("cat").stdin(Stdio::piped()).process_group(0).spawn().unwrap();
     ["outside/file", "outside/spare", "shown/file", "open/file"].iter().for_each(|name| site.write(name, "text"));
+    fs::File::create(site.path("outside/old")).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
     let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
     let name = SocketAddr::from_abstract_name(site.folder.path().to_str().unwrap()).unwrap();
     let _listener = UnixListener::bind_addr(&name).unwrap();
@@ -39,7 +40,7 @@ fn probe(landlock: &str) {
         "io_uring": libc::SYS_io_uring_setup, "keyctl": libc::SYS_keyctl, "openat2": libc::SYS_openat2,
         "tkill": libc::SYS_tkill, "tgkill": libc::SYS_tgkill, "sigqueue": libc::SYS_rt_sigqueueinfo,
         "tgsigqueue": libc::SYS_rt_tgsigqueueinfo, "pidfd_open": libc::SYS_pidfd_open,
-        "pidfd_signal": libc::SYS_pidfd_send_signal, "setparam": libc::SYS_sched_setparam,
+        "pidfd_signal": libc::SYS_pidfd_send_signal, "utimensat": libc::SYS_utimensat, "setparam": libc::SYS_sched_setparam,
     });
     let command = ["perl", "DIR/script"];
     let handlers = json!({
@@ -112,6 +113,9 @@ fn without_a_broker_the_sandbox_is_stricter() {
     assert!(site.doctor().contains("sends no signals"));
     assert_eq!(site.result(&site.send("#!/bin/sh\necho ran >output/a"), "a"), "ran\n");
     assert_fails(&site.send(&format!("#!/bin/sh\nkill -0 {}", site.daemon.child.id())), "Operation not permitted");
+
+    let connects = "socket(S, AF_UNIX, SOCK_STREAM, 0); connect(S, pack_sockaddr_un('DIR/repo/api.sock')) or die $!";
+    assert_fails(&site.send(&format!("#!/usr/bin/perl\nuse Socket; {connects}")), "Operation not permitted");
 }
 
 #[test]

@@ -54,6 +54,11 @@ pub(super) fn has_devices(path: &Path) -> bool {
     kind.is_char_device() || kind.is_block_device() || (path.starts_with("/dev") && !path.starts_with("/dev/shm"))
 }
 
+/// Confines the sockets that this thread binds to a folder, for good.
+pub(super) fn bind_only_in(folder: &Path) -> Result<(), RulesetError> {
+    ruleset(1)?.add_rules(path_beneath_rules([folder], AccessFs::MakeSock))?.restrict_self().map(drop)
+}
+
 /// Confines this process and those that it starts to these paths, for good. It must have one thread, and must have been
 /// started by [`spawn_brokered`](super::spawn_brokered) with the same version of Landlock.
 pub(crate) fn enter_sandbox(

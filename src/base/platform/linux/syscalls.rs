@@ -1,5 +1,5 @@
 //! The seccomp filters of the sandbox: system calls that reach beyond it, and that neither Landlock nor the lack of
-//! capabilities denies. The [broker](super::broker) judges those that name a process.
+//! capabilities denies. The [broker](super::broker) judges those that name a process or an address.
 
 use std::collections::BTreeMap;
 
@@ -18,10 +18,7 @@ pub(super) type Rules = BTreeMap<i64, Vec<SeccompRule>>;
 const LAST_KNOWN: i64 = 452;
 
 const DENIED: &[i64] = &[
-    // The network and Unix sockets; io_uring could open them too.
-    libc::SYS_socket,
-    libc::SYS_bind,
-    libc::SYS_connect,
+    // It could open sockets.
     libc::SYS_io_uring_setup,
     // Other processes, and what they share.
     libc::SYS_ptrace,
@@ -77,7 +74,6 @@ const IGNORED: &[i64] = &[
     LAST_KNOWN,
     libc::SYS_fchown,
     libc::SYS_fchownat,
-    libc::SYS_utimensat,
     libc::SYS_setxattr,
     libc::SYS_lsetxattr,
     libc::SYS_fsetxattr,
@@ -91,11 +87,23 @@ const IGNORED_LEGACY: &[i64] =
 #[cfg(not(target_arch = "x86_64"))]
 const IGNORED_LEGACY: &[i64] = &[];
 
+/// The arguments with which `utimensat` sets the times of a path to now. The broker answers that call; others are ignored.
+pub(super) const TOUCHES_PATH: [(u8, i32); 2] = [(0, libc::AT_FDCWD), (2, 0)];
+
 /// The types of file systems' ioctls (generic, inode versions, XFS, Btrfs, F2FS). They change files that are open for reading.
 const FILE_IOCTLS: [u8; 5] = [b'f', b'v', b'X', 0x94, 0xf5];
 
+fn condition(argument: u8, is: SeccompCmpOp, value: i32) -> Result<SeccompCondition, BackendError> {
+    SeccompCondition::new(argument, SeccompCmpArgLen::Dword, is, u64::from(value as u32))
+}
+
 pub(super) fn when(argument: u8, is: SeccompCmpOp, value: i32) -> Result<SeccompRule, BackendError> {
-    SeccompRule::new(vec![SeccompCondition::new(argument, SeccompCmpArgLen::Dword, is, u64::from(value as u32))?])
+    SeccompRule::new(vec![condition(argument, is, value)?])
+}
+
+/// Matches if each of these arguments has its value.
+pub(super) fn when_all(values: &[(u8, i32)]) -> Result<SeccompRule, BackendError> {
+    SeccompRule::new(values.iter().map(|&(argument, value)| condition(argument, Eq, value)).collect::<Result<_, _>>()?)
 }
 
 fn denied(landlock: u8) -> Result<Rules, BackendError> {
@@ -105,9 +113,12 @@ fn denied(landlock: u8) -> Result<Rules, BackendError> {
     // With a listener of its own, a program could answer in place of a broker that has died.
     let listener = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
     rules.insert(libc::SYS_seccomp, vec![when(1, MaskedEq(listener), listener as i32)?]);
-    // One of a pair of datagram sockets can send to any path. `SOCK_RAW` has the same bit.
+    // A datagram socket can send to any path. `SOCK_RAW` has the same bit.
     let datagrams = when(1, MaskedEq(libc::SOCK_DGRAM as u64), libc::SOCK_DGRAM)?;
-    rules.insert(libc::SYS_socketpair, vec![when(0, Ne, libc::AF_UNIX)?, datagrams]);
+    rules.insert(libc::SYS_socketpair, vec![when(0, Ne, libc::AF_UNIX)?, datagrams.clone()]);
+    // The broker binds and connects only streams.
+    let packets = when(1, MaskedEq(libc::SOCK_SEQPACKET as u64), libc::SOCK_SEQPACKET)?;
+    rules.insert(libc::SYS_socket, vec![when(0, Ne, libc::AF_UNIX)?, datagrams, packets]);
     let ioctls = FILE_IOCTLS.into_iter().map(|group| when(1, MaskedEq(0xff00), i32::from(group) << 8));
     rules.insert(libc::SYS_ioctl, ioctls.collect::<Result<_, _>>()?);
 
@@ -130,6 +141,8 @@ fn denied(landlock: u8) -> Result<Rules, BackendError> {
 
 fn ignored() -> Result<Rules, BackendError> {
     let mut rules: Rules = IGNORED.iter().chain(IGNORED_LEGACY).map(|call| (*call, Vec::new())).collect();
+    let differs = TOUCHES_PATH.into_iter().map(|(argument, value)| when(argument, Ne, value));
+    rules.insert(libc::SYS_utimensat, differs.collect::<Result<_, _>>()?);
     // It would hide the process's open files from the supervisor, which measures them.
     rules.insert(libc::SYS_prctl, vec![when(0, Eq, libc::PR_SET_DUMPABLE)?]);
     Ok(rules)

@@ -16,7 +16,7 @@ use std::{
 };
 
 use rustix::{
-    fs::{MemfdFlags, Mode, OFlags, memfd_create},
+    fs::{AtFlags, MemfdFlags, Mode, OFlags, memfd_create},
     io::Errno,
 };
 use seccompiler::{
@@ -33,8 +33,6 @@ use crate::base::platform::linux::{
 const SHARED_MEMORY: &str = "/dev/shm";
 /// Most names in it. Each may take a descriptor of this process, whose limit may be 1024.
 const MAX_NAMES: usize = 512;
-/// Enough for the longest name in it.
-const MAX_PATH_BYTES: usize = 265;
 /// The files of `/proc/self` that a program with a device may read.
 const OWN_PROCESS: [&str; 4] = ["cmdline", "maps", "statm", "status"];
 
@@ -77,6 +75,7 @@ impl Files {
 
         Some(match call.number() {
             libc::SYS_openat => self.open(call, path(1), flags(2)),
+            libc::SYS_utimensat => touch(call),
             libc::SYS_linkat => self.link(&path(1), path(3)),
             libc::SYS_unlinkat => self.unlink(&path(1)),
             #[cfg(target_arch = "x86_64")]
@@ -94,11 +93,10 @@ impl Files {
     }
 
     fn open(&mut self, call: &Call<'_>, path: PathBuf, flags: OFlags) -> Result<Reply, Errno> {
-        let opened = |file| Reply::Opened { file, close_on_exec: flags.contains(OFlags::CLOEXEC) };
         if self.has_device
             && let Some(file) = own_process_file(call, &path, flags)
         {
-            return Ok(opened(file));
+            return call.give(&file, None, flags).map(Reply::Return);
         }
         if !self.is_shared_memory(&path) {
             return Ok(Reply::Continue);
@@ -113,7 +111,7 @@ impl Files {
         let kept = flags & (OFlags::RWMODE | OFlags::TRUNC | OFlags::APPEND);
         let file =
             rustix::fs::open(format!("/proc/self/fd/{}", memory.as_raw_fd()), kept | OFlags::CLOEXEC, Mode::empty())?;
-        Ok(opened(file.into()))
+        call.give(&file, None, flags).map(Reply::Return)
     }
 
     fn link(&mut self, old: &Path, new: PathBuf) -> Result<Reply, Errno> {
@@ -121,14 +119,14 @@ impl Files {
             return Ok(Reply::Continue);
         }
         let memory = self.shared.get(old).ok_or(Errno::NOENT)?.clone();
-        self.insert(new, memory).map(|()| Reply::Done)
+        self.insert(new, memory).map(|()| Reply::Return(0))
     }
 
     fn unlink(&mut self, path: &Path) -> Result<Reply, Errno> {
         if !self.is_shared_memory(path) {
             return Ok(Reply::Continue);
         }
-        self.shared.remove(path).map(|_| Reply::Done).ok_or(Errno::NOENT)
+        self.shared.remove(path).map(|_| Reply::Return(0)).ok_or(Errno::NOENT)
     }
 
     fn insert(&mut self, path: PathBuf, memory: Arc<OwnedFd>) -> Result<(), Errno> {
@@ -143,10 +141,17 @@ impl Files {
     }
 }
 
+/// Changes no times, but fails for a missing file: Python's `Path.touch` creates a file only then.
+fn touch(call: &Call<'_>) -> Result<Reply, Errno> {
+    let path = call.proc_path("cwd").join(read_path(call, 1).ok_or(Errno::PERM)?);
+    let flags = AtFlags::from_bits_retain(call.int(3) as u32) & AtFlags::SYMLINK_NOFOLLOW;
+    rustix::fs::statat(rustix::fs::CWD, path, flags).map(|_| Reply::Return(0))
+}
+
 /// The path that an argument points to.
 fn read_path(call: &Call<'_>, index: usize) -> Option<PathBuf> {
-    let mut buffer = [0; MAX_PATH_BYTES];
-    let length = call.proc_file("mem")?.read_at(&mut buffer, call.notification.data.args[index]).ok()?;
+    let mut buffer = [0; libc::PATH_MAX as usize];
+    let length = call.proc_file("mem")?.read_at(&mut buffer, call.pointer(index)).ok()?;
 
     let path = CStr::from_bytes_until_nul(&buffer[..length]).ok()?;
     Some(OsStr::from_bytes(path.to_bytes()).into())

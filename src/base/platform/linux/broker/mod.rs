@@ -1,12 +1,14 @@
 //! The broker: a thread outside the sandbox that answers the system calls which a seccomp filter cannot judge by itself.
 //!
-//! [`processes`] keeps signals within the attempt, and [`files`] gives the attempt a `/dev/shm` of its own.
+//! [`processes`] keeps signals and [`sockets`] connections within the attempt, and [`files`] gives it a `/dev/shm` of its own.
 //!
 //! A program can change its memory after the broker has read it. So a call is permitted only on the strength of its
-//! registers, or passed on to Landlock, and the broker opens no path of the program's choice.
+//! registers, or is passed on to Landlock, or the broker does the work itself.
 
 mod files;
 mod processes;
+mod shells;
+mod sockets;
 
 use std::{
     fs::File,
@@ -18,8 +20,8 @@ use std::{
     thread,
 };
 
-use rustix::{io::Errno, thread::set_no_new_privs};
-use seccompiler::SeccompAction;
+use rustix::{fs::OFlags, io::Errno, thread::set_no_new_privs};
+use seccompiler::{BackendError, SeccompAction, SeccompCmpOp::Eq};
 use seccompy::{
     AddDescriptorOptions, FilterWithListenerFlags, ReceiveNotificationError, SeccompNotif, add_descriptor_to_target,
     check_validity, continue_syscall, fail_syscall, receive_notification, return_syscall, send_response,
@@ -27,16 +29,17 @@ use seccompy::{
 };
 
 use self::files::Files;
-use super::syscalls::{self, Rules};
+use super::{
+    sandbox::CONFINES_SIGNALS,
+    syscalls::{self, Rules, when, when_all},
+};
 
 /// The answer to a call that does not fail.
 enum Reply {
     /// The kernel runs the call, under Landlock.
     Continue,
-    /// The call returns 0.
-    Done,
-    /// The call returns a descriptor of this file.
-    Opened { file: File, close_on_exec: bool },
+    /// The call does not run, and returns this.
+    Return(i32),
 }
 
 /// A system call whose thread waits for the answer.
@@ -55,35 +58,50 @@ impl Call<'_> {
         self.notification.data.args[index] as i32
     }
 
+    fn pointer(&self, index: usize) -> u64 {
+        self.notification.data.args[index]
+    }
+
+    /// Once it is not, the caller's ID may be another thread's.
+    fn is_waiting(&self) -> bool {
+        check_validity(self.listener.as_raw_fd(), &self.notification).unwrap_or(false)
+    }
+
+    fn proc_path(&self, name: &str) -> PathBuf {
+        format!("/proc/{}/{name}", self.notification.pid).into()
+    }
+
     /// Opens one of the caller's files in `/proc`.
     fn proc_file(&self, name: &str) -> Option<File> {
-        let file = File::open(format!("/proc/{}/{name}", self.notification.pid)).ok()?;
-        // Otherwise the ID may be another thread's by now.
-        check_validity(self.listener.as_raw_fd(), &self.notification).ok()?.then_some(file)
+        File::open(self.proc_path(name)).ok().filter(|_| self.is_waiting())
+    }
+
+    /// Gives the caller a descriptor of `file`, with this number or a free one.
+    fn give(&self, file: &impl AsRawFd, number: Option<i32>, flags: OFlags) -> Result<i32, Errno> {
+        let options = AddDescriptorOptions {
+            target_descriptor_number: number,
+            set_descriptor_close_on_exec: flags.contains(OFlags::CLOEXEC),
+            // It needs Linux 5.14.
+            add_and_respond: false,
+        };
+        let listener = self.listener.as_raw_fd();
+        add_descriptor_to_target(listener, &self.notification, file.as_raw_fd(), options).map_err(|_| Errno::MFILE)
     }
 
     fn answer(self, reply: Result<Reply, Errno>) {
-        let listener = self.listener.as_raw_fd();
         let response = match reply {
             Ok(Reply::Continue) => continue_syscall(self.notification),
-            Ok(Reply::Done) => return_syscall(self.notification, 0),
-            Ok(Reply::Opened { file, close_on_exec }) => {
-                let options =
-                    AddDescriptorOptions { set_descriptor_close_on_exec: close_on_exec, ..Default::default() };
-                match add_descriptor_to_target(listener, &self.notification, file.as_raw_fd(), options) {
-                    Ok(descriptor) => return_syscall(self.notification, descriptor.into()),
-                    Err(_) => fail_syscall(self.notification, libc::EMFILE as u16),
-                }
-            }
+            Ok(Reply::Return(value)) => return_syscall(self.notification, value.into()),
             Err(errno) => fail_syscall(self.notification, errno.raw_os_error() as u16),
         };
         // The caller may have been killed meanwhile.
-        let _ = send_response(listener, response);
+        let _ = send_response(self.listener.as_raw_fd(), response);
     }
 }
 
 /// Starts the process that will enter a sandbox with these further paths, and its broker. All descendants of this process
-/// count as the attempt's. Where [`check_broker`] fails, calls on other processes and on `/dev/shm` are denied.
+/// count as the attempt's, and so does its working folder. Where [`check_broker`] fails, the sandbox denies what the broker
+/// would permit.
 pub(crate) fn spawn_brokered(
     command: &mut Command,
     landlock: u8,
@@ -91,9 +109,9 @@ pub(crate) fn spawn_brokered(
     write: &[PathBuf],
 ) -> io::Result<Child> {
     let files = Files::new(read, write);
-    let on_processes = processes::rules(landlock).map_err(io::Error::other)?;
-    let mut all = files.rules().map_err(io::Error::other)?;
-    all.extend(on_processes.clone());
+    let guarded = guarded(landlock).map_err(io::Error::other)?;
+    let mut all = assisted(landlock, &files).map_err(io::Error::other)?;
+    all.extend(guarded.clone());
 
     let (sender, receiver) = sync_channel(1);
     thread::Builder::new().spawn(move || receiver.recv().map(|listener| serve(&listener, files)))?;
@@ -101,11 +119,28 @@ pub(crate) fn spawn_brokered(
     on_own_thread(move || {
         match listen(all) {
             Ok(listener) => sender.send(listener).map_err(io::Error::other)?,
-            Err(_) => syscalls::fail(on_processes, libc::EPERM)
+            Err(_) => syscalls::fail(guarded, libc::EPERM)
                 .map_err(|error| io::Error::other(format!("the sandbox needs seccomp: {error}")))?,
         }
         command.spawn()
     })
+}
+
+/// The calls that nothing but the broker confines.
+fn guarded(landlock: u8) -> Result<Rules, BackendError> {
+    let mut rules = processes::rules(landlock)?;
+    rules.extend(sockets::CALLS.map(|call| (call, Vec::new())));
+    rules.insert(libc::SYS_utimensat, vec![when_all(&syscalls::TOUCHES_PATH)?]);
+    Ok(rules)
+}
+
+/// The calls that are safe without the broker, and work better with it.
+fn assisted(landlock: u8, files: &Files) -> Result<Rules, BackendError> {
+    let mut rules = files.rules()?;
+    if landlock < CONFINES_SIGNALS {
+        rules.insert(libc::SYS_rt_sigaction, vec![when(0, Eq, libc::SIGCHLD)?]);
+    }
+    Ok(rules)
 }
 
 /// Fails if no broker can run. A process has one at most, and some container managers bring their own.
@@ -113,7 +148,7 @@ pub(crate) fn check_broker() -> io::Result<()> {
     on_own_thread(|| listen([(libc::SYS_kill, Vec::new())].into()).map(drop))
 }
 
-/// A filter stays on the thread that installs it, and on the processes which that thread starts.
+/// A filter or a ruleset stays on the thread that installs it, and on the processes which that thread starts.
 fn on_own_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| {
         let ended = thread::Builder::new().spawn_scoped(scope, work)?.join();
@@ -149,7 +184,14 @@ fn serve(listener: &OwnedFd, mut files: Files) {
             Err(ReceiveNotificationError::Interrupted) if processes::has_children() => continue,
             Err(_) => return,
         };
-        let reply = files.answer(&call).unwrap_or_else(|| processes::answer(&call));
+        let reply = match call.number() {
+            libc::SYS_rt_sigaction => {
+                shells::add_restart(&call);
+                Ok(Reply::Continue)
+            }
+            number if sockets::CALLS.contains(&number) => sockets::answer(&call),
+            _ => files.answer(&call).unwrap_or_else(|| processes::answer(&call)),
+        };
         call.answer(reply);
     }
 }
