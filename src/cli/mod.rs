@@ -21,6 +21,7 @@ mod runtime;
 mod schema;
 mod several;
 mod tasks;
+mod upload;
 
 use std::{process::ExitCode, time::Duration};
 

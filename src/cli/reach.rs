@@ -10,6 +10,7 @@ use crate::{
         access::{read_token, redact},
     },
     node::Node,
+    work::Programs,
 };
 
 const TOKEN_VARIABLE: &str = "IPFS_KIT_API_TOKEN";
@@ -23,6 +24,8 @@ pub enum Need {
     Repo,
     /// The network, which only a daemon has.
     Daemon,
+    /// As `Repo`, with the handlers of tasks. A missing repo is created.
+    Handlers,
 }
 
 /// The node that was found.
@@ -73,7 +76,7 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
         tracing::info!(repo = %folder.display(), "using the daemon of the repo");
         return Ok(NodeAccess::remote(client, context));
     }
-    if need == Need::Daemon && folder == Path::new(service::REPO) {
+    if need != Need::Repo && folder == Path::new(service::REPO) {
         return Err(Failure::new("the service is not running: start it with 'sudo systemctl start ipfs-kit'"));
     }
     if need == Need::Daemon || !folder.is_dir() {
@@ -86,16 +89,23 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
             folder.display()
         )));
     }
-    require_repo(&folder)?;
+    if need == Need::Handlers && !folder.exists() {
+        context.note(&format!("note: creating the repo {}, which keeps the results of jobs", folder.display()));
+    } else {
+        require_repo(&folder)?;
+    }
     tracing::info!(repo = %folder.display(), "no daemon runs; opening the repo in this process");
     let settings = context.settings()?;
-    let config = settings.config(folder)?;
+    let config = settings.config(&folder)?;
     let connectivity = settings.connectivity(&config)?;
-    let builder = Node::builder()
+    let mut builder = Node::builder()
         .tiers(settings.tiers(&config))
         .config(config)
         .connectivity(connectivity)
         .names(settings.names()?);
+    if need == Need::Handlers {
+        builder = builder.task_programs(Programs::new(settings, context.search(), folder)?);
+    }
     let opened = builder.settings_search(context.search()).offline().start().await?;
     // Without a network there is nothing to wait for.
     Ok(NodeAccess {

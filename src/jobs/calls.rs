@@ -100,7 +100,7 @@ impl Jobs {
     /// Calls the leader.
     pub async fn call<T: DeserializeOwned>(&self, mut request: Request) -> Result<T, Error> {
         let response = loop {
-            let response = from_json(self.cluster.call_jobs(to_json(&request), request.wait_ms()).boxed().await?)?;
+            let response = from_json(self.cluster()?.call_jobs(to_json(&request), request.wait_ms()).boxed().await?)?;
             if !matches!(&response, Response::Error { message, .. } if message.starts_with(UNKNOWN_TO_LEADER)) {
                 break response;
             }
@@ -124,10 +124,12 @@ impl Jobs {
 
     /// Hands a job to the cluster; returns when it no longer needs this node.
     pub async fn submit(&self, mut job: Job, key: Option<String>, token: Option<String>) -> Result<JobStatus, Error> {
+        job.expand_programs()?;
         job.check()?;
-        self.cluster.check_member()?;
+        self.cluster()?.check_member()?;
         let inputs = self.resolve_inputs(&mut job).await?;
         let _inputs = self.content.hold_all(&inputs).await?;
+        self.check_push(&job).await?;
         for cid in inputs {
             // Content that no peer has is an error now, and not a job that waits.
             self.link("", cid).await?;

@@ -42,18 +42,35 @@ pub fn rank(name: &[u8]) -> u64 {
     u64::from_be_bytes(std::array::from_fn(|at| hash[at]))
 }
 
-/// Chunks of at most `count` entries that stay the same when entries elsewhere come and go: a range that is too large is
-/// cut before its entry of the highest [`rank`].
-pub fn stable(ranks: &[u64], sizes: &[u64], count: Option<NonZeroUsize>) -> Vec<Range<usize>> {
-    let fits = |range: &Range<usize>| match count {
+/// About [`TASKS`] chunks that stay the same when entries elsewhere come and go.
+pub fn stable(ranks: &[u64], sizes: &[u64]) -> Vec<Range<usize>> {
+    let bytes = most_bytes(sizes.iter().copied());
+    // The average chunk has half of the limit.
+    let entries = (2 * ranks.len()).saturating_sub(TASKS);
+    cut(ranks, |range| range.len() <= share(entries, ranks[range.start]) && sum(&sizes[range.clone()]) <= bytes)
+}
+
+/// As [`stable`], with at most `count` entries in a chunk, or else [`SMALL`] ones.
+pub fn small(ranks: &[u64], sizes: &[u64], count: Option<NonZeroUsize>) -> Vec<Range<usize>> {
+    cut(ranks, |range| match count {
         Some(count) => range.len() <= count.get(),
         None => {
-            // Each range rounds at another total, so that no single entry changes the limit of all.
-            let most = (ranks.len() + (ranks[range.start] % TASKS as u64) as usize) / TASKS;
-            range.len() <= most.min(SMALL.0)
-                && sizes[range.clone()].iter().copied().fold(0, u64::saturating_add) <= SMALL.1
+            range.len() <= share(ranks.len(), ranks[range.start]).min(SMALL.0) && sum(&sizes[range.clone()]) <= SMALL.1
         }
-    };
+    })
+}
+
+/// A task's share of `entries`. Each rank rounds at another total, so that no single entry changes the limit of all.
+fn share(entries: usize, rank: u64) -> usize {
+    (entries + (rank % TASKS as u64) as usize) / TASKS
+}
+
+fn sum(sizes: &[u64]) -> u64 {
+    sizes.iter().copied().fold(0, u64::saturating_add)
+}
+
+/// Cuts each range that is too large before its entry of the highest [`rank`].
+fn cut(ranks: &[u64], fits: impl Fn(&Range<usize>) -> bool) -> Vec<Range<usize>> {
     let (mut chunks, mut open) = (Vec::new(), Vec::from_iter((!ranks.is_empty()).then_some(0..ranks.len())));
     while let Some(range) = open.pop() {
         // Among equal lines of a list the middle one wins, which keeps the time from being quadratic.
@@ -76,13 +93,13 @@ mod tests {
     fn large_entries_make_small_chunks() {
         let sizes = [&[1, 1, 1, 1, 500, 9, 9, 4][..], &[0; 292]].concat();
         assert_eq!(even(&sizes, None)[..5], [0..3, 3..4, 4..5, 5..6, 6..7]);
-        assert_eq!(stable(&[7; 300], &[SMALL.1; 300], None).len(), 300);
+        assert_eq!(small(&[7; 300], &[SMALL.1; 300], None).len(), 300);
     }
 
     #[test]
-    fn one_more_entry_changes_few_stable_chunks_at_any_total() {
+    fn one_more_entry_changes_few_small_chunks_at_any_total() {
         let chunks = |ranks: &[u64]| {
-            let ranges = stable(ranks, &vec![1; ranks.len()], None);
+            let ranges = small(ranks, &vec![1; ranks.len()], None);
             assert!(ranges.iter().cloned().flatten().eq(0..ranks.len()));
             assert!(ranges.iter().all(|range| range.len() <= SMALL.0));
             ranges.into_iter().map(|range| ranks[range].to_vec()).collect::<HashSet<_>>()

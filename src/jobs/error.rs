@@ -4,6 +4,7 @@ use crate::{
     base::{Cid, HasKind, Kind},
     cluster::ClusterError,
     content::ContentError,
+    registry::RegistryError,
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -32,6 +33,12 @@ impl Error {
 impl From<ClusterError> for Error {
     fn from(error: ClusterError) -> Self {
         Error::Cluster(Box::new(error))
+    }
+}
+
+impl From<RegistryError> for Error {
+    fn from(error: RegistryError) -> Self {
+        Error::refused(error.kind(), error.to_string())
     }
 }
 

@@ -97,7 +97,8 @@ pub struct Executor<'a> {
 impl Drop for Executor<'_> {
     fn drop(&mut self) {
         let Some(running) = self.foreground.take() else { return };
-        let (ids, cluster) = (std::mem::take(&mut *lock(&self.unfinished)), self.run.jobs.cluster.clone());
+        let Some(cluster) = self.run.jobs.cluster.clone() else { return };
+        let ids = std::mem::take(&mut *lock(&self.unfinished));
         self.run.jobs.tasks.spawn("the end of a job's tasks", async move {
             // After that the tasks have expired.
             let _ = tokio::time::timeout(LONG_LIFE, cancel(&cluster, ids.into_iter().collect())).await;
@@ -124,8 +125,8 @@ impl<'a> Executor<'a> {
             tokio::time::sleep(CHECK_WAITING).await;
             let task = lock(&self.unfinished).first().copied();
             let mut waiting = lock(&self.refusal).clone();
-            if let Some(task) = task {
-                waiting = self.run.jobs.cluster.task_waits(task).boxed().await.ok().flatten().or(waiting);
+            if let (Some(task), Some(cluster)) = (task, &self.run.jobs.cluster) {
+                waiting = cluster.task_waits(task).boxed().await.ok().flatten().or(waiting);
             }
             self.run.update(self.number, |stage| stage.waiting = waiting);
         }
@@ -221,7 +222,7 @@ impl<'a> Executor<'a> {
         let mut seen = 0;
         loop {
             let body = match &self.run.detached {
-                None => match self.run.jobs.cluster.wait_outcome(id, RECEIPT_LIMIT).boxed().await {
+                None => match self.run.jobs.cluster()?.wait_outcome(id, RECEIPT_LIMIT).boxed().await {
                     Err(ClusterError::Timeout { .. } | ClusterError::NoLeader { .. }) => continue,
                     receipt => receipt?.body,
                 },
@@ -309,7 +310,7 @@ impl<'a> Executor<'a> {
 
     /// Submits a task; waits while the cluster has no capacity for it or cannot be reached.
     async fn submit(&self, input: Cid, params: &Params, life: Duration) -> Result<TaskId, ClusterError> {
-        let (cluster, mut unanswered, mut permit) = (&self.run.jobs.cluster, None, None);
+        let (cluster, mut unanswered, mut permit) = (self.run.jobs.cluster()?, None, None);
         loop {
             // The same spec is the same task, which may have been accepted already.
             let was_unanswered = unanswered.is_some();
@@ -348,10 +349,11 @@ impl<'a> Executor<'a> {
         let Some(worker) = worker.filter(|worker| *worker != content.repo().keypair().public().to_peer_id()) else {
             return self.run.holds.fetch(&content, result).await;
         };
+        let cluster = self.run.jobs.cluster()?;
         content.hint(&result, worker);
         tokio::select! {
             fetched = self.run.holds.fetch(&content, result) => fetched,
-            () = until_lost(&self.run.jobs.cluster, worker) => {
+            () = until_lost(cluster, worker) => {
                 let message = format!("the worker {worker} is lost, and with it the result {result}; run the job again");
                 Err(Error::refused(Kind::NotFound, message))
             }

@@ -2,24 +2,28 @@
 
 use std::{ffi::OsStr, ops::Range, os::unix::ffi::OsStrExt};
 
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 
-use super::{Error, Jobs, chunks, results::MAX_DEPTH, spec::Plan};
+use super::{
+    Error, Jobs, chunks,
+    links::{self, READS},
+    results::MAX_DEPTH,
+    run::Run,
+    spec::Plan,
+    tree::{MAX_ENTRIES, MAX_PATH_BYTES, too_large},
+};
 use crate::{
     base::{Cid, Codec},
     content::ContentError,
-    dag::read::DirEntry,
+    dag::{dir::printable, read::DirEntry},
+    work::Registry,
 };
 
 /// The name of a list's part in the input of a task.
 const LIST: &str = "list";
 const MAX_LIST_BYTES: u64 = 64 * 1024 * 1024;
-/// The most lines of a list, or entries of a folder and of the subfolders that are opened.
-const MAX_ENTRIES: usize = 1_000_000;
-/// The most bytes of their paths.
-const MAX_PATH_BYTES: usize = 256 * 1024 * 1024;
-/// Entries whose type is read at once.
-const READS: usize = 64;
+/// The built-in kinds that read files. To the others a link is a block like any other.
+const FILE_KINDS: [&str; 2] = ["hash", "word-count"];
 
 /// What a stage runs over.
 pub enum Input {
@@ -29,33 +33,31 @@ pub enum Input {
 }
 
 impl Input {
-    /// Reads the folder or list `over`; with `is_reused`, down to its files, which change one by one.
-    pub async fn read(jobs: &Jobs, over: Cid, plan: &Plan, is_reused: bool) -> Result<Input, Error> {
+    /// Reads the folder or list `over`, and notes what it leaves out.
+    pub async fn read(run: &Run<'_>, over: Cid, plan: &Plan, notes: &mut Vec<String>) -> Result<Input, Error> {
+        let jobs = run.jobs;
         let invalid = |problem: &str| Error::Invalid(format!("{over} {problem}"));
         let needs_files = plan.each || plan.glob.is_some();
-        let input = if jobs.link("", over).await?.1 {
-            let top = jobs.content.directory_links(over).await?;
-            Input::Entries(if needs_files {
-                let mut files = open(jobs, top, 0, false).await?;
-                files.retain(|file| plan.glob.iter().all(|glob| glob.is_match(OsStr::from_bytes(&file.name))));
-                files
-            } else if plan.chunk.is_some() || plan.reduce {
-                top
-            } else if is_reused {
-                open(jobs, top, 0, true).await?
-            } else {
-                open_large(jobs, top).await?
-            })
+        let is_folder = jobs.link("", over).await?.1;
+
+        let input = if is_folder && needs_files {
+            let mut files = links::files(jobs, over, notes).boxed().await?;
+            files.retain(|file| plan.glob.iter().all(|glob| glob.is_match(OsStr::from_bytes(&file.name))));
+            Input::Entries(files)
+        } else if is_folder {
+            Input::Entries(entries(run, over, plan, notes).boxed().await?)
         } else if needs_files {
             return Err(invalid("is no folder, which --each and --glob need"));
         } else {
             Input::Lines(lines(&jobs.content.cat_all(over, MAX_LIST_BYTES).await?).map_err(|why| invalid(&why))?)
         };
         if input.len() == 0 {
-            return Err(invalid(match plan.glob {
+            let problem = match plan.glob {
                 Some(_) => "has no file that matches --glob",
                 None => "is empty; --over needs a folder with entries or a list with lines",
-            }));
+            };
+            notes.insert(0, problem.into());
+            return Err(invalid(&notes.join("; ")));
         }
         let is_taken = |name: &&String| match &input {
             Input::Entries(entries) => entries.iter().any(|entry| top_name(entry) == name.as_bytes()),
@@ -90,15 +92,20 @@ impl Input {
         }
     }
 
+    /// A program sees which entries share its task, so reuse may change the chunks only with `each`.
     pub fn chunks(&self, plan: &Plan, is_reused: bool) -> Vec<Range<usize>> {
         let all = 0..self.len();
         let sizes: Vec<_> = all.clone().map(|at| self.entries().get(at).map_or(0, |entry| entry.tsize)).collect();
+        let ranks = || Vec::from_iter(all.clone().map(|at| chunks::rank(self.name(at))));
+
         if plan.reduce {
             vec![all]
-        } else if is_reused {
-            chunks::stable(&Vec::from_iter(all.map(|at| chunks::rank(self.name(at)))), &sizes, plan.chunk)
-        } else {
+        } else if plan.each && is_reused {
+            chunks::small(&ranks(), &sizes, plan.chunk)
+        } else if plan.each || plan.chunk.is_some() {
             chunks::even(&sizes, plan.chunk)
+        } else {
+            chunks::stable(&ranks(), &sizes)
         }
     }
 
@@ -129,10 +136,37 @@ fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
     Ok(lines)
 }
 
+/// The entries of a folder. Only built-in kinds get parts of subfolders: a program may need their files together.
+async fn entries(run: &Run<'_>, mut over: Cid, plan: &Plan, notes: &mut Vec<String>) -> Result<Vec<DirEntry>, Error> {
+    let jobs = run.jobs;
+    let is_built_in = Registry::builtin().get(&plan.kind).is_ok();
+    if !is_built_in || FILE_KINDS.contains(&plan.kind.as_str()) {
+        over = links::follow(jobs, over, run.holds, notes).boxed().await?;
+    }
+
+    let top = jobs.content.directory_links(over).await?;
+    if plan.chunk.is_some() || plan.reduce {
+        return Ok(top);
+    }
+    if is_built_in {
+        return open_large(jobs, top).await;
+    }
+
+    let total = top.iter().map(|entry| entry.tsize).fold(0, u64::saturating_add);
+    let largest = top.iter().find(|entry| entry.tsize > chunks::SMALL.1.max(total / 2));
+    if let Some(largest) = largest
+        && matches!(jobs.link("", largest.cid).await, Ok((_, true)))
+    {
+        let name = printable(&largest.name);
+        notes.push(format!("one task got '{name}', which is most of the input; --glob '*' divides subfolders"));
+    }
+    Ok(top)
+}
+
 /// Opens the subfolders that are too large for one task. Only the first blocks of large entries are fetched.
 async fn open_large(jobs: &Jobs, top: Vec<DirEntry>) -> Result<Vec<DirEntry>, Error> {
     let large = chunks::most_bytes(top.iter().map(|entry| entry.tsize)) + 1;
-    let opened = match open(jobs, top.clone(), large, true).await {
+    let opened = match open(jobs, top.clone(), large).await {
         // Then only the tasks fail whose entries cannot be read.
         Err(Error::Content(_)) => return Ok(top),
         opened => opened?,
@@ -151,12 +185,8 @@ async fn open_large(jobs: &Jobs, top: Vec<DirEntry>) -> Result<Vec<DirEntry>, Er
 }
 
 /// Replaces folders of at least `bytes` by their entries, at any depth.
-async fn open(jobs: &Jobs, mut level: Vec<DirEntry>, bytes: u64, keeps_empty: bool) -> Result<Vec<DirEntry>, Error> {
+async fn open(jobs: &Jobs, mut level: Vec<DirEntry>, bytes: u64) -> Result<Vec<DirEntry>, Error> {
     let (mut found, mut count, mut path_bytes) = (Vec::new(), level.len(), 0);
-    let too_large = || {
-        let limits = format!("{MAX_ENTRIES} entries, {MAX_DEPTH} levels or {} MiB of paths", MAX_PATH_BYTES >> 20);
-        Error::Invalid(format!("the input has more than {limits}; split the job"))
-    };
     for _ in 0..MAX_DEPTH {
         let list = |entry: DirEntry| async move {
             let may_open = entry.tsize >= bytes && Codec::from(entry.cid.codec()) == Codec::DagPb;
@@ -168,7 +198,7 @@ async fn open(jobs: &Jobs, mut level: Vec<DirEntry>, bytes: u64, keeps_empty: bo
         };
         let mut listed = stream::iter(std::mem::take(&mut level)).map(list).buffer_unordered(READS);
         while let Some((entry, inner)) = listed.next().await.transpose()? {
-            let Some(inner) = inner.filter(|inner| !(inner.is_empty() && keeps_empty)) else {
+            let Some(inner) = inner.filter(|inner| !inner.is_empty()) else {
                 found.push(entry);
                 continue;
             };

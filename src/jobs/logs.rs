@@ -107,8 +107,11 @@ impl Jobs {
         cursor.is_done = is_last || task.state.has_ended();
         let (mut bytes, mut remarks, mut until) = (Vec::new(), Vec::new(), None);
         // A program that prints faster than this reads would have no end.
-        while task.worker.is_some() && until.is_none_or(|until| cursor.offset < until) {
-            match self.cluster.task_output(id, cursor.attempt, cursor.offset, Duration::ZERO).boxed().await {
+        while let Some(cluster) = &self.cluster
+            && task.worker.is_some()
+            && until.is_none_or(|until| cursor.offset < until)
+        {
+            match cluster.task_output(id, cursor.attempt, cursor.offset, Duration::ZERO).boxed().await {
                 Ok(part) if part.data.is_empty() => break,
                 Ok(part) => {
                     if part.offset > cursor.offset {

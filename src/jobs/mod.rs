@@ -2,8 +2,8 @@
 //!
 //! A foreground job lives in the node that runs it; a detached one in the cluster's log, and the `leader` runs it. Both
 //! use `run`, in which `input` and `chunks` divide a stage's input, `stage` runs its tasks or takes their results from
-//! `reuse`, and `results` merges them. Invariant: the result does not depend on where or in which order tasks run. Start
-//! with [`Jobs::run`] and [`Jobs::submit`].
+//! `reuse`, and `results` merges them. Invariant: the result does not depend on where or in which order tasks run, nor
+//! on reuse. Start with [`Jobs::run`] and [`Jobs::submit`].
 
 mod calls;
 mod chunks;
@@ -13,6 +13,7 @@ mod holds;
 mod input;
 mod journal;
 mod leader;
+mod links;
 mod logs;
 mod quota;
 mod results;
@@ -22,10 +23,12 @@ mod spec;
 mod stage;
 mod status;
 mod topics;
+mod tree;
+mod versions;
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -35,8 +38,10 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub(crate) use self::{
     calls::Request,
     error::Error,
+    links::name_some,
     logs::JobLog,
     status::{JobList, JobStage, JobState, JobStatus, JobTasks, RemovedJob},
+    versions::is_reference,
 };
 pub use self::{
     spec::Job,
@@ -44,11 +49,12 @@ pub use self::{
 };
 use crate::{
     base::{Cid, Tasks, random},
-    cluster::{Cluster, TaskId},
+    cluster::{Cluster, ClusterError, TaskId},
     content::{AddOptions, Content, ContentError, EntryKind, Purpose},
     dag::{DagPath, ImportParams, read::DirEntry},
     names::{ContentPath, Names},
     net::Net,
+    registry::Registry,
     work::{TaskResult, TaskRunner, WorkError},
 };
 
@@ -62,7 +68,9 @@ const KEPT: Duration = Duration::from_secs(600);
 pub(crate) struct Jobs {
     content: Content,
     names: Names,
-    cluster: Cluster,
+    /// `None` where every job runs on this node alone.
+    cluster: Option<Cluster>,
+    registry: Arc<Registry>,
     pub runner: TaskRunner,
     import: ImportParams,
     tasks: Tasks,
@@ -74,20 +82,33 @@ pub(crate) struct Jobs {
 impl Jobs {
     /// Runs the cluster's detached jobs whenever this node leads, until `tasks` are stopped.
     pub fn start(
-        net: Net,
+        online: Option<(Net, Cluster)>,
         content: Content,
         names: Names,
-        cluster: Cluster,
+        registry: Arc<Registry>,
         runner: TaskRunner,
         import: ImportParams,
         tasks: &Tasks,
     ) -> Self {
         let (stopping, stages) = Default::default();
-        let jobs = Jobs { content, names, cluster, runner, import, tasks: tasks.clone(), stopping, stages };
-        let detached = Jobs { content: jobs.content.for_purpose(Purpose::Job), ..jobs.clone() };
-        tasks.spawn("detached jobs", Box::pin(leader::serve(detached)));
-        tasks.spawn("jobs over pubsub", Box::pin(topics::serve(jobs.cluster.clone(), net)));
+        let cluster = online.as_ref().map(|(_, cluster)| cluster.clone());
+        let jobs = Jobs { content, names, cluster, registry, runner, import, tasks: tasks.clone(), stopping, stages };
+
+        if let Some((net, cluster)) = online {
+            let detached = Jobs { content: jobs.content.for_purpose(Purpose::Job), ..jobs.clone() };
+            tasks.spawn("detached jobs", Box::pin(leader::serve(detached, cluster.clone())));
+            tasks.spawn("jobs over pubsub", Box::pin(topics::serve(cluster, net)));
+        }
         jobs
+    }
+
+    /// See [`TaskRunner::for_owner`].
+    pub fn for_owner(&self) -> Self {
+        Jobs { runner: self.runner.for_owner(), ..self.clone() }
+    }
+
+    fn cluster(&self) -> Result<&Cluster, ClusterError> {
+        self.cluster.as_ref().ok_or(ClusterError::NotMember)
     }
 
     /// Cancels the tasks of foreground jobs while the cluster can still be reached: only this node would fetch their results.
@@ -96,6 +117,11 @@ impl Jobs {
         self.stages.close();
         if tokio::time::timeout(STOP_LIMIT, self.stages.wait()).await.is_err() {
             tracing::warn!("some tasks of this node's jobs may continue; 'ipfs-kit task list' shows them");
+        }
+
+        // A daemon does this when it starts, but this repo may never have one.
+        if self.cluster.is_none() {
+            self.runner.release_old().await;
         }
     }
 
@@ -131,17 +157,6 @@ impl Jobs {
             false => DagPath::parse(path).map_err(ContentError::from)?,
         };
         Ok(Box::pin(self.content.resolve(&path)).await?)
-    }
-
-    /// Replaces the job's paths and names by CIDs, so that it always reads the same; returns those.
-    async fn resolve_inputs(&self, job: &mut Job) -> Result<Vec<Cid>, Error> {
-        let mut cids = Vec::new();
-        for input in job.inputs() {
-            let cid = self.resolve(input).await?;
-            *input = cid.to_string();
-            cids.push(cid);
-        }
-        Ok(cids)
     }
 
     /// A directory's entry for `cid`, and whether that is a directory itself.

@@ -15,7 +15,8 @@ use super::{
 };
 use crate::{
     base::{Cid, HasKind, Kind, PeerId, heavy},
-    cluster::{ClusterError, job_leader::JobLeader, model::handlers::HandlerInfo},
+    cluster::{Cluster, ClusterError, job_leader::JobLeader, model::handlers::HandlerInfo},
+    content::ContentError,
     store::PinKind,
 };
 
@@ -42,26 +43,52 @@ pub struct Detached<'a> {
 impl Jobs {
     /// Runs a job in the foreground and pins its results on this node. Dropping the future cancels its tasks.
     pub async fn run(&self, mut job: Job, progress: &watch::Sender<Vec<JobStage>>) -> Result<JobOutput, Error> {
-        let running = async {
-            job.check()?;
-            if job.parallel != Some(0) {
-                self.cluster.check_member()?;
-            }
+        job.expand_programs()?;
+        job.check()?;
 
-            let inputs = self.resolve_inputs(&mut job).await?;
-            let _inputs = self.content.hold_all(&inputs).await?;
-            let holds = Holds::default();
-
-            let author = self.content.repo().keypair().public().to_peer_id();
-            let plans = self.plan(&job, author).await?;
-            let run = Run { jobs: self, job: &job, plans: &plans, author, progress, holds: &holds, detached: None };
-            let ended = run.stages().boxed().await;
-            let Some(last) = run.last_result() else { return ended };
-            // Also after an error: the stages before may have taken hours.
-            self.content.pin(&last, PinKind::Recursive, None).boxed().await?;
-            ended.map_err(|error| Error::Stage { before: Box::new(last), error: Box::new(error) })
+        let cluster = match self.cluster().and_then(Cluster::check_member) {
+            _ if job.parallel == Some(0) => None,
+            // A node that is joining, or was removed, is an error: its jobs are meant for the workers.
+            Err(ClusterError::NotMember) => None,
+            membership => membership.map(|()| self.cluster.clone())?,
         };
-        self.stopping.run_until_cancelled(running.boxed()).await.unwrap_or(Err(ClusterError::Stopped.into()))
+        let jobs = Jobs { cluster, ..self.clone() };
+
+        let running = jobs.run_checked(job, progress).boxed();
+        self.stopping.run_until_cancelled(running).await.unwrap_or(Err(ClusterError::Stopped.into()))
+    }
+
+    async fn run_checked(&self, mut job: Job, progress: &watch::Sender<Vec<JobStage>>) -> Result<JobOutput, Error> {
+        let inputs = self.resolve_inputs(&mut job).await?;
+        let _inputs = self.content.hold_all(&inputs).await?;
+        self.check_push(&job).await?;
+
+        let holds = Holds::default();
+        let author = self.content.repo().keypair().public().to_peer_id();
+        let plans = self.plan(&job, author).await?;
+        let run = Run { jobs: self, job: &job, plans: &plans, author, progress, holds: &holds, detached: None };
+        let ended = run.stages().boxed().await;
+        let Some(last) = run.last_result() else { return ended };
+
+        let ended = match ended {
+            Ok(mut output) if output.failed.is_empty() => self.push(&job, last).await.map(|version| {
+                output.set_pushed(version);
+                output
+            }),
+            ended => ended.map_err(|error| Error::Stage { before: Box::new(last), error: Box::new(error) }),
+        };
+
+        // Also after an error: the stages before may have taken hours. A version holds its files itself.
+        if !ended.as_ref().is_ok_and(|output| output.pushed.is_some()) {
+            self.pin_result(last, job.name.as_ref().unwrap_or(&plans[0].name)).await?;
+        }
+        ended
+    }
+
+    /// A pin that exists keeps its name.
+    async fn pin_result(&self, result: Cid, job: &str) -> Result<(), ContentError> {
+        let name = self.content.repo().pins().get(&result)?.is_none().then(|| format!("job result: {job}"));
+        self.content.pin(&result, PinKind::Recursive, name).boxed().await.map(drop)
     }
 
     /// The job's plan, with `reuse` decided. Fails if no handler can run one of its stages.
@@ -70,7 +97,7 @@ impl Jobs {
         heavy::step(super::to_json(job).len() * 64).await;
         let mut plans = job.plan()?;
         for plan in &mut plans {
-            let handlers = self.handlers(job, &plan.kind, author).await?.unwrap_or_default();
+            let handlers = self.handlers(&plan.kind, author).await?.unwrap_or_default();
             if plan.each && !handlers.is_empty() && !handlers.iter().any(|handler| handler.each) {
                 return Err(Error::Invalid(format!("--each needs a program, and the kind '{}' is none", plan.kind)));
             }
@@ -80,17 +107,12 @@ impl Jobs {
     }
 
     /// The handlers of a kind that answer now; `None` if the leader is of a release that cannot tell.
-    pub(super) async fn handlers(
-        &self,
-        job: &Job,
-        kind: &str,
-        author: PeerId,
-    ) -> Result<Option<Vec<HandlerInfo>>, Error> {
-        if job.parallel == Some(0) {
+    pub(super) async fn handlers(&self, kind: &str, author: PeerId) -> Result<Option<Vec<HandlerInfo>>, Error> {
+        if self.cluster.is_none() {
             let handler = self.runner.describe(kind).await.map_err(|error| Error::Invalid(error.to_string()))?;
             return Ok(Some(vec![handler]));
         }
-        match self.cluster.handlers(kind, author).boxed().await {
+        match self.cluster()?.handlers(kind, author).boxed().await {
             Err(ClusterError::Outdated { .. }) => Ok(None),
             // A job waits for its masters.
             Err(error) if is_passing(&error) => Ok(Some(Vec::new())),
@@ -123,6 +145,10 @@ impl Run<'_> {
             output.failed.extend(failed);
             output.notes.extend(notes);
         }
+        if let Some(target) = self.job.push.as_ref().filter(|_| !output.failed.is_empty()) {
+            output.notes.push(format!("nothing was pushed to {target}, because tasks have failed"));
+        }
+
         output.stages = self.progress.borrow().clone();
         for stage in &output.stages {
             output.entries += stage.entries;
@@ -180,6 +206,6 @@ impl Run<'_> {
     }
 
     pub fn is_local(&self) -> bool {
-        self.job.parallel == Some(0)
+        self.jobs.cluster.is_none()
     }
 }

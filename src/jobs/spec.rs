@@ -33,15 +33,15 @@ fn is_unset<T: Default + PartialEq>(value: &T) -> bool {
 pub struct Job {
     /// The kind of task.
     pub kind: String,
-    /// CID of a folder or a list, or a path to one.
+    /// CID of a folder or a list, `dataset:NAME[@VERSION]` or `model:…`, or a path below one.
     pub over: String,
-    /// Further entries of every task's input: CIDs or paths by their names.
+    /// Further entries of every task's input by their names, each written as `over`.
     pub with: BTreeMap<String, String>,
-    /// Entries for each task; by default as many as make 100 tasks, and fewer where they are large.
+    /// Entries for each task; by default as many as make about 100 tasks, and fewer where they are large.
     pub chunk: Option<NonZeroUsize>,
     /// Most tasks at a time; 0 runs them on this node alone. By default 256, and more while tasks are short.
     pub parallel: Option<usize>,
-    /// The kinds of later stages, each of which runs over the results of the one before.
+    /// Later stages, each of which runs over the results of the one before: kinds, or programs as `/ipfs/CID`.
     pub then: Vec<String>,
     /// Parameters of every task.
     pub params: BTreeMap<String, String>,
@@ -53,7 +53,7 @@ pub struct Job {
     /// CID of a program to run, instead of `kind`.
     #[serde(skip_serializing_if = "is_unset")]
     pub program: Option<String>,
-    /// The kind of a last stage, whose only task gets all results of the one before.
+    /// A last stage, written as in `then`, whose only task gets all results of the one before.
     #[serde(skip_serializing_if = "is_unset")]
     pub reduce: Option<String>,
     /// The first stage gets only the files, at any depth, that match one of these patterns.
@@ -65,6 +65,15 @@ pub struct Job {
     /// Whether results of the same handler, parameters and input are reused; by default those of deterministic handlers.
     #[serde(skip_serializing_if = "is_unset")]
     pub reuse: Option<bool>,
+    /// Runs every task, and replaces the results that later jobs reuse.
+    #[serde(skip_serializing_if = "is_unset")]
+    pub refresh: bool,
+    /// `dataset:NAME` or `model:NAME`, whose next version the result becomes if every task completes.
+    #[serde(skip_serializing_if = "is_unset")]
+    pub push: Option<String>,
+    /// What that version was made from: references or CIDs; by default the job's inputs and programs.
+    #[serde(skip_serializing_if = "is_unset")]
+    pub sources: Vec<String>,
     /// How often a failed task is repeated.
     #[serde(skip_serializing_if = "is_unset")]
     pub retries: u32,
@@ -154,6 +163,11 @@ fn split_root(path: &str) -> (&str, &str) {
     path.split_at(path.find('/').unwrap_or(path.len()))
 }
 
+/// Whether a step of `then` or `reduce` is the path of a program. No kind has a slash.
+fn is_program(step: &str) -> bool {
+    step.contains('/')
+}
+
 fn require(holds: bool, otherwise: impl Into<String>) -> Result<(), String> {
     if holds { Ok(()) } else { Err(otherwise.into()) }
 }
@@ -169,6 +183,7 @@ impl Job {
         let own: Vec<String> = self.stages.iter().map(StageSpec::name).chain([INPUT]).map(str::to_owned).collect();
         let mut inputs = vec![&mut self.over];
         inputs.extend(self.with.values_mut().chain(&mut self.program));
+        inputs.extend(self.then.iter_mut().chain(&mut self.reduce).filter(|step| is_program(step)));
         for stage in &mut self.stages {
             let sources = stage.with.values_mut().chain(&mut stage.over);
             inputs.extend(sources.filter(|source| !own.iter().any(|name| name == split_root(source).0)));
@@ -177,8 +192,26 @@ impl Job {
         inputs
     }
 
+    /// Rewrites a job with programs in `then` or `reduce` as one with `stages`, where a program can be a bare CID.
+    pub(crate) fn expand_programs(&mut self) -> Result<(), Error> {
+        if !self.then.iter().chain(&self.reduce).any(|step| is_program(step)) {
+            return Ok(());
+        }
+
+        self.stages = self.all_stages().map_err(Error::Invalid)?;
+        (self.kind, self.program, self.then, self.reduce) = Default::default();
+        for (at, stage) in self.stages.iter_mut().enumerate().skip(1) {
+            stage.name = Some(if stage.reduce { format!("reduce-{}", at + 1) } else { format!("then-{}", at + 1) });
+            if is_program(&stage.kind) {
+                stage.program = Some(std::mem::take(&mut stage.kind));
+            }
+        }
+        Ok(())
+    }
+
     /// Finds the mistakes that need no node.
     pub(crate) fn check(&self) -> Result<(), Error> {
+        self.draft()?;
         self.plan().map(drop)
     }
 
@@ -195,6 +228,10 @@ impl Job {
         require(!self.over.is_empty(), "the job needs an input: name a folder or a list in 'over'")?;
         let is_name = |name: &String| name.len() <= MAX_NAME_BYTES && !name.contains(char::is_control);
         require(self.name.iter().all(is_name), format!("a job's name is a line of at most {MAX_NAME_BYTES} bytes"))?;
+        require(
+            !self.refresh || self.reuse != Some(false),
+            "--refresh replaces reused results, so it excludes --reuse=false",
+        )?;
         let mut stages = self.stages.clone();
         if stages.is_empty() {
             let of = |kind: &String| StageSpec { kind: kind.clone(), ..StageSpec::default() };
@@ -282,7 +319,7 @@ impl Job {
                 .map_err(|error| error.to_string())?,
             each: stage.each,
             reduce: stage.reduce,
-            reuse: stage.reuse.or(self.reuse),
+            reuse: stage.reuse.or(self.reuse).or(self.refresh.then_some(true)),
             retries,
             retry_delay: retry_delay.ok_or("'retry_delay' is a time such as 30s")?,
         })

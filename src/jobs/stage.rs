@@ -13,10 +13,11 @@ use futures::{
 };
 
 use super::{
-    Error, FailedTask, JobState, chunks,
+    Error, FailedTask, JobState,
     executor::{Ended, Executor, MAX_AT_ONCE, Task},
     input::{Input, top_name},
     journal::chunk_key,
+    links,
     results::{Results, store_paths},
     reuse::Reuse,
     run::Run,
@@ -24,7 +25,10 @@ use super::{
 };
 use crate::{
     base::{Cid, alongside, time},
-    cluster::{TaskId, model::handlers},
+    cluster::{
+        TaskId,
+        model::{handlers, needs::NEEDS},
+    },
     dag::read::DirEntry,
 };
 
@@ -89,9 +93,11 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     let (jobs, plan, mut shared, mut notes) = (run.jobs, &run.plans[number], Vec::new(), Vec::new());
     let (over, is_reused) = (run.resolve(&plan.over).await?, plan.reuse == Some(true));
     for (name, source) in &plan.with {
-        shared.push(jobs.link(name, run.resolve(source).await?).await?.0);
+        let root = run.resolve(source).await?;
+        shared.push(jobs.link(name, root).await?.0);
+        notes.extend(links::check_shared(jobs, name, root).boxed().await?);
     }
-    let input = Input::read(jobs, over, plan, is_reused).boxed().await?;
+    let input = Input::read(run, over, plan, &mut notes).boxed().await?;
     let chunks = input.chunks(plan, is_reused);
     run.update(number, |now| (now.over, now.entries, now.tasks) = (Some(over.to_string()), input.len(), chunks.len()));
 
@@ -128,7 +134,7 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
 async fn version(run: &Run<'_>, number: usize, notes: &mut Vec<String>) -> Result<Option<String>, Error> {
     let kind = &run.plans[number].kind;
     let handlers = loop {
-        match run.jobs.handlers(run.job, kind, run.author).await? {
+        match run.jobs.handlers(kind, run.author).await? {
             Some(none) if none.is_empty() => tokio::time::sleep(ASK_VERSION).await,
             handlers => break handlers.unwrap_or_default(),
         }
@@ -194,10 +200,15 @@ impl Stage<'_> {
         }
     }
 
+    /// The cache, unless the job only writes it.
+    fn earlier_results(&self) -> Option<&Reuse> {
+        self.reuse.as_ref().filter(|_| !self.run.job.refresh)
+    }
+
     /// The chunks. For reuse they are all looked up now, which takes few calls.
     async fn parts(&self) -> Result<Vec<Part>, Error> {
         let mut inputs = Vec::new();
-        if let Some(reuse) = &self.reuse {
+        if let Some(reuse) = self.earlier_results() {
             let stored = stream::iter(self.chunks.clone()).map(|range| self.store_input(range));
             inputs = stored.buffered(WRITES).map_ok(|task| task.input).try_collect().await?;
             reuse.look_up(&inputs).await;
@@ -235,7 +246,7 @@ impl Stage<'_> {
             Some((_, true)) => return Ok((None, Step::Split)),
             _ => {}
         }
-        if let Some(reuse) = &self.reuse {
+        if let Some(reuse) = self.earlier_results() {
             if part.input.is_none() {
                 reuse.look_up(&[input]).boxed().await;
             }
@@ -322,8 +333,6 @@ impl Stage<'_> {
         let mut name = match self.input.entries().get(range.clone()) {
             _ if self.plan.reduce => return b"result".into(),
             Some([only]) => return only.name.clone(),
-            // Numbers would shift with a new chunk, and so change every input of the next stage.
-            Some([first, ..]) if self.plan.reuse == Some(true) => format!("result-{:016x}", chunks::rank(&first.name)),
             _ if *range == self.chunks[*chunk] => format!("result-{chunk}"),
             _ => format!("result-{chunk}.{}", range.start - self.chunks[*chunk].start),
         };
@@ -380,10 +389,8 @@ impl Stage<'_> {
         if self.is_hopeless.load(Ordering::Relaxed) {
             notes.push("every task has failed, which points to the handler and not to single entries".into());
         }
-        let is_divided = !self.plan.each && self.plan.glob.is_none();
-        if stage.merged + stage.failed > 0 && is_divided && self.input.entries().iter().any(|e| e.name.contains(&b'/'))
-        {
-            notes.push("subfolders were divided among tasks; --chunk keeps each in one".into());
+        if self.run.is_local() && self.run.job.parallel != Some(0) && self.plan.params.contains_key(NEEDS) {
+            notes.push("this node is in no cluster, so it has run the tasks itself, whatever their needs".into());
         }
         notes
     }

@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::spec::Plan;
+use crate::registry::Version;
 
 /// The state of a job, a stage or a task. A failed task is `split` when two smaller ones replace it, `retried` when one does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -50,9 +51,20 @@ pub struct JobOutput {
     /// What may be unexpected about the results
     #[serde(default)]
     pub notes: Vec<String>,
+    /// The version that it has pushed, as `dataset:NAME@3`
+    pub pushed: Option<String>,
     /// Its stages
     #[serde(default)]
     pub(crate) stages: Vec<JobStage>,
+}
+
+impl JobOutput {
+    pub(super) fn set_pushed(&mut self, version: Option<Version>) {
+        if let Some(Version { reference, warnings, .. }) = version {
+            self.pushed = Some(reference);
+            self.notes.extend(warnings);
+        }
+    }
 }
 
 /// A task of a job that did not complete.
@@ -121,6 +133,8 @@ pub(crate) struct JobStatus {
     pub over: String,
     /// CID of the folder with the results; of a failed job, those so far
     pub cid: Option<String>,
+    /// The version that it has pushed, as `dataset:NAME@3`
+    pub pushed: Option<String>,
     /// Why it failed
     pub error: Option<String>,
     /// When it was submitted, in milliseconds since 1970

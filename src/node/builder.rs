@@ -114,7 +114,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Runs tasks by the handlers of the settings, and follows their changes.
+    /// Runs tasks by the handlers of the settings, and follows their changes. With them, an offline node runs jobs too.
     pub(crate) fn task_programs(mut self, programs: Arc<Programs>) -> Self {
         self.handlers.set_programs(programs);
         self
@@ -191,7 +191,9 @@ impl NodeBuilder {
         let tiers = super::tiering::open(&repo, self.tiers, &tasks).await?;
         let deny = retrieval::deny_list(&self.retrieval, self.offline, &repo, &tasks).await?;
         let (content, online, notices, runner) = if self.offline {
-            (with_block_timeout(Content::new(repo.clone(), None, None), &config), None, Vec::new(), None)
+            let content = with_block_timeout(Content::new(repo.clone(), None, None), &config);
+            let runner = self.handlers.has_programs().then(|| task_runner(&content, self.handlers, &config));
+            (content, None, Vec::new(), runner)
         } else {
             // Before the cluster can replace them. It reports a file that cannot be read.
             let started = MemberValues::load(repo.dir()).unwrap_or_default();
@@ -228,9 +230,12 @@ impl NodeBuilder {
         let pinning = online.as_ref().map(|Online { net, cluster, .. }| {
             Pinning::start(content.clone(), names.clone(), net.clone(), cluster.clone(), self.pins, &tasks)
         });
-        let jobs = online.as_ref().zip(runner).map(|(online, runner)| {
-            let (net, cluster, import) = (online.net.clone(), online.cluster.clone(), config.import.clone());
-            crate::jobs::Jobs::start(net, content.clone(), names.clone(), cluster, runner, import, &tasks)
+        let cluster = online.as_ref().map(|online| online.cluster.clone());
+        let versions = Arc::new(crate::registry::Registry::new(content.clone(), metadata.clone(), cluster));
+        let jobs = runner.map(|runner| {
+            let online = online.as_ref().map(|online| (online.net.clone(), online.cluster.clone()));
+            let import = config.import.clone();
+            crate::jobs::Jobs::start(online, content.clone(), names.clone(), versions.clone(), runner, import, &tasks)
         });
         let inner = Inner {
             tiering: super::tiering::Tiering::new(tiers, &content),
@@ -246,7 +251,7 @@ impl NodeBuilder {
             online,
             notices,
             connectivity: self.connectivity,
-            extensions: Default::default(),
+            extensions: super::extensions::Extensions::new(versions),
             deny,
             bootstrap_turn: Default::default(),
             jobs,
@@ -318,15 +323,19 @@ async fn assemble(
     if connectivity.provides_all() {
         routing.provide_blocks(repo.blocks().clone(), repo.soft().clone());
     }
-    let mut registry = Registry::builtin();
-    registry.extend(handlers);
-    let cores = || std::thread::available_parallelism().map_or(1, |n| n.get() as u32);
-    let runner =
-        TaskRunner::new(content.clone(), registry, config.parallel_tasks.unwrap_or_else(cores)).with_labels(labels);
+    let runner = task_runner(&content, handlers, config).with_labels(labels);
     let data = Arc::new(runner.clone());
     let options = ClusterOptions { repo: repo.clone(), net: net.clone(), data, timing: Timing::default() };
     let cluster = Cluster::start(options, tasks).await?;
     Ok((content, Online { net, routing, exchange, cluster }, notices, runner))
+}
+
+fn task_runner(content: &Content, handlers: Registry, config: &Config) -> TaskRunner {
+    let mut registry = Registry::builtin();
+    registry.extend(handlers);
+
+    let cores = || std::thread::available_parallelism().map_or(1, |n| n.get() as u32);
+    TaskRunner::new(content.clone(), registry, config.parallel_tasks.unwrap_or_else(cores))
 }
 
 /// Applies the configured block timeout.

@@ -5,18 +5,20 @@ use std::sync::{Arc, OnceLock};
 use super::Node;
 use crate::{plugins::Plugins, registry::Registry};
 
-#[derive(Default)]
 pub(super) struct Extensions {
-    registry: OnceLock<Arc<Registry>>,
+    registry: Arc<Registry>,
     plugins: OnceLock<Plugins>,
+}
+
+impl Extensions {
+    pub fn new(registry: Arc<Registry>) -> Self {
+        Extensions { registry, plugins: OnceLock::new() }
+    }
 }
 
 impl Node {
     pub(crate) fn registry(&self) -> &Arc<Registry> {
-        self.inner.extensions.registry.get_or_init(|| {
-            let cluster = self.online().ok().map(|online| online.cluster.clone());
-            Arc::new(Registry::new(self.content().clone(), self.metadata().clone(), cluster))
-        })
+        &self.inner.extensions.registry
     }
 
     /// Set by the daemon once its API has an address.

@@ -212,8 +212,10 @@ impl Node {
     /// keeps the repo locked until it is done; [`NodeBuilder::start`] waits up to four seconds for that.
     pub async fn stop(&self) -> bool {
         let began = time::now();
-        if let (Some(online), Some(jobs)) = (&self.inner.online, &self.inner.jobs) {
+        if let Some(jobs) = &self.inner.jobs {
             jobs.stop().await;
+        }
+        if let Some(online) = &self.inner.online {
             online.cluster.hand_over().await;
         }
         self.tiering().finish().await;

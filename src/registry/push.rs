@@ -88,15 +88,22 @@ impl Registry {
         Ok(self.content.for_purpose(if self.role()?.is_some() { Purpose::Job } else { Purpose::User }))
     }
 
-    /// Makes `root` the next version, unless the latest one equals it in everything.
-    pub async fn push(&self, collection: Collection, root: Cid, draft: &Draft, wait: bool) -> Result<Version> {
-        let _content = self.take_upload(root).await?;
+    /// The record that a push would have, without its size. Fails if this node may not push.
+    pub async fn record_of_push(&self, collection: Collection, root: Cid, draft: &Draft) -> Result<Record> {
         self.check_may_write()?;
 
         let mut record = draft.record(collection, root)?;
         for source in &draft.sources {
             record.derived_from.push(self.source(source).await?);
         }
+        Ok(record)
+    }
+
+    /// Makes `root` the next version, unless the latest one equals it in everything.
+    pub async fn push(&self, collection: Collection, root: Cid, draft: &Draft, wait: bool) -> Result<Version> {
+        let _content = self.take_upload(root).await?;
+
+        let mut record = self.record_of_push(collection, root, draft).await?;
         Box::pin(self.content_for_push()?.fetch(&root)).await?;
         record.size = self.content.node_stat(&root.into()).await?.cumulative_size;
         record.check()?;

@@ -150,6 +150,8 @@ pub struct Registry {
     handlers: BTreeMap<String, Arc<dyn TaskHandler>>,
     /// They replace the other handlers of their kinds.
     programs: Option<Arc<Programs>>,
+    /// Whether sent programs run whatever `tasks.program_authors` says.
+    pub(super) is_for_owner: bool,
 }
 
 impl Registry {
@@ -187,12 +189,17 @@ impl Registry {
         self.programs = Some(programs);
     }
 
+    pub(crate) fn has_programs(&self) -> bool {
+        self.programs.is_some()
+    }
+
     pub(super) fn programs(&self) -> Option<&Arc<Programs>> {
         self.programs.as_ref()
     }
 
     pub(super) fn program(&self, kind: &str) -> Option<ProcessHandler> {
-        self.programs()?.get(kind)
+        let programs = self.programs()?;
+        programs.get(kind).or_else(|| programs.withheld(kind).filter(|_| self.is_for_owner))
     }
 
     /// The handler of a kind.

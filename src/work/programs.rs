@@ -26,6 +26,8 @@ pub(crate) struct HandlerNote {
 #[derive(Default)]
 struct Loaded {
     handlers: BTreeMap<String, ProcessHandler>,
+    /// The handler of sent programs, if no author is allowed. It is not announced, and runs only for the repo's owner.
+    withheld: Option<ProcessHandler>,
     /// The value of `tasks.program_authors`.
     authors: Vec<String>,
     /// Why the file's last change is not in force.
@@ -58,10 +60,8 @@ impl Programs {
     fn adopt(&self, settings: &Settings) -> Result<(), ConfigError> {
         let (shared, mut tables) = (settings.task_programs(&Config::new(&self.repo))?, settings.handler_tables()?);
         let authors = settings.program_authors();
-        if !authors.is_empty() {
-            let command = vec![super::process::SENT_PROGRAM.into()];
-            tables.insert(SENT_KIND.into(), HandlerTable { command, sandbox: true, ..HandlerTable::default() });
-        }
+        let command = vec![super::process::SENT_PROGRAM.into()];
+        tables.insert(SENT_KIND.into(), HandlerTable { command, sandbox: true, ..HandlerTable::default() });
         let file = settings.file.clone().filter(|file| file.is_file());
         let private: Vec<PathBuf> = file.into_iter().chain([self.repo.clone()]).collect();
         let mut handlers = BTreeMap::new();
@@ -78,7 +78,8 @@ impl Programs {
             let _ = handler.refresh_version();
             handlers.insert(kind, handler);
         }
-        *self.loaded() = Loaded { handlers, authors, error: None };
+        let withheld = if authors.is_empty() { handlers.remove(SENT_KIND) } else { None };
+        *self.loaded() = Loaded { handlers, withheld, authors, error: None };
         Ok(())
     }
 
@@ -111,6 +112,10 @@ impl Programs {
 
     pub(super) fn get(&self, kind: &str) -> Option<ProcessHandler> {
         self.loaded().handlers.get(kind).cloned()
+    }
+
+    pub(super) fn withheld(&self, kind: &str) -> Option<ProcessHandler> {
+        self.loaded().withheld.clone().filter(|_| kind == SENT_KIND)
     }
 
     pub(super) fn kinds(&self) -> Vec<String> {

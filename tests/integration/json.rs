@@ -457,6 +457,8 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let id = text(&job("job run", &["fail", "--over", &over, "--detach"]), "id");
     assert_eq!(job("job wait", &[&id]), job("job status", &[&id]));
     assert_eq!(job("job list", &[])["jobs"][0]["id"], job("job retry", &[&id])["id"]);
+    lonely.status_when("jobs can push", |status| status["feature_level"].as_u64() >= Some(6));
+    assert_eq!(job("job run", &["hash", "--over", &over, "--push", "dataset:sums"])["pushed"], "dataset:sums@1");
     let id = text(&job("job run", &["noop", "--over", &over, "--needs", "gpu", "--detach"]), "id");
     assert_eq!(job("job cancel", &[&id])["state"], "cancelled");
     assert_eq!(job("job rm", &[&id])["removed"][0], id);

@@ -1,9 +1,7 @@
 //! `dataset` and `model`: the same commands for two collections of named versions.
 
 use std::{
-    ffi::OsStr,
     fmt::Display,
-    os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
 };
 
@@ -12,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
-    base::{spawn_blocking, time},
+    base::time,
     cli::{
         Context, Failure, Need, json_help,
         node::daemon::Stop,
@@ -22,8 +20,8 @@ use crate::{
             progress::{Progress, ProgressArg},
         },
         reach,
+        upload::{Survey, walk_options},
     },
-    content::{WalkEvent, WalkOptions, Walker},
     http::{
         Client,
         client::AddOptions,
@@ -32,9 +30,6 @@ use crate::{
     names::ContentPath,
     registry::{Collection, Diff, Draft, List, Log, ValueChange, Version, check_alias, check_name},
 };
-
-/// The most hidden files that a warning names.
-const MAX_NAMED: usize = 5;
 
 #[derive(Args, Debug)]
 #[command(after_help = "A version is NAME (the latest), NAME@NUMBER, NAME@ALIAS or NAME@ID.
@@ -149,7 +144,7 @@ struct PushArgs {
     /// An alias to move to it; may be repeated
     #[arg(long, value_parser = check_alias)]
     alias: Vec<String>,
-    /// Include files whose names begin with a dot
+    /// Include files whose names begin with a dot; those of Zarr always are
     #[arg(short = 'H', long)]
     hidden: bool,
     /// Return before the cluster has copies of the files
@@ -243,38 +238,18 @@ fn warn(context: &Context, warnings: &[String]) {
     }
 }
 
-/// A warning that names the hidden files and folders below `root`, if it has any. The upload reports errors.
-fn hidden_files_warning(root: &Path) -> Option<String> {
-    let mut walker = Walker::new(root, b".", WalkOptions { recursive: true, dereference: true, ..Default::default() });
-    let mut hidden = Vec::new();
-    while let Ok(Some(event)) = walker.step() {
-        let WalkEvent::Dir(name, _) = event else { continue };
-        let folder: PathBuf = Path::new(OsStr::from_bytes(&name)).components().skip(1).collect();
-        let names = root.join(&folder).read_dir().into_iter().flatten().flatten().map(|entry| entry.file_name());
-        hidden.extend(names.filter(|name| name.as_bytes().starts_with(b".")).map(|name| folder.join(name)));
-    }
-
-    hidden.sort();
-    let mut named = Vec::from_iter(hidden.iter().take(MAX_NAMED).map(|path| path.display().to_string())).join(", ");
-    if hidden.len() > MAX_NAMED {
-        named += &format!(" and {} more", hidden.len() - MAX_NAMED);
-    }
-    (!hidden.is_empty()).then(|| format!("left out hidden files: {named}; pass `--hidden` to include them"))
-}
-
 async fn push(kind: Collection, args: PushArgs, client: &Client, context: &Context) -> Result<Version, Failure> {
     let client = client.clone().with_timeout(context.timeout_or(None)).without_cid_base();
     let mut left_out = None;
     let content = match args.path.to_str().filter(|text| !args.path.exists() && ContentPath::parse(text).is_ok()) {
         Some(stored) => stored.to_owned(),
         None => {
-            if !args.hidden {
-                let root = args.path.clone();
-                left_out = spawn_blocking(move || hidden_files_warning(&root)).await.map_err(|_| Failure::Stopped)?;
+            if args.path.is_dir() {
+                left_out = Survey::of(&args.path, args.hidden).await?.warning();
             }
 
             let client = client.clone().for_push();
-            let walk = WalkOptions { recursive: true, hidden: args.hidden, dereference: true, ..Default::default() };
+            let walk = walk_options(args.hidden);
             // A folder around a file keeps its name.
             let wrap = args.path.is_file();
             let options = AddOptions { walk, wrap, dereference_args: true, pin: false, ..Default::default() };

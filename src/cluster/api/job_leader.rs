@@ -178,10 +178,15 @@ impl JobLeader {
 
     /// Fails while the cluster has no tables.
     pub async fn check_level(&self) -> Result<(), ClusterError> {
+        self.require_level(ROWS_LEVEL, "the cluster can keep jobs").await
+    }
+
+    /// Waits a moment for a feature level; the error says `what` that allows.
+    pub async fn require_level(&self, level: u32, what: &str) -> Result<(), ClusterError> {
         let (raft, began) = (&self.tasks.raft, crate::base::time::now());
-        while raft.state().level().map_err(storage)? < ROWS_LEVEL {
+        while raft.state().level().map_err(storage)? < level {
             if began.elapsed() > LEVEL_LIMIT {
-                return Err(refused(Kind::Conflict, "the cluster can keep jobs once all its masters are upgraded"));
+                return Err(refused(Kind::Conflict, format!("{what} once all masters are upgraded")));
             }
             tokio::time::sleep(RETRY).await;
         }

@@ -139,6 +139,12 @@ impl Client {
         self
     }
 
+    /// The same client, whose jobs on one node may send programs if this user owns its repo.
+    pub(crate) fn for_owner(mut self) -> Self {
+        self.every.push(("as_owner", true.to_string()));
+        self
+    }
+
     /// The same client, whose uploads the node keeps until they are pushed as versions.
     pub(crate) fn for_push(mut self) -> Self {
         self.every.push(("for-push", true.to_string()));

@@ -43,7 +43,7 @@ pub struct Copies {
 impl Leader {
     /// Pins content in the cluster, and waits until every holder that can has a copy.
     pub(super) async fn keep(&self, entry: &Entry, owner: &Owner, cid: Cid) -> Result<Copies, Error> {
-        let cluster = &self.jobs.cluster;
+        let cluster = self.jobs.cluster()?;
         while let Err(error) = cluster.hold_pins(owner, vec![cid], None).boxed().await {
             if !is_passing(&error) {
                 return Err(error.into());
@@ -70,7 +70,7 @@ impl Leader {
         let content = &self.jobs.content;
 
         // A leecher may be connected to masters only.
-        if self.log.is_leecher(&author) && !matches!(self.jobs.cluster.pin_status(cid).await, Ok(Some(_))) {
+        if self.log.is_leecher(&author) && !matches!(self.jobs.cluster()?.pin_status(cid).await, Ok(Some(_))) {
             fetch_held(content, cid).await?;
         }
         if self.keep(entry, &entry.owner(), cid).await?.holders == [author] {

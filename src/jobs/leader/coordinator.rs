@@ -11,12 +11,12 @@ use super::{Entry, Leader, PAUSE, Record, Spec, checkpoint::Copies};
 use crate::{
     base::{Cid, PeerId, alongside, time},
     jobs::{
-        Error, FailedTask, JobOutput, JobState,
+        Error, FailedTask, Job, JobOutput, JobState,
         holds::{Holds, fetch_held, fetch_within},
         journal::Journal,
         lock,
         quota::Quota,
-        run::{Detached, Run},
+        run::{Detached, Run, is_passing},
         status::shortened,
     },
 };
@@ -104,9 +104,22 @@ impl Coordinator<'_> {
         let mut output = alongside(running, Some(self.save_regularly().boxed())).await.0?;
 
         if output.failed.is_empty() {
+            self.push(&job, &mut output).boxed().await?;
             self.keep_result(&mut output).boxed().await?;
         }
         Ok(output)
+    }
+
+    async fn push(&self, job: &Job, output: &mut JobOutput) -> Result<(), Error> {
+        let jobs = &self.leader.jobs;
+        let result = jobs.resolve(&output.cid).await?;
+        loop {
+            match jobs.push(job, result).await {
+                Err(error) if is_passing(&error) => *lock(&self.entry.waiting) = Some(error.to_string()),
+                pushed => return pushed.map(|version| output.set_pushed(version)),
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
     }
 
     async fn keep_inputs(&self, inputs: &[Cid], author: PeerId) -> Result<(), Error> {
@@ -146,7 +159,7 @@ impl Coordinator<'_> {
                 continue;
             }
 
-            let pinned = jobs.cluster.pin_status_without_jobs(*input).boxed().await;
+            let pinned = jobs.cluster()?.pin_status_without_jobs(*input).boxed().await;
             if matches!(pinned, Ok(Some(status)) if status.complete() > 0) {
                 borrowed.push(position);
             } else {
@@ -219,7 +232,8 @@ impl Coordinator<'_> {
             let status = &mut record.status;
             status.cid = stages.iter().rev().find_map(|stage| stage.cid.clone());
             status.error = match &ended {
-                Ok(JobOutput { failed, tasks, notes, .. }) => {
+                Ok(JobOutput { failed, tasks, notes, pushed, .. }) => {
+                    status.pushed.clone_from(pushed);
                     (status.notes, status.failed) =
                         (notes.clone(), failed.iter().take(MAX_FAILED).map(brief).collect());
                     (!failed.is_empty()).then(|| format!("{} of {tasks} tasks did not complete", failed.len()))

@@ -29,6 +29,7 @@ use super::{
 use crate::{
     base::{Tasks, alongside},
     cluster::{
+        Cluster,
         catalog::Owner,
         job_leader::{JobLeader, JobRows},
         state::rows::Write,
@@ -102,8 +103,8 @@ struct Leader {
 }
 
 /// Runs the jobs and answers calls whenever this node leads.
-pub async fn serve(jobs: Jobs) {
-    while let Some(log) = jobs.cluster.lead_jobs().await {
+pub async fn serve(jobs: Jobs, cluster: Cluster) {
+    while let Some(log) = cluster.lead_jobs().await {
         let leader = Arc::new(Leader {
             jobs: jobs.clone(),
             log,

@@ -92,7 +92,7 @@ impl Leader {
             return self.delete(entry).await;
         }
 
-        executor::cancel(&self.jobs.cluster, tasks).await;
+        executor::cancel(self.jobs.cluster()?, tasks).await;
 
         let mut holds = self.holds_of(entry)?;
         let borrowed = self.borrowed_inputs(&record)?;
@@ -143,7 +143,7 @@ impl Leader {
 
     pub(super) async fn cancel_tasks(&self, entry: &Entry) -> Result<(), Error> {
         let tasks = self.log.unfinished_tasks().await?.remove(&entry.id);
-        executor::cancel(&self.jobs.cluster, tasks.unwrap_or_default()).await;
+        executor::cancel(self.jobs.cluster()?, tasks.unwrap_or_default()).await;
         Ok(())
     }
 

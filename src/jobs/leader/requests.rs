@@ -12,7 +12,12 @@ use serde_json::{Value, json};
 use super::{Entry, Leader, Record, Spec, Specs, Terms};
 use crate::{
     base::{Kind, Role},
-    cluster::{Certificate, catalog::Owner, job_leader::JobCall, state::rows::Table},
+    cluster::{
+        Certificate,
+        catalog::Owner,
+        job_leader::JobCall,
+        state::{HOLDS_LEVEL, rows::Table},
+    },
     jobs::{
         Error, Job, JobList, JobStage, JobState, JobStatus, Request, calls::Response, digest, from_json,
         journal::Journal, lock, quota::Account, reuse, to_json,
@@ -127,6 +132,14 @@ impl Leader {
         }
 
         self.log.check_level().await?;
+        if job.push.is_some() && account(from, token.clone()).is_some() {
+            let why = "a job that pushes must be submitted on a master or a worker, and needs the scope 'write'";
+            return Err(Error::refused(Kind::Denied, why));
+        }
+        if job.push.is_some() || job.refresh {
+            // A leader of an earlier release could not read the job.
+            self.log.require_level(HOLDS_LEVEL, "a detached job can push or refresh").await?;
+        }
         if job.parallel == Some(0) {
             return Err(Error::Invalid("a detached job runs in the cluster; leave out --parallel 0".into()));
         }
@@ -139,6 +152,7 @@ impl Leader {
         }
         let plans = self.jobs.plan(&job, author).await?;
         self.jobs.resolve_inputs(&mut job).await?;
+        self.jobs.check_push(&job).await?;
         let status = JobStatus {
             id: id.clone(),
             name: job.name.clone().unwrap_or_else(|| plans[0].name.clone()),

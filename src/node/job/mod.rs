@@ -95,11 +95,20 @@ fn public(error: Error) -> JobError {
 
 impl Node {
     /// Runs a job and pins the folder with its results. Failed tasks are listed in the output, and no stage follows
-    /// theirs. Dropping the future, or stopping the node, cancels its tasks.
+    /// theirs. Dropping the future, or stopping the node, cancels its tasks. A node that is in no cluster runs them itself.
     ///
     /// # Errors
     /// See [`JobError`].
     pub async fn run_job(&self, job: &Job, progress: &watch::Sender<JobProgress>) -> Result<JobOutput, JobError> {
+        Self::run_job_on(self.jobs()?, job, progress).await
+    }
+
+    /// As [`Node::run_job`], with the rights of `jobs`.
+    pub(crate) async fn run_job_on(
+        jobs: &Jobs,
+        job: &Job,
+        progress: &watch::Sender<JobProgress>,
+    ) -> Result<JobOutput, JobError> {
         let (stages, mut changes) = watch::channel(Vec::new());
         let reporting = async {
             while changes.changed().await.is_ok() {
@@ -108,7 +117,7 @@ impl Node {
                 }
             }
         };
-        let ended = alongside(self.jobs()?.run(job.clone(), &stages), Some(reporting)).await;
+        let ended = alongside(jobs.run(job.clone(), &stages), Some(reporting)).await;
         progress.send_replace(JobProgress::of(&stages.borrow()).unwrap_or_default());
         ended.map_err(public)
     }

@@ -236,7 +236,10 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
     };
     let (holder, mut entries) = (builder("holder").start().await.unwrap(), Vec::new());
     for name in (0..40).map(|number| number.to_string()) {
-        let file = holder.content().add_bytes(name.clone(), AddOptions::default()).await.unwrap().cid;
+        // The job would fetch other blocks itself, in search of links.
+        let mut options = AddOptions::default();
+        options.params.raw_leaves = true;
+        let file = holder.content().add_bytes(name.clone(), options).await.unwrap().cid;
         entries.push(holder.jobs().unwrap().link(&name, file).await.unwrap().0);
     }
     let (over, _) = holder.content().put_directory(&entries, &holder.config().import).await.unwrap();

@@ -67,11 +67,11 @@ fn launch(job: &Job) -> Result<Report, Box<dyn std::error::Error>> {
     Ok(End::Exited(0).into())
 }
 
-/// The regular files of the input, sorted.
+/// The files and links of the input, sorted.
 fn files(shared: &[String]) -> io::Result<Vec<PathBuf>> {
     let (input, mut files) = (Path::new("input"), Vec::new());
     folder::entries(input, &mut |path, found| {
-        if found.is_file() && !shared.iter().any(|name| path.starts_with(input.join(name))) {
+        if !found.is_dir() && !shared.iter().any(|name| path.starts_with(input.join(name))) {
             files.push(path.to_owned());
         }
         Ok(())
@@ -81,6 +81,10 @@ fn files(shared: &[String]) -> io::Result<Vec<PathBuf>> {
 }
 
 fn run_on(job: &Job, file: &Path, result: &Path) -> io::Result<End> {
+    // A job replaces links by their targets. Here one could lead to any file of the worker.
+    if file.is_symlink() {
+        return Err(io::Error::other("it is a symbolic link"));
+    }
     result.parent().map_or(Ok(()), fs::create_dir_all)?;
     Ok(run(job, command(job, Some(file)).stdin(File::open(file)?).stdout(File::create(result)?)))
 }

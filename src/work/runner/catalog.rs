@@ -20,6 +20,14 @@ impl TaskRunner {
         self.content.repo().keypair().public().to_peer_id()
     }
 
+    /// A runner with the same slots for the user who owns the repo, and so could run a program without this node too.
+    /// It needs no entry in `tasks.program_authors`. The cluster's tasks never reach it.
+    pub(crate) fn for_owner(&self) -> Self {
+        let mut runner = self.clone();
+        Arc::make_mut(&mut runner.registry).is_for_owner = true;
+        runner
+    }
+
     async fn reload(&self) {
         if let Some(programs) = self.registry.programs()
             && programs.reload().await
@@ -76,7 +84,7 @@ impl TaskRunner {
 
     /// Fails unless this worker may and can do what a task asks. The leader's choice is not trusted.
     pub(super) async fn admit(&self, kind: &str, author: PeerId, asked: &Invocation) -> Result<(), WorkError> {
-        if kind == SENT_KIND && !handlers::allows(&self.handler_features(), author) {
+        if kind == SENT_KIND && !self.registry.is_for_owner && !handlers::allows(&self.handler_features(), author) {
             return Err(WorkError::NotAllowed { author });
         }
         if asked.each.is_some() && self.registry.program(kind).is_none() {

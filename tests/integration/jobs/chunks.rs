@@ -57,15 +57,18 @@ fn merged_and_missing_outputs_are_named_and_reduce_sees_all() {
 }
 
 #[test]
-fn large_subfolders_are_divided_and_keep_their_paths() {
+fn a_program_gets_subfolders_whole_unless_it_asks_for_files() {
     let world = World::new();
     world.files("in/year=2026", 40);
     world.files("in/small", 3);
     let master = world.master();
     let over = world.add(&master);
     let job = master.json(&["job", "run", "copy", "--over", &over]);
-    assert!(job["tasks"] == 41 && job["cid"] == over, "{job}");
-    assert_eq!(master.json(&["job", "run", "copy", "--over", &over, "--chunk", "1"])["tasks"], 2);
+    assert!(job["tasks"] == 2 && job["cid"] == over, "{job}");
+    let job = master.json(&["job", "run", "copy", "--over", &over, "--glob", "*"]);
+    assert!(job["tasks"] == 43 && job["cid"] == over, "{job}");
+    assert_eq!(master.json(&["job", "run", "hash", "--over", &over])["tasks"], 41);
+    assert_eq!(master.json(&["job", "run", "hash", "--over", &over, "--chunk", "1"])["tasks"], 2);
     master.ok(&["job", "run", "hash", "--over", &over, "--glob", "year*/007", "-o", &world.path("out")]);
     assert!(world.read("out/year=2026/007").ends_with("  year=2026/007\n"));
 }

@@ -1,12 +1,16 @@
 //! Jobs on a cluster of processes: tasks run next to their entries, and outlive the leader and workers.
 
+mod alone;
 mod chunks;
 mod detached;
 mod files;
+mod inputs;
 mod pubsub;
 mod recovery;
 mod retention;
 mod reuse;
+mod trees;
+mod versions;
 mod world;
 
 use std::{

@@ -8,7 +8,7 @@ fn changed_and_added_files_are_processed_with_few_others_also_for_another_member
     let world = World::new();
     world.files("in/deep", 199);
     let master = world.master();
-    let run = ["job", "run", "copy", "--over", &world.path("in"), "--reuse"];
+    let run = ["job", "run", "copy", "--over", &world.path("in"), "--glob", "*", "--reuse"];
     assert_eq!((master.json(&run)["reused"].as_u64(), world.processed().len()), (Some(0), 199));
     let summary = String::from_utf8(master.ok(&run)).unwrap();
     assert!(summary.contains("199 of them reused") && world.processed().is_empty(), "{summary}");

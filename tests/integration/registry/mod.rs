@@ -148,9 +148,13 @@ fn a_push_names_the_files_that_it_leaves_out() {
     let daemon = alone(folder.path(), "repo");
     let one = files(folder.path(), "one");
     fs::write(format!("{one}/deep/.zarray"), "{}").unwrap();
+    fs::write(format!("{one}/deep/.env"), "").unwrap();
 
     let said = daemon.run(&["dataset", "push", "grid", &one]).stderr;
-    assert!(String::from_utf8_lossy(&said).contains("left out hidden files: deep/.zarray;"));
+    assert!(String::from_utf8_lossy(&said).contains("left out hidden files: deep/.env;"));
+    let pulled = folder.path().join("pulled");
+    daemon.ok(&["dataset", "pull", "grid", "-o", pulled.to_str().unwrap()]);
+    assert!(pulled.join("deep/.zarray").exists() && !pulled.join("deep/.env").exists());
     assert_eq!(daemon.json(&["dataset", "push", "grid", &one, "--hidden"])["warnings"], json!([]));
 }
 

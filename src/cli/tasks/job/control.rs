@@ -1,13 +1,13 @@
 //! `job list`, `status`, `wait`, `logs`, `cancel`, `retry` and `rm`: follow and control detached jobs.
 
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
 use clap::{Subcommand, builder::PossibleValuesParser};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    files,
+    output::OutputArgs,
     report::{self, Reporter},
 };
 use crate::{
@@ -54,9 +54,8 @@ Examples:
     Wait {
         /// Job ID, as 'job run --detach' printed it
         id: String,
-        /// Write the results into this folder
-        #[arg(short, long, value_name = "DIR")]
-        output: Option<PathBuf>,
+        #[command(flatten)]
+        output: OutputArgs,
     },
     /// Print what a job's programs have printed, each line after its stage and its task's first entry
     #[command(after_help = "Examples:
@@ -129,10 +128,10 @@ pub async fn run(command: ControlCommand, context: &Context) -> Result<(), Failu
         ControlCommand::List { state } => list(client, context, &state.unwrap_or_default()).await,
         ControlCommand::Status { id } => show(context, &mut client.get_json(STATUS, &[("id", &id)]).await?),
         ControlCommand::Wait { id, output } => {
-            files::check_output(output.as_deref())?;
+            output.check(&[], &[])?;
             let mut job = wait(client, context, &id).await?;
             if let Some(cid) = &job.cid {
-                files::write(client, cid, output.as_deref()).await?;
+                job.notes.extend(output.write(client, cid, &[], job.state == JobState::Completed).await?);
             }
             show(context, &mut job)?;
             let why = printable(job.error.as_deref().unwrap_or("the job was cancelled"));

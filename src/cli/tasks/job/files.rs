@@ -1,12 +1,20 @@
-//! The local files of a job: its job file, its inputs and its results.
+//! The local files of a job: its job file and its inputs.
 
-use std::{collections::HashMap, io::Read, path::Path};
+use std::{
+    collections::HashMap,
+    io::Read,
+    path::{Path, PathBuf},
+};
 
 use crate::{
-    cli::{Failure, output::printable::printable, tasks::task::need},
-    content::WalkOptions,
+    cli::{
+        Failure,
+        output::printable::printable,
+        tasks::task::need,
+        upload::{Survey, walk_options},
+    },
     http::{Client, client::AddOptions},
-    jobs::Job,
+    jobs::{Job, is_reference},
     names::ContentPath,
 };
 
@@ -16,6 +24,7 @@ fn is_local(input: &str) -> bool {
     !input.is_empty()
         && !input.starts_with("/ipfs/")
         && !input.starts_with("/ipns/")
+        && !is_reference(input)
         && ContentPath::parse(input).is_err()
 }
 
@@ -39,51 +48,57 @@ pub fn read(path: &Path) -> Result<Job, Failure> {
     }
     let folder = Path::new(".").join(path.parent().unwrap_or(path));
     for input in job.inputs().into_iter().filter(|input| is_local(input)) {
-        *input = folder.join(&*input).components().collect::<std::path::PathBuf>().display().to_string();
+        *input = folder.join(&*input).components().collect::<PathBuf>().display().to_string();
     }
     Ok(job)
 }
 
-/// Adds the inputs that are local files or folders, as `add -r` does, and names them by their CIDs. Those of a
-/// detached job get no pin here, which would outlast the job.
-pub async fn add(client: &Client, job: &mut Job, is_detached: bool) -> Result<(), Failure> {
+/// What a job reads on this machine.
+#[derive(Default)]
+pub struct LocalInputs {
+    /// The canonical paths of all inputs, and of the targets of their links.
+    pub all: Vec<PathBuf>,
+    /// Those that the job runs over.
+    pub over: Vec<PathBuf>,
+    /// What is left out.
+    pub notes: Vec<String>,
+}
+
+/// Looks at the inputs that are local files or folders, before anything is added.
+pub async fn survey(job: &mut Job, with_hidden: bool) -> Result<LocalInputs, Failure> {
     let programs = job.stages.iter().map(|stage| &stage.program).chain([&job.program]);
     if let Some(folder) = programs.flatten().find(|program| is_local(program) && Path::new(program).is_dir()) {
         return Err(Failure::new(format!("{folder} is a folder; a program is one file, and --with passes others")));
     }
-    let mut local = job.inputs();
-    local.retain(|input| is_local(input));
-    for input in &local {
+
+    let over = job.over.clone();
+    let mut found = LocalInputs::default();
+    for input in job.inputs().into_iter().filter(|input| is_local(input)) {
         std::fs::metadata(input.as_str()).map_err(|error| {
             Failure::new(format!("'{}' is neither a CID nor a file or folder: {error}", printable(input)))
         })?;
+
+        let survey = Survey::of(Path::new(input), with_hidden).await?;
+        found.notes.extend(survey.warning().map(|warning| format!("{}: {warning}", printable(input))));
+        if *input == over {
+            found.over.clone_from(&survey.roots);
+        }
+        found.all.extend(survey.roots);
     }
-    let walk = WalkOptions { recursive: true, ..WalkOptions::default() };
-    let options = AddOptions { walk, dereference_args: true, pin: !is_detached, ..AddOptions::default() };
-    let client = if is_detached { client.clone().for_push() } else { client.clone() };
+    Ok(found)
+}
+
+/// Adds those inputs, and names them by their CIDs. They get no pin, which would outlast the job.
+pub async fn add(client: &Client, job: &mut Job, with_hidden: bool) -> Result<(), Failure> {
+    let options = AddOptions { walk: walk_options(with_hidden), pin: false, ..AddOptions::default() };
+    let client = client.clone().for_push();
 
     let mut added = HashMap::new();
-    for input in local {
+    for input in job.inputs().into_iter().filter(|input| is_local(input)) {
         if !added.contains_key(input.as_str()) {
             added.insert(input.clone(), client.add(Path::new(input), &options, |_| {}).await?.cid);
         }
         *input = added[input.as_str()].clone();
     }
     Ok(())
-}
-
-/// Fails before the work if its results cannot go there.
-pub fn check_output(folder: Option<&Path>) -> Result<(), Failure> {
-    match folder.filter(|folder| folder.exists() && !folder.is_dir()) {
-        Some(file) => Err(Failure::new(format!("{} is no folder; -o names one for the results", file.display()))),
-        None => Ok(()),
-    }
-}
-
-/// Writes the results into a folder, as `get` does.
-pub async fn write(client: &Client, cid: &str, folder: Option<&Path>) -> Result<(), Failure> {
-    let Some(folder) = folder else { return Ok(()) };
-    let failure = |why: String| Failure::new(format!("{why}; 'ipfs-kit get {cid}' has the results"));
-    std::fs::create_dir_all(folder).map_err(|error| failure(format!("{}: {error}", folder.display())))?;
-    client.get(cid, folder, |_| {}).await.map(drop).map_err(|error| failure(error.to_string()))
 }

@@ -2,6 +2,7 @@
 
 mod control;
 mod files;
+mod output;
 mod report;
 mod run;
 

@@ -56,7 +56,8 @@ pub fn outcome(output: &JobOutput) -> String {
         let _ = writeln!(text, "and {} more, which --format json lists", failed.len() - MAX_FAILED);
     }
     let (done, reused) = (tasks - failed.len(), counted(*reused, "of them reused"));
-    format!("{text}{done} of {tasks} tasks completed, over {entries} entries{reused}\n{cid}")
+    let pushed = output.pushed.as_ref().map(|version| format!("pushed {version}\n")).unwrap_or_default();
+    format!("{text}{done} of {tasks} tasks completed, over {entries} entries{reused}\n{pushed}{cid}")
 }
 
 fn stage(stage: &JobStage) -> String {
@@ -90,7 +91,7 @@ pub fn status(job: &JobStatus) -> String {
     lines.extend(job.failed.iter().map(|task| ("failed", format!("{}: {}", first_entry(task), task.error))));
     lines.extend(job.notes.iter().map(|note| ("note", note.clone())));
     lines.extend(job.state.has_ended().then(|| ("kept", kept(job))));
-    let optional = [("waiting", &job.waiting), ("error", &job.error), ("result", &job.cid)];
+    let optional = [("waiting", &job.waiting), ("error", &job.error), ("pushed", &job.pushed), ("result", &job.cid)];
     lines.extend(optional.into_iter().filter_map(|(name, text)| Some((name, text.clone()?))));
     lines.iter().map(|(name, text)| format!("{name:<10} {}", printable(text))).collect::<Vec<_>>().join("\n")
 }

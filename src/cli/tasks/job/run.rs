@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use super::{
     files,
+    output::OutputArgs,
     report::{self, Reporter},
 };
 use crate::{
@@ -18,6 +19,7 @@ use crate::{
         reach,
         tasks::task::{Line, need, pair, with_needs},
     },
+    cluster::Cluster,
     http::{Client, model::JobEvent},
     jobs::{JobState, JobStatus},
     node::{Job, JobOutput, JobProgress},
@@ -29,6 +31,7 @@ use crate::{
 in a file called 'list'. The files of all results are merged into one folder, which is pinned; a result that is a file gets
 the name of its task's only entry (see --chunk), or else result-N. Two different files of the same name are an error.
 The exit code is 1 if a task has failed; the results of the others are there all the same.
+Without a cluster the job runs on this machine, and needs no daemon. Symbolic links are followed.
 With --timeout the job is cancelled when no task has ended for that long.
 
 Examples:
@@ -37,6 +40,7 @@ Examples:
   ipfs-kit job run --program ./shout.sh --each --over ./texts -o shouted
   ipfs-kit job run render --over CID --with layout=CID2
   ipfs-kit job run hash --over CID --reduce word-count
+  ipfs-kit job run thumbnail --over dataset:photos@3 --push dataset:thumbs
   ipfs-kit job run --file job.yaml"))]
 pub struct RunArgs {
     /// The kind of task
@@ -48,21 +52,29 @@ pub struct RunArgs {
     /// Read the job from a file in YAML or JSON; options override its settings for the whole job
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// A folder or a list: a local path, a CID, or a path below a CID
+    /// A folder or a list: a local path, a CID, dataset:NAME[@VERSION] or model:NAME[@VERSION], or a path below one
     #[arg(long, value_name = "PATH|CID", required_unless_present = "file")]
     over: Option<String>,
-    /// Write the results into this folder too
-    #[arg(short, long, value_name = "DIR", conflicts_with = "detach")]
-    output: Option<PathBuf>,
+    /// Include local files whose names begin with a dot; those of Zarr always are
+    #[arg(short = 'H', long)]
+    hidden: bool,
+    #[command(flatten)]
+    output: OutputArgs,
+    /// If every task completes, make the results the next version of dataset:NAME or model:NAME
+    #[arg(long, value_name = "KIND:NAME")]
+    push: Option<String>,
     /// Hand the job to the cluster, and print its ID once it no longer needs this node
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["output", "delete"])]
     detach: bool,
-    /// Its name in 'job list'
+    /// Its name in 'job list' and 'pin ls', and the message of the version that it pushes
     #[arg(long)]
     name: Option<String>,
     /// Take earlier results of the same handler, parameters and input [default: if the handler is deterministic]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     reuse: Option<bool>,
+    /// Run every task again, and replace the results that --reuse takes
+    #[arg(long)]
+    refresh: bool,
     /// Only the files, at any depth, that match a pattern such as '*.jpg' or '2026/**'; may be repeated
     #[arg(long, value_name = "PATTERN")]
     glob: Vec<String>,
@@ -72,17 +84,17 @@ pub struct RunArgs {
     /// Something that every task needs, as a further entry of its input; may be repeated
     #[arg(long, value_name = "NAME=PATH|CID", value_parser = pair)]
     with: Vec<(String, String)>,
-    /// Entries for each task, with subfolders kept whole [default: as many as make 100 tasks, fewer if they are large]
+    /// Entries for each task, with subfolders kept whole [default: as many as make about 100 tasks, fewer if they are large]
     #[arg(long, value_name = "N")]
     chunk: Option<NonZeroUsize>,
     /// Most tasks at a time; 0 runs them on this node alone, without a cluster [default: 256, more while tasks are short]
     #[arg(long, value_name = "N")]
     parallel: Option<usize>,
-    /// Run this kind over the results then, again in many tasks; may be repeated
-    #[arg(long, value_name = "KIND")]
+    /// Run this kind, or a program such as ./next.sh, over the results then, again in many tasks; may be repeated
+    #[arg(long, value_name = "KIND|PATH")]
     then: Vec<String>,
-    /// Run this kind last, in one task that gets all results
-    #[arg(long, value_name = "KIND")]
+    /// Run this kind, or a program such as ./sum.sh, last, in one task that gets all results
+    #[arg(long, value_name = "KIND|PATH")]
     reduce: Option<String>,
     /// How often a failed task is repeated [default: 0]
     #[arg(long, value_name = "N")]
@@ -115,7 +127,7 @@ impl RunArgs {
             return Err(Failure::new(format!("--with names '{name}' twice; give each entry a name of its own")));
         }
         let file = self.file.as_deref().map(files::read).transpose()?.unwrap_or_default();
-        let job = Job {
+        let mut job = Job {
             kind: self.kind.unwrap_or(file.kind),
             over: self.over.unwrap_or(file.over),
             with: file.with.into_iter().chain(self.with).collect(),
@@ -131,23 +143,38 @@ impl RunArgs {
             each: self.each || file.each,
             reuse: self.reuse.or(file.reuse),
             retries: self.retries.unwrap_or(file.retries),
+            refresh: self.refresh || file.refresh,
+            push: self.push.or(file.push),
+            sources: file.sources,
             stages: file.stages,
         };
-        match (job.check(), self.file) {
+        match (job.expand_programs().and_then(|()| job.check()), self.file) {
             (Err(error), Some(file)) => Err(Failure::new(format!("{}: {error}", file.display()))),
             (checked, _) => Ok(checked.map(|()| job)?),
         }
     }
 }
 
+/// The jobs of a member are meant for its cluster, so they do not run here merely because its daemon is down.
+fn node_needed(job: &Job, detach: bool, context: &Context) -> Need {
+    let is_lone = context.repo().is_ok_and(|repo| matches!(Cluster::role_on_disk(&repo), Ok(None)));
+    if !detach && (is_lone || job.parallel == Some(0)) { Need::Handlers } else { Need::Daemon }
+}
+
 pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
-    let (detach, folder, mut job) = (args.detach, args.output.clone(), args.job()?);
-    files::check_output(folder.as_deref())?;
-    let node = reach::node(context, Need::Daemon).await?;
+    let RunArgs { detach, hidden, .. } = args;
+    let folder = args.output.clone();
+    let mut job = args.job()?;
+
+    let local = files::survey(&mut job, hidden).await?;
+    folder.check(&local.over, &local.all)?;
+    local.notes.iter().for_each(|note| context.note(&format!("note: {note}")));
+
+    let node = reach::node(context, node_needed(&job, detach, context)).await?;
     let client = node.client().clone().with_timeout(context.timeout_or(None)).without_cid_base();
     let (mut stop, line) = (Stop::listen()?, Line::new(context, "reading the input".to_owned()));
     let running = async {
-        files::add(&client, &mut job, detach).await?;
+        files::add(&client, &mut job, hidden).await?;
         if detach {
             line.set("members copy the input".into());
             let JobStatus { id, state, error, tasks, .. } = client.post_json("/api/v1/jobs/submit", &job).await?;
@@ -157,7 +184,9 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
             return Ok(RunOutput { outcome: None, id: Some(id) });
         }
         let mut outcome = foreground(&client, &job, context, &line).await?;
-        files::write(&client, &outcome.cid, folder.as_deref()).await?;
+        outcome.notes.extend(folder.write(&client, &outcome.cid, &local.all, outcome.failed.is_empty()).await?);
+        outcome.notes.iter().for_each(|note| line.note(context, &format!("note: {note}")));
+        outcome.notes.extend(local.notes);
         context.rebase(&mut outcome.cid)?;
         Ok(RunOutput { outcome: Some(outcome), id: None })
     };
@@ -165,10 +194,12 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
         output = running => output,
         never = line.draw() => never,
         () = stop.wait() => Err(Failure::Stopped),
-    }?;
+    };
     drop(line);
+    node.close().await;
+
+    let output = output?;
     let Some(outcome) = &output.outcome else { return context.show(&output, || output.id.clone().unwrap_or_default()) };
-    outcome.notes.iter().for_each(|note| context.note(&format!("note: {note}")));
     context.show(&output, || report::outcome(outcome))?;
     match outcome.failed.len() {
         0 => Ok(()),
@@ -187,7 +218,7 @@ async fn foreground(client: &Client, job: &Job, context: &Context, line: &Line) 
         Failure::new(format!("no task has ended for {limit:?}, so the job is cancelled; {hint}"))
     };
     let running = async {
-        let mut events = client.clone().with_timeout(None).post_lines("/api/v1/jobs", job).await?;
+        let mut events = client.clone().for_owner().with_timeout(None).post_lines("/api/v1/jobs", job).await?;
         let mut reporter = Reporter::default();
         loop {
             match events.next().await? {

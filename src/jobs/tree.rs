@@ -1,0 +1,142 @@
+//! Sans-IO: the folders and symbolic links of an input, and the paths that it has when its links are followed.
+//!
+//! A task gets only some entries, so a link to another one would dangle there. Start with [`Tree::flatten`].
+
+use std::collections::HashMap;
+
+use super::{Error, results::MAX_DEPTH};
+use crate::{base::Cid, dag::read::DirEntry};
+
+/// The most lines of a list, or entries of a folder and of the subfolders that are opened.
+pub const MAX_ENTRIES: usize = 1_000_000;
+/// The most bytes of their paths, and of the targets of links that are followed.
+pub const MAX_PATH_BYTES: usize = 256 * 1024 * 1024;
+/// The most links in one path, as on Linux.
+const MAX_HOPS: usize = 40;
+
+pub enum Node {
+    /// Its entries, sorted by name.
+    Folder(Vec<DirEntry>),
+    /// Its target.
+    Link(Vec<u8>),
+}
+
+pub struct Tree {
+    pub root: Cid,
+    /// Every other CID counts as a file.
+    pub nodes: HashMap<Cid, Node>,
+    /// The number of entries whose type is unknown.
+    pub unread: usize,
+}
+
+/// Entries whose names are paths.
+#[derive(Default)]
+pub struct Paths {
+    /// Sorted by path.
+    pub files: Vec<DirEntry>,
+    pub folders: Vec<DirEntry>,
+    /// The links that lead out of the tree, to nothing, or in a circle.
+    pub broken: Vec<Vec<u8>>,
+}
+
+/// The entries from the root down to an item; none of them is a link.
+type Location<'a> = Vec<&'a DirEntry>;
+
+struct Walk<'a> {
+    tree: &'a Tree,
+    /// The folders around the current entry.
+    open: Vec<Location<'a>>,
+    entries: usize,
+    path_bytes: usize,
+    found: Paths,
+}
+
+pub fn too_large() -> Error {
+    let limits = format!("{MAX_ENTRIES} entries, {MAX_DEPTH} levels or {} MiB of paths", MAX_PATH_BYTES >> 20);
+    Error::Invalid(format!("the input has more than {limits}; split the job"))
+}
+
+impl Tree {
+    pub fn has_links(&self) -> bool {
+        self.nodes.values().any(|node| matches!(node, Node::Link(_)))
+    }
+
+    /// Lists the tree as `find -L` does.
+    pub fn flatten(&self) -> Result<Paths, Error> {
+        let mut walk = Walk { tree: self, open: Vec::new(), entries: 0, path_bytes: 0, found: Paths::default() };
+        walk.folder(b"", &Location::new())?;
+
+        walk.found.files.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(walk.found)
+    }
+
+    /// `None` if the item is no folder.
+    fn entries(&self, location: &[&DirEntry]) -> Option<&[DirEntry]> {
+        match self.nodes.get(location.last().map_or(&self.root, |entry| &entry.cid))? {
+            Node::Folder(entries) => Some(entries),
+            Node::Link(_) => None,
+        }
+    }
+}
+
+impl<'a> Walk<'a> {
+    fn folder(&mut self, prefix: &[u8], location: &Location<'a>) -> Result<(), Error> {
+        let tree = self.tree;
+        self.open.push(location.clone());
+
+        for entry in tree.entries(location).unwrap_or_default() {
+            let name = [prefix, &entry.name].concat();
+            self.entries += 1;
+            self.path_bytes += name.len();
+            if self.entries > MAX_ENTRIES || self.path_bytes > MAX_PATH_BYTES || self.open.len() > MAX_DEPTH {
+                return Err(too_large());
+            }
+
+            let target = self.enter(location.clone(), entry, &mut 0);
+            let target = target.filter(|target| !self.open.contains(target)).unwrap_or_default();
+            let Some(&&DirEntry { cid, tsize, .. }) = target.last() else {
+                self.found.broken.push(name);
+                continue;
+            };
+
+            if tree.entries(&target).is_some() {
+                let prefix = [&name[..], b"/"].concat();
+                self.found.folders.push(DirEntry { name, cid, tsize });
+                self.folder(&prefix, &target)?;
+            } else {
+                self.found.files.push(DirEntry { name, cid, tsize });
+            }
+        }
+
+        self.open.pop();
+        Ok(())
+    }
+
+    /// Where an entry of the folder at `location` leads.
+    fn enter(&mut self, mut location: Location<'a>, entry: &'a DirEntry, hops: &mut usize) -> Option<Location<'a>> {
+        let tree = self.tree;
+        let Some(Node::Link(target)) = tree.nodes.get(&entry.cid) else {
+            location.push(entry);
+            return Some(location);
+        };
+
+        *hops += 1;
+        self.path_bytes += target.len();
+        if *hops > MAX_HOPS || target.is_empty() || target.starts_with(b"/") {
+            return None;
+        }
+
+        for name in target.split(|byte| *byte == b'/') {
+            let entries = tree.entries(&location)?;
+            match name {
+                b"" | b"." => {}
+                b".." => location.truncate(location.len().checked_sub(1)?),
+                _ => {
+                    let at = entries.binary_search_by(|entry| entry.name[..].cmp(name)).ok()?;
+                    location = self.enter(location, &entries[at], hops)?;
+                }
+            }
+        }
+        Some(location)
+    }
+}

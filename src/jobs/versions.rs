@@ -1,0 +1,132 @@
+//! Datasets and models in jobs: inputs such as `dataset:photos@3/train`, and the push of a result with its lineage.
+
+use futures::FutureExt;
+
+use super::{Error, Job, Jobs};
+use crate::{
+    base::{Cid, HasKind, Kind},
+    registry::{Collection, Draft, RegistryError, Version, check_name},
+};
+
+/// The collection of `dataset:…` or `model:…`, and the text after the colon.
+fn split(text: &str) -> Option<(Collection, &str)> {
+    let (collection, rest) = text.split_once(':')?;
+    Some((collection.parse().ok()?, rest))
+}
+
+/// Whether an input of a job names a dataset or a model.
+pub(crate) fn is_reference(input: &str) -> bool {
+    split(input).is_some()
+}
+
+impl Job {
+    /// The version that the job pushes, if any.
+    pub(super) fn draft(&self) -> Result<Option<(Collection, Draft)>, Error> {
+        let Some(target) = &self.push else {
+            return if self.sources.is_empty() {
+                Ok(None)
+            } else {
+                Err(Error::Invalid("'sources' needs 'push'".into()))
+            };
+        };
+        let Some((collection, name)) = split(target) else {
+            return Err(Error::Invalid(format!("cannot push to {target:?}; write dataset:NAME or model:NAME")));
+        };
+
+        let draft = Draft {
+            name: check_name(name)?,
+            message: self.name.clone(),
+            metrics: Default::default(),
+            params: self.params.clone(),
+            sources: self.sources.clone(),
+            aliases: Default::default(),
+        };
+        Ok(Some((collection, draft)))
+    }
+}
+
+impl Jobs {
+    /// Replaces the job's paths, names and references by CIDs, so that it always reads the same; returns those. A job
+    /// that pushes keeps in `sources` which versions they were.
+    pub(super) async fn resolve_inputs(&self, job: &mut Job) -> Result<Vec<Cid>, Error> {
+        let mut cids = Vec::new();
+        let mut sources = Vec::new();
+        for input in job.inputs() {
+            let mut version_id = None;
+            if let Some((collection, text)) = split(input) {
+                let (version, path) = self.version(collection, text).boxed().await?;
+                *input = format!("{}{path}", version.cid);
+                version_id = Some(version.id);
+            }
+
+            let cid = self.resolve(input).await?;
+            *input = cid.to_string();
+            cids.push(cid);
+
+            let source = version_id.unwrap_or_else(|| cid.to_string());
+            if !sources.contains(&source) {
+                sources.push(source);
+            }
+        }
+
+        if job.push.is_some() && job.sources.is_empty() {
+            job.sources = sources;
+        }
+        Ok(cids)
+    }
+
+    /// The version of `NAME[@VERSION][/PATH]`, and the path. Names have slashes too, so without `@` the longest counts.
+    async fn version<'a>(&self, collection: Collection, text: &'a str) -> Result<(Version, &'a str), Error> {
+        let mut ends = Vec::new();
+        for (end, _) in text.match_indices('/').chain([(text.len(), "")]) {
+            let is_name = check_name(&text[..end]).is_ok();
+            if text[..end].contains('@') {
+                ends.clear();
+            }
+            if is_name || ends.is_empty() {
+                ends.push(end);
+            }
+            if !is_name {
+                break;
+            }
+        }
+
+        loop {
+            let (reference, path) = text.split_at(ends.pop().unwrap_or(text.len()));
+            let version = match self.registry.get(collection, &reference.parse()?).await {
+                Err(RegistryError::NotFound(_)) if !ends.is_empty() => continue,
+                version => version?,
+            };
+            if version.stale {
+                let why = format!("{collection}:{reference} cannot be looked up without the cluster's leader");
+                return Err(Error::refused(Kind::Offline, format!("{why}; it was last known as {}", version.cid)));
+            }
+            return Ok((version, path));
+        }
+    }
+
+    /// Fails before the work if this node could not push its result.
+    pub(super) async fn check_push(&self, job: &Job) -> Result<(), Error> {
+        let Some((collection, draft)) = job.draft()? else { return Ok(()) };
+        // The input stands in for the result.
+        let root = self.resolve(&job.over).await?;
+        Ok(self
+            .registry
+            .record_of_push(collection, root, &draft)
+            .boxed()
+            .await?
+            .check()
+            .map_err(RegistryError::from)?)
+    }
+
+    /// Pushes the result if the job asks for that. A repetition, as by the next leader, finds the same version.
+    pub(super) async fn push(&self, job: &Job, result: Cid) -> Result<Option<Version>, Error> {
+        let Some((collection, draft)) = job.draft()? else { return Ok(None) };
+        let pushed = self.registry.push(collection, result, &draft, true).boxed().await;
+
+        pushed.map(Some).map_err(|error| {
+            let hint = format!("'ipfs-kit {collection} push {} {result}' tries it again", draft.name);
+            Error::refused(error.kind(), format!("all tasks have completed, but the push has failed: {error}; {hint}"))
+        })
+    }
+}

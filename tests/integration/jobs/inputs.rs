@@ -1,0 +1,153 @@
+//! Every input of a job is processed or named, and the folder of `-o` has its results or says what else.
+
+use std::{fs, os::unix::fs::symlink, path::Path};
+
+use serde_json::json;
+
+use super::world::{World, failed, text};
+use crate::common::Start;
+
+#[test]
+fn links_are_followed_or_named() {
+    let world = World::new();
+    world.write("in/a", "inner\n");
+    world.write("blobs/b", "outer\n");
+    symlink("../blobs/b", world.path("in/b")).unwrap();
+    symlink("a", world.path("in/c")).unwrap();
+    let daemon = world.start("alone", Start::default());
+    let run = ["job", "run", "--parallel", "0", "--over"];
+
+    let input = world.path("in");
+    daemon.ok(&[&run[..], &[&input, "copy", "--with", &format!("model={input}"), "-o", &world.path("out")]].concat());
+    assert_eq!(["out/b", "out/c", "out/model/b"].map(|name| world.read(name)), ["outer\n", "inner\n", "outer\n"]);
+
+    for (link, target) in [("d", "nothing"), ("e", "."), ("f", "f")] {
+        let path = world.path(&format!("in/{link}"));
+        symlink(target, &path).unwrap();
+        let said = daemon.fails(&[&run[..], &[&input, "copy"]].concat());
+        assert!(said.contains(&format!("{path}: this symbolic link cannot be followed")), "{said}");
+
+        let stored = world.add(&daemon);
+        for more in [&["hash"][..], &["hash", "--glob", "*"]] {
+            let job = daemon.json(&[&run[..], &[stored.as_str()], more].concat());
+            assert!(
+                job["entries"] == 2 && job["notes"][0].as_str().unwrap().ends_with(&format!(": b, {link}")),
+                "{job}"
+            );
+            assert!(daemon.ok(&["cat", &format!("{}/c", text(&job, "cid"))]).ends_with(b"  c\n"));
+        }
+        fs::remove_file(path).unwrap();
+    }
+
+    let job = daemon.json(&[&run[..], &[&input, "hash", "--with", &format!("model={}", world.add(&daemon))]].concat());
+    assert!(job["notes"].to_string().contains("'model' of --with has symbolic links"), "{job}");
+}
+
+#[test]
+fn reuse_gives_each_task_the_same_entries() {
+    let world = World::new();
+    world.files("in", 210);
+    world.files("in/sample", 2);
+    let daemon = world.start("alone", Start::default());
+    let over = world.add(&daemon);
+
+    for chunk in [&[][..], &["--chunk", "50"]] {
+        // Its results list the files of each task.
+        let run = [&["job", "run", "hash", "--parallel", "0", "--over", &over], chunk].concat();
+        assert_eq!(daemon.json(&[&run[..], &["--reuse"]].concat()), daemon.json(&run));
+    }
+}
+
+#[test]
+fn refresh_replaces_the_results_that_are_reused() {
+    let world = World::new();
+    world.files("in", 1);
+    world.write("program.sh", "cp ${0%/*}/library output");
+    let master = world.master();
+
+    for place in ["0", "8"] {
+        let result = |flag: &str| {
+            master.ok(&[
+                "job",
+                "run",
+                "copy",
+                "--over",
+                &world.path("in"),
+                "--parallel",
+                place,
+                flag,
+                "-o",
+                &world.path("out"),
+            ]);
+            world.read("out/library")
+        };
+        world.write("library", "old");
+        assert_eq!(result("--reuse"), "old");
+        world.write("library", "new");
+        assert_eq!(["--reuse", "--refresh", "--reuse"].map(result), ["old", "new", "new"]);
+    }
+}
+
+#[test]
+fn old_outputs_are_named_or_deleted() {
+    let world = World::new();
+    world.files("in/deep", 2);
+    let daemon = world.start("alone", Start::default());
+    let run = ["job", "run", "copy", "--parallel", "0", "--over", &world.path("in"), "-o", &world.path("out")];
+    let delete = [&run[..], &["--delete"]].concat();
+    assert_eq!(daemon.json(&run)["notes"], json!([]));
+
+    fs::remove_file(world.path("in/deep/001")).unwrap();
+    let notes = daemon.json(&run)["notes"].to_string();
+    assert!(notes.contains("no results of this run: deep/001; --delete"), "{notes}");
+
+    world.write("in/new", "bad file\n");
+    failed(&daemon, &delete);
+    assert_eq!(world.read("out/deep/001"), "file 1\n");
+
+    world.write("fixed", "");
+    world.write("out/new/in the way", "");
+    assert!(daemon.fails(&run).contains("new is in the way"));
+
+    world.write("out/.git/HEAD", "kept");
+    symlink("../in", world.path("out/link")).unwrap();
+    daemon.ok(&delete);
+    assert_eq!(text(&daemon.json(&["add", "-r", &world.path("out")]), "cid"), world.add(&daemon));
+    assert_eq!(world.read("out/.git/HEAD"), "kept");
+}
+
+#[test]
+fn results_never_replace_inputs() {
+    let world = World::new();
+    world.write("work/in/in", "input\n");
+    symlink("work/in", world.path("alias")).unwrap();
+    let daemon = world.start("alone", Start::default());
+    let run = ["job", "run", "hash", "--parallel", "0", "--over", &world.path("work/in"), "-o"];
+
+    for (out, more, error) in [
+        ("work/in", &[][..], "would mix with the input"),
+        ("alias/new/small", &[], "would mix with the input"),
+        ("work", &["--delete"], "would delete the input"),
+        ("work", &[], "would change an input"),
+    ] {
+        let said = daemon.fails(&[&run[..], &[world.path(out).as_str()], more].concat());
+        assert!(said.contains(error), "{said}");
+    }
+    assert!(world.read("work/in/in") == "input\n" && !Path::new(&world.path("work/in/new")).exists());
+}
+
+#[test]
+fn a_job_pins_only_its_result_and_names_that_pin() {
+    let world = World::new();
+    world.files("in", 1);
+    let daemon = world.start("alone", Start::default());
+    let run = ["job", "run", "hash", "--parallel", "0", "--over", &world.path("in"), "--name", "sums"];
+    let pins = || String::from_utf8(daemon.ok(&["pin", "ls", "--type", "recursive", "--names"])).unwrap();
+
+    let cid = text(&daemon.json(&run), "cid");
+    assert_eq!(pins(), format!("{cid} recursive job result: sums\n"));
+
+    daemon.ok(&["pin", "add", &cid, "--name", "mine"]);
+    daemon.ok(&run);
+    assert_eq!(pins(), format!("{cid} recursive mine\n"));
+}
