@@ -1,4 +1,4 @@
-"""Detached jobs of the leecher: their results, their cancellation and their removal."""
+"""Detached jobs over the leecher's files: their results, their pushes, their cancellation and their removal."""
 
 import dataclasses
 import hashlib
@@ -6,11 +6,13 @@ import time
 from typing import Any
 
 from ..content import Content, Files
-from ..harness import expect, require, until
+from ..harness import Node, expect, require, until
 from ..model import Hold
 from .base import Action, Workload
 
 MAX_JOBS = 3
+# How the names of pushed datasets begin.
+PUSHED = "sums-"
 
 
 def checksums(files: Files) -> Files:
@@ -32,21 +34,32 @@ class Jobs(Workload):
         self.jobs: list[Job] = []
 
     def actions(self) -> list[Action]:
-        return [self.complete, self.complete, self.cancel] if len(self.jobs) < MAX_JOBS else [self.remove]
+        return [self.complete, self.complete, self.cancel, self.publish] if len(self.jobs) < MAX_JOBS else [self.remove]
 
     def complete(self) -> None:
         files = self.new_files()
         asked_at = time.monotonic()
-        status = self.wait(self.submit("hash", files))
+        status = self.wait(self.submit(self.cluster.leecher, files, kind="hash"))
         require(status["state"] == "completed", f"a job has not completed: {status}")
 
         result = Hold(f"the job {status['id']}", status["cid"], Content(status["cid"], checksums(files)))
         self.promise(result, asked_at)
         self.jobs.append(Job(status["id"], "completed", result))
 
+    def publish(self) -> None:
+        """A job pushes one version, however many leaders it has had."""
+        name = f"{PUSHED}{next(self.numbers)}"
+        status = self.wait(self.submit(self.cluster.masters[0], self.new_files(), kind="hash", push=f"dataset:{name}"))
+        require(status["pushed"] == f"dataset:{name}@1", f"a job has not pushed its first version: {status}")
+
+        version = self.read(f"registry/version?kind=dataset&arg={name}")
+        require(version["cid"] == status["cid"], f"{version} is not the result of {status}")
+        self.delete(status["id"], self.cluster.masters)
+        self.delete_dataset(name)
+
     def cancel(self) -> None:
         """The state in the reply is final. The job may have been faster than its cancellation."""
-        job = self.submit("nap", self.new_files())
+        job = self.submit(self.cluster.leecher, self.new_files(), kind="nap")
         time.sleep(self.random.random())
 
         def cancel() -> Any:
@@ -62,7 +75,7 @@ class Jobs(Workload):
         job = self.random.choice(self.jobs)
         if job.result:
             self.model.release(job.result)
-        self.delete(job.id)
+        self.delete(job.id, [self.cluster.leecher])
         self.jobs.remove(job)
 
     def check(self) -> None:
@@ -74,15 +87,18 @@ class Jobs(Workload):
 
     def remove_all(self) -> None:
         for job in self.read("jobs")["jobs"]:
-            self.delete(job["id"])
+            self.delete(job["id"], self.cluster.masters)
+        for version in self.read("registry?kind=dataset")["versions"]:
+            if version["name"].startswith(PUSHED):
+                self.delete_dataset(version["name"])
 
-    def submit(self, kind: str, files: Files) -> str:
+    def submit(self, submitter: Node, files: Files, **keys: str) -> str:
         """The input leaves the leecher as soon as the job no longer needs its submitter."""
         key = f"job-{next(self.numbers)}"
         self.model.tasks += len(files)
 
         def submit() -> str:
-            status = self.cluster.leecher.post(f"jobs/submit?key={key}", {"kind": kind, "over": content.cid, "chunk": 1})
+            status = submitter.post(f"jobs/submit?key={key}", {**keys, "over": content.cid, "chunk": 1})
             expect(status["state"] != "pending", status)
             return status["id"]
 
@@ -102,5 +118,8 @@ class Jobs(Workload):
 
         return until(f"the end of the job {job}", ended)
 
-    def delete(self, job: str) -> None:
-        self.insist([], lambda: self.cluster.leecher.post(f"jobs/rm?id={job}"), done_if=404)
+    def delete(self, job: str, among: list[Node]) -> None:
+        self.insist([], lambda: self.member(among).post(f"jobs/rm?id={job}"), done_if=404)
+
+    def delete_dataset(self, name: str) -> None:
+        self.insist([], lambda: self.member().post("registry/rm", {"kind": "dataset", "reference": name, "all": True}), done_if=404)
