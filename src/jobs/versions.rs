@@ -125,8 +125,10 @@ impl Jobs {
         let pushed = self.registry.push(collection, result, &draft, true).boxed().await;
 
         pushed.map(Some).map_err(|error| {
+            // A detached job waits for the members that keep its copies.
+            let kind = if matches!(error, RegistryError::TooFewCopies { .. }) { Kind::Busy } else { error.kind() };
             let hint = format!("'ipfs-kit {collection} push {} {result}' tries it again", draft.name);
-            Error::refused(error.kind(), format!("all tasks have completed, but the push has failed: {error}; {hint}"))
+            Error::refused(kind, format!("all tasks have completed, but the push has failed: {error}; {hint}"))
         })
     }
 }

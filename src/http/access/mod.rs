@@ -7,6 +7,7 @@ mod audit;
 mod bodies;
 mod cluster_tokens;
 mod credentials;
+pub(crate) mod owner;
 mod rate;
 mod refusal;
 mod scope;
@@ -87,29 +88,6 @@ impl FromRequestParts<Node> for Caller {
     async fn from_request_parts(parts: &mut Parts, _: &Node) -> Result<Self, Infallible> {
         Ok(parts.extensions.get().cloned().unwrap_or_default())
     }
-}
-
-/// Whether a request has no token, and comes from this process or from its user over the repo's socket.
-pub(crate) struct FromOwner(pub bool);
-
-impl Input for FromOwner {}
-
-impl FromRequestParts<Node> for FromOwner {
-    type Rejection = Infallible;
-
-    async fn from_request_parts(parts: &mut Parts, node: &Node) -> Result<Self, Infallible> {
-        let is_local = match parts.extensions.get::<Connection>().map(|connection| connection.remote) {
-            Some(Remote::Unix { uid }) => uid.is_some_and(is_owner),
-            Some(Remote::Tcp(_)) => false,
-            // A command that has opened the repo itself. A daemon may call its own routes for others.
-            None => node.online().is_err(),
-        };
-        Ok(FromOwner(is_local && !parts.headers.contains_key(header::AUTHORIZATION)))
-    }
-}
-
-fn is_owner(uid: u32) -> bool {
-    uid == 0 || uid == rustix::process::geteuid().as_raw()
 }
 
 impl Input for Tokens {}
@@ -223,6 +201,7 @@ impl Access {
             };
             return if token.is_valid() { Ok(Caller(Some(token))) } else { Err(Refusal::InvalidToken) };
         }
+        let is_owner = |uid| uid == 0 || uid == rustix::process::geteuid().as_raw();
         match from {
             _ if !self.options.requires_token => Ok(Caller(None)),
             Some(Remote::Unix { uid: Some(uid) }) if is_owner(uid) => Ok(Caller(None)),

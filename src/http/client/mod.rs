@@ -139,9 +139,9 @@ impl Client {
         self
     }
 
-    /// The same client, whose jobs on one node may send programs if this user owns its repo.
-    pub(crate) fn for_owner(mut self) -> Self {
-        self.every.push(("as_owner", true.to_string()));
+    /// The same client, with the secret of an `OwnerProof` for its next job.
+    pub(crate) fn for_owner(mut self, secret: &str) -> Self {
+        self.every.push(("owner", secret.into()));
         self
     }
 

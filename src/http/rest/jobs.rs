@@ -14,7 +14,7 @@ use crate::{
     http::{
         Caller, HttpError, Route,
         Scope::{Read, Tasks, Write},
-        access::FromOwner,
+        access::owner::OwnerProof,
         params::Params,
         reply,
     },
@@ -37,15 +37,9 @@ pub enum JobEvent {
 }
 
 /// Runs a job for as long as the request lasts.
-pub async fn run(
-    State(node): State<Node>,
-    FromOwner(is_owner): FromOwner,
-    params: Params,
-    Json(job): Json<Job>,
-) -> Result<Response<Body>, HttpError> {
-    // The owner has to ask, because an MCP server uses the same socket on behalf of an assistant.
-    let as_owner = params.flag("as_owner")?.unwrap_or(false) && is_owner;
-    let jobs = if as_owner { node.jobs()?.for_owner() } else { node.jobs()?.clone() };
+pub async fn run(State(node): State<Node>, params: Params, Json(job): Json<Job>) -> Result<Response<Body>, HttpError> {
+    let is_owner = OwnerProof::redeem(node.repo().dir(), params.text("owner").unwrap_or_default()).await;
+    let jobs = if is_owner { node.jobs()?.for_owner() } else { node.jobs()?.clone() };
 
     let ((progress, latest), (mut done, output)) = (watch::channel(JobProgress::default()), oneshot::channel());
     // A task of its own, so that a caller that reads slowly does not hold the job up.

@@ -139,7 +139,7 @@ fn tasks() -> Vec<Route> {
         Route::post("/api/v1/tasks/run", Tasks, "Run a task on this node, without a cluster", tasks::run)
             .note("Uses `kind`, `input` and `params` only. Replies at its end; the result is kept for ten minutes."),
         Route::post("/api/v1/jobs", Tasks, "Run a job, which ends with the request", jobs::run)
-            .flag("as_owner", "Over the repo's socket, without a token: a job on this node alone may send programs")
+            .text("owner", "32 hex digits; a file `owner-DIGITS` in the repo lets one job run programs on this node")
             .note("`progress` comes twice a second: `stage` from 1, its input `over`, `tasks`, `ended`,")
             .note("`seconds_left`, and `waiting` (why a task waits, or null). `done` has the keys of `job run`.")
             .lines::<jobs::JobEvent>(),

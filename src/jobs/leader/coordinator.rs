@@ -25,6 +25,8 @@ use crate::{
 /// results. The records of tasks cover the time between.
 const CHECKPOINTS: Duration = Duration::from_secs(15);
 const MAX_CHECKPOINTS: Duration = Duration::from_secs(1_800);
+/// The pause before a push is tried again; each attempt writes to the log.
+const PUSH_PAUSE: Duration = Duration::from_secs(5);
 /// The failed tasks in a job's status, the names of each, and the bytes of a name or an error.
 const MAX_FAILED: usize = 20;
 const MAX_NAMES: usize = 10;
@@ -118,7 +120,7 @@ impl Coordinator<'_> {
                 Err(error) if is_passing(&error) => *lock(&self.entry.waiting) = Some(error.to_string()),
                 pushed => return pushed.map(|version| output.set_pushed(version)),
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(PUSH_PAUSE).await;
         }
     }
 

@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use super::world::World;
-use crate::common::{Start, binary, loudly};
+use crate::common::{Start, binary, http, loudly};
 
 const LINE: &str = "job run --program ./shout.sh --each --over ./in --reuse -o out";
 
@@ -61,6 +61,12 @@ fn a_lone_daemon_runs_programs_only_for_the_owner_of_its_repo() {
     assert_says(&run(&world, &remote), false, "tasks.program_authors");
     world.write("token", daemon.json(&["auth", "create", "ci", "--scope", "admin"])["token"].as_str().unwrap());
     assert_says(&run(&world, &format!("{remote} --api-token-file token")), false, "tasks.program_authors");
+
+    let cid = world.add(&daemon);
+    let job = format!(r#"{{"program": "{cid}/000", "over": "{cid}"}}"#);
+    let request = format!("POST /api/v1/jobs?owner={}", "0".repeat(32));
+    let reply = http(&daemon, &request, &[("Content-Type", "application/json")], job);
+    assert!(format!("{reply:?}").contains("tasks.program_authors"), "{reply:?}");
 
     // In a cluster the workers decide.
     daemon.ok(&["cluster", "init"]);

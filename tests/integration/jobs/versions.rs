@@ -40,7 +40,7 @@ fn a_job_reads_versions_and_pushes_its_result() {
     world.processed();
     for (over, push, error) in [
         ("dataset:fotos", "dataset:thumbs", "fotos"),
-        ("dataset:acme/photos@9", "dataset:thumbs", "9"),
+        ("dataset:acme/photos@9", "dataset:thumbs", "no such version"),
         ("dataset:", "dataset:thumbs", "is no name"),
         ("dataset:acme/photos", "thumbs", "write dataset:NAME"),
         ("dataset:acme/photos", "dataset:thumbs@3", "is no name"),

@@ -20,7 +20,7 @@ use crate::{
         tasks::task::{Line, need, pair, with_needs},
     },
     cluster::Cluster,
-    http::{Client, model::JobEvent},
+    http::{Client, access::owner::OwnerProof, model::JobEvent},
     jobs::{JobState, JobStatus},
     node::{Job, JobOutput, JobProgress},
 };
@@ -208,6 +208,14 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
 }
 
 async fn foreground(client: &Client, job: &Job, context: &Context, line: &Line) -> Result<JobOutput, Failure> {
+    // Without a proof, the setting `tasks.program_authors` decides.
+    let repo = context.repo().ok().filter(|_| reach::named_api(context).is_none());
+    let proof = repo.and_then(|repo| OwnerProof::create(&repo).ok());
+    let mut client = client.clone().with_timeout(None);
+    if let Some(proof) = &proof {
+        client = client.for_owner(&proof.secret);
+    }
+
     let progress = watch::Sender::new((1, 0));
     let stalled = async {
         let (Some(limit), mut progress) = (context.timeout_or(None), progress.subscribe()) else {
@@ -218,7 +226,7 @@ async fn foreground(client: &Client, job: &Job, context: &Context, line: &Line) 
         Failure::new(format!("no task has ended for {limit:?}, so the job is cancelled; {hint}"))
     };
     let running = async {
-        let mut events = client.clone().for_owner().with_timeout(None).post_lines("/api/v1/jobs", job).await?;
+        let mut events = client.post_lines("/api/v1/jobs", job).await?;
         let mut reporter = Reporter::default();
         loop {
             match events.next().await? {
