@@ -6,12 +6,15 @@ use futures::FutureExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Error, Job, Jobs, run::Run, spec::Plan};
+use super::{Error, Jobs, run::Run, spec::Plan};
 use crate::{
     base::{Cid, Kind},
-    cluster::model::{
-        bundle::{FILES, MANIFEST, Manifest, Python},
-        handlers::{self, SENT_KIND},
+    cluster::{
+        Cluster, ClusterError,
+        model::{
+            bundle::{FILES, MANIFEST, Manifest, Python},
+            handlers::{self, SENT_KIND},
+        },
     },
     dag::ImportParams,
     work::{Bundle, WorkError},
@@ -53,11 +56,13 @@ pub(crate) struct PackedBundle {
 impl Jobs {
     /// Asks the connected workers, or only this node if `is_local` or without a cluster. Fails if none runs bundles.
     pub async fn pythons(&self, is_local: bool) -> Result<WorkerPythons, Error> {
-        let is_local = is_local || self.cluster.check_member().is_err();
-        let job = Job { parallel: is_local.then_some(0), ..Job::default() };
+        let has_workers =
+            |cluster: &Cluster| !is_local && !matches!(cluster.check_member(), Err(ClusterError::NotMember));
+        // The owner's programs run here without a setting. The job itself checks who sends it.
+        let jobs = Jobs { cluster: self.cluster.clone().filter(has_workers), ..self.for_owner() };
         let asking = async {
             loop {
-                match self.handlers(&job, SENT_KIND, self.content.repo().peer_id()).await {
+                match jobs.handlers(SENT_KIND, self.content.repo().peer_id()).await {
                     Ok(Some(none)) if none.is_empty() => tokio::time::sleep(WORKERS_INTERVAL).await,
                     answer => return answer,
                 }
@@ -137,7 +142,7 @@ impl Run<'_> {
     /// Tells the workers which entries to cache, unless one of an earlier release would show that to the program.
     pub async fn share_entries(&self, params: &mut BTreeMap<String, String>, plan: &Plan) {
         if !plan.with.is_empty()
-            && let Ok(Some(handlers)) = self.jobs.handlers(self.job, &plan.kind, self.author).await
+            && let Ok(Some(handlers)) = self.jobs.handlers(&plan.kind, self.author).await
             && handlers.iter().all(|handler| handler.caches)
         {
             handlers::share_entries(params, &Vec::from_iter(plan.with.keys().map(String::as_str)));

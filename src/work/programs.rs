@@ -30,6 +30,8 @@ pub(crate) struct HandlerNote {
 #[derive(Default)]
 struct Loaded {
     handlers: BTreeMap<String, ProcessHandler>,
+    /// The handler of sent programs, if no author is allowed. It is not announced, and runs only for the repo's owner.
+    withheld: Option<ProcessHandler>,
     /// The value of `tasks.program_authors`.
     authors: Vec<String>,
     /// Why the file's last change is not in force.
@@ -64,10 +66,8 @@ impl Programs {
     fn adopt(&self, settings: &Settings) -> Result<(), ConfigError> {
         let (shared, mut tables) = (settings.task_programs(&Config::new(&self.repo))?, settings.handler_tables()?);
         let authors = settings.program_authors();
-        if !authors.is_empty() {
-            let command = vec![super::process::SENT_PROGRAM.into()];
-            tables.insert(SENT_KIND.into(), settings.sent_program_table(command));
-        }
+        let command = vec![super::process::SENT_PROGRAM.into()];
+        tables.insert(SENT_KIND.into(), settings.sent_program_table(command));
         let file = settings.file.clone().filter(|file| file.is_file());
         let private: Vec<PathBuf> = file.into_iter().chain([self.repo.clone()]).collect();
         let mut handlers = BTreeMap::new();
@@ -82,13 +82,14 @@ impl Programs {
             let handler = self.get(&kind).filter(|old| old.has_settings_of(&new)).unwrap_or(new);
             // `notes` reports the error.
             let _ = handler.refresh_version();
-            if kind == SENT_KIND {
+            if kind == SENT_KIND && !authors.is_empty() {
                 handler.refresh_python();
             }
             handlers.insert(kind, handler);
         }
         self.cache.set_limit(settings.task_cache());
-        *self.loaded() = Loaded { handlers, authors, error: None };
+        let withheld = if authors.is_empty() { handlers.remove(SENT_KIND) } else { None };
+        *self.loaded() = Loaded { handlers, withheld, authors, error: None };
         Ok(())
     }
 
@@ -121,6 +122,10 @@ impl Programs {
 
     pub(super) fn get(&self, kind: &str) -> Option<ProcessHandler> {
         self.loaded().handlers.get(kind).cloned()
+    }
+
+    pub(super) fn withheld(&self, kind: &str) -> Option<ProcessHandler> {
+        self.loaded().withheld.clone().filter(|_| kind == SENT_KIND)
     }
 
     pub(super) fn kinds(&self) -> Vec<String> {

@@ -101,6 +101,11 @@ def readme() -> None:
     for number in range(4):
         assert Path(f"small/{number}.ppm").read_text() == "P6\n256 64\n255\n" + str(number) * (256 * 64 * 3)
 
+    without_daemon = master.env | {"IPFS_KIT_PATH": os.path.abspath("laptop")}
+    shutil.rmtree("small")
+    subprocess.run([KIT, *line.split()], env=without_daemon, check=True, stdout=subprocess.DEVNULL)
+    assert len(os.listdir("small")) == 4
+
     # Later jobs resolve nothing, also with other arguments.
     master.env["UV"] = "/bin/false"
     assert master.json(line)["reused"] == 4

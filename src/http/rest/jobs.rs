@@ -14,6 +14,7 @@ use crate::{
     http::{
         Caller, HttpError, Route,
         Scope::{Read, Tasks, Write},
+        access::owner::OwnerProof,
         params::Params,
         reply,
     },
@@ -39,11 +40,14 @@ pub enum JobEvent {
 
 /// Runs a job for as long as the request lasts.
 pub async fn run(State(node): State<Node>, params: Params, Json(job): Json<Job>) -> Result<Response<Body>, HttpError> {
+    let is_owner = OwnerProof::redeem(node.repo().dir(), params.text("owner").unwrap_or_default()).await;
+    let jobs = if is_owner { node.jobs()?.for_owner() } else { node.jobs()?.clone() };
+
     let ((progress, latest), (mut done, output)) = (watch::channel(JobProgress::default()), oneshot::channel());
     // A task of its own, so that a caller that reads slowly does not hold the job up.
-    node.tasks().clone().spawn("job", async move {
+    node.tasks().spawn("job", async move {
         tokio::select! {
-            ended = node.run_job(&job, &progress).boxed() => drop(done.send(ended)),
+            ended = Node::run_job_on(&jobs, &job, &progress).boxed() => drop(done.send(ended)),
             () = done.closed() => {}
         }
     });

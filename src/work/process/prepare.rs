@@ -169,10 +169,7 @@ impl Preparation<'_> {
         let Bundle { manifest, files, environments, .. } = Bundle::read(&self.context.content, root).await?;
         self.launch.command = [vec![format!("{FILES}/{}", manifest.entry)], manifest.args].concat();
         self.launch.name = manifest.entry;
-
-        // The operator's variables may select a GPU, so they win.
-        let own = std::mem::replace(&mut self.launch.env, manifest.env);
-        self.launch.env.extend(own);
+        self.launch.env.extend(manifest.env);
 
         let handler = self.handler.clone();
         spawn_blocking(move || handler.refresh_python()).await.map_err(|_| WorkError::Stopped)?;

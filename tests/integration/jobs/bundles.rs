@@ -71,6 +71,15 @@ fn an_argument_opens_no_file_outside_the_sandbox() {
 }
 
 #[test]
+fn a_result_cannot_link_into_the_cache() {
+    let Some((world, daemon)) = start("") else { return };
+    world.write("p/main", "#!/bin/sh\nln -s ../program/main output/link\n");
+
+    let outcome = failed(&daemon, &["job", "run", "--program", &world.path("p"), "--over", &world.path("in")]);
+    assert!(outcome.to_string().contains("left output/link, a link"), "{outcome}");
+}
+
+#[test]
 fn a_worker_takes_the_environment_of_its_python_and_compiles_it() {
     let Some((world, daemon)) = start("") else { return };
     let pythons: Value = serde_json::from_str(&http(&daemon, "GET /api/v1/jobs/pythons", &[], "").2).unwrap();
