@@ -37,6 +37,15 @@ pub struct WriteOptions {
     pub attributes: Option<Attributes>,
 }
 
+/// The options of a write that depend on the file's state, and so are applied under its lock.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct WriteMode {
+    /// Write at the file's end instead of at the offset.
+    pub append: bool,
+    /// Fail if the file exists.
+    pub exclusive: bool,
+}
+
 /// An exclusive lock on writing one file.
 struct FileWriteLock<'a> {
     state: &'a TreeState,
@@ -75,18 +84,34 @@ impl Mfs {
         source: impl Stream<Item = io::Result<Bytes>> + Send,
         flush: bool,
     ) -> Result<(), ContentError> {
+        self.write_in_mode(path, options, WriteMode::default(), source, flush).await
+    }
+
+    /// As [`Mfs::write`]. Concurrent appends all take effect, and of concurrent exclusive writes only one does.
+    pub(crate) async fn write_in_mode(
+        &self,
+        path: &FilesPath,
+        options: &WriteOptions,
+        mode: WriteMode,
+        source: impl Stream<Item = io::Result<Bytes>> + Send,
+        flush: bool,
+    ) -> Result<(), ContentError> {
         let state = self.state().clone();
         let _writing = FileWriteLock::begin(&state, path).await;
         let _adding = self.content.repo.blocks().adding();
         let view = self.view()?;
         let before = self.writable(&view, path, options).await?;
         let node = match before {
+            Some(_) if mode.exclusive => return Err(MfsError::Exists { path: path.to_string(), force: false }.into()),
             Some(cid) => view.node(&cid).await?,
             None => FsNode::empty(options.style.params()?, DataType::File, Attributes::default()),
         };
         drop(view);
+
+        let end = if options.truncate { 0 } else { node.size() };
+        let offset = if mode.append { end } else { options.offset };
         let mut batch = BlockBuffer::new(self.content.source(before.unwrap_or(self.root()?)));
-        let file = fill(&mut batch, node, options, source).await?;
+        let file = fill(&mut batch, node, offset, options, source).await?;
         let cid = *file.block.cid();
         batch.put(file).await?;
         batch.flush().await?;
@@ -131,6 +156,7 @@ impl Mfs {
 async fn fill(
     batch: &mut BlockBuffer,
     node: FsNode,
+    offset: u64,
     options: &WriteOptions,
     source: impl Stream<Item = io::Result<Bytes>> + Send,
 ) -> Result<LinkedBlock, ContentError> {
@@ -138,7 +164,7 @@ async fn fill(
     if options.truncate {
         file.truncate().await?;
     }
-    file.seek(options.offset).await?;
+    file.seek(offset).await?;
     let mut left = options.count.unwrap_or(u64::MAX);
     let mut source = pin!(source);
     while left > 0 {

@@ -12,7 +12,7 @@ use crate::{
     base::{Hash, cid, heavy, time},
     content::{
         ContentError, EntryKind,
-        mfs::{CpOptions, DirOptions, FilesEntry, FilesPath, FilesStat, Mfs, NodeStyle, WriteOptions},
+        mfs::{CpOptions, DirOptions, FilesEntry, FilesPath, FilesStat, Mfs, NodeStyle, WriteMode, WriteOptions},
     },
     dag::{cids::CidText, unixfs::Attributes},
     http::{
@@ -57,6 +57,8 @@ pub(super) fn rows() -> Vec<Route> {
             .number("count", "Most bytes")
             .flag("create", "Create the file if it is missing")
             .flag("truncate", "Empty the file first")
+            .flag("append", "Write at the file's end instead of at `offset`; not in Kubo")
+            .flag("exclusive", "Fail if the file exists; not in Kubo")
             .flag("raw-leaves", "Store leaves as raw blocks")
             .flag("parents", "Create missing parent directories")
             .number("cid-version", "CID version of new nodes")
@@ -286,9 +288,12 @@ async fn write(State(node): State<Node>, params: Params, mut form: Form) -> Empt
         style: style(&params)?.unwrap_or_default(),
         attributes: attributes(&params)?,
     };
+    let mode =
+        WriteMode { append: flag(&params, &["append"], false)?, exclusive: flag(&params, &["exclusive"], false)? };
+
     let (path, flush) = (path(&params, 0, "path")?, flushed(&params)?);
     let part = form.next_part().await?.ok_or_else(|| form::missing("data"))?;
-    Ok(files(&node, &params)?.write(&path, &options, part.pieces(), flush).await?)
+    Ok(files(&node, &params)?.write_in_mode(&path, &options, mode, part.pieces(), flush).await?)
 }
 
 /// Creates a directory.
