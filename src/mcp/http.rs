@@ -8,7 +8,7 @@ use rmcp::transport::streamable_http_server::{
 };
 use serde_json::Value;
 
-use super::{MAX_MESSAGE_BYTES, Server};
+use super::{MAX_MESSAGE_BYTES, Server, Service};
 use crate::{
     base::{HasKind, Kind},
     http::{
@@ -50,8 +50,11 @@ async fn respond(server: Server, guards: Guards, request: Request) -> Response {
         .with_legacy_session_mode(false)
         .with_json_response(true)
         .with_max_request_body_bytes(MAX_MESSAGE_BYTES);
-    let service =
-        StreamableHttpService::new(move || Ok(server.clone()), Arc::new(NeverSessionManager::default()), config);
+    let service = StreamableHttpService::new(
+        move || Ok(Service::from(server.clone())),
+        Arc::new(NeverSessionManager::default()),
+        config,
+    );
     service.handle(request).await.map(Body::new)
 }
 

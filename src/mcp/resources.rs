@@ -1,4 +1,4 @@
-//! `ipfs://` and `ipns://` resources. The node's pins are the listed ones.
+//! `ipfs://`, `ipns://`, `dataset://` and `model://` resources. The node's pins are the listed ones.
 
 use data_encoding::BASE64;
 use rmcp::{
@@ -10,7 +10,7 @@ use rmcp::{
 };
 
 use super::{
-    ToolError,
+    ToolError, location,
     tools::{content, page::Paging, pins},
 };
 use crate::{
@@ -22,7 +22,11 @@ const MAX_BYTES: u64 = 1024 * 1024;
 
 impl From<ToolError> for ErrorData {
     fn from(error: ToolError) -> ErrorData {
-        let kind = if let ToolError::Node(error) = &error { error.kind() } else { Kind::Invalid };
+        let kind = match &error {
+            ToolError::Node(error) => error.kind(),
+            ToolError::Refused(_) => Kind::Invalid,
+            ToolError::NoDaemon(_) => Kind::Offline,
+        };
         match kind {
             Kind::NotFound => ErrorData::resource_not_found(error.to_string(), None),
             Kind::Invalid => ErrorData::invalid_params(error.to_string(), None),
@@ -35,6 +39,8 @@ pub(super) fn templates() -> ListResourceTemplatesResult {
     ListResourceTemplatesResult::with_all_items(vec![
         ResourceTemplate::new("ipfs://{+path}", "content").with_description("A file or folder: CID or CID/name"),
         ResourceTemplate::new("ipns://{+path}", "named").with_description("The same below an IPNS name or a domain"),
+        ResourceTemplate::new("dataset://{+path}", "dataset").with_description("NAME@VERSION or NAME@VERSION/name"),
+        ResourceTemplate::new("model://{+path}", "model").with_description("NAME@VERSION or NAME@VERSION/name"),
     ])
 }
 
@@ -53,10 +59,13 @@ pub(super) async fn list(client: &Client, cursor: Option<String>) -> Result<List
 }
 
 pub(super) async fn read(client: &Client, uri: &str) -> Result<ReadResourceResult, ToolError> {
-    let path = content::path_of_uri(uri).ok_or_else(|| ToolError::Refused("use an ipfs:// or ipns:// URI".into()))?;
-    let contents = match client.stat(&path).await?.size {
+    let path = location::of_uri(uri)
+        .ok_or_else(|| ToolError::Refused("use an ipfs://, ipns://, dataset:// or model:// URI".into()))?;
+    let stat = location::find(client, &path).await?.stat;
+
+    let contents = match stat.size {
         None => {
-            let page = content::entries(client, path, &Paging::default()).await?;
+            let page = content::entries(client, stat.cid, &Paging::default()).await?;
             ResourceContents::text(page.answer("entries").to_string(), uri).with_mime_type("application/json")
         }
         Some(size) if size > MAX_BYTES => {
@@ -65,7 +74,7 @@ pub(super) async fn read(client: &Client, uri: &str) -> Result<ReadResourceResul
             )));
         }
         Some(_) => {
-            let bytes = client.cat(&path, 0, Some(MAX_BYTES)).await?.bytes().await?;
+            let bytes = client.cat(&stat.cid, 0, Some(MAX_BYTES)).await?.bytes().await?;
             let known = mime_guess::from_path(&path).first_raw().or(infer::get(&bytes).map(|found| found.mime_type()));
             match content::text(&bytes, false) {
                 Some(text) => ResourceContents::text(text, uri).with_mime_type(known.unwrap_or("text/plain")),

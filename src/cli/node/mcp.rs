@@ -3,13 +3,15 @@
 use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use clap::Args;
+use futures::FutureExt;
 use tokio::net::TcpListener;
 
 use super::daemon::Stop;
 use crate::{
     base::Tasks,
     cli::{Context, Failure, Need, reach},
-    mcp::{self, Folders, Guards, Permissions, Server},
+    http::Client,
+    mcp::{self, Folders, Guards, Permissions, Server, Service},
     web,
 };
 
@@ -20,7 +22,7 @@ const SHUTDOWN_LIMIT: Duration = Duration::from_secs(2);
 /// Serves the Model Context Protocol.
 #[derive(Args, Debug)]
 #[command(after_help = "The assistant's program starts this command and talks to it on standard input and output.
-It needs a running daemon.
+Its tools need a running daemon.
 
 Examples:
   ipfs-kit mcp
@@ -42,15 +44,33 @@ pub struct McpArgs {
 
 pub async fn run(args: McpArgs, context: &Context) -> Result<(), Failure> {
     let folders = Folders::new(&args.allow_folder, &context.repo()?).map_err(Failure::new)?;
-    let client = reach::node(context, Need::Daemon).await?.client().clone();
-    let server = Server {
-        client: client.with_timeout(context.timeout_or(Some(DEFAULT_TIMEOUT))),
-        permissions: Arc::new(Permissions { write: args.allow_write, folders }),
-    };
-    match args.port {
-        Some(port) => serve_http(server, args.host, port, context).await,
-        None => Box::pin(server.serve_stdio()).await.map_err(Failure::new),
+    let permissions = Arc::new(Permissions { write: args.allow_write, folders });
+
+    if let Some(port) = args.port {
+        let server = Server { client: connect(context).await?, permissions };
+        return serve_http(server, args.host, port, context).await;
     }
+
+    let service = match reach::named_api(context) {
+        Some(_) => Service::from(Server { client: connect(context).await?, permissions }),
+        None => service_of_repo(context, permissions)?,
+    };
+    Box::pin(service.serve_stdio()).await.map_err(Failure::new)
+}
+
+async fn connect(context: &Context) -> Result<Client, Failure> {
+    let client = reach::node(context, Need::Daemon).await?.client().clone();
+    Ok(client.with_timeout(context.timeout_or(Some(DEFAULT_TIMEOUT))))
+}
+
+/// Looks for the repo's daemon at each call: it may start after the assistant, or restart on another port.
+fn service_of_repo(context: &Context, permissions: Arc<Permissions>) -> Result<Service, Failure> {
+    let context = Arc::new(context.with_settings(context.settings()?.clone()));
+    let find_daemon = move || {
+        let context = context.clone();
+        async move { connect(&context).await.map_err(|failure| failure.text().unwrap_or_default().to_owned()) }.boxed()
+    };
+    Ok(Service { find_daemon: Arc::new(find_daemon), permissions })
 }
 
 async fn serve_http(server: Server, host: IpAddr, port: u16, context: &Context) -> Result<(), Failure> {

@@ -2,22 +2,28 @@
 
 use data_encoding::BASE64;
 use futures::{StreamExt, stream};
-use percent_encoding::percent_decode_str;
+use rmcp::model::ContentBlock;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    Answer, Effect, Server, Tool, ToolError,
+    Answer, Effect, Output, Server, Tool, ToolError,
     page::{Page, Paging, take_list},
 };
-use crate::http::{Client, client::AddOptions};
+use crate::{
+    http::{Client, client::AddOptions},
+    mcp::location::{self, Found},
+};
 
 const DEFAULT_BYTES: u64 = 16 * 1024;
 const MAX_BYTES: u64 = 64 * 1024;
 /// The longest character, so that every read advances.
 const MIN_BYTES: u64 = 4;
 const PARALLEL_STATS: usize = 50;
+const MAX_IMAGE_BYTES: u64 = 1024 * 1024;
+/// The types that the models' APIs accept.
+const IMAGE_TYPES: [&str; 4] = ["image/jpeg", "image/png", "image/gif", "image/webp"];
 
 pub(super) fn tools() -> Vec<Tool> {
     vec![
@@ -26,39 +32,31 @@ pub(super) fn tools() -> Vec<Tool> {
             Effect::Reads,
             read,
             "Read part of a file, from the network if need be. Gives `text`, or `base64` if it is not UTF-8 text, the \
-             file's `size`, and `next`: the offset of the rest, or null.",
-        ),
-        Tool::new("list_folder", Effect::Reads, list, "List the entries of a folder, with CID, type and size."),
+             file's `size`, and `next`: the offset of the rest, or null. Without `offset` and `limit`, an image of up to \
+             1 MiB is shown whole.",
+        ).gives(&[("cid", "string"), ("size", "integer"), ("text", "string"), ("base64", "string"), ("next", "integer?")]),
+        Tool::new("list_folder", Effect::Reads, list, "List the entries of a folder, with CID, type and size.").gives(&[("entries", "array"), ("next", "string?")]),
         Tool::new(
             "stat",
             Effect::Reads,
             stat,
             "Show the CID, type and size of a path, and the metadata records about it. Also resolves an IPNS name.",
-        ),
+        ).gives(&[("cid", "string"), ("type", "string"), ("size", "integer?"), ("records", "array"), ("next", "string?")]),
         Tool::new(
             "search",
             Effect::Reads,
             search,
             "Find content by its metadata: name, title, description, tags, type, size, properties. It does not search \
              inside files, and finds only content with a record.",
-        ),
+        ).gives(&[("records", "array"), ("hints", "array"), ("next", "string?")]),
         Tool::new(
             "add",
             Effect::Adds,
             add,
             "Store a text, or a local file or folder, pin it on this node and give its CID. Peers can then read it: \
              add nothing secret.",
-        ),
+        ).gives(&[("cid", "string"), ("uri", "string"), ("files", "integer")]),
     ]
-}
-
-pub fn path_of_uri(uri: &str) -> Option<String> {
-    let (scheme, rest) = uri.split_once("://").filter(|(scheme, _)| ["ipfs", "ipns"].contains(scheme))?;
-    Some(format!("/{scheme}/{}", percent_decode_str(rest).decode_utf8_lossy()))
-}
-
-pub fn path(text: String) -> String {
-    path_of_uri(&text).unwrap_or(text)
 }
 
 /// `bytes` if they are text. If the file `continues`, an incomplete last character is left for the next read.
@@ -73,7 +71,7 @@ pub fn text(bytes: &[u8], continues: bool) -> Option<&str> {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Read {
-    /// CID, CID/name, /ipns/NAME/name, or an ipfs:// or ipns:// URI
+    /// CID, CID/name, /ipns/NAME/name, dataset:NAME@VERSION/name, the same with model:, or a resource's URI
     path: String,
     /// The first byte
     #[serde(default)]
@@ -82,35 +80,54 @@ struct Read {
     limit: Option<u64>,
 }
 
-async fn read(Server { client, .. }: Server, args: Read) -> Answer {
-    let file = client.stat(&path(args.path)).await?;
+async fn read(Server { client, .. }: Server, args: Read) -> Result<Output, ToolError> {
+    let found = location::find(&client, &args.path).await?;
+    let file = &found.stat;
     let size =
         file.size.ok_or_else(|| ToolError::Refused("this is not a file; for a folder use list_folder".into()))?;
-    let (offset, limit) = (args.offset.min(size), args.limit.unwrap_or(DEFAULT_BYTES).clamp(MIN_BYTES, MAX_BYTES));
+
+    let offset = args.offset.min(size);
+    let limit = args.limit.unwrap_or(DEFAULT_BYTES).clamp(MIN_BYTES, MAX_BYTES);
     let bytes = client.cat(&file.cid, offset, Some(limit)).await?.bytes().await?;
     let (key, value, length) = match text(&bytes, limit < size - offset) {
         Some(text) => ("text", text.to_owned(), text.len()),
         None => ("base64", BASE64.encode(&bytes), bytes.len()),
     };
     let end = offset + length as u64;
-    Ok(json!({"cid": file.cid, "size": size, key: value, "next": (end < size).then_some(end)}))
+    let answer = json!({"cid": file.cid, "size": size, key: value, "next": (end < size).then_some(end)});
+    let mut output = Output::from(found.annotate(answer));
+
+    let may_show = key == "base64" && offset == 0 && args.limit.is_none() && size <= MAX_IMAGE_BYTES;
+    let image_type = infer::get(&bytes).map(|kind| kind.mime_type()).filter(|kind| IMAGE_TYPES.contains(kind));
+    if may_show && let Some(image_type) = image_type {
+        output.content = Some(show_image(&client, &found, image_type).await?);
+    }
+    Ok(output)
+}
+
+async fn show_image(client: &Client, image: &Found, mime_type: &str) -> Result<Vec<ContentBlock>, ToolError> {
+    let bytes = client.cat(&image.stat.cid, 0, Some(MAX_IMAGE_BYTES)).await?.bytes().await?;
+    let caption = image.annotate(json!({"cid": image.stat.cid, "size": image.stat.size}));
+    Ok(vec![ContentBlock::text(caption.to_string()), ContentBlock::image(BASE64.encode(&bytes), mime_type)])
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct List {
-    /// CID, CID/name, /ipns/NAME/name, or an ipfs:// or ipns:// URI
+    /// CID, CID/name, /ipns/NAME/name, dataset:NAME@VERSION/name, the same with model:, or a resource's URI
     path: String,
     #[serde(flatten)]
     paging: Paging,
 }
 
 async fn list(Server { client, .. }: Server, args: List) -> Answer {
-    let folder = client.stat(&path(args.path)).await?;
-    if folder.size.is_some() {
+    let folder = location::find(&client, &args.path).await?;
+    if folder.stat.size.is_some() {
         return Err(ToolError::Refused("this is a file; use read_file".into()));
     }
-    Ok(entries(&client, folder.cid, &args.paging).await?.answer("entries"))
+
+    let page = entries(&client, folder.stat.cid.clone(), &args.paging).await?;
+    Ok(folder.annotate(page.answer("entries")))
 }
 
 /// Fetches only the entries of the page; one that cannot be fetched has an `error`.
@@ -131,10 +148,10 @@ pub(in crate::mcp) async fn entries(client: &Client, path: String, paging: &Pagi
 }
 
 async fn stat(Server { client, .. }: Server, args: List) -> Answer {
-    let stat = client.stat(&path(args.path)).await?;
-    let mut found: Value = client.get_json("/api/v2/meta", &[("arg", &stat.cid)]).await?;
+    let target = location::find(&client, &args.path).await?;
+    let mut found: Value = client.get_json("/api/v2/meta", &[("arg", &target.stat.cid)]).await?;
     let page = Page::new(&args.paging)?.fill(take_list(&mut found, "records"));
-    let mut answer = json!(stat);
+    let mut answer = target.annotate(json!(target.stat));
     (answer["records"], answer["next"]) = (page.items.into(), page.next.into());
     Ok(answer)
 }

@@ -16,7 +16,7 @@ pub(super) fn tools() -> Vec<Tool> {
         health,
         "Show this node and, if it is a member, its cluster: whether it is healthy, the leader, warnings that say what \
          is wrong, and a page of the members.",
-    )]
+    ).gives(&[("node", "object"), ("cluster", "object?"), ("members", "array"), ("next", "string?")])]
 }
 
 async fn health(Server { client, .. }: Server, paging: Paging) -> Answer {

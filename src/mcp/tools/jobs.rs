@@ -5,28 +5,38 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Effect, Server, Tool, content, page::Paging};
+use super::{Answer, Effect, Server, Tool, page::Paging, schema::Keys};
+use crate::mcp::location;
 
 const MAX_WAIT_SECONDS: u64 = 20;
+const JOB: Keys = &[
+    ("id", "string"),
+    ("state", "string"),
+    ("cid", "string?"),
+    ("error", "string?"),
+    ("stages", "array"),
+    ("failed", "array"),
+    ("notes", "array"),
+];
 
 pub(super) fn tools() -> Vec<Tool> {
     vec![
-        Tool::new("list_jobs", Effect::Reads, list, "List the cluster's jobs with their progress, the newest first."),
+        Tool::new("list_jobs", Effect::Reads, list, "List the cluster's jobs with their progress, the newest first.").gives(&[("jobs", "array"), ("next", "string?")]),
         Tool::new(
             "job_status",
             Effect::Reads,
             status,
             "Show a job: its state, the progress of each stage, and why entries failed. Once it is completed, `cid` is \
              its result, for list_folder.",
-        ),
+        ).gives(JOB),
         Tool::new(
             "run_job",
             Effect::Adds,
             run,
             "Run a kind of task over the entries of a folder, on the cluster's workers. Gives the job's `id` before the \
              job ends: follow it with job_status.",
-        ),
-        Tool::new("cancel_job", Effect::Removes, cancel, "Stop a job that has not ended, with its running tasks."),
+        ).gives(JOB),
+        Tool::new("cancel_job", Effect::Removes, cancel, "Stop a job that has not ended, with its running tasks.").gives(JOB),
     ]
 }
 
@@ -64,8 +74,14 @@ async fn status(Server { client, .. }: Server, args: Status) -> Answer {
 struct Run {
     /// A kind that the workers run; the error for an unknown one names the known ones
     kind: String,
-    /// CID or path of the input folder
+    /// The input folder: a CID, a path, or dataset:NAME@VERSION
     over: String,
+    /// Further inputs that every task gets, by name, such as model: model:NAME@VERSION
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    with: BTreeMap<String, String>,
+    /// dataset:NAME or model:NAME, whose next version the result becomes if every task completes
+    #[serde(skip_serializing_if = "Option::is_none")]
+    push: Option<String>,
     /// Parameters of each task
     #[serde(default)]
     params: BTreeMap<String, String>,
@@ -83,8 +99,11 @@ struct Run {
     reduce: Option<String>,
 }
 
-async fn run(Server { client, .. }: Server, job: Run) -> Answer {
-    Ok(client.post_json("/api/v1/jobs/submit", &Run { over: content::path(job.over), ..job }).await?)
+async fn run(Server { client, .. }: Server, mut job: Run) -> Answer {
+    for input in job.with.values_mut().chain([&mut job.over]) {
+        *input = location::normalize(input);
+    }
+    Ok(client.post_json("/api/v1/jobs/submit", &job).await?)
 }
 
 #[derive(Deserialize, JsonSchema)]

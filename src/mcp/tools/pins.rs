@@ -5,10 +5,13 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    Answer, Effect, Server, Tool, ToolError, content,
+    Answer, Effect, Server, Tool, ToolError,
     page::{Page, Paging, take_list},
 };
-use crate::http::{Client, client::PinQuery};
+use crate::{
+    http::{Client, client::PinQuery},
+    mcp::location,
+};
 
 pub(super) fn tools() -> Vec<Tool> {
     vec![
@@ -17,20 +20,23 @@ pub(super) fn tools() -> Vec<Tool> {
             Effect::Reads,
             list,
             "List the content that this node keeps, or that the cluster keeps, with the number of its complete copies.",
-        ),
+        )
+        .gives(&[("pins", "array"), ("next", "string?")]),
         Tool::new(
             "pin",
             Effect::Adds,
             pin,
             "Keep content. On this node it waits for the download. In the cluster it answers at once, and members copy \
              the content afterwards: list_pins shows how far they are.",
-        ),
+        )
+        .gives(&[("cid", "string")]),
         Tool::new(
             "unpin",
             Effect::Removes,
             unpin,
             "Stop keeping content. Garbage collection may then delete its last copy.",
-        ),
+        )
+        .gives(&[("cid", "string")]),
     ]
 }
 
@@ -68,7 +74,7 @@ pub(in crate::mcp) async fn of_node(client: &Client, name: Option<String>, pagin
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Pin {
-    /// A CID or path
+    /// A CID, a path, or dataset:NAME@VERSION
     path: String,
     /// A name to find the pin by
     name: Option<String>,
@@ -78,13 +84,15 @@ struct Pin {
 }
 
 async fn pin(Server { client, .. }: Server, args: Pin) -> Answer {
-    let cids = [client.stat(&content::path(args.path)).await?.cid];
+    let found = location::find(&client, &args.path).await?;
+    let cids = [found.stat.cid.clone()];
+
     if args.cluster {
         client.post_json::<Value>("/api/v2/cluster/pins", &json!({"cids": cids, "name": args.name})).await?;
     } else {
         client.pin(&cids, true, args.name.as_deref(), |_, _| ()).await?;
     }
-    Ok(json!({"cid": cids[0]}))
+    Ok(found.annotate(json!({"cid": cids[0]})))
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -55,7 +55,7 @@ async def every_tool(client):
         kept.update({name: result[key] for name, key in call.get("keep", {}).items()})
     notes = f"ipfs://{kept['$NOTES']}"
     assert (notes, "notes") in [(found.uri, found.name) for found in (await client.list_resources()).resources]
-    assert len((await client.list_resource_templates()).resource_templates) == 2
+    assert len((await client.list_resource_templates()).resource_templates) == 4
     assert (await client.read_resource(f"{notes}/note%201.txt")).contents[0].text == "note 1\n"
     assert len(json.loads((await client.read_resource(notes)).contents[0].text)["entries"]) == 5
 
@@ -96,6 +96,53 @@ async def local_files(client):
     assert [(entry["name"], entry["type"]) for entry in listed["entries"]] == [("link", "symlink")]
 
 
+async def schemas(client: Client) -> None:
+    for tool in (await client.list_tools()).tools:
+        assert tool.output_schema["properties"], tool.name
+        # Strict Ajv refuses the first, and google-genai the second.
+        assert not re.search('"format"|"additionalProperties": false', json.dumps(tool.input_schema)), tool.name
+
+    assert len((await answer(client, "list_pins", limit=1.0))["pins"]) == 1
+    assert "wrong arguments" in await refusal(client, "list_pins", limit=1.5)
+
+
+async def images(client: Client) -> None:
+    jpeg = b"\xff\xd8\xff\xe0" + bytes(100_000)
+    Path("shared/photo").write_bytes(jpeg)
+    cid = (await answer(client, "add", local_path="photo"))["cid"]
+
+    _, image = (await client.call_tool("read_file", {"path": cid})).content
+    assert (image.mime_type, base64.b64decode(image.data)) == ("image/jpeg", jpeg)
+    part = await client.call_tool("read_file", {"path": cid, "limit": 100})
+    assert [block.type for block in part.content] == ["text"]
+
+
+async def versions(client: Client) -> None:
+    subprocess.run([BIN, "--repo", "master", "dataset", "push", "acme/notes", "shared/notes", "--alias", "best"], check=True)
+
+    for version in ("dataset:acme/notes", "dataset:acme/notes@1", "dataset://acme/notes@best"):
+        assert len((await answer(client, "list_folder", path=version))["entries"]) == 5
+        assert (await answer(client, "read_file", path=f"{version}/note 2.txt"))["text"] == "note 2\n"
+    assert (await client.read_resource("dataset://acme/notes@1/note%202.txt")).contents[0].text == "note 2\n"
+    for absent in ("dataset:acme/notes@2", "model:acme/notes"):
+        assert "acme/notes" in await refusal(client, "stat", path=absent)
+
+
+async def late_daemon() -> None:
+    async with Client(StdioServerParameters(command=BIN, args=["--repo", "late", "mcp"])) as client:
+        assert (await client.list_tools()).tools
+        assert "no daemon runs" in await refusal(client, "list_pins")
+
+        command = [BIN, "--repo", "late", "daemon", "--api", "127.0.0.1:0", "--gateway", "off", "--format", "json"]
+        env = os.environ | {"IPFS_KIT_SWARM_LISTEN": "/ip4/127.0.0.1/tcp/0"}
+        with subprocess.Popen(command, stdout=subprocess.PIPE, env=env) as daemon:
+            try:
+                ready = json.loads(daemon.stdout.readline())
+                assert (await answer(client, "cluster_health"))["node"]["id"] == ready["id"]
+            finally:
+                daemon.kill()
+
+
 def status(url, token=None, padding="", **headers):
     headers |= {"Accept": "application/json, text/event-stream"} | ({"Authorization": f"Bearer {token}"} if token else {})
     return httpx2.post(url, headers=headers, json={"jsonrpc": "2.0", "id": "1" + padding, "method": "tools/list"}).status_code
@@ -105,6 +152,10 @@ async def guards():
     async with Client(stdio(*WRITE)) as client:
         await pages(client)
         await local_files(client)
+        await schemas(client)
+        await images(client)
+        await versions(client)
+    await late_daemon()
     async with Client(stdio("--allow-write", "--allow-folder", ".")) as client:
         for path in ("master/identity.key", "."):
             assert "repo" in await refusal(client, "add", local_path=path)

@@ -1,6 +1,6 @@
 """describe_mcp.py CALLS COMMAND…: prints the tools of the MCP server that COMMAND starts, for compare.py.
 
-Tools declare no schema of their results, so it makes the calls in the file CALLS and records the keys that come back.
+Tools declare only the main keys of their results, so it makes the calls in the file CALLS and records the keys that come back.
 """
 
 import asyncio
