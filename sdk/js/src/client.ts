@@ -88,10 +88,16 @@ export class IPFSClient {
     return new Bytes(await new Blob(pieces as BlobPart[]).arrayBuffer())
   }
 
-  /** Lists a folder; a sharded one is not sorted by name. */
+  /** Lists a folder, or a file itself. A sharded folder is not sorted by name. */
   async *ls(path: string, { signal }: Abortable = {}): AsyncGenerator<DirectoryEntry> {
+    const { cid, type, size } = await this.api.call('GET /api/v2/stat', { query: { arg: path }, signal })
+    if (type === 'file' || type === 'symlink') {
+      yield { cid, name: path.split('/').at(-1) ?? path, type, size: size ?? 0 }
+      return
+    }
+
     for await (const { Objects } of this.api.lines('POST /api/v0/ls', {
-      query: { arg: [path], stream: true },
+      query: { arg: [cid], stream: true },
       signal,
     })) {
       for (const { Hash, Name, Type, Size } of Objects.flatMap((folder) => folder.Links)) {

@@ -45,7 +45,14 @@ async function* pieces(content: Content): AsyncGenerator<Uint8Array> {
   if (typeof content === 'string') yield new TextEncoder().encode(content)
   else if (content instanceof Blob) yield* content.stream() as unknown as AsyncIterable<Uint8Array>
   else if (isStream(content)) for await (const piece of content) yield* pieces(piece)
-  else yield content instanceof Uint8Array ? content : new Uint8Array(content)
+  else yield bytesOf(content)
+}
+
+/** A stream may yield anything, and `new Uint8Array` would round numbers and take an object for no bytes. */
+function bytesOf(piece: unknown): Uint8Array {
+  if (ArrayBuffer.isView(piece)) return new Uint8Array(piece.buffer, piece.byteOffset, piece.byteLength)
+  if (piece instanceof ArrayBuffer) return new Uint8Array(piece)
+  throw new IPFSError(`a stream must yield text or bytes, not a value of type ${typeof piece}`, 'invalid')
 }
 
 export async function sendForm(
@@ -98,7 +105,7 @@ async function fromBrowser(
 ) {
   const blobs: Content[] = []
   for (const part of form) {
-    if (isStream(part)) for await (const piece of part) blobs.push(piece)
+    if (isStream(part)) for await (const piece of pieces(part)) blobs.push(piece)
     else blobs.push(part)
   }
   signal?.throwIfAborted()

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { createReadStream, mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { Readable } from 'node:stream'
 import { after, test } from 'node:test'
 import { inspect } from 'node:util'
 import { IPFSClient } from 'ipfs-kit-sdk'
@@ -52,6 +53,22 @@ test('a folder with unusual names in any order', async () => {
   for await (const { name, type } of client.ls(cid)) types[name] = type
   assert.deepEqual(types, { a: 'directory', 'a b+%41".txt': 'file', 'a.x': 'file', empty: 'directory' })
   assert.equal(String(await client.get(`${cid}/a b+%41".txt`, { offset: 2, length: 3 })), 'b+%')
+})
+
+test('a stream is stored byte for byte, or refused', async () => {
+  const numbers = new Float32Array([9, 0.5, 1.5, 300]).subarray(1)
+  const { cid } = await client.add(Readable.from([numbers]))
+  assert.deepEqual(new Float32Array((await client.get(cid)).buffer), numbers)
+
+  for (const piece of [{ row: 1 }, 3, [0.5]]) {
+    await assert.rejects(client.add(Readable.from([piece])), { kind: 'invalid', message: /text or bytes/ })
+  }
+})
+
+test('ls of a file gives the file, not its blocks', async () => {
+  const { cid } = await client.add(new Uint8Array(600_000))
+  const entries = await Readable.from(client.ls(cid)).toArray()
+  assert.deepEqual(entries, [{ cid, name: cid, type: 'file', size: 600_000 }])
 })
 
 test('a large file streams both ways', async () => {
