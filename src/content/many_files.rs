@@ -27,7 +27,7 @@ const PAGE_ENTRIES: usize = 1_024;
 const MAX_PATH_BYTES: u64 = 4_096;
 
 impl Content {
-    /// The files below a directory in pages, each named by its path. The order depends on the CID only.
+    /// All entries below a directory except directories, in pages and named by path. The order depends on the CID only.
     pub(crate) fn files_below(&self, root: Cid) -> BoxStream<'static, Result<Vec<LsEntry>, ContentError>> {
         let content = self.clone();
         channel_stream(2, move |sender| async move {
@@ -42,8 +42,7 @@ impl Content {
                     }
                     match entry.kind {
                         EntryKind::Directory => folders.push((entry.name + "/", entry.cid)),
-                        EntryKind::File => page.push(entry),
-                        EntryKind::Symlink | EntryKind::Unknown => {}
+                        EntryKind::File | EntryKind::Symlink | EntryKind::Unknown => page.push(entry),
                     }
                     check_pending_links(folders.len())?;
                     if page.len() == PAGE_ENTRIES {

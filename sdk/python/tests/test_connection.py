@@ -5,12 +5,14 @@ import random
 import shutil
 import signal
 import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from pathlib import Path
 
 import fsspec
 import pytest
-from rig import Daemon, Relay, python
+from rig import Daemon, Relay, eventually, python
 
 from ipfs_kit_sdk import IPFSClient, errors
 
@@ -41,6 +43,23 @@ asyncio.run(main())"""
     with pytest.raises(errors.OfflineError, match="no daemon"):
         IPFSClient(repo=repo, start=False).status()
     assert python(start + "print(sdk.IPFSClient(repo=sys.argv[1]).get(sys.argv[2]))", repo, cid) == "b'kept'"
+
+
+def test_a_private_daemon_runs_until_its_last_user_ends(tmp_path: Path) -> None:
+    code = """
+import sys, ipfs_kit_sdk
+def pieces():
+    print("uploading", flush=True)
+    yield sys.stdin.buffer.read()
+client = ipfs_kit_sdk.IPFSClient(repo=sys.argv[1], start=sys.argv[2] == "start")
+print(client.get(client.add(pieces())["cid"]).decode())"""
+    users = []
+    for role in ("start", "join"):
+        users.append(subprocess.Popen([sys.executable, "-c", code, tmp_path, role], stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        assert users[-1].stdout.readline() == b"uploading\n"
+
+    assert [user.communicate(b"whole", timeout=120)[0] for user in users] == [b"whole\n"] * 2
+    eventually(lambda: not (tmp_path / "api").exists())
 
 
 def test_parent_and_forked_child_read_at_once():

@@ -7,11 +7,12 @@ from rig import EXAMPLES, Daemon, eventually
 from ipfs_kit_sdk import IPFSClient, errors
 
 PLUGIN = """
-import os, pathlib
+import asyncio, os, pathlib
 from ipfs_kit_sdk import PluginBase
 
 class Notes(PluginBase):
-    def keep(self, text, name=None):
+    async def keep(self, text, name=None):
+        await asyncio.sleep(0)
         print("not a reply")
         cid = self.ipfs_kit.ipfs_add(self.config["prefix"] + text).get("Hash")
         return self.ipfs_kit.update_index(cid, {"filename": name})

@@ -49,14 +49,14 @@ def test_push_here_and_pull_there(client, master, worker, tmp_path, monkeypatch)
 
 def test_diff_and_rm(client, tmp_path):
     (tmp_path / "0.0").write_text("chunk")
-    (tmp_path / ".zarray").write_text("{}")
-    with pytest.warns(UserWarning, match=r"left out hidden files: \.zarray;"):
+    (tmp_path / ".notes").write_text("{}")
+    with pytest.warns(UserWarning, match=r"left out hidden files: \.notes;"):
         client.datasets.push("grid", tmp_path, metrics={"rows": 1})
     with pytest.warns(UserWarning, match="no copies yet"):
         client.datasets.push("grid", tmp_path, metrics={"rows": 2}, aliases="whole", hidden=True, wait=False)
 
     diff = client.datasets.diff("grid@1", "grid@whole")
-    assert diff["files"] == [{"path": ".zarray", "from_size": None, "to_size": 2}]
+    assert diff["files"] == [{"path": ".notes", "from_size": None, "to_size": 2}]
     assert diff["metrics"] == [{"name": "rows", "from": 1, "to": 2}]
 
     with pytest.raises(errors.ConflictError, match="has the alias"):

@@ -24,7 +24,7 @@ pub(super) fn rows() -> Vec<Route> {
             .arg("A CID or path")
             .duration("timeout", "Time limit for each missing block")
             .lines::<SamplePage>()
-            .note("The same CID gives the same order. Symbolic links are left out."),
+            .note("The same CID gives the same order. Symbolic links are only named, in `left_out`."),
         Route::post("/api/v1/samples/read", Scope::Read, "Read many files", read)
             .duration("timeout", "Time limit for each missing block")
             .bytes("text/plain")
@@ -41,6 +41,8 @@ struct SamplePage {
     sizes: Vec<u64>,
     /// Their paths below the folder
     paths: Vec<String>,
+    /// Not a column: the paths of symbolic links and other entries that are not files
+    left_out: Vec<String>,
 }
 
 /// Files to read.
@@ -60,11 +62,13 @@ async fn list(State(node): State<Node>, params: Params) -> Result<Response, Http
     if root.kind != EntryKind::Directory {
         return Err(HttpError::invalid(format!("{} is not a directory", root.cid)));
     }
-    let line = |files: Vec<LsEntry>| {
+    let line = |entries: Vec<LsEntry>| {
+        let (files, others): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| entry.kind == EntryKind::File);
         reply::line(&SamplePage {
             cids: files.iter().map(|file| file.cid.to_string()).collect(),
             sizes: files.iter().map(|file| file.size).collect(),
             paths: files.into_iter().map(|file| file.name).collect(),
+            left_out: others.into_iter().map(|entry| entry.name).collect(),
         })
     };
     let lines = content.files_below(root.cid).map_ok(line).map_err(HttpError::from);

@@ -118,6 +118,7 @@ class IPFSClient(Base):
     read = _call(AsyncIPFSClient.read)
     stream = _iterate(AsyncIPFSClient.stream)
     ls = _call(AsyncIPFSClient.ls)
+    read_folder = _iterate(AsyncIPFSClient.read_folder)
     exists = _call(AsyncIPFSClient.exists)
     pin = _call(AsyncIPFSClient.pin)
     unpin = _call(AsyncIPFSClient.unpin)

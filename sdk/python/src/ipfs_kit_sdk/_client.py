@@ -5,16 +5,18 @@ from __future__ import annotations
 import json
 import os
 import tempfile
+import warnings
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Self, TypedDict, Unpack
 
-from . import _address, _content, _daemon, _records
-from ._form import Content, Form
+from . import _address, _content, _daemon, _records, _samples
+from ._form import Content, Form, hidden_files_warning
 from ._io import AsyncIO, BlockingIO
 from ._jobs import JobCalls, task_params
+from ._references import Resolver, is_reference
 from ._registry import AsyncRegistry
 from ._session import PAUSES, Json, Request, Session, duration, words
 from .errors import InvalidError, NotFoundError, OfflineError, TaskError
@@ -128,6 +130,9 @@ class AsyncIPFSClient(Base, JobCalls):
         form = Form(content, hidden)
         query = {"pin": pin, "cid-version": cid_version, "roots-only": True}
         reply = await self._session.call(Request("POST /api/v0/add", query, form=form, repeatable=form.repeatable))
+
+        if form.left_out:
+            warnings.warn(hidden_files_warning(form.left_out), stacklevel=2)
         return {"cid": reply["Hash"]}
 
     async def get(self, path: str, *, offset: int = 0, length: int | None = None) -> bytes:
@@ -159,6 +164,13 @@ class AsyncIPFSClient(Base, JobCalls):
             return await _content.entries(self._session, stat["cid"])
         return [{"name": path.rpartition("/")[2], "cid": stat["cid"], "size": stat["size"] or 0, "type": stat["type"]}]
 
+    async def read_folder(self, path: str) -> AsyncGenerator[tuple[str, bytes], None]:
+        """The path and the bytes of each file below a folder, sorted by path."""
+        root = (await _content.stat(self._session, path))["cid"]
+        for group in _samples.groups(await _samples.listing(self._session, root)):
+            for (name, _, _), data in zip(group, await _samples.read(self._session, root, group), strict=True):
+                yield name, data
+
     async def exists(self, path: str, *, timeout: float = 5) -> bool:
         """Whether the node has the path's first block, or finds it in time."""
         try:
@@ -169,10 +181,12 @@ class AsyncIPFSClient(Base, JobCalls):
 
     async def pin(self, path: str, *, name: str | None = None) -> Json:
         """Fetches content and keeps it on the node."""
+        path = await Resolver().resolve(self._session, path)
         return await self._session.call(Request("POST /api/v0/pin/add", {"arg": path, "name": name}, repeatable=True, unlimited=True))
 
     async def unpin(self, path: str) -> Json:
         """Removes a pin of the node."""
+        path = await Resolver().resolve(self._session, path)
         return await self._session.call(Request("POST /api/v0/pin/rm", {"arg": path, "explain": True}))
 
     async def list_pins(self) -> Json:
@@ -184,6 +198,7 @@ class AsyncIPFSClient(Base, JobCalls):
 
     async def publish(self, path: str, *, key: str = "self", lifetime: str | None = None, ttl: str | None = None) -> Json:
         """Points the IPNS name of one of the first node's keys to a path; the reply has it as `Name`."""
+        path = await Resolver().resolve(self._session, path)
         query = {"arg": path, "key": key, "lifetime": lifetime, "ttl": ttl}
         return await self._session.call(Request("POST /api/v0/name/publish", query, first_node=True))
 
@@ -218,7 +233,7 @@ class AsyncIPFSClient(Base, JobCalls):
         expire_in: str | None = None,
     ) -> Json:
         """Pins in the cluster. Copies follow; `cluster_status` can wait for them."""
-        cid = (await _content.stat(self._session, path))["cid"] if "/" in path else path
+        cid = (await _content.stat(self._session, path))["cid"] if "/" in path or is_reference(path) else path
         body = {"cids": [cid], "copies": replication_factor, "name": name, "labels": labels and dict(labels), "expire_in": expire_in}
         given = {key: value for key, value in body.items() if value is not None}
         return await self._session.call(Request("POST /api/v2/cluster/pins", body=given, repeatable=True))
@@ -230,6 +245,7 @@ class AsyncIPFSClient(Base, JobCalls):
 
     async def cluster_unpin(self, path: str) -> Json:
         """Removes a pin of the cluster."""
+        path = await Resolver().resolve(self._session, path)
         return await self._session.call(Request("POST /api/v0/cluster/pin/rm", {"arg": path}))
 
     async def cluster_status(self, cid: str | None = None, *, wait: float = 0) -> Json:

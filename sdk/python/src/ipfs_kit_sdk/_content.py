@@ -4,6 +4,7 @@ import os
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
+from ._references import Resolver
 from ._session import Json, Request, Session, duration
 from .errors import OfflineError, TimedOutError
 
@@ -11,6 +12,7 @@ ENTRY_TYPES = {1: "directory", 2: "file", 4: "symlink"}
 
 
 async def stat(session: Session, path: str, timeout: float | None = None) -> Json:
+    path = await Resolver().resolve(session, path)
     limit = duration(session.timeout if timeout is None else timeout)
     return await session.call(Request("GET /api/v2/stat", {"arg": path, "timeout": limit}))
 
@@ -22,6 +24,7 @@ async def entries(session: Session, cid: str) -> list[Json]:
 
 
 async def stream(session: Session, path: str, offset: int, length: int | None) -> AsyncGenerator[bytes, None]:
+    path = await Resolver().resolve(session, path)
     if path.startswith(("/ipns/", "ipns://")):
         # A resumed read must not continue in another version.
         path = (await stat(session, path))["cid"]

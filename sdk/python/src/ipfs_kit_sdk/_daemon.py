@@ -1,4 +1,4 @@
-"""Finds the daemon of a repo, or starts one that ends with this process."""
+"""Finds the daemon of a repo, or starts one that ends with the last process that uses it."""
 
 import atexit
 import os
@@ -9,6 +9,7 @@ import tempfile
 import threading
 import time
 import warnings
+from functools import partial
 from importlib import metadata
 from pathlib import Path
 
@@ -28,17 +29,30 @@ _started: dict[Path, dict[str, str]] = {}
 
 
 def locate(repo: Path, start: bool, settings: dict[str, str]) -> Address:
+    # It needs Unix, as a local daemon does; a client of remote nodes does not.
+    from . import _sharing
+
+    _sharing.join(repo)
     if address := _find(repo):
         if _started.get(repo) != settings:
             warn_unused(settings)
         return address
     if not start:
         raise OfflineError(f"no daemon runs on {repo}: start 'ipfs-kit daemon', or pass api_url")
-    program = shutil.which(os.environ.get("IPFS_KIT_BIN") or _program_of_wheel() or "ipfs-kit")
+
+    program = find_program()
     if not program:
         raise OfflineError(f"no daemon runs on {repo}, and the program ipfs-kit was not found: set PATH or IPFS_KIT_BIN, or pass api_url")
     with _starting.setdefault(os.getpid(), threading.Lock()):
-        return _find(repo) or _start(program, repo, settings)
+        address = _find(repo) or _start(program, repo, settings)
+
+    # The daemon may have only now created the repo.
+    _sharing.join(repo)
+    return address
+
+
+def find_program() -> str | None:
+    return shutil.which(os.environ.get("IPFS_KIT_BIN") or _program_of_wheel() or "ipfs-kit")
 
 
 def warn_unused(settings: dict[str, str]) -> None:
@@ -74,7 +88,7 @@ def _start(program: str, repo: Path, settings: dict[str, str]) -> Address:
     with tempfile.TemporaryFile() as log:
         # In its own session, so that interrupting a notebook's cell does not stop it.
         daemon = subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
-        atexit.register(_stop, daemon, os.getpid())
+        atexit.register(_leave, repo, daemon, os.getpid())
         deadline = time.monotonic() + START_SECONDS
         while time.monotonic() < deadline:
             if address := _find(repo):
@@ -82,14 +96,19 @@ def _start(program: str, repo: Path, settings: dict[str, str]) -> Address:
             if daemon.poll() is not None:
                 deadline = min(deadline, time.monotonic() + RIVAL_SECONDS)
             time.sleep(0.05)
-        _stop(daemon, os.getpid())
+        _stop(daemon)
         log.seek(0)
         raise OfflineError(f"the daemon of {repo} did not start: {log.read()[-2000:].decode(errors='replace').strip()}")
 
 
-def _stop(daemon: subprocess.Popen[bytes], owner: int) -> None:
-    if os.getpid() != owner:
-        return
+def _leave(repo: Path, daemon: subprocess.Popen[bytes], owner: int) -> None:
+    from . import _sharing
+
+    if os.getpid() == owner and daemon.poll() is None:
+        _sharing.leave(repo, daemon.pid, partial(_stop, daemon))
+
+
+def _stop(daemon: subprocess.Popen[bytes]) -> None:
     daemon.terminate()
     try:
         daemon.wait(STOP_SECONDS)

@@ -2,6 +2,7 @@
 
 import tempfile
 from collections.abc import Callable
+from functools import partial
 from typing import IO, Any
 
 from fsspec.caching import BaseCache, register_cache
@@ -44,6 +45,11 @@ class Reader(AbstractBufferedFile):  # type: ignore[misc]
     def __init__(self, fs: Any, info: dict[str, Any], cache_type: str = GrowingCache.name, **options: Any) -> None:
         self.details = info
         super().__init__(fs, info["name"], cache_type=cache_type, **options)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # fsspec would open the path again, where another version may be by now.
+        reopen = partial(Reader, self.fs, self.details, self.cache.name, block_size=self.blocksize)
+        return reopen, (), {"loc": self.loc}
 
     def _fetch_range(self, start: int, end: int) -> bytes:
         return bytes(self.fs.client.get(self.details["cid"], offset=start, length=end - start))

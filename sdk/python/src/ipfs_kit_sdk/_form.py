@@ -2,8 +2,10 @@
 
 import io
 import os
+import re
 import secrets
-from collections.abc import Iterable, Iterator
+import warnings
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import IO
 from urllib.parse import quote
@@ -13,14 +15,41 @@ Content = str | bytes | bytearray | memoryview | os.PathLike[str] | IO[bytes] | 
 PIECE_BYTES = 1 << 20
 MIN_PIECE_BYTES = 64 << 10
 FILE = "application/octet-stream"
+# Hidden files without which a format is unreadable: the metadata of Zarr 2.
+FORMAT_FILES = frozenset({".zarray", ".zattrs", ".zgroup", ".zmetadata"})
+# The most paths that a warning names.
+MAX_NAMED = 5
+_LIKE_A_PATH = re.compile(r"(\.{0,2}|~)/[\w. /-]{1,255}|[\w./-]{1,255}\.[A-Za-z]\w{0,11}|[\w.-]{1,255}/[\w./-]{0,255}")
+
+
+def name_some(paths: Collection[str]) -> str:
+    rest = f" and {len(paths) - MAX_NAMED} more" if len(paths) > MAX_NAMED else ""
+    return ", ".join(sorted(paths)[:MAX_NAMED]) + rest
+
+
+def hidden_files_warning(paths: Collection[str]) -> str:
+    return f"left out hidden files: {name_some(paths)}; pass hidden=True to include them"
+
+
+def _path_or_text(text: str) -> Path | bytes:
+    if os.path.exists(text):
+        return Path(text)
+
+    if _LIKE_A_PATH.fullmatch(text):
+        warnings.warn(f"there is no file {text!r}, so that name is stored as text; pass a Path or bytes to be explicit", stacklevel=2)
+    return text.encode()
 
 
 class Form:
-    def __init__(self, content: Content, hidden: bool = False, as_version: bool = False) -> None:
-        """A version is always a folder, and has the targets of symbolic links."""
+    def __init__(self, content: Content, hidden: bool = False, *, as_data: bool = False, as_folder: bool = False) -> None:
+        """`as_data` follows symbolic links and keeps `FORMAT_FILES`; `as_folder` puts a single file into a folder."""
         if isinstance(content, str):
-            content = Path(content) if os.path.exists(content) else content.encode()
-        self._content, self._hidden, self._as_version = content, hidden, as_version
+            content = _path_or_text(content)
+
+        self._content = content
+        self._hidden = hidden
+        self._as_data = as_data
+        self._as_folder = as_folder
         self.left_out: set[str] = set()
         self._boundary = secrets.token_hex(16)
         self.media_type = f"multipart/form-data; boundary={self._boundary}"
@@ -38,7 +67,7 @@ class Form:
 
     def _pieces(self) -> Iterator[bytes]:
         content = self._content
-        if self._as_version and isinstance(content, Path) and content.is_file():
+        if self._as_folder and isinstance(content, Path) and content.is_file():
             yield from self._part("content", "application/x-directory", [])
             yield from self._tree(content, f"content/{content.name}")
         elif isinstance(content, os.PathLike):
@@ -49,19 +78,25 @@ class Form:
             yield from self._part("content", FILE, content)
         yield f"--{self._boundary}--\r\n".encode()
 
-    def _tree(self, path: Path, name: str) -> Iterator[bytes]:
-        if path.is_symlink() and not self._as_version:
+    def _tree(self, path: Path, name: str, above: tuple[Path, ...] = ()) -> Iterator[bytes]:
+        if path.is_symlink() and not self._as_data:
             yield from self._part(name, "application/symlink", [os.fsencode(os.readlink(path))])
         elif path.is_dir():
+            target = path.resolve()
+            if any(folder.is_relative_to(target) for folder in above):
+                raise ValueError(f"{path} is a symbolic link to a folder that contains it")
+
             yield from self._part(name, "application/x-directory", [])
             for entry in sorted(os.listdir(path)):
-                if self._hidden or not entry.startswith("."):
-                    yield from self._tree(path / entry, f"{name}/{entry}")
+                if self._hidden or not entry.startswith(".") or (self._as_data and entry in FORMAT_FILES):
+                    yield from self._tree(path / entry, f"{name}/{entry}", (*above, target))
                 else:
                     self.left_out.add(f"{name}/{entry}".partition("/")[2])
         elif path.is_file():
             with path.open("rb") as file:
                 yield from self._part(name, FILE, file)
+        elif path.is_symlink() and not path.exists():
+            raise ValueError(f"{path} is a symbolic link to {os.readlink(path)}, which does not exist")
         else:
             raise ValueError(f"{path} is neither a file nor a folder")
 

@@ -1,5 +1,6 @@
 """The program that a daemon starts for a plugin with a `path`: it answers the daemon's lines of JSON."""
 
+import asyncio
 import importlib
 import inspect
 import json
@@ -19,7 +20,14 @@ PARENT_CHECK_SECONDS = 2
 
 
 class Host:
-    plugin: PluginBase | None = None
+    def __init__(self) -> None:
+        self.plugin: PluginBase | None = None
+        # One loop for all calls, so that a plugin can keep connections between them.
+        self._loop = asyncio.Runner()
+
+    def run(self, method: str, /, *args: Any, **kwargs: Any) -> Any:
+        result = getattr(self.plugin, method)(*args, **kwargs)
+        return self._loop.run(result) if inspect.iscoroutine(result) else result
 
     def start(self, request: Json) -> Json:
         module = sys.argv[1]
@@ -33,11 +41,11 @@ class Host:
         return {"methods": methods, "topics": words(plugin.topics)}
 
     def call(self, request: Json) -> Any:
-        return getattr(self.plugin, request["method"])(*request["args"], **request["kwargs"])
+        return self.run(request["method"], *request["args"], **request["kwargs"])
 
     def event(self, event: Json) -> None:
         if self.plugin and event["type"] != "heartbeat":
-            self.plugin.on_event(event)
+            self.run("on_event", event)
 
     def answer(self, line: bytes) -> bytes:
         try:
@@ -67,7 +75,7 @@ def main() -> None:
         replies.write(host.answer(line) + b"\n")
         replies.flush()
     if host.plugin:
-        host.plugin.on_stop()
+        host.run("on_stop")
 
 
 if __name__ == "__main__":

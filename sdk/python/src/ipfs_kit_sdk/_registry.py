@@ -2,20 +2,14 @@
 
 import math
 import os
-import tempfile
-import warnings
 from collections.abc import Mapping, Sequence
-from functools import partial
 from pathlib import Path
 from typing import SupportsFloat
 
-from . import _content, _records, _samples
-from ._form import Form
+from . import _pull, _records
+from ._form import Form, hidden_files_warning
+from ._references import warned
 from ._session import Json, Request, Session, words
-from .errors import InvalidError
-
-# The most hidden files that a warning names.
-MAX_NAMED = 5
 
 
 class AsyncRegistry:
@@ -47,7 +41,7 @@ class AsyncRegistry:
 
         left_out: list[str] = []
         if path is not None:
-            form = Form(Path(path), hidden, as_version=True)
+            form = Form(Path(path), hidden, as_data=True, as_folder=True)
             query = {"pin": False, "roots-only": True, "for-push": True}
             added = await self._session.call(Request("POST /api/v0/add", query, form=form, repeatable=True))
             cid = added["Hash"]
@@ -61,8 +55,8 @@ class AsyncRegistry:
         pushed = await self._session.call(Request("POST /api/v2/registry/push", body=body, unlimited=True))
 
         if left_out:
-            pushed.setdefault("warnings", []).append(_hidden_files_warning(left_out))
-        return _warned(pushed)
+            pushed.setdefault("warnings", []).append(hidden_files_warning(left_out))
+        return warned(pushed)
 
     async def get(self, reference: str) -> Json:
         """One version, with the `cid` of its files."""
@@ -71,40 +65,9 @@ class AsyncRegistry:
     async def pull(self, reference: str, to: str | os.PathLike[str] | None = None) -> Path:
         """Writes a version's files to a new or empty folder, by default in the user's cache, and returns that folder."""
         version = await self.get(reference)
-        cache = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache", "ipfs_kit")
-        folder = (_below(cache, version["cid"]) if to is None else Path(to)).expanduser().resolve()
-        if _is_filled(folder):
-            if to is None:
-                return folder
-            raise FileExistsError(f"{folder} is not empty, and versions must not mix")
-        folder.parent.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(prefix=".partial-", dir=folder.parent) as scratch:
-            staged = Path(scratch, "files")
-            staged.mkdir()
-            await self._download(version, staged)
-            try:
-                staged.rename(folder)
-            except OSError:
-                # Another process may have filled the cache meanwhile.
-                if to is not None or not _is_filled(folder):
-                    raise
-        return folder
-
-    async def _download(self, version: Json, folder: Path) -> None:
-        session, root = self._session, version["cid"]
-        stat = await _content.stat(session, root)
-        files = [(Path(version["name"]).name, root, stat["size"])] if stat["type"] == "file" else await _samples.listing(session, root)
-        for group in _samples.groups(files):
-            paths = [_below(folder, name) for name, _, _ in group]
-            for parent in {path.parent for path in paths}:
-                parent.mkdir(parents=True, exist_ok=True)
-            if len(group) > 1:
-                for path, data in zip(paths, await _samples.read(session, root, group), strict=True):
-                    await session.io.offload(partial(path.write_bytes, data))
-                continue
-            with paths[0].open("xb") as file:
-                async for piece in _content.stream(session, group[0][1], 0, None):
-                    await session.io.offload(partial(file.write, piece))
+        if to is None:
+            return await _pull.into_cache(self._session, version)
+        return await _pull.into_folder(self._session, version, Path(to).expanduser().resolve())
 
     async def ls(self) -> list[Json]:
         """The latest version of each name."""
@@ -129,26 +92,4 @@ class AsyncRegistry:
         return list((await self._call(Request("POST /api/v2/registry/rm", body=body)))["removed"])
 
     async def _call(self, request: Request) -> Json:
-        return _warned(await self._session.call(request))
-
-
-def _warned(reply: Json) -> Json:
-    for warning in reply.get("warnings", ()):
-        warnings.warn(warning, stacklevel=2)
-    return reply
-
-
-def _hidden_files_warning(paths: list[str]) -> str:
-    rest = f" and {len(paths) - MAX_NAMED} more" if len(paths) > MAX_NAMED else ""
-    return f"left out hidden files: {', '.join(paths[:MAX_NAMED])}{rest}; pass hidden=True to include them"
-
-
-def _is_filled(folder: Path) -> bool:
-    return folder.exists() and any(folder.iterdir())
-
-
-def _below(folder: Path, name: str) -> Path:
-    path = Path(name)
-    if path.anchor or ".." in path.parts or not path.parts:
-        raise InvalidError(f"{name!r} is no name of a file inside the folder")
-    return folder / path
+        return warned(await self._session.call(request))

@@ -1,9 +1,11 @@
 """Lists and reads many files with few requests."""
 
+import warnings
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, pairwise
 
 from . import _content
+from ._form import name_some
 from ._session import Request, Session, duration
 from .errors import IPFSError
 
@@ -17,8 +19,13 @@ GROUP_BYTES = 4 << 20
 async def listing(session: Session, root: str) -> list[File]:
     """The files below a folder, sorted by path."""
     files: list[File] = []
+    left_out: list[str] = []
     async for page in session.lines(Request("GET /api/v2/samples", {"arg": root, "timeout": duration(session.timeout)})):
         files += zip(page["paths"], page["cids"], page["sizes"], strict=True)
+        left_out += page.get("left_out", ())
+
+    if left_out:
+        warnings.warn(f"left out symbolic links and other entries of {root} that are not files: {name_some(left_out)}", stacklevel=2)
     return sorted(files)
 
 

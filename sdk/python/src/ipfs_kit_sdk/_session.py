@@ -162,7 +162,10 @@ class Session:
         return await self.io.send(node, self._build(node, request, QUICK_CONNECT_SECONDS))
 
     async def _send_within(self, node: Address, request: Request, seconds: float) -> httpx.Response:
-        """The limit is for the start of the reply; its body has the usual one."""
+        """The limit is for the start of the reply; its body has the usual one.
+
+        httpx has one limit for both. httpcore 1, which pyproject.toml requires for this reason, reads it again for the body.
+        """
         built = self._build(node, request, seconds)
         limits = built.extensions["timeout"]
         usual, limits["read"] = limits["read"], seconds

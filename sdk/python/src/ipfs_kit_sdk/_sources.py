@@ -8,6 +8,7 @@ from fnmatch import fnmatchcase
 from itertools import accumulate
 from random import Random
 from typing import Any, NamedTuple
+from urllib.parse import unquote
 
 from . import _content, _samples
 from ._blocking import IPFSClient
@@ -18,6 +19,7 @@ SHARD_ENDINGS = (".jsonl", ".ndjson", ".parquet")
 ABOUT = re.compile(r"(README|LICENSE|_SUCCESS)(\.\w+)?")
 # The rows of so many bytes of shards are shuffled together.
 WINDOW_BYTES = 32 << 20
+NULL_PARTITION = "__HIVE_DEFAULT_PARTITION__"
 
 Read = Callable[[list[int]], list[Any]]
 
@@ -27,6 +29,22 @@ def _json(text: bytes | str, path: str, line: int = 0) -> Any:
         return json.loads(text)
     except ValueError as error:
         raise ValueError(f"{path}{f', line {line},' if line else ''} is no JSON: {error}") from None
+
+
+def _partitions(paths: list[str]) -> dict[str, dict[str, Any]]:
+    """The columns that folders named `KEY=VALUE` give each file. As in Arrow, a column has integers if all its values fit 32 bits."""
+    columns: dict[str, dict[str, Any]] = {}
+    for path in paths:
+        for folder in path.split("/")[:-1]:
+            key, separator, value = map(unquote, folder.partition("="))
+            if key and separator:
+                columns.setdefault(key, {})[path] = None if value == NULL_PARTITION else value
+
+    for values in columns.values():
+        texts = {path: value for path, value in values.items() if value is not None}
+        if all(re.fullmatch(r"-?[0-9]+", text) and -(2**31) <= int(text) < 2**31 for text in texts.values()):
+            values.update({path: int(text) for path, text in texts.items()})
+    return {path: {key: values.get(path) for key, values in columns.items()} for path in paths}
 
 
 class Files:
@@ -64,6 +82,7 @@ class Rows:
         self._shards = [shard for file in files for shard in self._measure(*file) if shard.rows]
         if not self._shards:
             raise ValueError(f"{root} has no samples: its files are empty")
+        self._partitions = _partitions([path for path, _, _ in files])
         self._starts = [0, *accumulate(shard.rows for shard in self._shards)]
         self.count, self.size = self._starts[-1], sum(shard.size for shard in self._shards)
 
@@ -119,7 +138,12 @@ class Rows:
                     size -= self._shards[oldest].size
                     del loaded[oldest]
                 loaded[index] = self._load(self._shards[index])
-            return loaded[index](number - self._starts[index])
+
+            sample = loaded[index](number - self._starts[index])
+            if isinstance(sample, dict):
+                for key, value in self._partitions[self._shards[index].path].items():
+                    sample.setdefault(key, value)
+            return sample
 
         return lambda numbers: list(map(row, numbers))
 

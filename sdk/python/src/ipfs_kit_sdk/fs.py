@@ -1,10 +1,14 @@
-"""fsspec file systems: `ipfs://` and `ipns://` for reading, and the node's files tree as `mfs://` for writing too."""
+"""fsspec file systems: `ipfs://`, `ipns://`, `dataset://` and `model://` for reading, and the node's files tree as `mfs://`."""
 
 import errno
+import io
 import os
 import re
-from collections.abc import Iterator, Mapping, Sequence
+import warnings
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from datetime import UTC, datetime
+from functools import cached_property, partial
 from glob import has_magic
 from typing import IO, Any
 
@@ -16,10 +20,11 @@ from ._blocking import IPFSClient
 from ._files import Reader, Writer
 from ._form import PIECE_BYTES, Content, Form
 from ._io import finish
+from ._references import Resolver, is_reference
 from ._session import Json, Request, words
 from .errors import ConflictError, InvalidError, IPFSError, NotFoundError
 
-__all__ = ["IPFSFileSystem", "IPNSFileSystem", "MFSFileSystem"]
+__all__ = ["DatasetFileSystem", "IPFSFileSystem", "IPNSFileSystem", "MFSFileSystem", "ModelFileSystem"]
 
 # A block or name that cannot be fetched is "not found" too. It must not pass for an absent file: Zarr would read zeros.
 _OS_ERRORS = (
@@ -64,8 +69,8 @@ class _FileSystem(AbstractFileSystem):  # type: ignore[misc]
     ) -> None:
         """Takes a client, or the arguments of one. Caches and gateways are settings of a daemon that the client starts."""
         super().__init__()
-        # Libraries pass the first three to every file system, and metrics are always on.
-        for name in ("asynchronous", "loop", "use_listings_cache", "metrics_config"):
+        # Libraries pass these to every file system. Listings are not cached, and metrics are always on.
+        for name in ("asynchronous", "loop", "use_listings_cache", "listings_expiry_time", "max_paths", "metrics_config"):
             options.pop(name, None)
         if socket_path:
             api_url = [f"unix:{os.fspath(socket_path)}", *words(api_url or [])]
@@ -112,6 +117,22 @@ class _FileSystem(AbstractFileSystem):  # type: ignore[misc]
     def ukey(self, path: str) -> str:
         return str(self.info(path)["cid"])
 
+    def modified(self, path: str) -> datetime:
+        """1970 below a CID, and the present for a path that can change, so that no cache takes new content for old."""
+        name = self.info(path)["name"]
+        is_immutable = self.protocol == "ipfs" and not is_reference(name)
+        return datetime.fromtimestamp(0, UTC) if is_immutable else datetime.now(UTC)
+
+    def find(self, path: str, maxdepth: int | None = None, withdirs: bool = False, detail: bool = False, **kwargs: Any) -> Any:
+        found = super().find(path, maxdepth, withdirs, detail, **kwargs)
+        written = str(path).rstrip("/")
+        if not (withdirs and detail and written) or "://" in written:
+            return found
+
+        # This is pyarrow's call, which refuses names that do not begin with the path as it was written.
+        root = self._strip_protocol(path)
+        return {written + name.removeprefix(root): info for name, info in found.items()}
+
     def cat_file(self, path: str, start: int | None = None, end: int | None = None, **kwargs: Any) -> bytes:
         start = start or 0
         if start < 0 or (end is not None and end <= start):
@@ -149,7 +170,7 @@ class _ReadOnly(_FileSystem):
     def _source(self, path: str) -> str:
         if not (name := self._strip_protocol(path)):
             raise _os_error(errno.ENOENT, path)
-        return f"/{self.protocol}/{name}"
+        return name if is_reference(name) else f"/{self.protocol}/{name}"
 
     def info(self, path: str, **kwargs: Any) -> Json:
         with _os_errors(path):
@@ -172,6 +193,42 @@ class IPNSFileSystem(_ReadOnly):
     """`ipns://NAME/PATH`, for IPNS names and DNSLinks."""
 
     protocol = "ipns"
+
+
+class _Versions(_ReadOnly):
+    """Keeps each version that it has read, also through pickling. Instances are not shared, so a new one finds the latest."""
+
+    cachable = False
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        self._resolver = Resolver()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return *super().__reduce__(), {"_resolver": self._resolver}
+
+    @classmethod
+    def _strip_protocol(cls, path: Any) -> Any:
+        stripped = super()._strip_protocol(path)
+        return stripped if isinstance(path, list) else stripped.removeprefix(f"{cls.protocol}:")
+
+    def _source(self, path: str) -> str:
+        if not (name := self._strip_protocol(path)):
+            raise _os_error(errno.ENOENT, path)
+        # A version that is not found stays a `NotFoundError`, which says what the registry has.
+        return finish(self._resolver.resolve(self.client._session, f"{self.protocol}:{name}"))
+
+
+class DatasetFileSystem(_Versions):
+    """`dataset://NAME@VERSION/PATH`; without `@VERSION` the latest."""
+
+    protocol = "dataset"
+
+
+class ModelFileSystem(_Versions):
+    """`model://NAME@VERSION/PATH`; without `@VERSION` the latest."""
+
+    protocol = "model"
 
 
 class MFSFileSystem(_FileSystem):
@@ -202,11 +259,39 @@ class MFSFileSystem(_FileSystem):
         if self.exists(path):
             raise _os_error(errno.EEXIST, path)
 
-    def _write(self, path: str, content: Content, mode: str) -> None:
-        if mode in ("xb", "create"):
+    @cached_property
+    def _has_atomic_modes(self) -> bool:
+        """A daemon ignores parameters that it does not know, and so would append at the file's start."""
+        api = finish(self.client._session.call(Request("GET /openapi.json", first_node=True)))
+        return any(parameter.get("name") == "append" for parameter in api["paths"]["/api/v0/files/write"]["post"]["parameters"])
+
+    def _write_options(self, path: str, mode: str) -> Json:
+        if mode not in ("ab", "xb"):
+            return {"truncate": True}
+        if self._has_atomic_modes:
+            return {"append" if mode == "ab" else "exclusive": True}
+
+        warnings.warn(f"with this daemon, writers in mode {mode!r} can overwrite each other; upgrade it", stacklevel=2)
+        if mode == "xb":
             self._require_absent(path)
         offset = self.size(path) if mode == "ab" and self.exists(path) else 0
-        self._call("POST /api/v0/files/write", path, form=Form(content), create=True, parents=True, truncate=not offset, offset=offset)
+        return {"truncate": not offset, "offset": offset}
+
+    def _write(self, path: str, content: Content, mode: str) -> None:
+        self._call("POST /api/v0/files/write", path, form=Form(content), create=True, parents=True, **self._write_options(path, mode))
+
+    def _send(self, path: str, pieces: Iterable[bytes], mode: str) -> None:
+        """Writes without a temporary file, unless a transaction has to defer the change."""
+        mode = {"overwrite": "wb", "create": "xb", "append": "ab"}.get(mode, mode)
+        if self._intrans:
+            with self.open(path, mode) as file:
+                file.writelines(pieces)
+            return
+
+        # Saves an upload that the daemon would refuse.
+        if mode == "xb":
+            self._require_absent(path)
+        self._write(path, pieces, mode)
 
     def _writer(self, path: str, mode: str, **options: Any) -> Writer:
         if mode == "xb":
@@ -214,7 +299,7 @@ class MFSFileSystem(_FileSystem):
         return Writer(self, path, mode, lambda file: self._write(path, file, mode), **options)
 
     def pipe_file(self, path: str, value: bytes, mode: str = "overwrite", **kwargs: Any) -> None:
-        self._write(path, memoryview(value), mode)
+        self._send(path, iter(partial(io.BytesIO(value).read, PIECE_BYTES), b""), mode)
 
     def put_file(self, lpath: str, rpath: str, callback: Any = DEFAULT_CALLBACK, mode: str = "overwrite", **kwargs: Any) -> None:
         def pieces(file: IO[bytes]) -> Iterator[bytes]:
@@ -226,7 +311,7 @@ class MFSFileSystem(_FileSystem):
             return self.makedirs(rpath, exist_ok=True)
         callback.set_size(os.path.getsize(lpath))
         with open(lpath, "rb") as file:
-            self._write(rpath, pieces(file), mode)
+            self._send(rpath, pieces(file), mode)
 
     def mkdir(self, path: str, create_parents: bool = True, **kwargs: Any) -> None:
         self._require_absent(path)

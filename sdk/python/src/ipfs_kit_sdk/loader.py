@@ -1,7 +1,6 @@
 """Batches of a dataset. Their order follows from dataset, seed and epoch alone, so two numbers say where to resume."""
 
 import os
-import re
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -14,13 +13,13 @@ from weakref import WeakSet
 
 from . import _sources
 from ._blocking import IPFSClient
+from ._references import is_stored
 from ._samples import GROUP_BYTES, GROUP_FILES
 from ._session import Json
 
 __all__ = ["IPFSDataLoader"]
 
 T = TypeVar("T")
-_CONTENT_PATH = re.compile(r"/ip[fn]s/|ip[fn]s://|(Qm\w{44}|baf[a-z2-7]{50,})(/|$)")
 
 
 @dataclass(eq=False)
@@ -65,7 +64,7 @@ class IPFSDataLoader:
 
     def load_dataset(self, dataset: str, *, pattern: str | None = None) -> Json:
         """Takes a version such as `NAME@3`, a CID or a path; `pattern` chooses among its files."""
-        path = dataset if _CONTENT_PATH.match(dataset) else self.client.datasets.get(dataset)["cid"]
+        path = dataset if is_stored(dataset) else f"dataset:{dataset}"
         self._loaded, self._pattern = _sources.source(self.client, path, pattern), pattern
         self._move(0, 0)
         return {"cid": self._source.root, "samples": self._source.count}
