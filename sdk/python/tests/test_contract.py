@@ -15,7 +15,8 @@ def test_routes(contract):
     called = set(re.findall(r'"([A-Z]+ /[^"]*)"', "".join(file.read_text() for file in package.glob("*.py"))))
     assert called - contract.operations.keys() == set()
     covered_in_full = {route for route in contract.operations if re.search("/v2/(jobs|plugins|registry|samples)", route)}
-    assert covered_in_full - called == set()
+    # The SDK leaves these to `ipfs-kit job pack`.
+    assert covered_in_full - called == {"GET /api/v2/jobs/pythons", "POST /api/v2/jobs/pack"}
 
 
 def test_job_options(contract):

@@ -127,6 +127,12 @@ async def versions(client: Client) -> None:
     for absent in ("dataset:acme/notes@2", "model:acme/notes"):
         assert "acme/notes" in await refusal(client, "stat", path=absent)
 
+    inputs = {"over": "dataset:acme/notes@best", "with": {"extra": "dataset://acme/notes/note%201.txt"}}
+    job = await answer(client, "run_job", kind="copy", push="dataset:copied", **inputs)
+    while job["state"] in ("pending", "running"):
+        job = await answer(client, "job_status", id=job["id"], wait_seconds=20)
+    assert (await answer(client, "read_file", path="dataset:copied/extra"))["text"] == "note 1\n", job
+
 
 async def late_daemon() -> None:
     async with Client(StdioServerParameters(command=BIN, args=["--repo", "late", "mcp"])) as client:

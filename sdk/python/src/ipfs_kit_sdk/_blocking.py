@@ -139,6 +139,7 @@ class IPFSClient(Base):
     wait_task = _call(AsyncIPFSClient.wait_task)
     cancel_task = _call(AsyncIPFSClient.cancel_task)
     tasks = _iterate(AsyncIPFSClient.tasks)
+    map = _call(AsyncIPFSClient.map)
     run_job = _call(AsyncIPFSClient.run_job)
     submit_job = _call(AsyncIPFSClient.submit_job)
     job_status = _call(AsyncIPFSClient.job_status)

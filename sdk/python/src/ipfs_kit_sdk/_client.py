@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self, TypedDict, Unpack
 from . import _address, _content, _daemon, _records, _samples
 from ._form import Content, Form, hidden_files_warning
 from ._io import AsyncIO, BlockingIO
-from ._jobs import JobCalls, task_params
+from ._jobs import task_params
+from ._map import MapCalls
 from ._references import Resolver, is_reference
 from ._registry import AsyncRegistry
 from ._session import PAUSES, Json, Request, Session, duration, words
@@ -101,7 +102,7 @@ def _checked(token: str) -> str:
     return token
 
 
-class AsyncIPFSClient(Base, JobCalls):
+class AsyncIPFSClient(Base, MapCalls):
     """A client of one or several nodes, for one asyncio event loop."""
 
     _io = AsyncIO

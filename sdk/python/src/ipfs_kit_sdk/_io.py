@@ -49,6 +49,7 @@ class Pools(Generic[T]):
 
 class BlockingIO:
     def __init__(self, ca_file: str | None) -> None:
+        self.ca_file = ca_file
         self._pools = Pools(httpx.HTTPTransport, ca_file)
 
     async def send(self, node: Address, request: httpx.Request) -> httpx.Response:
@@ -77,6 +78,7 @@ class BlockingIO:
 
 class AsyncIO:
     def __init__(self, ca_file: str | None) -> None:
+        self.ca_file = ca_file
         self._pools = Pools(httpx.AsyncHTTPTransport, ca_file)
 
     async def send(self, node: Address, request: httpx.Request) -> httpx.Response:

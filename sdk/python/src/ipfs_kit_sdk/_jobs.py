@@ -2,11 +2,13 @@
 
 import math
 import time
+import warnings
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
 from typing import TypedDict, Unpack
 
 from . import _records
+from ._job_inputs import Source, send_all
 from ._session import Json, Request, Session, words
 from .errors import OfflineError, TaskError, TimedOutError
 
@@ -15,11 +17,11 @@ PROGRESS_SECONDS = 0.5
 
 
 class JobOptions(TypedDict, total=False):
-    """The flags of `job run`; `inputs` is `--with`, `program` a CID, and `stages` those of a job file."""
+    """The flags of `job run`; `inputs` is `--with`, and `stages` those of a job file."""
 
     params: Mapping[str, object] | None
     needs: Sequence[str]
-    inputs: Mapping[str, str] | None
+    inputs: Mapping[str, Source] | None
     then: Sequence[str]
     glob: Sequence[str]
     chunk: int | None
@@ -27,8 +29,11 @@ class JobOptions(TypedDict, total=False):
     name: str
     reduce: str
     reuse: bool
+    refresh: bool
+    push: str
+    sources: Sequence[str]
     each: bool
-    program: str
+    program: Source
     retries: int
     priority: int
     stages: Sequence[Json]
@@ -38,14 +43,19 @@ def task_params(params: Mapping[str, object] | None, needs: Sequence[str]) -> di
     return _records.texts(params) | ({"ipfs-kit.needs": " ".join(words(needs))} if needs else {})
 
 
-def _job(kind: str | None, over: str | None, options: JobOptions) -> Json:
+def _job(kind: str | None, over: Source | None, options: JobOptions) -> Json:
     if unknown := options.keys() - JobOptions.__optional_keys__:
         raise TypeError(f"a job has no option {min(unknown)!r}")
     job: Json = {"kind": kind, "over": over, **options}
     job["params"] = task_params(job.get("params"), job.pop("needs", ()))
     job["with"] = dict(job.pop("inputs", None) or {})
-    job |= {key: words(job[key]) for key in ("then", "glob") if key in job}
+    job |= {key: words(job[key]) for key in ("then", "glob", "sources") if key in job}
     return {key: value for key, value in job.items() if value is not None}
+
+
+def _warn_of_notes(job: Json) -> None:
+    for note in job.get("notes", ()):
+        warnings.warn(note, stacklevel=2)
 
 
 class JobCalls:
@@ -54,15 +64,20 @@ class JobCalls:
     async def run_job(
         self,
         kind: str | None = None,
-        over: str | None = None,
+        over: Source | None = None,
         *,
+        hidden: bool = False,
         progress: Callable[[Json], object] | None = None,
         **options: Unpack[JobOptions],
     ) -> Json:
         """Runs tasks over a folder or a list; `cid` of the reply has their results. A failed task raises `TaskError`."""
-        async with aclosing(self._session.lines(Request("POST /api/v2/jobs", body=_job(kind, over, options)))) as lines:
+        job = await send_all(self._session, _job(kind, over, options), hidden)
+
+        # As with `job run`, the owner of a repo needs no permission to run a program on that node alone.
+        async with aclosing(self._session.lines(Request("POST /api/v2/jobs", {"as_owner": True}, job))) as lines:
             async for line in lines:
                 if done := line.get("done"):
+                    _warn_of_notes(done)
                     if failed := done["failed"]:
                         raise TaskError(f"{len(failed)} of {done['tasks']} tasks failed, the first with: {failed[0]['error']}", done)
                     return dict(done)
@@ -71,10 +86,17 @@ class JobCalls:
         raise OfflineError("the job's reply ended without a result")
 
     async def submit_job(
-        self, kind: str | None = None, over: str | None = None, *, key: str | None = None, **options: Unpack[JobOptions]
+        self,
+        kind: str | None = None,
+        over: Source | None = None,
+        *,
+        key: str | None = None,
+        hidden: bool = False,
+        **options: Unpack[JobOptions],
     ) -> Json:
         """Hands a job to the cluster, and returns it with its `id`. The same `key` gives the same job."""
-        return await self._session.call(Request("POST /api/v2/jobs/submit", {"key": key}, _job(kind, over, options), unlimited=True))
+        job = await send_all(self._session, _job(kind, over, options), hidden)
+        return await self._session.call(Request("POST /api/v2/jobs/submit", {"key": key}, job, unlimited=True))
 
     async def job_status(self, id: str) -> Json:
         """A submitted job as it is now."""
@@ -87,6 +109,7 @@ class JobCalls:
             wait = min(PROGRESS_SECONDS if progress else POLL_SECONDS, self._session.timeout, max(0, deadline - time.monotonic()))
             job = await self._session.call(Request("GET /api/v2/jobs/status", {"id": id, "wait_ms": round(wait * 1000)}))
             if job["state"] == "completed":
+                _warn_of_notes(job)
                 return job
             if job["state"] in ("failed", "cancelled"):
                 raise TaskError(f"job {id} did not complete: {job['error'] or job['state']}", job)

@@ -78,6 +78,16 @@ class Session:
         reply = _decode(body or b"{}")
         return reply if isinstance(reply, dict) else {"items": reply}
 
+    async def command_variables(self) -> dict[str, str]:
+        """The environment with which the command line reaches a node of this session that answers."""
+        await self.call(Request("GET /health"))
+        node, *_ = await self._candidates(Request("GET /health"), again=False)
+        return {
+            "IPFS_KIT_API_URL": f"unix:{node.socket}" if node.socket else node.url,
+            "IPFS_KIT_API_TOKEN": self._token(node),
+            "IPFS_KIT_API_CA_FILE": self.io.ca_file or "",
+        }
+
     async def pages(self, request: Request, key: str) -> AsyncGenerator[Json, None]:
         while True:
             page = await self.call(request)
@@ -181,12 +191,15 @@ class Session:
             self._current = await self.io.offload(self._nodes)
         return [self._current]
 
+    def _token(self, node: Address) -> str:
+        return self._tokens if isinstance(self._tokens, str) else self._tokens[node]
+
     def _build(self, node: Address, request: Request, connect_seconds: float) -> httpx.Request:
         method, path = request.route.split()
         query = {name: value for name, value in request.query.items() if value is not None}
         if path.startswith("/api/v0/"):
             query["block-timeout"] = duration(self.timeout)
-        token = self._tokens if isinstance(self._tokens, str) else self._tokens[node]
+        token = self._token(node)
         headers = {"Authorization": f"Bearer {token}"} if token else {}
         silence = None if request.unlimited else self.timeout + GRACE_SECONDS
         return httpx.Request(

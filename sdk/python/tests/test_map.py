@@ -1,0 +1,176 @@
+"""Python functions and local programs as jobs."""
+
+import asyncio
+import json
+import os
+import secrets
+import sys
+import threading
+import zipfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from rig import Daemon, eventually
+
+from ipfs_kit_sdk import AsyncIPFSClient, errors
+from ipfs_kit_sdk.compat import IPFSKit
+
+TEXTS = {"a.txt": "one", "deep/ü b.txt": "two", "deep/.zarray": "three"}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
+    settings = {"IPFS_KIT_TASKS_PROGRAM_AUTHORS": "self", "IPFS_KIT_API_AUTH": "required", "PATH": "/usr/local/bin:/usr/bin:/bin"}
+    with Daemon(tmp_path_factory.mktemp("map"), **settings) as daemon:
+        daemon.cli("cluster", "init")
+        eventually(lambda: json.loads(daemon.cli("cluster", "status", "--format", "json"))["feature_level"] >= 6)
+        yield daemon
+
+
+@pytest.fixture(scope="module")
+def kit(node: Daemon) -> IPFSKit:
+    return IPFSKit(node.url, token=node.cli("auth", "create", "tests", "--scope", "read,write,tasks,admin"))
+
+
+@pytest.fixture
+def texts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    (tmp_path / "in/deep").mkdir(parents=True)
+    for name, text in TEXTS.items():
+        (tmp_path / "in" / name).write_text(text)
+    return tmp_path / "in"
+
+
+def results(kit: IPFSKit, job: dict[str, Any]) -> dict[str, str]:
+    return {name: data.decode() for name, data in kit.read_folder(job["cid"])}
+
+
+def shout(path: Path) -> str:
+    return path.read_text().upper()
+
+
+def test_map_equals_a_local_loop(kit: IPFSKit, texts: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (texts / "link").symlink_to("a.txt")
+    (texts / ".env").touch()
+    with pytest.warns(UserWarning, match=r"hidden files: \.env"):
+        job = kit.map(shout, over=texts, reuse=True)
+
+    assert results(kit, job) == {name: shout(texts / name) for name in [*TEXTS, "link"]}
+    assert "shout: 100%" in capsys.readouterr().err
+
+    (texts / ".env").unlink()
+    assert kit.map(shout, texts, reuse=True)["reused"] == 4
+
+
+def test_a_model_is_loaded_once_for_many_files(kit: IPFSKit, texts: Path) -> None:
+    count = 8 * os.cpu_count()
+    for number in range(count):
+        (texts / f"{number}.n").write_text(str(number))
+
+    def load(model: Path) -> tuple[str, str]:
+        return model.read_text(), secrets.token_hex()
+
+    job = kit.map(lambda path, state: state, texts, setup=load, inputs={"model": texts / "a.txt"}, glob="*.n", suffix=".json")
+    states = {name: json.loads(text) for name, text in results(kit, job).items()}
+    assert {name: model for name, (model, _) in states.items()} == {f"{number}.n.json": "one" for number in range(count)}
+    assert len({load_id for _, load_id in states.values()}) == job["tasks"] <= count / 4
+
+
+def test_libraries_travel_with_the_function(kit: IPFSKit, texts: Path, tmp_path: Path) -> None:
+    wheel = tmp_path / "mirror-1-py3-none-any.whl"
+    with zipfile.ZipFile(wheel, "w") as archive:
+        archive.writestr("mirror.py", "def flip(data): return data[::-1]")
+        archive.writestr("mirror-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: mirror\nVersion: 1\n")
+        archive.writestr("mirror-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+        archive.writestr("mirror-1.dist-info/RECORD", "")
+
+    def flip(path: Path) -> bytes:
+        import mirror
+
+        return mirror.flip(path.read_bytes())
+
+    with pytest.raises(errors.TaskError, match="No module named 'mirror'.*requirements="):
+        kit.map(flip, texts, glob="a.txt")
+    assert results(kit, kit.map(flip, texts, glob="a.txt", requirements=[str(wheel)])) == {"a.txt": "eno"}
+
+
+def test_a_failure_has_the_remote_traceback_and_the_other_results(kit: IPFSKit, texts: Path) -> None:
+    def parse(path: Path) -> int:
+        print("noise\n" * 30_000)
+        return {"one": 1, "three": 3}[path.read_text()]
+
+    with pytest.raises(errors.TaskError, match="deep/ü b.txt: KeyError: 'two'") as failure:
+        kit.map(parse, texts)
+    assert 'in parse\n    return {"one": 1, "three": 3}[path.read_text()]\n' in str(failure.value)
+    assert results(kit, failure.value.reply) == {"a.txt": "1", "deep/.zarray": "3"}
+
+
+def test_mistakes_are_named(kit: IPFSKit, texts: Path) -> None:
+    for function, reason in [(lambda path: sys.exit(0), "SystemExit"), (lambda path: {1}, "returned a set")]:
+        with pytest.raises(errors.TaskError, match=reason):
+            kit.map(function, texts, glob="a.txt")
+
+    lock = threading.Lock()
+    with pytest.raises(TypeError, match="setup="):
+        kit.map(lambda path: lock.locked(), texts)
+    with pytest.raises(TypeError, match="not a list"):
+        kit.map(shout, ["a.txt"])
+    with pytest.raises(errors.InvalidError, match="is a file"):
+        kit.map(shout, texts / "a.txt")
+    with pytest.raises(FileNotFoundError):
+        kit.run_job("hash", "./absent")
+
+
+def test_async_map_on_this_node_alone(node: Daemon, kit: IPFSKit, texts: Path) -> None:
+    async def size(path: Path) -> int | None:
+        return path.stat().st_size if path.name == "a.txt" else None
+
+    async def run() -> dict[str, Any]:
+        async with AsyncIPFSClient(repo=node.repo, start=False) as client:
+            return await client.map(size, texts, parallel=0, progress=False)
+
+    assert results(kit, asyncio.run(run())) == {"a.txt": "3"}
+
+
+def test_versions_in_and_out(kit: IPFSKit, texts: Path) -> None:
+    sources = {kit.datasets.push("texts", texts)["id"], kit.models.push("prefix", texts, aliases="best")["id"]}
+
+    inputs = {"prefix": "model://prefix@best/a.txt"}
+    job = kit.map(lambda path, prefix: shout(prefix) + path.read_text(), "dataset:texts@1/deep", inputs=inputs, push="dataset:joined")
+
+    assert kit.get(f"{job['pushed']}/ü b.txt") == b"ONEtwo"
+    assert sources <= {source["cid"] for source in kit.datasets.get("joined")["sources"]}
+
+
+def test_run_job_takes_local_folders_and_programs(kit: IPFSKit, texts: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(texts.parent)
+    Path("size.sh").write_text("#!/bin/sh\nwc -c\n")
+    Path("all.sh").write_text("#!/bin/sh\nfind input -type f -exec cat {} + | sort >output/all\n")
+
+    job = kit.run_job(over="./in", program="./size.sh", each=True, reduce="./all.sh")
+    assert results(kit, job)["all"].split() == ["3", "3", "5"]
+
+
+def test_task_handlers_of_ipfs_kit_py(kit: IPFSKit, texts: Path) -> None:
+    def outcome(task: dict[str, Any]) -> dict[str, Any]:
+        eventually(lambda: kit("get_task_status", task_id=task["task_id"])["status"] in ("completed", "failed"))
+        return kit.get_task_status(task["task_id"])
+
+    kit.register_task_handler(task_type="image_processing", handler_func=lambda payload: payload["operations"][0])
+    good = kit.submit_cluster_task(task_type="image_processing", payload={"operations": ["resize"]})
+    bad = kit("create_task", task_type="image_processing", parameters={})
+
+    assert outcome(good)["result"] == "resize"
+    assert "KeyError: 'operations'" in outcome(bad)["error"]
+    assert outcome(kit.create_task("hash"))["kind"] == "hash"
+
+
+def test_proposals_and_metrics_of_ipfs_kit_py(node: Daemon, kit: IPFSKit) -> None:
+    assert kit.propose_config_change(key="tasks.per_author", value=4321)["success"]
+    assert "4321" in node.cli("cluster", "config", "show", "--format", "json")
+
+    eventually(lambda: kit.get_cluster_metrics()["node_metrics"].get("peer") == node.id)
+    eventually(lambda: kit.get_cluster_metrics(include_history=True)["history"])
+    assert kit.get_cluster_metrics()["member_metrics"] == {}
