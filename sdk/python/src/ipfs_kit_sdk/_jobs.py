@@ -21,7 +21,7 @@ class JobOptions(TypedDict, total=False):
 
     params: Mapping[str, object] | None
     needs: Sequence[str]
-    inputs: Mapping[str, Source] | None
+    inputs: Mapping[str, str] | Mapping[str, Source] | None
     then: Sequence[str]
     glob: Sequence[str]
     chunk: int | None
