@@ -199,6 +199,10 @@ def released() -> None:
     master.ok(f"{job} ./p/main")
     assert Path("out/0").read_text() == "{}"
 
+    write("inline.py", "#!/usr/bin/python3\n" + SCRIPT.split("import")[0])
+    done = master.run(f"{job} ./inline.py")
+    assert done.returncode == 0 and b"sent without its libraries" in done.stderr, done
+
     join(master, "new")
     assert master.json(f"{job} ./p --chunk 1")["tasks"] == 8
 

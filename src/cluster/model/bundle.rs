@@ -127,6 +127,11 @@ impl fmt::Display for Python {
     }
 }
 
+/// Whether a list of needs has one of a bundle.
+pub(crate) fn is_named_in(needs: &str) -> bool {
+    needs.contains(ANY_PYTHON) || needs.contains(RUNS_BUNDLES)
+}
+
 fn feature(environment: &str) -> String {
     format!("ipfs-kit.{environment}")
 }

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use ipfs_kit::cluster::state::FEATURE_LEVEL;
 use serde_json::{Value, json};
 
-use super::world::{World, failed, text};
-use crate::common::{Daemon, Start, http, loudly};
+use super::world::{World, detach, failed, text};
+use crate::common::{Daemon, Start, eventually, http, loudly};
 
 /// Runs a program over the folder `in` on this node, into `out`.
 pub fn run(world: &World, daemon: &Daemon, program: &str, more: &[&str]) -> Value {
@@ -109,6 +110,11 @@ fn a_worker_takes_the_environment_of_its_python_and_compiles_it() {
     let foreign = pack(json!({other: add("other")}));
     let outcome = failed(&daemon, &["job", "run", "--parallel=0", "--program", &foreign, "--over", &world.path("in")]);
     assert!(outcome.to_string().contains("no libraries for this worker's Python 3."), "{outcome}");
+
+    daemon.status_when("jobs can be detached", |status| status["feature_level"] == FEATURE_LEVEL);
+    let id = detach(&daemon, &["--program", &foreign, "--over", &world.path("in")]);
+    let status = || daemon.json(&["job", "status", &id]).to_string();
+    eventually("the job says why it waits", || status().contains("packed for other workers").then_some(()));
 }
 
 #[test]

@@ -48,10 +48,12 @@ impl Leader {
         let fits = |(_, session): &(&NodeId, &MemberSession)| needs.are_met_by(&session.kinds);
         if !workers.iter().chain(&masters).any(fits) {
             let missing = workers.iter().chain(&masters).map(|(_, session)| needs.missing(&session.kinds)).min();
-            return Some(format!(
-                "no member that runs tasks of kind '{kind}' has {}; a worker that has names it in the setting tasks.labels",
-                missing.unwrap_or_default()
-            ));
+            let missing = missing.unwrap_or_default();
+            let remedy = match crate::cluster::model::bundle::is_named_in(&missing) {
+                true => "its bundle was packed for other workers; start one of those, or pack it again",
+                false => "a worker that has names it in the setting tasks.labels",
+            };
+            return Some(format!("no member that runs tasks of kind '{kind}' has {missing}; {remedy}"));
         }
         if record.not_before_ms > self.raft.now_ms() {
             let why = record.error.as_deref().unwrap_or("no reason was given");

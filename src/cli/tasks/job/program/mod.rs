@@ -14,6 +14,7 @@ use clap::Args;
 
 use self::source::Source;
 use crate::{
+    base::{HasKind, Kind},
     cli::{
         Context, Failure, Need, json_help,
         node::daemon::Stop,
@@ -21,7 +22,7 @@ use crate::{
         tasks::task::{Line, pair},
     },
     content::WalkOptions,
-    http::{Client, client::AddOptions},
+    http::{Client, ClientError, client::AddOptions},
     jobs::{BundleParts, Job, PackedBundle, WorkerPythons},
     names::ContentPath,
 };
@@ -68,8 +69,9 @@ pub async fn run(args: PackArgs, context: &Context) -> Result<(), Failure> {
     let mut stop = Stop::listen()?;
     let line = Line::new(context, "reading the program".to_owned());
     let packer = Packer { client: &client, context, line: &line };
+    let packing = async { packer.pack(source, packer.pythons(args.this_node).await?).await };
     let mut bundle = tokio::select! {
-        bundle = packer.pack(source, args.this_node) => bundle,
+        bundle = packing => bundle,
         never = line.draw() => never,
         () = stop.wait() => Err(Failure::Stopped),
     }?;
@@ -101,17 +103,27 @@ impl Packer<'_> {
 
         for program in programs.into_iter().filter(|program| is_path(program)) {
             let source = Source::read(Path::new(program), &std::mem::take(&mut options))?;
-            if source.needs_bundle {
-                *program = Box::pin(self.pack(source, is_local)).await?.cid;
-                self.line.set("reading the input".into());
+            if source.is_plain && source.requirements.is_none() {
+                continue;
             }
+
+            match self.pythons(is_local).await {
+                // The workers or the daemon are of an earlier release, where the script may find its libraries installed.
+                Err(error) if source.is_plain && matches!(error.kind(), Kind::Invalid | Kind::NotFound) => {
+                    self.note(&format!("{program} is sent without its libraries: {error}"));
+                }
+                workers => *program = Box::pin(self.pack(source, workers?)).await?.cid,
+            }
+            self.line.set("reading the input".into());
         }
         Ok(())
     }
 
-    async fn pack(&self, source: Source, is_local: bool) -> Result<PackedBundle, Failure> {
-        let query = [("this-node", if is_local { "true" } else { "false" })];
-        let WorkerPythons { pythons } = self.client.get_json("/api/v1/jobs/pythons", &query).await?;
+    async fn pythons(&self, is_local: bool) -> Result<WorkerPythons, ClientError> {
+        self.client.get_json("/api/v1/jobs/pythons", &[("this-node", if is_local { "true" } else { "false" })]).await
+    }
+
+    async fn pack(&self, source: Source, WorkerPythons { pythons }: WorkerPythons) -> Result<PackedBundle, Failure> {
         if pythons.is_empty() && (source.manifest.python || source.requirements.is_some()) {
             let remedy = "install the system's python3 (CPython 3.8 or later) on one";
             return Err(Failure::new(format!("no worker has a Python inside its sandbox; {remedy}")));

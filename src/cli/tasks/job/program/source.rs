@@ -21,8 +21,8 @@ pub struct Source {
     path: PathBuf,
     pub manifest: Manifest,
     pub requirements: Option<Requirements>,
-    /// Otherwise it is one executable file, which workers of all releases run.
-    pub needs_bundle: bool,
+    /// Whether it is one executable file without options, which workers of all releases run.
+    pub is_plain: bool,
 }
 
 impl Source {
@@ -54,11 +54,9 @@ impl Source {
         let text = if manifest.python { &*text } else { "" };
         let requirements = Requirements::read(&script, text, options.requirements.as_deref())?;
 
-        let needs_bundle = is_folder
-            || requirements.is_some()
-            || *options != ProgramArgs::default()
-            || (manifest.python && !bytes.starts_with(b"#!"));
-        Ok(Source { path: path.into(), manifest, requirements, needs_bundle })
+        let is_executable = !manifest.python || bytes.starts_with(b"#!");
+        let is_plain = !is_folder && is_executable && *options == ProgramArgs::default();
+        Ok(Source { path: path.into(), manifest, requirements, is_plain })
     }
 
     /// Fills the empty folder `staged` with links to the files to send. Returns notes for the user.
