@@ -38,18 +38,18 @@ def write(name: str, text: str, encoding: str = "utf-8") -> None:
     Path(name).write_bytes(text.encode(encoding))
 
 
-def wheel(version: int) -> str:
+def wheel(version: int, tag: str = "py3-none-any") -> str:
     """Writes the package `greeting`, whose command `greet` prints its version."""
     info = f"greeting-{version}.dist-info"
     files = {
         "greeting.py": "from importlib.metadata import version\ndef main(): print('hello', version('greeting'))\n",
         f"{info}/METADATA": f"Metadata-Version: 2.1\nName: greeting\nVersion: {version}\n",
-        f"{info}/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+        f"{info}/WHEEL": f"Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: {tag}\n",
         f"{info}/entry_points.txt": "[console_scripts]\ngreet = greeting:main\n",
     }
     files[f"{info}/RECORD"] = "".join(f"{name},,\n" for name in [*files, f"{info}/RECORD"])
 
-    path = f"wheels/greeting-{version}-py3-none-any.whl"
+    path = f"wheels/greeting-{version}-{tag}.whl"
     os.makedirs("wheels", exist_ok=True)
     with zipfile.ZipFile(path, "w") as archive:
         for name, text in files.items():
@@ -78,10 +78,12 @@ def result(node: Node, program: str) -> str:
     return Path("out/a").read_text().strip()
 
 
-def join(master: Node, name: str, program: str = KIT) -> Node:
+def join(master: Node, name: str, program: str = KIT, python: str = "") -> Node:
     token = master.json("cluster token create --role worker")["token"]
     address = f"/ip4/127.0.0.1/tcp/{master.swarm.split(':')[1]}/p2p/{master.json('id')['id']}"
     worker = Node(name, program, tasks_program_authors="any", tasks_labels=name)
+    if python:
+        worker.env |= {"PATH": f"{python}/bin:{os.environ['PATH']}", "IPFS_KIT_TASKS_PROGRAM_READ": python}
     worker.start("--role", "worker", "--join", address, "--token", token)
     master.ok(f"task submit noop --needs {name} --wait")
     return worker
@@ -155,6 +157,29 @@ def requirements() -> None:
     node.fails("job pack typo.py", "pip install uv")
 
 
+def mixed_workers() -> None:
+    master = alone()
+    master.ok("cluster init")
+    join(master, "native")
+
+    # It describes itself as the Python of another machine, and can run nothing.
+    description = json.dumps([{"version": [3, 8, 10], "platform": "aarch64-manylinux_2_31"}, "/bin/false"])
+    write("foreign/bin/python3", f"#!/bin/sh\necho '{description}'\n")
+    os.chmod("foreign/bin/python3", 0o755)
+    join(master, "arm", python=os.path.abspath("foreign"))
+
+    wheel(2, "cp38-cp38-manylinux_2_28_aarch64")
+    write("greet.py", SCRIPT)
+    assert "greeting-2.dist-info" in master.ok(f"ls {master.ok('job pack greet.py')}/python-3.8-aarch64-manylinux_2_31")
+
+    write("greet.py", SCRIPT.replace("# dep", '# requires-python = ">=3.9"\n# dep'))
+    for number in range(6):
+        write(f"in/{number}", "")
+    done = master.run("job run --program ./greet.py --each --chunk 1 --over ./in -o out")
+    assert done.returncode == 0 and b"no tasks go to the workers with Python 3.8.10" in done.stderr, done
+    assert {file.read_text() for file in Path("out").iterdir()} == {"hello 1\n"}
+
+
 def full_disk() -> None:
     if subprocess.run(["unshare", "-rm", "true"]).returncode != 0:
         print("LOUD  the cache of tasks was NOT tried on a full disk: 'unshare -rm' is refused here")
@@ -209,7 +234,7 @@ def released() -> None:
 
 if __name__ == "__main__":
     os.environ |= {"UV": UV, "IPFS_KIT_BIN": KIT}
-    for case in sys.argv[1:] or ["readme", "stable_cids", "requirements", "full_disk"]:
+    for case in sys.argv[1:] or ["readme", "stable_cids", "requirements", "mixed_workers", "full_disk"]:
         with scope():
             globals()[case]()
         print(f"ok    {case}", flush=True)
