@@ -61,9 +61,13 @@ for folder in "input/model", "program":
 "#,
     );
 
-    for _ in 0..2 {
-        run(&world, &daemon, &world.path("p"), &["--each", "--with", &format!("model={}", world.path("model"))]);
-        assert_eq!(world.read("out/a"), "model ['data'] 0o100444\nprogram ['data', 'main.py'] 0o100555\n");
+    daemon.kill();
+    for landlock in ["1", "2", "6"] {
+        let daemon = world.start("node", Start { env: vec![("IPFS_KIT_TEST_LANDLOCK", landlock)], ..Start::default() });
+        for _ in 0..2 {
+            run(&world, &daemon, &world.path("p"), &["--each", "--with", &format!("model={}", world.path("model"))]);
+            assert_eq!(world.read("out/a"), "model ['data'] 0o100444\nprogram ['data', 'main.py'] 0o100555\n");
+        }
     }
 }
 
