@@ -7,6 +7,7 @@ mod audit;
 mod bodies;
 mod cluster_tokens;
 mod credentials;
+pub(crate) mod owner;
 mod rate;
 mod refusal;
 mod scope;

@@ -18,6 +18,8 @@ use crate::{
 
 /// How often disk space is measured.
 const MEASURE_DISK: Duration = Duration::from_secs(1);
+/// How much of the task's ID is in the folder's name. The path of a Unix socket in `tmp` has 107 bytes at most.
+const ID_CHARS: usize = 17;
 /// The least disk space that a file or folder counts as, in bytes: empty ones use up inodes.
 const ENTRY_BYTES: u64 = 4096;
 
@@ -46,7 +48,7 @@ impl Folder {
     /// Creates it, with the parameters and an empty output folder.
     pub async fn create(context: &TaskContext) -> Result<Self, WorkError> {
         let scratch = context.content.repo().scratch().map_err(ContentError::from)?;
-        let path = scratch.join(format!("{}.{}", context.task, context.fence));
+        let path = scratch.join(format!("{:.ID_CHARS$}.{}", context.task.to_string(), context.fence));
         let folder =
             Folder { path: std::path::absolute(&path).map_err(|e| io(&path, e))?, lent: AtomicBool::new(false) };
         let params = serde_json::to_vec(&context.params).map_err(|e| WorkError::failed(e.to_string()))?;
@@ -161,11 +163,11 @@ impl Drop for Folder {
     }
 }
 
-/// Whether `link` leads into the attempt's `folder`, unless it is a relative link within the output.
+/// Whether `link` leads into the attempt's `folder` or the cache beside it, unless it is a relative link within the output.
 fn will_dangle(link: &Path, folder: &Path) -> std::io::Result<bool> {
     let (Ok(target), folder) = (link.canonicalize(), folder.canonicalize()?) else { return Ok(false) };
     let stays = target.starts_with(folder.join("output")) && link.read_link()?.is_relative();
-    Ok(!stays && target != folder && target.starts_with(folder))
+    Ok(!stays && target != folder && target.starts_with(folder.parent().unwrap_or(&folder)))
 }
 
 /// Removes the folder of an attempt.

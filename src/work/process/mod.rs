@@ -4,12 +4,19 @@
 //! `params.json` (the parameters), `output` (becomes the result) and `tmp`. The program runs below a
 //! [supervisor], which ends when nothing of the attempt runs any more, and below a [launcher] if it has a [sandbox].
 
+mod cache;
+mod denial;
 mod descendants;
 mod folder;
 mod launcher;
+mod memory_guard;
+mod prepare;
 mod printed;
+mod python;
 mod sandbox;
 mod supervisor;
+mod usage;
+mod verdict;
 mod version;
 
 use std::{
@@ -20,56 +27,38 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt, TryStreamExt};
+use futures::FutureExt;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::AsyncReadExt,
     process::{Child, Command},
     sync::{Semaphore, SemaphorePermit},
 };
 
-use self::{
-    descendants::Roots,
-    folder::{Folder, Output},
-    sandbox::Sandbox,
-    supervisor::{End, Job, Verdict},
-    version::Version,
-};
 pub(super) use self::{
+    cache::Cache,
     printed::{Printer, printed},
     version::Stamp,
+};
+use self::{
+    descendants::Roots,
+    folder::Folder,
+    prepare::Launch,
+    sandbox::Sandbox,
+    supervisor::{Job, Verdict},
+    version::Version,
 };
 use super::{TaskContext, TaskHandler, TaskResult, WorkError};
 use crate::{
     base::platform,
-    cluster::{
-        BoxFuture,
-        model::handlers::{PROGRAM, SENT_KIND},
-    },
+    cluster::{BoxFuture, model::bundle::Python},
     config::HandlerTable,
     content::{AddOptions, ContentError},
-    dag::DagPath,
 };
 
-/// The exit status by which a program says that another worker may succeed: `EX_TEMPFAIL` of sysexits.h.
-const TRY_ELSEWHERE: i32 = 75;
 /// The time from SIGTERM to SIGKILL, unless the handler has its own.
 const GRACE: Duration = Duration::from_secs(5);
-/// Where a program that was sent with its task is in the attempt's folder, and its largest size in bytes.
+/// Where a program that was sent with its task is in the attempt's folder.
 pub(super) const SENT_PROGRAM: &str = "./program";
-const MAX_SENT_BYTES: u64 = 256 << 20;
-/// The signals by which a program's own fault ends it, and some that come from outside.
-const CRASHES: [(i32, &str); 8] = [
-    (libc::SIGSEGV, "SIGSEGV"),
-    (libc::SIGABRT, "SIGABRT"),
-    (libc::SIGBUS, "SIGBUS"),
-    (libc::SIGFPE, "SIGFPE"),
-    (libc::SIGILL, "SIGILL"),
-    (libc::SIGPIPE, "SIGPIPE"),
-    (libc::SIGSYS, "SIGSYS"),
-    (libc::SIGTRAP, "SIGTRAP"),
-];
-const KILLS: [(i32, &str); 4] =
-    [(libc::SIGKILL, "SIGKILL"), (libc::SIGTERM, "SIGTERM"), (libc::SIGINT, "SIGINT"), (libc::SIGHUP, "SIGHUP")];
 /// Longest answer of a supervisor, in bytes.
 const MAX_VERDICT_BYTES: u64 = 64 * 1024;
 /// The environment variables that name the folder `tmp` of an attempt.
@@ -85,7 +74,7 @@ pub struct ProcessLimits {
     pub time: Duration,
     /// Most resident memory, in bytes.
     pub memory: u64,
-    /// Most processes.
+    /// Most processes and threads.
     pub processes: u64,
     /// Most disk space of the files it writes, in bytes.
     pub disk: u64,
@@ -99,6 +88,7 @@ pub struct ProcessHandler {
     /// The paths that its sandbox must not show.
     private: Vec<PathBuf>,
     version: Arc<Version>,
+    python: Arc<python::Finder>,
     /// For tasks without a cluster; in one the leader counts them.
     slots: Arc<Semaphore>,
 }
@@ -115,7 +105,14 @@ impl ProcessHandler {
 
     pub(super) fn from_table(table: HandlerTable, limits: ProcessLimits, private: Vec<PathBuf>) -> Self {
         let slots = Arc::new(Semaphore::new(table.slots.map_or(Semaphore::MAX_PERMITS, |slots| slots as usize)));
-        ProcessHandler { table: Arc::new(table), limits, private, version: Arc::default(), slots }
+        ProcessHandler {
+            table: Arc::new(table),
+            limits,
+            private,
+            version: Arc::default(),
+            python: Arc::default(),
+            slots,
+        }
     }
 
     pub(super) fn has_settings_of(&self, other: &Self) -> bool {
@@ -139,6 +136,21 @@ impl ProcessHandler {
         self.version.refresh(&self.table)
     }
 
+    /// Looks for the Python that runs bundles. It blocks.
+    pub(super) fn refresh_python(&self) {
+        self.python.refresh(self.search_path().as_ref(), self.sandbox().ok().flatten().as_ref());
+    }
+
+    pub(super) fn python(&self) -> Option<Python> {
+        self.python.last().map(|interpreter| interpreter.python)
+    }
+
+    /// The `PATH` of its program.
+    fn search_path(&self) -> String {
+        let own = self.table.env.get("PATH").cloned();
+        own.or_else(|| std::env::var("PATH").ok()).unwrap_or_else(|| "/usr/bin:/bin".into())
+    }
+
     /// Says why no attempt could start. It blocks.
     pub(super) fn check(&self) -> Result<(), String> {
         let program = &self.table.command[0];
@@ -155,7 +167,9 @@ impl ProcessHandler {
             return Ok(None);
         }
         let read = [version::parts(&self.table), self.table.read.clone()].concat();
-        let sandbox = Sandbox { read, write: self.table.write.clone() };
+        let remedy = denial::opt_out(self.table.command[0] == SENT_PROGRAM);
+        let sandbox = Sandbox::new(read, self.table.write.clone())
+            .map_err(|why| format!("{why}; to run with the daemon's rights instead, {remedy}"))?;
         sandbox.check(&self.private).map(|()| Some(sandbox))
     }
 
@@ -164,95 +178,14 @@ impl ProcessHandler {
             context.input()?;
         }
         let folder = Folder::create(&context).await?;
-        let is_sent = context.kind == SENT_KIND;
-        if is_sent {
-            fetch_program(&folder, &context).await?;
-        }
-        if let Some(input) = context.input {
-            let (path, out) = (DagPath::from(input), folder.input());
-            // A small DAG can stand for any number of files.
-            let outgrown = tokio::select! {
-                written = context.content.get_to(&path, &out).boxed() => {
-                    written?;
-                    folder.takes_more_than(self.limits.disk).await?
-                }
-                grown = folder.outgrows(self.limits.disk) => grown.map(|()| true)?,
-            };
-            if outgrown {
-                let limit = size(self.limits.disk);
-                return Err(WorkError::failed(format!("the input takes more than {limit}, the limit tasks.disk")));
-            }
-            folder.protect_input().await?;
-        }
-        let Verdict { end, tail, file, survivor } = context.without_blocks(self.supervise(&folder, &context)).await?;
-        // Progress bars end their lines with a carriage return.
-        let last = printable(tail.trim_end().rsplit(['\n', '\r']).next().unwrap_or_default().trim());
-        let said = match survivor {
-            Some(pid) => format!("; its process {pid} is another user's and keeps running"),
-            None if last.is_empty() => String::new(),
-            None => format!(": {last}"),
-        };
-        let on_file = file.map(|file| format!(" on {}", printable(&file))).unwrap_or_default();
-        let program = format!("{}{on_file}", self.table.command[0]);
-        let failed = |retryable, message| Err(WorkError::Failed { message, retryable });
-        let too_large = || failed(false, format!("{program} wrote more than {} of files", size(self.limits.disk)));
-        match end {
-            End::Exited(0) if survivor.is_some() => failed(false, format!("{program} has ended{said}")),
-            End::Exited(0) => match folder.inspect_output().await? {
-                Output::Empty => Ok(TaskResult::default()),
-                // Holes take no disk space, but adding them takes time.
-                Output::Files(bytes) if bytes > self.limits.disk => too_large(),
-                Output::Files(_) => add_output(&folder, &context).await,
-                Output::Special(path) => {
-                    let path = printable(&path.to_string_lossy());
-                    failed(false, format!("{program} left {path}, which is neither a file, a folder nor a link"))
-                }
-                Output::Dangling(path) => {
-                    let (path, how) = (printable(&path.to_string_lossy()), "copy or move the file instead");
-                    failed(
-                        false,
-                        format!("{program} left {path}, a link to a file that is deleted with the attempt; {how}"),
-                    )
-                }
-                Output::Unreadable(why) => failed(false, format!("{program} left output that cannot be read: {why}")),
-                Output::Replaced => {
-                    failed(false, format!("{program} removed or replaced the folder 'output'; it has to write into it"))
-                }
-            },
-            End::Exited(code) => {
-                // Shells report the signal of their last command so.
-                let signal = signal_name(code - 128);
-                let message = format!("{program} ended with exit status {code}{signal}{said}");
-                match code {
-                    // One author's program must not suspend those of the others.
-                    TRY_ELSEWHERE if is_sent => Err(WorkError::Unsuited { message }),
-                    _ => failed(code == TRY_ELSEWHERE, message),
-                }
-            }
-            End::Signal(signal) => {
-                let message = format!("{program} was ended by signal {signal}{}{said}", signal_name(signal));
-                let crashed = CRASHES.iter().any(|(crash, _)| *crash == signal);
-                Err(if crashed { WorkError::Crashed { message } } else { WorkError::Unsuited { message } })
-            }
-            End::Memory => Err(WorkError::Unsuited {
-                message: format!("{program} used more than {} of memory", size(self.limits.memory)),
-            }),
-            End::NoFile(why) => failed(false, format!("{program} has no input or output: {why}")),
-            End::Processes => failed(false, format!("{program} started more than {} processes", self.limits.processes)),
-            End::Disk => too_large(),
-            End::Time => {
-                failed(false, format!("{program} ran for more than {} s{said}", self.limits.time.as_secs_f32()))
-            }
-            End::NotStarted(why) => {
-                let message = format!("{program} cannot be started: {}", printable(&why));
-                if is_sent { Err(WorkError::Crashed { message }) } else { failed(true, message) }
-            }
-        }
+        let launch = prepare::prepare(&self, &folder, &context).boxed().await?;
+        let verdict = context.without_blocks(self.supervise(&folder, &context, &launch)).await?;
+        self.conclude(verdict, &launch.name, &folder, &context).await
     }
 
     /// Starts the supervisor and awaits its verdict. When this future is dropped, the supervisor sees its standard input
     /// end, kills all processes and removes the folder.
-    async fn supervise(&self, folder: &Folder, context: &TaskContext) -> Result<Verdict, WorkError> {
+    async fn supervise(&self, folder: &Folder, context: &TaskContext, launch: &Launch) -> Result<Verdict, WorkError> {
         let ProcessLimits { time, memory, processes, disk } = self.limits;
         let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let (repo, task, fence) = (context.content.repo().dir().to_owned(), context.task, context.fence);
@@ -260,13 +193,14 @@ impl ProcessHandler {
         let prepared = crate::base::spawn_blocking(move || (printed::prepare(&repo, &task, &fence), handler.sandbox()));
         let (printed, sandbox) = prepared.await.map_err(|_| WorkError::Stopped)?;
         let printed = printed.map_err(|e| io(folder.path(), e))?;
-        let (command, each) = (self.table.command.clone(), context.invocation.each.clone());
+        let (command, each) = (launch.command.clone(), launch.each.clone());
         let refused = |why| WorkError::Failed { message: format!("{} is not run: {why}", command[0]), retryable: true };
         let (sandbox, grace_ms) = (sandbox.map_err(refused)?, self.table.grace.unwrap_or(GRACE).as_millis() as u64);
+        let sandbox = sandbox.map(|sandbox| launch.widen(sandbox));
         let job = Job { command, sandbox, each, time_ms, grace_ms, memory, processes, disk, printed };
         let job = serde_json::to_string(&job).map_err(|e| WorkError::failed(e.to_string()))?;
         let here = folder.path();
-        let mut supervisor = start(here, &job, &self.table, context).map_err(|e| internal("cannot be started", e))?;
+        let mut supervisor = start(here, &job, launch, context).map_err(|e| internal("cannot be started", e))?;
         let (mut answer, lifeline) = (String::new(), supervisor.stdin.take());
         folder.lend(true);
         let read = match supervisor.stdout.take() {
@@ -303,7 +237,7 @@ pub fn run_supervisor() -> Option<ExitCode> {
     supervisor::run_if_asked()
 }
 
-fn start(here: &Path, job: &str, table: &HandlerTable, context: &TaskContext) -> std::io::Result<Child> {
+fn start(here: &Path, job: &str, launch: &Launch, context: &TaskContext) -> std::io::Result<Child> {
     // Not the binary's path, where an upgrade may have put another one or none.
     let mut command = Command::new("/proc/self/exe");
     command.arg0(supervisor::NAME).args([supervisor::ARGUMENT, job]).current_dir(here).env_clear();
@@ -315,30 +249,7 @@ fn start(here: &Path, job: &str, table: &HandlerTable, context: &TaskContext) ->
     command.envs(TMP_VARIABLES.map(|name| (name, here.join("tmp"))));
     command.envs([("LANG", "C.UTF-8"), ("IPFS_KIT_KIND", &context.kind)]);
     command.env("IPFS_KIT_TASK", context.task.to_string()).env("IPFS_KIT_FENCE", context.fence.to_string());
-    command.env(launcher::ENVIRONMENT, serde_json::to_string(&table.env)?).spawn()
-}
-
-/// Writes the program that was sent with a task into the attempt's folder.
-async fn fetch_program(folder: &Folder, context: &TaskContext) -> Result<(), WorkError> {
-    let unnamed = || WorkError::failed(format!("the parameter {PROGRAM} has no CID of a program"));
-    let mut pieces = context.content.cat(context.invocation.program.ok_or_else(unnamed)?, None);
-    let (path, mut bytes) = (folder.path().join(SENT_PROGRAM), 0);
-    let file = tokio::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o700).open(&path).await;
-    let mut file = file.map_err(|e| io(&path, e))?;
-    while let Some(piece) = pieces.try_next().await? {
-        bytes += piece.len() as u64;
-        if bytes > MAX_SENT_BYTES {
-            return Err(WorkError::failed(format!("the program has more than {}", size(MAX_SENT_BYTES))));
-        }
-        file.write_all(&piece).await.map_err(|e| io(&path, e))?;
-    }
-    file.flush().await.map_err(|e| io(&path, e))
-}
-
-/// The name of a common signal, in parentheses after a space.
-fn signal_name(signal: i32) -> String {
-    let known = CRASHES.iter().chain(&KILLS).find(|(number, _)| *number == signal);
-    known.map(|(_, name)| format!(" ({name})")).unwrap_or_default()
+    command.env(launcher::ENVIRONMENT, serde_json::to_string(&launch.env)?).spawn()
 }
 
 /// Kills the processes of an attempt whose supervisor has died. Only their environment still tells them from others.
@@ -353,11 +264,6 @@ async fn kill_orphans(here: &Path) -> Result<(), WorkError> {
         tokio::time::sleep(KILL_PAUSE).await;
     }
     Ok(())
-}
-
-/// Text of a program for an error, which terminals on other machines show.
-fn printable(text: &str) -> String {
-    text.replace('\t', " ").replace(char::is_control, "\u{fffd}")
 }
 
 /// Adds the content of the output folder.
