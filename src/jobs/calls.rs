@@ -7,6 +7,7 @@ use super::{Error, Job, JobState, JobStatus, Jobs, from_json, reuse::Key, run::i
 use crate::{
     base::{HasKind, Kind, random},
     cluster::TaskId,
+    content::Purpose,
 };
 
 /// The longest wait of one call, in milliseconds.
@@ -127,12 +128,15 @@ impl Jobs {
         job.expand_programs()?;
         job.check()?;
         self.cluster()?.check_member()?;
-        let inputs = self.resolve_inputs(&mut job).await?;
+
+        // What this node fetches for the job is the cluster's, and must not keep its copies after the job's removal.
+        let jobs = Jobs { content: self.content.for_purpose(Purpose::Job), ..self.clone() };
+        let inputs = jobs.resolve_inputs(&mut job).await?;
         let _inputs = self.content.hold_all(&inputs).await?;
-        self.check_push(&job).await?;
+        jobs.check_push(&job).await?;
         for cid in inputs {
             // Content that no peer has is an error now, and not a job that waits.
-            self.link("", cid).await?;
+            jobs.link("", cid).await?;
             self.content.announce(&cid).await;
         }
         let key = key.unwrap_or_else(|| data_encoding::HEXLOWER.encode(&random::bytes::<16>()));

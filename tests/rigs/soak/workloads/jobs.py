@@ -3,6 +3,7 @@
 import dataclasses
 import hashlib
 import time
+from collections.abc import Callable
 from typing import Any
 
 from ..content import Content, Files
@@ -39,7 +40,7 @@ class Jobs(Workload):
     def complete(self) -> None:
         files = self.new_files()
         asked_at = time.monotonic()
-        status = self.wait(self.submit(self.cluster.leecher, files, kind="hash"))
+        status = self.wait(self.submit(lambda: self.cluster.leecher, files, kind="hash"))
         require(status["state"] == "completed", f"a job has not completed: {status}")
 
         result = Hold(f"the job {status['id']}", status["cid"], Content(status["cid"], checksums(files)))
@@ -49,17 +50,18 @@ class Jobs(Workload):
     def publish(self) -> None:
         """A job pushes one version, however many leaders it has had."""
         name = f"{PUSHED}{next(self.numbers)}"
-        status = self.wait(self.submit(self.cluster.masters[0], self.new_files(), kind="hash", push=f"dataset:{name}"))
-        require(status["pushed"] == f"dataset:{name}@1", f"a job has not pushed its first version: {status}")
+        status = self.wait(self.submit(self.master, self.new_files(), kind="hash", push=f"dataset:{name}"))
+        require(status["pushed"], f"a job has pushed nothing: {status}")
+        require(status["pushed"].endswith("@1") or status["name"] in self.model.doubtful, f"a job has pushed twice: {status}")
 
         version = self.read(f"registry/version?kind=dataset&arg={name}")
         require(version["cid"] == status["cid"], f"{version} is not the result of {status}")
-        self.delete(status["id"], self.cluster.masters)
+        self.delete(status["id"], self.master)
         self.delete_dataset(name)
 
     def cancel(self) -> None:
         """The state in the reply is final. The job may have been faster than its cancellation."""
-        job = self.submit(self.cluster.leecher, self.new_files(), kind="nap")
+        job = self.submit(lambda: self.cluster.leecher, self.new_files(), kind="nap")
         time.sleep(self.random.random())
 
         def cancel() -> Any:
@@ -75,40 +77,37 @@ class Jobs(Workload):
         job = self.random.choice(self.jobs)
         if job.result:
             self.model.release(job.result)
-        self.delete(job.id, [self.cluster.leecher])
+        self.delete(job.id, lambda: self.cluster.leecher)
         self.jobs.remove(job)
 
     def check(self) -> None:
-        listed = {job["id"]: job["state"] for job in self.read("jobs")["jobs"]}
+        listed = {job["id"]: job for job in self.read("jobs")["jobs"]}
         for job in self.jobs:
-            state = listed.pop(job.id, "not listed")
+            state = listed.pop(job.id, {}).get("state", "not listed")
             require(state == job.state, f"check 1: the job {job.id} was {job.state}, and is now {state}")
-        require(listed.keys() <= self.model.doubtful, f"removed jobs are listed: {listed}")
+
+        # A late attempt makes a removed job again, and one on another master a second job.
+        require({job["name"] for job in listed.values()} <= self.model.doubtful, f"removed jobs are listed: {listed}")
 
     def remove_all(self) -> None:
         for job in self.read("jobs")["jobs"]:
-            self.delete(job["id"], self.cluster.masters)
+            self.delete(job["id"], self.master)
         for version in self.read("registry?kind=dataset")["versions"]:
             if version["name"].startswith(PUSHED):
                 self.delete_dataset(version["name"])
 
-    def submit(self, submitter: Node, files: Files, **keys: str) -> str:
+    def submit(self, submitter: Callable[[], Node], files: Files, **keys: str) -> str:
         """The input leaves the leecher as soon as the job no longer needs its submitter."""
         key = f"job-{next(self.numbers)}"
         self.model.tasks += len(files)
 
         def submit() -> str:
-            status = submitter.post(f"jobs/submit?key={key}", {**keys, "over": content.cid, "chunk": 1})
+            status = submitter().post(f"jobs/submit?key={key}", {**keys, "name": key, "over": content.cid, "chunk": 1})
             expect(status["state"] != "pending", status)
             return status["id"]
 
         with self.offered(files) as content:
-            job = self.insist([key], submit)
-
-        # After the job's removal, a late attempt would make it again.
-        if key in self.model.doubtful:
-            self.model.doubtful.add(job)
-        return job
+            return self.insist([key], submit)
 
     def wait(self, job: str) -> Any:
         def ended() -> Any:
@@ -118,8 +117,8 @@ class Jobs(Workload):
 
         return until(f"the end of the job {job}", ended)
 
-    def delete(self, job: str, among: list[Node]) -> None:
-        self.insist([], lambda: self.member(among).post(f"jobs/rm?id={job}"), done_if=404)
+    def delete(self, job: str, remover: Callable[[], Node]) -> None:
+        self.insist([], lambda: remover().post(f"jobs/rm?id={job}"), done_if=404)
 
     def delete_dataset(self, name: str) -> None:
         self.insist([], lambda: self.member().post("registry/rm", {"kind": "dataset", "reference": name, "all": True}), done_if=404)
