@@ -6,10 +6,14 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use super::{ProcessHandler, ProcessLimits, process::Stamp};
+use super::{
+    ProcessHandler, ProcessLimits,
+    process::{Cache, Stamp},
+};
 use crate::{
-    base::{PeerId, id_text, spawn_blocking},
+    base::{PeerId, id_text, platform, spawn_blocking},
     cluster::model::{
+        bundle::RUNS_BUNDLES,
         handlers::{self, ANY_AUTHOR, EACH, SENT_KIND},
         needs::FEATURE,
     },
@@ -41,6 +45,7 @@ pub(crate) struct Programs {
     /// Those of the files that may have the settings; locked during a reload.
     stamps: Mutex<Vec<Option<Stamp>>>,
     loaded: Mutex<Loaded>,
+    pub(super) cache: Arc<Cache>,
 }
 
 impl Programs {
@@ -48,7 +53,8 @@ impl Programs {
     pub fn new(settings: &Settings, search: Search, repo: PathBuf) -> Result<Arc<Self>, ConfigError> {
         // A file that appears in the working or home folder may come from a download, or from a task.
         let search = Search { named: settings.file.clone(), here: repo.clone(), home: None, ..search };
-        let programs = Programs { search, repo, stamps: Mutex::default(), loaded: Mutex::default() };
+        let programs =
+            Programs { search, repo, stamps: Mutex::default(), loaded: Mutex::default(), cache: Arc::default() };
         programs.adopt(settings)?;
         Ok(Arc::new(programs))
     }
@@ -61,7 +67,7 @@ impl Programs {
         let (shared, mut tables) = (settings.task_programs(&Config::new(&self.repo))?, settings.handler_tables()?);
         let authors = settings.program_authors();
         let command = vec![super::process::SENT_PROGRAM.into()];
-        tables.insert(SENT_KIND.into(), HandlerTable { command, sandbox: true, ..HandlerTable::default() });
+        tables.insert(SENT_KIND.into(), settings.sent_program_table(command));
         let file = settings.file.clone().filter(|file| file.is_file());
         let private: Vec<PathBuf> = file.into_iter().chain([self.repo.clone()]).collect();
         let mut handlers = BTreeMap::new();
@@ -76,8 +82,12 @@ impl Programs {
             let handler = self.get(&kind).filter(|old| old.has_settings_of(&new)).unwrap_or(new);
             // `notes` reports the error.
             let _ = handler.refresh_version();
+            if kind == SENT_KIND && !authors.is_empty() {
+                handler.refresh_python();
+            }
             handlers.insert(kind, handler);
         }
+        self.cache.set_limit(settings.task_cache());
         let withheld = if authors.is_empty() { handlers.remove(SENT_KIND) } else { None };
         *self.loaded() = Loaded { handlers, withheld, authors, error: None };
         Ok(())
@@ -122,7 +132,7 @@ impl Programs {
         self.loaded().handlers.keys().cloned().collect()
     }
 
-    /// The entries among the kinds of the member `own` that announce authors and slots.
+    /// The entries among the kinds of the member `own` that announce authors, slots and what bundles need.
     pub(super) fn features(&self, own: PeerId) -> Vec<String> {
         let loaded = self.loaded();
         let authors = loaded.authors.iter().filter_map(|author| match author.as_str() {
@@ -132,7 +142,11 @@ impl Programs {
         });
         let slots =
             loaded.handlers.iter().filter_map(|(kind, one)| Some(handlers::slots_entry(kind, one.table().slots?)));
-        authors.chain([EACH.into()]).map(|name: String| format!("{FEATURE}{name}")).chain(slots).collect()
+        let python = loaded.handlers.get(SENT_KIND).and_then(ProcessHandler::python);
+        let features = authors
+            .chain([EACH.into(), RUNS_BUNDLES.into()])
+            .chain(python.into_iter().flat_map(|python| python.features()));
+        features.map(|name: String| format!("{FEATURE}{name}")).chain(slots).collect()
     }
 
     /// Examines the handlers, of which `parallel` run at once in `memory` bytes. It blocks.
@@ -152,7 +166,11 @@ impl Programs {
             } else if let Err(why) = handler.refresh_version() {
                 note(format!("The handler '{kind}' has no version, so its results are not reused: {why}."), Some(&see))
             } else if handler.table().sandbox {
-                note(format!("The handler '{kind}' runs in the sandbox."), None)
+                sandbox_note(kind, handler.table())
+            } else if kind == SENT_KIND {
+                let found = "Sent programs run without a sandbox, as tasks.program_sandbox is false: \
+                             their authors can read this node's keys and call its API.";
+                note(found.into(), None)
             } else {
                 let rights =
                     "it can read this node's keys and call its API. Handlers in table form have one by default";
@@ -168,4 +186,23 @@ impl Programs {
         }
         notes
     }
+}
+
+/// Says what a handler lacks in its sandbox. It blocks.
+fn sandbox_note(kind: &str, table: &HandlerTable) -> HandlerNote {
+    let runs = format!("The handler '{kind}' runs in the sandbox");
+    if let Some(missing) = table.read.iter().chain(&table.write).find(|path| !path.exists()) {
+        let found = format!("{runs}, but the daemon does not find its granted path {}.", missing.display());
+        return HandlerNote { found, advice: Some("Correct the path, or show it to the service or container.".into()) };
+    }
+
+    if let Err(why) = platform::check_broker() {
+        let found =
+            format!("{runs}, but has no /dev/shm or Unix sockets and, before Linux 6.12, sends no signals: {why}.");
+        return HandlerNote {
+            found,
+            advice: Some("Run the daemon where nothing else intercepts its system calls.".into()),
+        };
+    }
+    HandlerNote { found: format!("{runs}."), advice: None }
 }

@@ -1,6 +1,8 @@
 //! Jobs on a cluster of processes: tasks run next to their entries, and outlive the leader and workers.
 
 mod alone;
+mod bundles;
+mod cache;
 mod chunks;
 mod detached;
 mod files;

@@ -67,9 +67,7 @@ pub struct LocalInputs {
 /// Looks at the inputs that are local files or folders, before anything is added.
 pub async fn survey(job: &mut Job, with_hidden: bool) -> Result<LocalInputs, Failure> {
     let programs = job.stages.iter().map(|stage| &stage.program).chain([&job.program]);
-    if let Some(folder) = programs.flatten().find(|program| is_local(program) && Path::new(program).is_dir()) {
-        return Err(Failure::new(format!("{folder} is a folder; a program is one file, and --with passes others")));
-    }
+    let mut folders: Vec<String> = programs.flatten().filter(|program| Path::new(program).is_dir()).cloned().collect();
 
     let over = job.over.clone();
     let mut found = LocalInputs::default();
@@ -77,6 +75,12 @@ pub async fn survey(job: &mut Job, with_hidden: bool) -> Result<LocalInputs, Fai
         std::fs::metadata(input.as_str()).map_err(|error| {
             Failure::new(format!("'{}' is neither a CID nor a file or folder: {error}", printable(input)))
         })?;
+
+        // The packing of a program's folder says itself what it leaves out.
+        if let Some(at) = folders.iter().position(|folder| folder == input) {
+            found.all.extend(std::fs::canonicalize(folders.swap_remove(at)));
+            continue;
+        }
 
         let survey = Survey::of(Path::new(input), with_hidden).await?;
         found.notes.extend(survey.warning().map(|warning| format!("{}: {warning}", printable(input))));

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use super::{
     files,
     output::OutputArgs,
+    program::{Packer, ProgramArgs},
     report::{self, Reporter},
 };
 use crate::{
@@ -47,8 +48,10 @@ pub struct RunArgs {
     #[arg(required_unless_present_any = ["program", "file"], conflicts_with_all = ["program", "file"])]
     kind: Option<String>,
     /// Send this program with the job; workers run it in a sandbox if their setting tasks.program_authors allows it
-    #[arg(long, value_name = "FILE", conflicts_with = "file")]
+    #[arg(long, value_name = "FILE|DIR", conflicts_with = "file")]
     program: Option<String>,
+    #[command(flatten)]
+    program_options: ProgramArgs,
     /// Read the job from a file in YAML or JSON; options override its settings for the whole job
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -164,6 +167,7 @@ fn node_needed(job: &Job, detach: bool, context: &Context) -> Need {
 pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
     let RunArgs { detach, hidden, .. } = args;
     let folder = args.output.clone();
+    let program_options = args.program_options.clone();
     let mut job = args.job()?;
 
     let local = files::survey(&mut job, hidden).await?;
@@ -174,6 +178,7 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
     let client = node.client().clone().with_timeout(context.timeout_or(None)).without_cid_base();
     let (mut stop, line) = (Stop::listen()?, Line::new(context, "reading the input".to_owned()));
     let running = async {
+        Packer { client: &client, context, line: &line }.pack_job(&mut job, &program_options).await?;
         files::add(&client, &mut job, hidden).await?;
         if detach {
             line.set("members copy the input".into());
