@@ -44,6 +44,19 @@ fn links_are_followed_or_named() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn a_job_says_when_it_searches_only_a_part_of_a_remote_input() {
+    let world = World::new();
+    (0..150).for_each(|number| world.write(&format!("in/all/{number}"), format!("{number:04}").repeat(64_000)));
+    let master = world.master();
+    let over = world.add(&master);
+
+    let job = world.join(&master, "leecher", "leecher").json(&["job", "run", "total", "--over", &over]);
+    let notes = job["notes"].to_string();
+    assert!(notes.contains("were not searched for symbolic links") && notes.contains("one task got 'all'"), "{notes}");
+}
+
+#[test]
 fn reuse_gives_each_task_the_same_entries() {
     let world = World::new();
     world.files("in", 210);
