@@ -4,15 +4,18 @@ use super::*;
 
 /// Runs the parameter `code`.
 const SCRIPT: &str = r#"
-import ctypes, json, mmap, os, tempfile, threading, time
+import ctypes, json, mmap, os, pathlib, tempfile, threading, time
 
 def fill(file, mebibytes):
     for _ in range(mebibytes):
         os.write(file, os.urandom(4096) * 256)
     return file
 
-def wait_for(mark):
-    while not os.path.exists(f"DIR/marks/{mark}"):
+def mark(name):
+    return pathlib.Path("DIR/marks", name)
+
+def wait_for(name):
+    while not mark(name).exists():
         time.sleep(0.05)
 
 exec(json.load(open("params.json"))["code"])
@@ -76,7 +79,7 @@ fn the_largest_attempt_ends_before_the_cgroup_is_full() {
     fs::write(group.join("cgroup.procs"), site.daemon.child.id().to_string()).unwrap();
     site.daemon.json(&["cluster", "init"]);
 
-    let modest = site.submit(order("kept = b'a' * (20 << 20); open('DIR/marks/runs', 'w'); wait_for('end')"));
+    let modest = site.submit(order("kept = b'a' * (20 << 20); mark('runs').touch(); wait_for('end')"));
     site.appears("marks/runs");
 
     // Each is within tasks.memory.
@@ -85,8 +88,8 @@ fn the_largest_attempt_ends_before_the_cgroup_is_full() {
     }
 
     // Each fits into the cgroup, but not both. The first is the larger one by then, and its retry takes nothing.
-    let once = "if not os.path.exists('DIR/marks/holds'):
-        kept = b'a' * (200 << 20); open('DIR/marks/holds', 'w'); wait_for('end')";
+    let once = "if not mark('holds').exists():
+        kept = b'a' * (200 << 20); mark('holds').touch(); wait_for('end')";
     let first = site.submit(order(once));
     site.appears("marks/holds");
     let second = site.run(order("kept = b'a' * (200 << 20)"));
