@@ -10,7 +10,10 @@ use bytes::Bytes;
 use futures::Stream;
 use tokio_util::sync::CancellationToken;
 
-use super::{InputTask, ProcessHandler, Programs, WordCount, WorkError, process::Printer};
+use super::{
+    InputTask, ProcessHandler, Programs, WordCount, WorkError,
+    process::{Cache, Printer},
+};
 use crate::{
     base::Cid,
     cluster::{BoxFuture, Fence, TaskId, model::handlers::Invocation},
@@ -50,6 +53,7 @@ pub struct TaskContext {
     /// The owner of holds on outputs; without one the runner holds the result.
     pub(super) owner: Option<String>,
     pub(super) printed: Printer,
+    pub(super) cache: Arc<Cache>,
     /// The runner's protection of new blocks, which lasts until the result is held.
     pub(super) adding: Weak<Mutex<Option<AddGuard>>>,
 }
@@ -150,6 +154,8 @@ pub struct Registry {
     handlers: BTreeMap<String, Arc<dyn TaskHandler>>,
     /// They replace the other handlers of their kinds.
     programs: Option<Arc<Programs>>,
+    /// Whether sent programs run whatever `tasks.program_authors` says.
+    pub(super) is_for_owner: bool,
 }
 
 impl Registry {
@@ -187,12 +193,17 @@ impl Registry {
         self.programs = Some(programs);
     }
 
+    pub(crate) fn has_programs(&self) -> bool {
+        self.programs.is_some()
+    }
+
     pub(super) fn programs(&self) -> Option<&Arc<Programs>> {
         self.programs.as_ref()
     }
 
     pub(super) fn program(&self, kind: &str) -> Option<ProcessHandler> {
-        self.programs()?.get(kind)
+        let programs = self.programs()?;
+        programs.get(kind).or_else(|| programs.withheld(kind).filter(|_| self.is_for_owner))
     }
 
     /// The handler of a kind.

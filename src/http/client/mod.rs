@@ -139,6 +139,12 @@ impl Client {
         self
     }
 
+    /// The same client, with the secret of an `OwnerProof` for its next job.
+    pub(crate) fn for_owner(mut self, secret: &str) -> Self {
+        self.every.push(("owner", secret.into()));
+        self
+    }
+
     /// The same client, whose uploads the node keeps until they are pushed as versions.
     pub(crate) fn for_push(mut self) -> Self {
         self.every.push(("for-push", true.to_string()));

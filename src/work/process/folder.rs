@@ -163,11 +163,11 @@ impl Drop for Folder {
     }
 }
 
-/// Whether `link` leads into the attempt's `folder`, unless it is a relative link within the output.
+/// Whether `link` leads into the attempt's `folder` or the cache beside it, unless it is a relative link within the output.
 fn will_dangle(link: &Path, folder: &Path) -> std::io::Result<bool> {
     let (Ok(target), folder) = (link.canonicalize(), folder.canonicalize()?) else { return Ok(false) };
     let stays = target.starts_with(folder.join("output")) && link.read_link()?.is_relative();
-    Ok(!stays && target != folder && target.starts_with(folder))
+    Ok(!stays && target != folder && target.starts_with(folder.parent().unwrap_or(&folder)))
 }
 
 /// Removes the folder of an attempt.

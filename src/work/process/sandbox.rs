@@ -52,7 +52,7 @@ impl Sandbox {
         Ok(Sandbox { read, write, landlock })
     }
 
-    fn readable(&self) -> impl Iterator<Item = PathBuf> {
+    pub fn readable(&self) -> impl Iterator<Item = PathBuf> {
         let programs = PREFIXES.into_iter().flat_map(|prefix| FOLDERS.map(|folder| Path::new(prefix).join(folder)));
         programs.chain(SYSTEM.iter().map(PathBuf::from)).chain(self.read.clone())
     }

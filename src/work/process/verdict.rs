@@ -33,6 +33,7 @@ impl ProcessHandler {
     pub(super) async fn conclude(
         &self,
         verdict: Verdict,
+        name: &str,
         folder: &Folder,
         context: &TaskContext,
     ) -> Result<TaskResult, WorkError> {
@@ -53,7 +54,7 @@ impl ProcessHandler {
             None => advised(format!(": {last}"), &tail),
         };
         let on_file = file.map(|file| format!(" on {}", printable(&file))).unwrap_or_default();
-        let program = format!("{}{on_file}", self.table.command[0]);
+        let program = format!("{name}{on_file}");
         let failed = |retryable, message| Err(WorkError::Failed { message, retryable });
         let too_large = || failed(false, format!("{program} wrote more than {} of files", size(self.limits.disk)));
 

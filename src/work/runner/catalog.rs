@@ -20,6 +20,14 @@ impl TaskRunner {
         self.content.repo().keypair().public().to_peer_id()
     }
 
+    /// A runner with the same slots for the user who owns the repo, and so could run a program without this node too.
+    /// It needs no entry in `tasks.program_authors`. The cluster's tasks never reach it.
+    pub(crate) fn for_owner(&self) -> Self {
+        let mut runner = self.clone();
+        Arc::make_mut(&mut runner.registry).is_for_owner = true;
+        runner
+    }
+
     async fn reload(&self) {
         if let Some(programs) = self.registry.programs()
             && programs.reload().await
@@ -29,11 +37,12 @@ impl TaskRunner {
         }
     }
 
-    /// Adopts changes of the handlers in the settings, until it is dropped.
+    /// Adopts changes of the handlers in the settings, and trims their cache, until it is dropped.
     pub(crate) async fn follow_settings(self) {
-        while self.registry.programs().is_some() {
+        while let Some(programs) = self.registry.programs() {
             tokio::time::sleep(CHECK).await;
             self.reload().await;
+            programs.cache.trim(self.content.repo().dir()).await;
         }
     }
 
@@ -58,12 +67,18 @@ impl TaskRunner {
         }
         self.registry.get(kind)?;
         let (version, program) = (self.current_version(kind).await, self.registry.program(kind));
+        if let Some(sent) = program.clone().filter(|_| kind == SENT_KIND) {
+            spawn_blocking(move || sent.refresh_python()).await.map_err(|_| WorkError::Stopped)?;
+        }
         let table = program.as_ref().map(|program| program.table());
         Ok(HandlerInfo {
             version,
             deterministic: table.is_some_and(|table| table.deterministic),
             each: table.is_some(),
             slots: table.and_then(|table| table.slots).unwrap_or(u32::MAX).min(self.capacity),
+            caches: true,
+            bundles: kind == SENT_KIND,
+            pythons: program.iter().filter_map(|program| program.python()).collect(),
         })
     }
 
@@ -76,7 +91,7 @@ impl TaskRunner {
 
     /// Fails unless this worker may and can do what a task asks. The leader's choice is not trusted.
     pub(super) async fn admit(&self, kind: &str, author: PeerId, asked: &Invocation) -> Result<(), WorkError> {
-        if kind == SENT_KIND && !handlers::allows(&self.handler_features(), author) {
+        if kind == SENT_KIND && !self.registry.is_for_owner && !handlers::allows(&self.handler_features(), author) {
             return Err(WorkError::NotAllowed { author });
         }
         if asked.each.is_some() && self.registry.program(kind).is_none() {
