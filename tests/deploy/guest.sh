@@ -33,6 +33,7 @@ build_disk() {
 build_sandbox_disk() {
   local disk=$SCRATCH/disk
   install -D "$GUEST/sandbox.sh" "$disk/checks.sh" &&
+    cp "$ROOT/deploy/systemd/ipfs-kit.service" "$disk" &&
     install -s "$BIN" "$disk/ipfs-kit" &&
     install -s "$1" "$disk/integration" &&
     mke2fs -q -t ext4 -d "$disk" "$SCRATCH/disk.img" 2G

@@ -6,14 +6,17 @@ mkdir "$IPFS_KIT_TEST_CGROUP"
 cd /tmp || exit 1
 echo "Linux $(uname -r)"
 
+# The restrictions of the packaged service.
+mapfile -t SERVICE < <(sed -En '/^CapabilityBoundingSet=/,/^$/s/^[A-Z]/--property=&/p' /mnt/ipfs-kit.service)
+
 TESTS=$(/mnt/integration --list handlers::{sandbox,programs,limits}:: a_sandboxed_program | sed -n 's/: test$//p')
 for name in $TESTS; do
   # Only root may move a process into the cgroup.
-  user=nobody
-  [[ $name != *cgroup* ]] || user=root
+  as=(systemd-run --quiet --wait --pipe --uid nobody --setenv IPFS_KIT_TESTED "${SERVICE[@]}")
+  [[ $name != *cgroup* ]] || as=()
 
   # A test that is skipped here would run nowhere on this kernel.
-  if setpriv --reuid $user /mnt/integration --include-ignored --exact "$name" >log 2>&1 && ! grep -q ^LOUD log; then
+  if "${as[@]}" /mnt/integration --include-ignored --exact "$name" >log 2>&1 && ! grep -q ^LOUD log; then
     echo "ok    $name"
   else
     echo "FAIL  $name"
