@@ -103,6 +103,7 @@ def test_a_failure_has_the_remote_traceback_and_the_other_results(kit: IPFSKit, 
 
     with pytest.raises(errors.TaskError, match="deep/ü b.txt: KeyError: 'two'") as failure:
         kit.map(parse, texts)
+    assert 'File "<test_map.py>"' in str(failure.value)
     assert 'in parse\n    return {"one": 1, "three": 3}[path.read_text()]\n' in str(failure.value)
     assert results(kit, failure.value.reply) == {"a.txt": "1", "deep/.zarray": "3"}
 

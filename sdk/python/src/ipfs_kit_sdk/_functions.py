@@ -1,19 +1,13 @@
 """Makes a program of a Python function, and reads its traceback when it has failed."""
 
-import linecache
 import os
-import re
-import shutil
 import sys
 import tempfile
-import threading
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
 from functools import partial
-from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 from . import _function_host, _job_inputs
@@ -24,10 +18,6 @@ Requirements = Sequence[str] | os.PathLike[str]
 
 # How much of the end of a failed task's log is shown.
 MAX_LOG_BYTES = 16 << 10
-# A frame that is not followed by its line of source.
-_BARE_FRAME = re.compile(r'^  File "(.+)", line (\d+), in .+\n(?!    )', re.MULTILINE)
-# cloudpickle's list of modules is global.
-_pickling = threading.Lock()
 
 
 @dataclass
@@ -37,6 +27,7 @@ class Function:
     requirements: Requirements = ()
     inputs: Sequence[str] = ()
     suffix: str = ""
+    _source_lines: dict[str, str] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
         if not callable(self.function) or not (self.setup is None or callable(self.setup)):
@@ -68,53 +59,24 @@ class Function:
         return file
 
     def _write_program(self, folder: Path) -> None:
-        import cloudpickle
+        from . import _pickling
 
-        # A pickle is read by the version that wrote it. Sending that also spares a function without requirements the need for uv.
-        shutil.copytree(Path(cloudpickle.__file__).parent, folder / "cloudpickle", ignore=shutil.ignore_patterns("__pycache__"))
         # The pickle has bytecode, which differs between Python's minor versions.
         metadata = f'# /// script\n# requires-python = "=={sys.version_info.major}.{sys.version_info.minor}.*"\n# ///\n\n'
+        folder.mkdir()
         (folder / "main.py").write_bytes(metadata.encode() + Path(_function_host.__file__).read_bytes())
 
         call = {"function": self.function, "setup": self.setup, "inputs": sorted(self.inputs), "suffix": self.suffix}
-        with _pickling, ExitStack() as registered:
-            for module in _own_modules():
-                if module.__name__ not in cloudpickle.list_registry_pickle_by_value():
-                    cloudpickle.register_pickle_by_value(module)
-                    registered.callback(cloudpickle.unregister_pickle_by_value, module)
-            try:
-                pickled = cloudpickle.dumps(call)
-            except Exception as error:
-                raise TypeError(f"the function uses a value that cannot be sent: {error}; create that in setup=") from error
-        (folder / _function_host.CALL_FILE).write_bytes(pickled)
+        self._source_lines = _pickling.dump(call, folder / _function_host.CALL_FILE)
 
     def _with_source(self, log: str) -> str:
         """Adds the lines of the caller's own code, of which the worker has only bytecode."""
-        own = {getattr(module, "__file__", None) for module in _own_modules()}
-        # These may be in a notebook's cells.
-        own |= {code.co_filename for one in (self.function, self.setup) if (code := getattr(one, "__code__", None))}
-
-        def complete(frame: re.Match[str]) -> str:
-            line = linecache.getline(frame[1], int(frame[2])).strip() if frame[1] in own else ""
-            return f"{frame[0]}    {line}\n" if line else frame[0]
-
-        return _BARE_FRAME.sub(complete, log)
-
-
-def _own_modules() -> Iterable[ModuleType]:
-    """The loaded modules that no worker can have: those in pure Python outside the standard library and `site-packages`."""
-    files = {
-        module: file
-        for name, module in sys.modules.copy().items()
-        # Reading an attribute of a lazy module, which has another type, would load it.
-        if type(module) is ModuleType and module.__name__ == name and (file := vars(module).get("__file__"))
-    }
-
-    libraries = {*sys.stdlib_module_names, "cloudpickle"}
-    for module, file in files.items():
-        if re.search("(site|dist)-packages", file) or file.endswith(tuple(EXTENSION_SUFFIXES)):
-            libraries.add(module.__name__.partition(".")[0])
-    return [module for module in files if module.__name__.partition(".")[0] not in libraries]
+        lines = []
+        for line in log.splitlines():
+            lines.append(line)
+            if source := self._source_lines.get(line.strip()):
+                lines.append(f"    {source}")
+        return "\n".join(lines)
 
 
 async def _log_tail(session: Session, task: str) -> str:
