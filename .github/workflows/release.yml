@@ -1,4 +1,4 @@
-# A tag such as v0.2.0 drafts a release with the packages and the chart, and pushes the image to ghcr.io.
+# A tag such as v0.2.0 drafts a release with the packages and the chart, and pushes the images to ghcr.io.
 name: release
 
 on:
@@ -42,10 +42,13 @@ jobs:
           sudo -Hu ipfs-kit ipfs-kit status
           sudo systemctl stop ipfs-kit
           ipfs-kit demo --exit
-      - name: Build the image, and start a cluster of it
+      - name: Build the images, and start a cluster of them
+        env:
+          IPFS_KIT_WORKER_IMAGE: ipfs-kit-worker
         run: |
           docker build -t ipfs-kit -t "ipfs-kit:$ARCH" packages/image
-          docker save -o "packages/$ARCH.image" "ipfs-kit:$ARCH"
+          docker build -t ipfs-kit-worker -t "ipfs-kit-worker:$ARCH" -f deploy/image/worker.Dockerfile packages/image
+          docker save -o "packages/$ARCH.image" "ipfs-kit:$ARCH" "ipfs-kit-worker:$ARCH"
           deploy/secrets.sh deploy/compose/secrets
           docker compose -f deploy/compose/compose.yaml up --wait
       - uses: actions/upload-artifact@v4
@@ -69,16 +72,20 @@ jobs:
         with:
           path: packages
           merge-multiple: true
-      - name: Push the image
+      - name: Push the images
         run: |
-          image=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}
           docker login ghcr.io -u "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           for arch in amd64 arm64; do
             docker load -i "packages/$arch.image"
-            docker tag "ipfs-kit:$arch" "$image-$arch"
-            docker push "$image-$arch"
           done
-          docker buildx imagetools create -t "$image" "$image-amd64" "$image-arm64"
+          for suffix in "" -worker; do
+            image=ghcr.io/${GITHUB_REPOSITORY,,}$suffix:${GITHUB_REF_NAME#v}
+            for arch in amd64 arm64; do
+              docker tag "ipfs-kit$suffix:$arch" "$image-$arch"
+              docker push "$image-$arch"
+            done
+            docker buildx imagetools create -t "$image" "$image-amd64" "$image-arm64"
+          done
       - name: Draft the release
         working-directory: packages
         run: |

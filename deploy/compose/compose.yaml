@@ -1,5 +1,6 @@
 # Three masters, two workers and Prometheus. In this folder:
 #   ../secrets.sh secrets && docker compose up --wait
+# Its variables come from the file .env there; docs/guides/deployment.md has them.
 name: ipfs-kit
 
 x-member: &member
@@ -29,16 +30,19 @@ x-master: &master
   environment: &master-settings
     <<: *settings
     IPFS_KIT_CLUSTER_EXPECT: "3"
+    IPFS_KIT_CLUSTER_PRIVATE: ${IPFS_KIT_CLUSTER_PRIVATE:-}
     IPFS_KIT_CLUSTER_SECRET_FILE: /run/secrets/master
     IPFS_KIT_API_FIRST_TOKEN_FILE: /run/secrets/api-token
   secrets: [master, api-token]
 
 x-worker: &worker
   <<: *member
+  image: ${IPFS_KIT_WORKER_IMAGE:-${IPFS_KIT_IMAGE:-ipfs-kit}}
   command: [worker]
   environment: &worker-settings
     <<: *settings
     IPFS_KIT_CLUSTER_SECRET_FILE: /run/secrets/worker
+    IPFS_KIT_TASKS_PROGRAM_AUTHORS: ${IPFS_KIT_TASKS_PROGRAM_AUTHORS:-}
   secrets: [worker]
   # Prometheus finds all workers by this name.
   networks:

@@ -21,6 +21,7 @@ const OTHERS: &[&str] = &[
     "TOOLS",
     "VECTORS",
     "WHEEL",
+    "WORKER_IMAGE",
 ];
 /// The least similarity, from 0 to 1, of a name that is suggested.
 const MIN_SIMILARITY: f64 = 0.6;

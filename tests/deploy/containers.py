@@ -91,13 +91,15 @@ class Container:
         self.spec, self.network, self.name = spec, network, spec.hostname
         folder = network.folder
         root = self.root = Path(tempfile.mkdtemp(prefix=f"{self.name}.", dir=folder)) / "root"
-        shutil.copytree(folder / "image/rootfs", root, copy_function=os.link)
+        shutil.copytree(folder / spec.image.files, root, symlinks=True, copy_function=os.link)
+        (root / "etc/resolv.conf").unlink(missing_ok=True)
         shutil.copy(folder / "resolv.conf", root / "etc")
         for path, content in spec.files.items():
             file = Path(f"{root}{path}")
             file.parent.mkdir(parents=True, exist_ok=True)
             file.write_bytes(content)
-        shell(f"mkdir {root}/proc {root}/dev; mount --bind {root} {root}; mount -t proc none {root}/proc")
+        shell(f"mkdir -p {root}/proc {root}/dev/shm; mount --bind {root} {root}; mount -t proc none {root}/proc")
+        shell(f"mount -t tmpfs -o size=64m,noexec none {root}/dev/shm")
         for device in "/dev/null", "/dev/urandom":
             shell(f"touch {root}{device}; mount --bind {device} {root}{device}")
         for path, name in spec.volumes.items():

@@ -12,12 +12,32 @@ import yaml
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 CHART = DEPLOY / "helm/ipfs-kit"
 NAMESPACE = "storage"
+# In place of a developer's .env.
+NO_VARIABLES = Path("/dev/null")
 # A command, or the port and path of a GET.
 Probe = list[str] | tuple[int, str]
 
 
 @dataclass
+class Image:
+    dockerfile: str
+    # Where cluster.sh puts its files, below the scratch folder.
+    files: str
+
+    def instructions(self, name: str) -> list[str]:
+        lines = (DEPLOY / "image" / self.dockerfile).read_text().splitlines()
+        return [line.removeprefix(f"{name} ") for line in lines if line.startswith(f"{name} ")]
+
+    def env(self) -> dict[str, str]:
+        return dict(pair.split("=") for line in self.instructions("ENV") for pair in line.split())
+
+
+IMAGES = {"ipfs-kit": Image("Dockerfile", "image/rootfs"), "ipfs-kit-worker": Image("worker.Dockerfile", "worker-image")}
+
+
+@dataclass
 class Spec:
+    image: Image
     hostname: str
     dns_names: list[str]
     command: list[str]
@@ -34,34 +54,28 @@ class Spec:
     min_ready_seconds: int = 0
 
 
-def instructions(name: str) -> list[str]:
-    lines = (DEPLOY / "image/Dockerfile").read_text().splitlines()
-    return [line.removeprefix(f"{name} ") for line in lines if line.startswith(f"{name} ")]
+def compose_file(deploy: Path = DEPLOY, variables: Path = NO_VARIABLES) -> Any:
+    command = ["docker-compose", "-f", deploy / "compose/compose.yaml", "--env-file", variables, "config", "--format", "json"]
+    return json.loads(subprocess.check_output(command))
 
 
-def image_env() -> dict[str, str]:
-    return dict(pair.split("=") for line in instructions("ENV") for pair in line.split())
-
-
-def compose_file(deploy: Path = DEPLOY) -> Any:
-    return json.loads(subprocess.check_output(["docker-compose", "-f", deploy / "compose/compose.yaml", "config", "--format", "json"]))
-
-
-def compose(folder: Path, deploy: Path = DEPLOY) -> Iterator[Spec]:
-    file = compose_file(deploy)
+def compose(folder: Path, deploy: Path = DEPLOY, variables: Path = NO_VARIABLES) -> Iterator[Spec]:
+    file = compose_file(deploy, variables)
     secrets = {name: (folder / "secrets" / Path(secret["file"]).name).read_bytes() for name, secret in file["secrets"].items()}
     for name, service in file["services"].items():
-        if service["image"] != "ipfs-kit":
+        image = IMAGES.get(service["image"])
+        if not image:
             continue
         kind, *probe = service["healthcheck"]["test"]
         assert kind == "CMD", "the image has no shell"
         for replica in range(service.get("deploy", {}).get("replicas", 1)):
             yield Spec(
+                image=image,
                 hostname=service.get("hostname", f"{name}-replica{replica}"),
                 dns_names=[name, *(service["networks"]["default"] or {}).get("aliases", [])],
-                command=json.loads(instructions("ENTRYPOINT")[0]) + service["command"],
-                env=image_env() | service["environment"],
-                user=instructions("USER")[0],
+                command=json.loads(image.instructions("ENTRYPOINT")[0]) + service["command"],
+                env=image.env() | service["environment"],
+                user=image.instructions("USER")[0],
                 volumes={volume["target"]: volume.get("source") for volume in service["volumes"]},
                 temporary=service["tmpfs"],
                 files={secret["target"]: secrets[secret["source"]] for secret in service["secrets"]},
@@ -100,11 +114,13 @@ class Chart:
         pod = template["spec"]
         [container] = pod["containers"]
         mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+        image = IMAGES[container["image"].split(":")[0]]
         spec = Spec(
+            image=image,
             hostname=name,
             dns_names=list(self.dns_names(template["metadata"]["labels"])),
             command=container["command"],
-            env=self.env(name, container),
+            env=image.env() | self.env(name, container),
             user="{runAsUser}:{runAsGroup}".format(**pod["securityContext"]),
             volumes={mounts[claim]: f"{claim}-{name}" for claim in claims},
             temporary=[],
@@ -135,7 +151,7 @@ class Chart:
                 yield f"{name}.{NAMESPACE}.svc.cluster.local"
 
     def env(self, pod_name: str, container: Any) -> dict[str, str]:
-        env = image_env()
+        env: dict[str, str] = {}
         for source in container.get("envFrom", []):
             env |= {name: value.decode() for name, value in self.secret(source["secretRef"]["name"]).items()}
 

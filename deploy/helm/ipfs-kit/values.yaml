@@ -55,8 +55,10 @@ master:
 worker:
   # Before you lower it, `cluster drain` the last workers; afterwards, `cluster remove` them.
   replicas: 2
-  # An image with your handlers, in place of the one above.
+  # An image that can run programs or your handlers, with its tag, such as registry.example/ipfs-kit-worker:0.1.0.
   image: ""
+  # With {tasks: {program_authors: [any]}}, workers run the programs that jobs send.
+  settings: {}
   storage: 100Gi
   storageClass: ""
   resources:
@@ -66,7 +68,7 @@ worker:
   nodeSelector: {}
   tolerations: []
 
-# Members that serve the cluster's pins over HTTP, without a token. They hold no copies.
+# Members that serve the cluster's pins over HTTP, without a token unless the cluster is private. They hold no copies.
 gateway:
   replicas: 0
   # For the blocks that they have fetched.
