@@ -73,8 +73,7 @@ class JobCalls:
         """Runs tasks over a folder or a list; `cid` of the reply has their results. A failed task raises `TaskError`."""
         job = await send_all(self._session, _job(kind, over, options), hidden)
 
-        # As with `job run`, the owner of a repo needs no permission to run a program on that node alone.
-        async with aclosing(self._session.lines(Request("POST /api/v2/jobs", {"as_owner": True}, job))) as lines:
+        async with aclosing(self._session.lines(Request("POST /api/v2/jobs", body=job))) as lines:
             async for line in lines:
                 if done := line.get("done"):
                     _warn_of_notes(done)
