@@ -12,17 +12,18 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from rig import Daemon, eventually
+from rig import Daemon, eventually, python
 
-from ipfs_kit_sdk import AsyncIPFSClient, errors
+from ipfs_kit_sdk import AsyncIPFSClient, IPFSClient, errors
 from ipfs_kit_sdk.compat import IPFSKit
 
+SYSTEM_PATH = "/usr/local/bin:/usr/bin:/bin"
 TEXTS = {"a.txt": "one", "deep/ü b.txt": "two", "deep/.zarray": "three"}
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
-    settings = {"IPFS_KIT_TASKS_PROGRAM_AUTHORS": "self", "IPFS_KIT_API_AUTH": "required", "PATH": "/usr/local/bin:/usr/bin:/bin"}
+    settings = {"IPFS_KIT_TASKS_PROGRAM_AUTHORS": "self", "IPFS_KIT_API_AUTH": "required", "PATH": SYSTEM_PATH}
     with Daemon(tmp_path_factory.mktemp("map"), **settings) as daemon:
         daemon.cli("cluster", "init")
         eventually(lambda: json.loads(daemon.cli("cluster", "status", "--format", "json"))["feature_level"] >= 6)
@@ -32,6 +33,12 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
 @pytest.fixture(scope="module")
 def kit(node: Daemon) -> IPFSKit:
     return IPFSKit(node.url, token=node.cli("auth", "create", "tests", "--scope", "read,write,tasks,admin"))
+
+
+@pytest.fixture(scope="module")
+def lone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
+    with Daemon(tmp_path_factory.mktemp("lone"), PATH=SYSTEM_PATH) as daemon:
+        yield daemon
 
 
 @pytest.fixture
@@ -133,6 +140,42 @@ def test_async_map_on_this_node_alone(node: Daemon, kit: IPFSKit, texts: Path) -
             return await client.map(size, texts, parallel=0, progress=False)
 
     assert results(kit, asyncio.run(run())) == {"a.txt": "3"}
+
+
+def test_map_needs_no_setting_on_a_daemon_that_it_starts(texts: Path, tmp_path: Path) -> None:
+    code = """
+import sys, ipfs_kit_sdk
+client = ipfs_kit_sdk.IPFSClient(repo=sys.argv[1])
+job = client.map(lambda path: path.read_text().upper(), sys.argv[2], glob="a.txt", progress=False)
+print(dict(client.read_folder(job["cid"])))"""
+    assert python(code, tmp_path / "new", texts) == "{'a.txt': b'ONE'}"
+
+
+def test_a_client_with_an_address_or_token_is_not_the_owner(lone: Daemon, texts: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("IPFS_KIT_PATH", str(lone.repo))
+    program = texts.with_name("copy.sh")
+    program.write_text("#!/bin/sh\ncat\n")
+    job = {"over": texts, "program": program, "each": True, "glob": "a.txt"}
+
+    owner = IPFSClient()
+    assert results(owner, owner.run_job(**job)) == {"a.txt": "one"}
+
+    token = lone.cli("auth", "create", "tests", "--scope", "read,write,tasks")
+    others = [IPFSClient(lone.url), IPFSClient(token=token)]
+    for name, value in {"IPFS_KIT_API_URL": lone.url, "IPFS_KIT_API_TOKEN": token}.items():
+        with monkeypatch.context() as patch:
+            patch.setenv(name, value)
+            others.append(IPFSClient())
+
+    for other in others:
+        with pytest.raises(errors.IPFSError, match="tasks.program_authors"):
+            other.run_job(**job)
+
+
+def test_a_refused_job_leaves_no_proof(lone: Daemon, texts: Path) -> None:
+    with pytest.raises(errors.InvalidError):
+        IPFSClient(repo=lone.repo).run_job("hash", texts, chunk="many")
+    assert not list(lone.repo.glob("owner-*"))
 
 
 def test_versions_in_and_out(kit: IPFSKit, texts: Path) -> None:

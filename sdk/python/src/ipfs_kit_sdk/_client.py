@@ -69,7 +69,10 @@ class Base:
         settings = dict(settings or {}) | ({"IPFS_KIT_CONFIG": os.path.abspath(os.path.expanduser(config_path))} if config_path else {})
         if nodes:
             _daemon.warn_unused(settings)
-        self._session = Session(io, nodes or partial(_daemon.locate, folder, start, settings), _tokens(token, nodes), timeout)
+
+        tokens = _tokens(token, nodes)
+        own_repo = None if nodes or tokens else folder
+        self._session = Session(io, nodes or partial(_daemon.locate, folder, start, settings), tokens, timeout, own_repo)
         self._copy = partial(type(self), api_url, token=token, ca_file=ca_file, timeout=timeout, repo=repo and folder, start=start)
 
     def __call__(self, name: str, /, *args: Any, **kwargs: Any) -> Any:

@@ -9,6 +9,7 @@ from typing import TypedDict, Unpack
 
 from . import _records
 from ._job_inputs import Source, send_all
+from ._owner import owner_proof
 from ._session import Json, Request, Session, words
 from .errors import OfflineError, TaskError, TimedOutError
 
@@ -73,7 +74,10 @@ class JobCalls:
         """Runs tasks over a folder or a list; `cid` of the reply has their results. A failed task raises `TaskError`."""
         job = await send_all(self._session, _job(kind, over, options), hidden)
 
-        async with aclosing(self._session.lines(Request("POST /api/v2/jobs", body=job))) as lines:
+        async with (
+            owner_proof(self._session) as owner,
+            aclosing(self._session.lines(Request("POST /api/v2/jobs", {"owner": owner}, job))) as lines,
+        ):
             async for line in lines:
                 if done := line.get("done"):
                     _warn_of_notes(done)

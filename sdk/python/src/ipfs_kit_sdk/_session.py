@@ -5,6 +5,7 @@ import time
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 import httpx
@@ -64,8 +65,15 @@ def words(given: Sequence[str]) -> list[str]:
 
 class Session:
     def __init__(
-        self, io: AsyncIO | BlockingIO, nodes: list[Address] | Callable[[], Address], tokens: str | dict[Address, str], timeout: float
+        self,
+        io: AsyncIO | BlockingIO,
+        nodes: list[Address] | Callable[[], Address],
+        tokens: str | dict[Address, str],
+        timeout: float,
+        own_repo: Path | None,
     ) -> None:
+        """`own_repo` is the repo of a client that has neither an address nor a token."""
+        self.own_repo = own_repo
         self.io, self.timeout = io, timeout
         self._nodes = nodes
         self._current: Address | None = None
