@@ -17,7 +17,7 @@ use super::{
     status::shortened,
 };
 use crate::{
-    base::{Cid, HasKind, Kind, PeerId},
+    base::{Cid, HasKind, Kind, PeerId, random},
     cluster::{
         Cluster, ClusterError, MemberStatus, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState,
         model::{
@@ -135,12 +135,12 @@ impl<'a> Executor<'a> {
     /// Runs a task and fetches its result. Only its worker has that, so the task runs again if the worker is lost first.
     pub async fn run(&self, task: &Task) -> Result<(Option<TaskId>, Ended), Error> {
         if self.run.is_local() {
-            let ended = self.run_here(task.input).boxed().await;
+            let (id, ended) = self.run_here(task.input).boxed().await;
             if let Ended::Completed { result: Some(result), .. } = ended {
                 // The runner holds it for some minutes only.
                 self.run.holds.insert(result, self.run.jobs.content.hold(result).await?);
             }
-            return Ok((None, ended));
+            return Ok((id, ended));
         }
         let mut runs = 0;
         loop {
@@ -158,14 +158,18 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Runs a task on this node, with as many attempts as in a cluster.
-    async fn run_here(&self, input: Cid) -> Ended {
+    /// Runs a task on this node, with as many attempts as in a cluster. Only a failure with a log has an ID.
+    async fn run_here(&self, input: Cid) -> (Option<TaskId>, Ended) {
         let mut attempts = 1;
         loop {
-            match self.run.jobs.run_task(self.kind().into(), Some(input), self.params.clone()).await {
-                Ok(result) => return Ended::Completed { result: result.cid, worker: None },
+            let id = TaskId(random::bytes());
+            match self.run.jobs.run_task_as(id, self.kind().into(), Some(input), self.params.clone()).await {
+                Ok(result) => return (None, Ended::Completed { result: result.cid, worker: None }),
                 Err(error) if error.retryable() && attempts < MAX_ATTEMPTS => attempts += 1,
-                Err(error) => return Ended::Failed(error.to_string()),
+                Err(error) => {
+                    let has_log = self.run.jobs.runner.output_here(id, None, 0).await.is_some();
+                    return (has_log.then_some(id), Ended::Failed(error.to_string()));
+                }
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }

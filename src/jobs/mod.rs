@@ -134,8 +134,20 @@ impl Jobs {
         input: Option<Cid>,
         params: BTreeMap<String, String>,
     ) -> Result<TaskResult, WorkError> {
+        self.run_task_as(TaskId(random::bytes()), kind, input, params).await
+    }
+
+    /// `task` is new for each attempt, and names its log and the hold on its result.
+    async fn run_task_as(
+        &self,
+        task: TaskId,
+        kind: String,
+        input: Option<Cid>,
+        params: BTreeMap<String, String>,
+    ) -> Result<TaskResult, WorkError> {
         // A task that fails or is dropped may have stored an output too.
-        let ((keep, kept), holder, task) = (oneshot::channel(), self.runner.clone(), TaskId(random::bytes()));
+        let (keep, kept) = oneshot::channel();
+        let holder = self.runner.clone();
         self.tasks.spawn("result of a task", async move {
             if kept.await.is_ok() {
                 tokio::time::sleep(KEPT).await;

@@ -63,6 +63,8 @@ pub struct TaskRunner {
 
 /// The cluster in the spec of a task that runs without one.
 const NO_CLUSTER: ClusterId = ClusterId([0; 32]);
+/// The fence of such a task. No assignment has this index.
+const NO_FENCE: Fence = Fence { epoch: 0, index: 0 };
 
 fn boot_ms() -> u64 {
     time::since_boot().as_millis() as u64
@@ -124,14 +126,26 @@ impl TaskRunner {
         let (nonce, not_after_ms, priority) = ([0; 16], u64::MAX, 0);
         let spec = TaskSpec { cluster, author, nonce, kind, input, params, not_after_ms, priority };
         let prefetch = (self.here.available_permits() == 0).then(|| self.prefetch(&spec));
-        let assignment =
-            Assignment { task, fence: Fence { epoch: 0, index: 0 }, spec, cancel: CancellationToken::new() };
+        let assignment = Assignment { task, fence: NO_FENCE, spec, cancel: CancellationToken::new() };
         let attempt = async {
             let _of_kind = OptionFuture::from(program.as_ref().map(|program| program.slot())).await;
             let slot = self.here.clone().acquire_many_owned(slots).await.map_err(|_| WorkError::Stopped)?;
             self.attempt(assignment, &Owner::new(OwnerKind::LocalResult, task), Some(slot)).await
         };
         alongside(attempt, prefetch).await
+    }
+
+    /// The log of an ended task of [`TaskRunner::run_here`] from `offset` on; `None` if there is none of this attempt.
+    pub(crate) async fn output_here(&self, task: TaskId, attempt: Option<Fence>, offset: u64) -> Option<TaskOutput> {
+        if attempt.is_some_and(|fence| fence != NO_FENCE) {
+            return None;
+        }
+
+        let output = DataPlane::output(self, task, NO_FENCE, offset, Duration::ZERO).await;
+        if output.printed == 0 {
+            return None;
+        }
+        Some(TaskOutput { fence: Some(NO_FENCE), worker: Some(self.peer()), ..output })
     }
 
     /// Ends the hold on a result of [`TaskRunner::run_here`].

@@ -115,6 +115,19 @@ def test_a_failure_has_the_remote_traceback_and_the_other_results(kit: IPFSKit, 
     assert results(kit, failure.value.reply) == {"a.txt": "1", "deep/.zarray": "3"}
 
 
+def test_a_failure_on_this_node_alone_has_its_traceback(lone: Daemon, node: Daemon, kit: IPFSKit, texts: Path) -> None:
+    def parse(path: Path) -> int:
+        print("noise\n" * 30_000)
+        return int(path.read_text())
+
+    for daemon, client, parallel in [(lone, IPFSClient(repo=lone.repo), None), (node, kit, 0)]:
+        with pytest.raises(errors.TaskError, match="a.txt: ValueError") as failure:
+            client.map(parse, texts, glob="a.txt", parallel=parallel)
+
+        assert "in parse\n    return int(path.read_text())\n" in str(failure.value)
+        assert "Traceback" in daemon.cli("task", "logs", failure.value.reply["failed"][0]["id"])
+
+
 def test_mistakes_are_named(kit: IPFSKit, texts: Path) -> None:
     for function, reason in [(lambda path: sys.exit(0), "SystemExit"), (lambda path: {1}, "returned a set")]:
         with pytest.raises(errors.TaskError, match=reason):

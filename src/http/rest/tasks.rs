@@ -396,7 +396,12 @@ pub async fn output(State(node): State<Node>, params: Params) -> Result<axum::Js
     };
     let attempt = params.text("attempt").map(|text| read_fence(text).ok_or_else(wrong)).transpose()?;
     let (cluster, wait) = (&node.online()?.cluster, event_limit(&params)?);
-    let output = cluster.task_output(id, attempt, offset, wait).await?;
+    let runner = &node.jobs()?.runner;
+    let output = match runner.output_here(id, attempt, offset).await {
+        Some(output) => output,
+        None => cluster.task_output(id, attempt, offset, wait).await?,
+    };
+
     let TaskOutput { fence, worker, offset, mut data, printed, running } = output;
     // The rest of the last character may follow.
     let (end, followed) = (offset + data.len() as u64, running && !wait.is_zero());
