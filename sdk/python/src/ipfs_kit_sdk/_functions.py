@@ -84,4 +84,10 @@ async def _log_tail(session: Session, task: str) -> str:
     if page["printed"] > MAX_LOG_BYTES:
         query = {"id": task, "attempt": page["attempt"], "offset": page["printed"] - MAX_LOG_BYTES}
         page = await session.call(Request("GET /api/v2/tasks/output", query))
-    return str(page["text"])
+
+    # A page ends where one of the daemon's log files does.
+    text = str(page["text"])
+    if page["next"] < page["printed"]:
+        query = {"id": task, "attempt": page["attempt"], "offset": page["next"]}
+        text += (await session.call(Request("GET /api/v2/tasks/output", query)))["text"]
+    return text
