@@ -5,7 +5,7 @@ use std::{convert::Infallible, str::FromStr, time::Duration};
 
 use axum::{
     extract::{FromRequestParts, Query},
-    http::{Version, request::Parts},
+    http::{Uri, Version, request::Parts},
 };
 use futures::FutureExt;
 
@@ -64,15 +64,18 @@ impl<S: Send + Sync> FromRequestParts<S> for Params {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        // A malformed query counts as empty.
-        let pairs = Query::try_from_uri(&parts.uri).map(|Query(pairs)| pairs).unwrap_or_default();
         // HTTP/1.0 has no trailers.
         let trailers = parts.version >= Version::HTTP_11 && reply::takes_trailers(&parts.headers);
-        Ok(Params::new(pairs, trailers))
+        Ok(Params::of(&parts.uri, trailers))
     }
 }
 
 impl Params {
+    /// A malformed query counts as empty.
+    pub(crate) fn of(uri: &Uri, trailers: bool) -> Params {
+        Params::new(Query::try_from_uri(uri).map(|Query(pairs)| pairs).unwrap_or_default(), trailers)
+    }
+
     fn new(mut pairs: Vec<(String, String)>, trailers: bool) -> Params {
         let args = pairs.extract_if(.., |(name, _)| name == "arg").map(|(_, value)| value).collect();
         Params { pairs, args, trailers }

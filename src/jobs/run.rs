@@ -1,6 +1,6 @@
 //! Runs the stages of a job, each as soon as those that it depends on have completed.
 
-use std::sync::Mutex;
+use std::{sync::Mutex, time::Duration};
 
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::sync::watch;
@@ -18,6 +18,10 @@ use crate::{
     cluster::{ClusterError, job_leader::JobLeader, model::handlers::HandlerInfo},
     store::PinKind,
 };
+
+/// How long the results of a caller that may not pin are kept from garbage collection.
+const UNPINNED_LIFETIME: Duration = Duration::from_secs(3600);
+const UNPINNED_NOTE: &str = "the results are kept for an hour and not pinned, because the token lacks the scope write";
 
 /// A job that runs.
 pub struct Run<'a> {
@@ -57,11 +61,26 @@ impl Jobs {
             let run = Run { jobs: self, job: &job, plans: &plans, author, progress, holds: &holds, detached: None };
             let ended = run.stages().boxed().await;
             let Some(last) = run.last_result() else { return ended };
+            if job.is_unpinned {
+                return self.keep_unpinned(last, ended?).await;
+            }
             // Also after an error: the stages before may have taken hours.
             self.content.pin(&last, PinKind::Recursive, None).boxed().await?;
             ended.map_err(|error| Error::Stage { before: Box::new(last), error: Box::new(error) })
         };
         self.stopping.run_until_cancelled(running.boxed()).await.unwrap_or(Err(ClusterError::Stopped.into()))
+    }
+
+    async fn keep_unpinned(&self, results: Cid, mut output: JobOutput) -> Result<JobOutput, Error> {
+        let hold = self.content.hold(results).await?;
+        self.content.announce(&results).await;
+        self.tasks.spawn("results of a job", async move {
+            tokio::time::sleep(UNPINNED_LIFETIME).await;
+            drop(hold);
+        });
+
+        output.notes.push(UNPINNED_NOTE.into());
+        Ok(output)
     }
 
     /// The job's plan, with `reuse` decided. Fails if no handler can run one of its stages.

@@ -71,6 +71,9 @@ pub struct Job {
     /// Stages with settings of their own, instead of `kind`, `program`, `then` and `reduce`. The last has the job's result.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) stages: Vec<StageSpec>,
+    /// Set for a caller that may not pin: a foreground job then keeps its results only for a while.
+    #[serde(skip)]
+    pub(crate) is_unpinned: bool,
 }
 
 /// The description of a stage. What it leaves out is as in its job.
@@ -175,6 +178,12 @@ impl Job {
             inputs.extend(&mut stage.program);
         }
         inputs
+    }
+
+    /// The kind of each stage.
+    pub(crate) fn kinds(&self) -> Result<Vec<String>, Error> {
+        let stages = self.all_stages().map_err(Error::Invalid)?;
+        Ok(stages.iter().map(|stage| stage.kind().to_owned()).collect())
     }
 
     /// Finds the mistakes that need no node.

@@ -5,6 +5,7 @@
 //! replacement supersedes stays until its successor is stored. Start with `requests.rs`, which uses the cluster's catalog
 //! or that of `local.rs`; `schedule.rs` runs the steps of `duties.rs` and `follow.rs`.
 
+mod accounts;
 mod duties;
 mod error;
 mod follow;
@@ -18,9 +19,9 @@ pub mod wire;
 
 use std::sync::Arc;
 
+pub use accounts::Account;
 pub use error::PinningError;
 pub(crate) use local::transfer::{export_requests, import_requests};
-pub use requests::Account;
 
 use crate::{base::Tasks, cluster::Cluster, config::PinOptions, content::Content, names::Names, net::Net};
 use local::LocalRequests;

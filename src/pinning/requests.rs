@@ -6,14 +6,14 @@ use data_encoding::HEXLOWER;
 use jiff::Timestamp;
 
 use super::{
-    Pinning, PinningError,
+    Account, Pinning, PinningError,
     wire::{MAX_ADDRS, Pin, PinResults, PinStatus},
 };
 use crate::{
     base::{Cid, Kind, Multiaddr, Role, cid, random},
     cluster::{
         Cluster,
-        catalog::{Change, Entry, EntryId, PinRequest, REQUESTS, RequestQuery, RequestState},
+        catalog::{Change, Entry, EntryId, PinRequest, RequestQuery, RequestState},
     },
 };
 
@@ -23,19 +23,6 @@ const MAX_ORIGIN_BYTES: usize = 512;
 /// The first pin of a cluster has no holders at first; its reply waits this long for their addresses.
 const HOLDERS_WAIT: Duration = Duration::from_secs(2);
 const HOLDERS_PAUSE: Duration = Duration::from_millis(100);
-
-/// A token's name, and its quota.
-pub struct Account {
-    pub name: String,
-    pub max_pins: Option<u64>,
-    pub max_bytes: Option<u64>,
-}
-
-impl Account {
-    fn owner(&self) -> String {
-        format!("{REQUESTS}{}", self.name)
-    }
-}
 
 /// Whether the cluster keeps this node's requests. The repo also knows that while the node switches its role.
 pub(super) fn is_shared(cluster: &Cluster, repo: &std::path::Path) -> bool {

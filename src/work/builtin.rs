@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{TaskContext, TaskHandler, TaskResult, WorkError};
 use crate::{
-    cluster::BoxFuture,
+    cluster::{BoxFuture, model::spec::PIN_KIND},
     content::{ContentError, ExportOptions, TreeEvent},
     store::PinKind,
 };
@@ -35,7 +35,7 @@ impl InputTask {
     /// The kinds with their names.
     pub const ALL: [(&'static str, InputTask); 6] = [
         ("fetch", InputTask::Fetch),
-        ("pin", InputTask::Pin),
+        (PIN_KIND, InputTask::Pin),
         ("verify", InputTask::Verify),
         ("hash", InputTask::Hash),
         ("dag-stat", InputTask::DagStat),

@@ -84,6 +84,17 @@ impl Cluster {
         }
     }
 
+    /// Reserves the pin requests of a name for this member's own token, or frees them. Returns the other member that
+    /// has the name; none if the leader runs an earlier release.
+    pub(crate) async fn claim_account(&self, name: &str, is_claimed: bool) -> Result<Option<PeerId>, ClusterError> {
+        match self.ask_holds(HoldsRequest::Account { name: name.into(), is_claimed }, REQUEST_TIMEOUT).await {
+            Ok(HoldsResponse::Account(other)) => Ok(other),
+            Ok(_) => Err(unexpected(self.link()?.peer)),
+            Err(ClusterError::Outdated { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     fn ask_holds(
         &self,
         request: HoldsRequest,

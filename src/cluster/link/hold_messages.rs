@@ -36,12 +36,17 @@ pub enum HoldsRequest {
     CopyBuckets(Cid, Vec<PeerId>),
     /// From a master to a holder: the buckets on which its copy depends.
     OwnBuckets(Cid),
+    /// To the leader: reserves the pin requests of this name for the caller's own token, or frees them.
+    Account { name: String, is_claimed: bool },
 }
 
 impl HoldsRequest {
     /// Whether its answer may take [`WAIT_MS`].
     pub(super) fn walks(&self) -> bool {
-        !matches!(self, Self::Lowered(..) | Self::Expiring(_) | Self::ArchivesTo(_) | Self::SharedBuckets)
+        !matches!(
+            self,
+            Self::Lowered(..) | Self::Expiring(_) | Self::ArchivesTo(_) | Self::SharedBuckets | Self::Account { .. }
+        )
     }
 }
 
@@ -58,6 +63,8 @@ pub enum HoldsResponse {
     RootsAbove(Vec<Cid>),
     Sizes(Vec<Option<u64>>),
     Expiring(Vec<ExpiringPin>),
+    /// The other member that has the name.
+    Account(Option<PeerId>),
     ArchivesTo,
     SharedBuckets(BTreeMap<String, Vec<PeerId>>),
     /// Without the members that did not tell.

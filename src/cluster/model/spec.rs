@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::base::{Cid, Keypair, PeerId, id_text};
+use crate::base::{Cid, Keypair, PeerId, Role, id_text};
 
 use super::{
     Certificate, ClusterId, Needs, SpecError, TaskId,
@@ -13,6 +13,9 @@ use super::{
 };
 
 const TAG: &[u8] = b"ipfs-kit task spec v1\0";
+
+/// The built-in kind that pins its input on the worker.
+pub(crate) const PIN_KIND: &str = "pin";
 
 /// Longest time to a spec's deadline, in milliseconds (24 hours).
 pub const MAX_LIFE_MS: u64 = 24 * 3600 * 1000;
@@ -163,11 +166,19 @@ impl SignedSpec {
     }
 }
 
+/// Fails with the reason if an author of this role may not submit tasks of this kind.
+pub(crate) fn check_author(role: Role, kind: &str) -> Result<(), &'static str> {
+    if role == Role::Leecher && kind == PIN_KIND {
+        return Err("leechers cannot pin on other members; submit it on a master or a worker, or use the kind 'fetch'");
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
     use crate::{
-        base::{Block, Codec, Hash, Role, cbor},
+        base::{Block, Codec, Hash, cbor},
         cluster::model::{ClusterKey, Subject},
     };
 

@@ -157,7 +157,7 @@ impl PinTracker {
         Ok(CatalogResponse::Done)
     }
 
-    async fn require_level(&self, needed: u32) -> Result<(), ClusterError> {
+    pub(super) async fn require_level(&self, needed: u32) -> Result<(), ClusterError> {
         let (mut status, state) = (self.raft.watch(), self.raft.state());
         let reached = status.wait_for(|_| state.level().is_ok_and(|level| level >= needed));
         let too_old = |_| refused(Kind::Conflict, "the cluster can store this once all its masters are upgraded");

@@ -8,7 +8,7 @@ use std::{
 use futures::{StreamExt, stream};
 
 use super::{
-    PinTracker, Replicator, buckets,
+    PinTracker, Replicator, accounts, buckets,
     listing::{self, MAX_ENTRIES},
     server::is_away,
     status,
@@ -77,6 +77,9 @@ pub async fn answer(
         }
         (_, Some(tracker)) if tracker.raft.read_barrier().await.is_err() => {
             return Ok(member.link.redirect());
+        }
+        (HoldsRequest::Account { name, is_claimed }, Some(tracker)) => {
+            HoldsResponse::Account(accounts::set(tracker, from, &name, is_claimed).await?)
         }
         (HoldsRequest::Why(cid), Some(tracker)) => HoldsResponse::Why(why(tracker, cid).await?),
         (HoldsRequest::Usage { after }, Some(tracker)) => usage(tracker, after).await?,

@@ -9,6 +9,7 @@
 //! [`space`] tells what members may reclaim, [`buckets`] which copies share an S3 bucket, and [`rollout`] whether members
 //! can be stopped or replaced.
 
+mod accounts;
 mod audit;
 pub mod buckets;
 pub mod catalog;

@@ -15,7 +15,7 @@ use crate::cluster::link::{
 use crate::cluster::local::options::DataPlane;
 use crate::cluster::model::{
     Certificate, ClusterError, Fence, ReceiptBody, SignedSpec, TaskId, TaskRecord, TaskSpec, TaskState, refused,
-    reports::TaskOutput, storage,
+    reports::TaskOutput, spec::check_author, storage,
 };
 use crate::cluster::state::{Command, Event, Reply};
 
@@ -40,6 +40,8 @@ pub async fn submit(server: &TaskServer, from: &Certificate, signed: SignedSpec)
     } else {
         signed.verify(&server.link.cluster, server.link.log_ms())?
     };
+    check_author(signed.certificate.role, &signed.spec.kind).map_err(|why| refused(Kind::Denied, why))?;
+
     match server.link.propose_one(Command::Submit { task, spec: signed.spec }, LOG_LIMIT).await? {
         Reply::Task { id, index, .. } => {
             let body = ReceiptBody::Accepted { task: id, log_index: index };
@@ -55,6 +57,8 @@ pub async fn run(server: &TaskServer, from: &Certificate, spec: TaskSpec, wait_m
         return Err(refused(Kind::Denied, format!("a task of {} needs its signature", spec.author)));
     }
     spec.check(&server.link.cluster, server.link.log_ms())?;
+    check_author(from.role, &spec.kind).map_err(|why| refused(Kind::Denied, why))?;
+
     let task = spec.id();
     let mut end = server.task_ends.subscribe(task);
     let reply = server.link.propose_one(Command::Submit { task, spec }, LOG_LIMIT).await?;

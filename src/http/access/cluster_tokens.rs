@@ -18,7 +18,7 @@ use super::{
     Grant, Scope, TokenError,
     credentials::{self, SecretHash},
     refusal::Refusal,
-    tokens::Token,
+    tokens::{Origin, Token},
 };
 use crate::{
     base::{Kind, Role, Tasks, time},
@@ -222,7 +222,8 @@ impl ClusterTokens {
             let mut former = std::mem::take(&mut replica.tokens);
             for record in records {
                 let hash = record.sha256;
-                replica.tokens.insert(hash, former.remove(&hash).unwrap_or_else(|| Token::new(grant_of(record))));
+                let token = former.remove(&hash).unwrap_or_else(|| Token::new(grant_of(record), Origin::Cluster));
+                replica.tokens.insert(hash, token);
             }
             former.values().for_each(|token| token.revoke());
         });

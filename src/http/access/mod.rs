@@ -12,6 +12,7 @@ mod refusal;
 mod scope;
 mod token_file;
 mod tokens;
+mod work;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -24,10 +25,12 @@ use axum::{
 use serde_json::json;
 use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
 
+pub(crate) use audit::FormArgs;
 pub(crate) use credentials::redact;
 pub(crate) use scope::Scope;
 pub(crate) use token_file::read_token;
 pub(crate) use tokens::{Grant, TokenError, Tokens, new_secret};
+pub(crate) use work::Work;
 
 use super::{
     guard::{self, Trust},
@@ -43,7 +46,7 @@ use audit::AuditLog;
 use bodies::BodyMeter;
 use cluster_tokens::ClusterTokens;
 use refusal::Refusal;
-use tokens::Token;
+use tokens::{Origin, Token};
 
 /// How long a browser may cache the reply to a preflight request.
 const PREFLIGHT_AGE: Duration = Duration::from_secs(600);
@@ -63,6 +66,11 @@ impl Caller {
     /// The name of its token.
     pub fn name(&self) -> Option<&str> {
         self.grant().map(|grant| grant.name.as_str())
+    }
+
+    /// Whether its token is stored on this node alone, so that another member may have one of the same name.
+    pub fn is_of_this_node(&self) -> bool {
+        self.0.as_ref().is_some_and(|token| token.origin == Origin::Node)
     }
 
     /// Whether it may use the routes of `scope`.
@@ -173,6 +181,9 @@ impl Access {
         }
         let (headers, from) = (request.headers(), remote(&request));
         let caller = self.authenticate(headers, from).await;
+        if route.is_audited && caller.is_ok() {
+            self.audit.catch_up().await;
+        }
         match caller.and_then(|caller| self.authorize(caller, route, &mut request)) {
             Ok(caller) => self.audited(route, caller, request, handler).await,
             Err(_) if route.is_liveness => Json(json!({"status": "ok"})).into_response(),
@@ -219,7 +230,7 @@ impl Access {
         if token.has_any(&route.scopes) {
             return Ok(caller);
         }
-        if route.is_audited && !self.audit.is_behind() {
+        if route.is_audited {
             self.audit.begin(route, &caller, request).end(StatusCode::FORBIDDEN);
         }
         Err(Refusal::Scope { path: route.path, needed: route.scope_text(), token: token.grant.name.clone() })
@@ -233,9 +244,6 @@ impl Access {
         handler: impl FnOnce(Request) -> F,
     ) -> Response {
         let is_audited = route.is_audited && route.path.starts_with(self.audited_prefix);
-        if is_audited && self.audit.is_behind() {
-            self.audit.flush().await;
-        }
         let meter = BodyMeter::attach(&mut request, self.options.max_body);
         if let (Some(token), Some(RequestBody::Files)) = (&caller.0, route.body) {
             bodies::upload_until_revoked(&mut request, token.clone());

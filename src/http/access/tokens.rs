@@ -89,7 +89,7 @@ pub(crate) struct Grant {
 }
 
 impl Grant {
-    pub(super) fn check(&self) -> Result<(), TokenError> {
+    pub fn check(&self) -> Result<(), TokenError> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
         if !(1..=MAX_NAME_BYTES).contains(&self.name.len()) || !self.name.bytes().all(is_allowed) {
             return Err(TokenError::Name);
@@ -126,9 +126,18 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Grants, String> {
     file.tokens.into_iter().map(read).collect::<Option<_>>().ok_or_else(|| "a hash is not 64 hex digits".into())
 }
 
+/// Where a token is kept.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Node,
+    Cluster,
+    Memory,
+}
+
 /// A token in use.
 pub(super) struct Token {
     pub grant: Grant,
+    pub origin: Origin,
     limiter: Mutex<RateLimiter>,
     /// Read for every piece of a response; `revocation` would take a lock.
     is_revoked: AtomicBool,
@@ -136,9 +145,10 @@ pub(super) struct Token {
 }
 
 impl Token {
-    pub fn new(grant: Grant) -> Arc<Token> {
+    pub fn new(grant: Grant, origin: Origin) -> Arc<Token> {
         Arc::new(Token {
             grant,
+            origin,
             limiter: Mutex::default(),
             is_revoked: false.into(),
             revocation: CancellationToken::new(),
@@ -219,7 +229,8 @@ impl Tokens {
             return Tokens(store);
         }
         let store = Store { path, writer: Mutex::default(), live: RwLock::default() };
-        let live = store.read().unwrap_or_default().into_iter().map(|(hash, grant)| (hash, Token::new(grant)));
+        let live =
+            store.read().unwrap_or_default().into_iter().map(|(hash, grant)| (hash, Token::new(grant, Origin::Node)));
         let store = Arc::new(Store { live: RwLock::new(live.collect()), ..store });
         open.retain(|other| other.strong_count() > 0);
         open.push(Arc::downgrade(&store));
@@ -253,7 +264,7 @@ impl Tokens {
     /// Creates a token that is neither stored nor listed.
     pub fn temporary(&self, name: String, scopes: &[Scope]) -> TemporaryToken {
         let (secret, scopes) = (new_secret(), scopes.iter().copied().collect());
-        let token = Token::new(Grant { name, scopes, created_ms: time::unix_ms(), ..Grant::default() });
+        let token = Token::new(Grant { name, scopes, created_ms: time::unix_ms(), ..Grant::default() }, Origin::Memory);
         self.0.live.write().unwrap_or_else(PoisonError::into_inner).insert(credentials::hash(secret.as_bytes()), token);
         TemporaryToken { secret, store: self.0.clone() }
     }
@@ -299,7 +310,7 @@ impl Store {
         self.write(grants)?;
         let mut live = self.live.write().unwrap_or_else(PoisonError::into_inner);
         live.retain(|_, token| token.is_valid());
-        live.insert(hash, Token::new(grant));
+        live.insert(hash, Token::new(grant, Origin::Node));
         Ok(secret)
     }
 

@@ -47,8 +47,11 @@ pub(super) fn rows() -> Vec<Route> {
 }
 
 /// Also on loopback, where a mistyped key would otherwise pin for nobody.
-fn account(caller: &Caller) -> Result<Account, HttpError> {
+async fn account(node: &Node, caller: &Caller) -> Result<Account, HttpError> {
     let grant = caller.grant().ok_or_else(|| HttpError::new(Kind::Denied, NO_TOKEN))?;
+    if caller.is_of_this_node() {
+        node.pinning()?.claim_name(&grant.name).await?;
+    }
     Ok(Account { name: grant.name.clone(), max_pins: grant.max_pins, max_bytes: grant.max_bytes })
 }
 
@@ -57,20 +60,24 @@ fn request_id(uri: &Uri) -> Option<&str> {
 }
 
 async fn list(State(node): State<Node>, caller: Caller, params: Params) -> Result<Json<PinResults>, HttpError> {
-    Ok(Json(node.pinning()?.list(&account(&caller)?, query::read(&params)?).await?))
+    let account = account(&node, &caller).await?;
+    Ok(Json(node.pinning()?.list(&account, query::read(&params)?).await?))
 }
 
 async fn add(State(node): State<Node>, caller: Caller, uri: Uri, pin: rest::Json<Pin>) -> Result<Response, HttpError> {
-    let status = node.pinning()?.add(&account(&caller)?, pin.0, request_id(&uri).map(str::to_owned)).await?;
+    let account = account(&node, &caller).await?;
+    let status = node.pinning()?.add(&account, pin.0, request_id(&uri).map(str::to_owned)).await?;
     Ok((StatusCode::ACCEPTED, Json(status)).into_response())
 }
 
 async fn get(State(node): State<Node>, caller: Caller, uri: Uri) -> Result<Json<PinStatus>, HttpError> {
-    Ok(Json(node.pinning()?.get(&account(&caller)?, request_id(&uri).unwrap_or_default()).await?))
+    let account = account(&node, &caller).await?;
+    Ok(Json(node.pinning()?.get(&account, request_id(&uri).unwrap_or_default()).await?))
 }
 
 async fn remove(State(node): State<Node>, caller: Caller, uri: Uri) -> Result<Response, HttpError> {
-    node.pinning()?.remove(&account(&caller)?, request_id(&uri).unwrap_or_default()).await?;
+    let account = account(&node, &caller).await?;
+    node.pinning()?.remove(&account, request_id(&uri).unwrap_or_default()).await?;
     Ok(StatusCode::ACCEPTED.into_response())
 }
 

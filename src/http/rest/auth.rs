@@ -2,16 +2,19 @@
 
 use std::num::{NonZeroU32, NonZeroU64};
 
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
 
 use super::Json;
 use crate::{
     base::{Kind, time},
     http::{
-        HttpError, Route, Scope,
+        Caller, HttpError, Route, Scope,
         access::{Grant, OfCluster, TokenError, Tokens},
     },
+    node::Node,
 };
 
 /// The longest lifetime: a hundred years.
@@ -119,6 +122,7 @@ impl ApiToken {
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
 async fn create(
+    State(node): State<Node>,
     tokens: Tokens,
     OfCluster(shared): OfCluster,
     Json(request): Json<CreateApiToken>,
@@ -128,6 +132,8 @@ async fn create(
     let expires_ms = ttl_seconds.map(|ttl| created_ms + ttl.get().min(MAX_TTL_SECONDS) * 1000);
     let grant =
         Grant { name, scopes: scopes.into_iter().collect(), created_ms, expires_ms, rate_limit, max_pins, max_bytes };
+    grant.check()?;
+
     // `revoke` and the audit log know a token by its name.
     let others = match &shared {
         Some(shared) if !cluster => shared.list().await,
@@ -136,6 +142,14 @@ async fn create(
     if others.iter().any(|other| other.name == grant.name && !other.has_expired()) {
         return Err(TokenError::Exists(grant.name).into());
     }
+
+    // So does the Pinning Service API, on all members. No member may have the name of a token of the cluster.
+    if let Ok(pinning) = node.pinning()
+        && grant.scopes.contains(&Scope::Pinning)
+    {
+        pinning.try_set_claim(&grant.name, !cluster).await?;
+    }
+
     let token = match (cluster, shared) {
         (false, _) => tokens.create(grant.clone()).await?,
         (true, Some(shared)) => shared.create(grant.clone()).await?,
@@ -155,11 +169,38 @@ async fn list(own: Tokens, OfCluster(shared): OfCluster) -> Reply<ApiTokens> {
     Ok(axum::Json(ApiTokens { tokens }))
 }
 
-async fn revoke(tokens: Tokens, OfCluster(shared): OfCluster, Json(request): Json<RevokeApiToken>) -> Reply<ApiToken> {
+async fn revoke(
+    State(node): State<Node>,
+    caller: Caller,
+    tokens: Tokens,
+    OfCluster(shared): OfCluster,
+    Json(request): Json<RevokeApiToken>,
+) -> Reply<ApiToken> {
     Ok(axum::Json(match (tokens.revoke(request.name.clone()).await, shared) {
         (Err(unknown @ TokenError::Unknown(_)), Some(shared)) => {
             ApiToken::new(shared.revoke(&request.name).await?.ok_or(unknown)?, true)
         }
-        (own, _) => ApiToken::new(own?, false),
+        (own, _) => {
+            let grant = own?;
+            if grant.scopes.contains(&Scope::Pinning) || grant.scopes.contains(&Scope::Admin) {
+                free_pinning_name(node, &caller, grant.name.clone()).await;
+            }
+            ApiToken::new(grant, false)
+        }
     }))
+}
+
+/// In a task of its own, because a token that has revoked itself must get its reply at once.
+async fn free_pinning_name(node: Node, caller: &Caller, name: String) {
+    let (done, freed) = oneshot::channel();
+    node.tasks().clone().spawn("name of a revoked token", async move {
+        if let Ok(pinning) = node.pinning() {
+            let _ = done.send(pinning.try_set_claim(&name, false).await);
+        }
+    });
+
+    tokio::select! {
+        _ = freed => {}
+        () = caller.revoked() => {}
+    }
 }

@@ -5,7 +5,11 @@ use axum::http::Method;
 
 use crate::http::{Route, rpc};
 
+/// Probes that were written for early versions of Kubo call it, without a token.
+const VERSION: &str = "/api/v0/version";
+
 const PATHS: &[&str] = &[
+    VERSION,
     "/api/v0/cat",
     "/api/v0/ls",
     "/api/v0/pin/ls",
@@ -19,6 +23,9 @@ const PATHS: &[&str] = &[
 pub(super) fn rows() -> Vec<Route> {
     let by_get = |mut row: Route| {
         (row.method, row.body) = (Method::GET, None);
+        if row.path == VERSION {
+            row = row.liveness().note("A caller without a token gets the same as from `/health`.");
+        }
         row.note("Not for browsers.")
     };
     rpc::GROUPS.iter().flat_map(|(_, rows)| rows()).filter(|row| PATHS.contains(&row.path)).map(by_get).collect()

@@ -66,6 +66,22 @@ pub(crate) struct BackendsReply {
     pub backends: Vec<Backend>,
 }
 
+/// The backends that have something to work with, in the form that monitors of IPFS nodes read.
+#[derive(Debug, Serialize, JsonSchema)]
+struct IpfsHealth {
+    /// `healthy` if none has failed, `unhealthy` if the storage has, otherwise `degraded`
+    status: &'static str,
+    nodes: BackendCounts,
+    details: Vec<Backend>,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+struct BackendCounts {
+    total: usize,
+    healthy: usize,
+    unhealthy: usize,
+}
+
 /// A backend that was restarted.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct RestartReply {
@@ -102,6 +118,9 @@ pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::get("/api/backends/health", Scope::Read, "Check all backends at once", health)
             .note("As `backend health`."),
+        Route::get("/health/ipfs", Scope::Read, "Count the backends that work", ipfs_health)
+            .note("A caller without this scope, or without a token, gets the same as from `/health`.")
+            .liveness(),
         Route::post("/api/backends/restart", Scope::Admin, "Restart a backend", restart)
             .text("name", "A name from the check, or a peer ID")
             .required(),
@@ -130,6 +149,21 @@ async fn health(
         backends.push(Backend::known("api", alive == all, format!("{alive} of {all} workers accept connections")));
     }
     Ok(Reply(BackendsReply { healthy: !backends.iter().any(Backend::has_failed), backends }))
+}
+
+async fn ipfs_health(node: State<Node>, daemon: Result<Daemon, HttpError>) -> Result<Reply<IpfsHealth>, HttpError> {
+    let mut details = health(node, daemon).await?.0.backends;
+    details.retain(|backend| backend.status != "idle");
+
+    let failed: Vec<&Backend> = details.iter().filter(|backend| backend.has_failed()).collect();
+    let status = match failed.len() {
+        0 => "healthy",
+        _ if failed.iter().any(|backend| backend.name == "storage") => "unhealthy",
+        _ => "degraded",
+    };
+
+    let nodes = BackendCounts { total: details.len(), healthy: details.len() - failed.len(), unhealthy: failed.len() };
+    Ok(Reply(IpfsHealth { status, nodes, details }))
 }
 
 async fn restart(

@@ -14,15 +14,18 @@ use crate::{
     http::{
         Caller, HttpError, Route,
         Scope::{Read, Tasks, Write},
+        access::Work,
         params::Params,
         reply,
     },
-    jobs::{JobList, JobLog, JobState, JobStatus, JobTasks, RemovedJob, Request},
+    jobs::{FailedTask, JobList, JobLog, JobState, JobStatus, JobTasks, RemovedJob, Request},
     node::{Job, JobOutput, JobProgress, Node},
 };
 
 /// The interval of progress lines.
 const PROGRESS: Duration = Duration::from_millis(500);
+/// Replaces the entries of a job's input for a caller that may not read them: they are names of files, or lines of one.
+const HIDDEN_ENTRY: &str = "[needs the scope read]";
 
 /// A line of the reply.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -36,7 +39,20 @@ pub enum JobEvent {
 }
 
 /// Runs a job for as long as the request lasts.
-pub async fn run(State(node): State<Node>, params: Params, Json(job): Json<Job>) -> Result<Response<Body>, HttpError> {
+pub async fn run(node: State<Node>, params: Params, job: Json<Job>) -> Result<Response<Body>, HttpError> {
+    run_as(node, Caller::default(), params, job).await
+}
+
+/// As [`run`], within the caller's scopes.
+pub(super) async fn run_as(
+    State(node): State<Node>,
+    caller: Caller,
+    params: Params,
+    Json(mut job): Json<Job>,
+) -> Result<Response<Body>, HttpError> {
+    caller.check_job(&job)?;
+    job.is_unpinned = !caller.has(Write);
+
     let ((progress, latest), (mut done, output)) = (watch::channel(JobProgress::default()), oneshot::channel());
     // A task of its own, so that a caller that reads slowly does not hold the job up.
     node.tasks().clone().spawn("job", async move {
@@ -56,6 +72,12 @@ pub async fn run(State(node): State<Node>, params: Params, Json(job): Json<Job>)
             }
         };
         Some((last, None))
+    });
+    let events = events.map_ok(move |mut event| {
+        if let JobEvent::Done(output) = &mut event {
+            hide_entries(&caller, &mut output.failed);
+        }
+        event
     });
     reply::lines(params.trailers, events).await
 }
@@ -78,7 +100,7 @@ pub(super) fn rows() -> Vec<Route> {
             .choice("state", JobState::NAMES, "Only those in this state")
             .number("after", "`next` of the previous page")
             .number("limit", "Tasks of a page, 1,000 at most"),
-        of_job(Route::get("/api/v1/jobs/logs", Read, "Read what a job's tasks have printed", logs).or(Tasks))
+        of_job(Route::get("/api/v1/jobs/logs", Read, "Read what a job's tasks have printed", logs))
             .flag("follow", "Continue until the job ends")
             .flag("failed", "Only failed tasks")
             .lines::<JobLog>(),
@@ -109,8 +131,19 @@ fn limited_token(caller: &Caller) -> Option<String> {
     caller.name().filter(|_| !caller.has(Write)).map(str::to_owned)
 }
 
-async fn call<T: serde::de::DeserializeOwned>(node: &Node, request: Request) -> Reply<T> {
-    Ok(axum::Json(node.jobs()?.call(request).await?))
+async fn call<T: serde::de::DeserializeOwned>(node: &Node, request: Request) -> Result<T, HttpError> {
+    Ok(node.jobs()?.call(request).await?)
+}
+
+fn hide_entries(caller: &Caller, failed: &mut [FailedTask]) {
+    if !caller.has(Read) {
+        failed.iter_mut().for_each(|task| task.entries.fill(HIDDEN_ENTRY.into()));
+    }
+}
+
+fn shown_to(caller: &Caller, mut status: JobStatus) -> axum::Json<JobStatus> {
+    hide_entries(caller, &mut status.failed);
+    axum::Json(status)
 }
 
 async fn submit(
@@ -119,44 +152,62 @@ async fn submit(
     params: Params,
     Json(mut job): Json<Job>,
 ) -> Reply<JobStatus> {
+    caller.check_job(&job)?;
+
     let roots: Vec<_> = job.inputs().into_iter().filter_map(|input| cid::parse(input).ok()).collect();
     let mut uploads = Vec::new();
     for root in roots {
         uploads.push(node.registry().take_upload(root).await?);
     }
 
-    Ok(axum::Json(node.jobs()?.submit(job, text(&params, "key"), limited_token(&caller)).boxed().await?))
+    Ok(shown_to(&caller, node.jobs()?.submit(job, text(&params, "key"), limited_token(&caller)).boxed().await?))
 }
 
-async fn list(State(node): State<Node>, params: Params) -> Reply<JobList> {
-    call(&node, Request::List { state: state(&params)?, after: text(&params, "after"), limit: params.number("limit")? })
-        .await
+async fn list(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobList> {
+    let limit = params.number("limit")?;
+    let request = Request::List { state: state(&params)?, after: text(&params, "after"), limit };
+
+    let mut list: JobList = call(&node, request).await?;
+    list.jobs.iter_mut().for_each(|job| hide_entries(&caller, &mut job.failed));
+    Ok(axum::Json(list))
 }
 
-async fn status(State(node): State<Node>, params: Params) -> Reply<JobStatus> {
-    call(&node, Request::Status { id: id(&params)?, wait_ms: params.number("wait_ms")? }).await
+async fn status(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobStatus> {
+    let request = Request::Status { id: id(&params)?, wait_ms: params.number("wait_ms")? };
+    Ok(shown_to(&caller, call(&node, request).await?))
 }
 
-async fn tasks(State(node): State<Node>, params: Params) -> Reply<JobTasks> {
+async fn tasks(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobTasks> {
     let (after, limit) = (params.number("after")?, params.number("limit")?);
-    call(&node, Request::Tasks { id: id(&params)?, state: state(&params)?, after, limit }).await
+    let request = Request::Tasks { id: id(&params)?, state: state(&params)?, after, limit };
+
+    let mut page: JobTasks = call(&node, request).await?;
+    if !caller.has(Read) {
+        page.tasks.iter_mut().for_each(|task| task.first = HIDDEN_ENTRY.into());
+    }
+    Ok(axum::Json(page))
 }
 
-async fn cancel(State(node): State<Node>, params: Params) -> Reply<JobStatus> {
-    call(&node, Request::Cancel { id: id(&params)? }).await
+async fn cancel(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobStatus> {
+    Ok(shown_to(&caller, call(&node, Request::Cancel { id: id(&params)? }).await?))
 }
 
 async fn retry(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobStatus> {
     let id = id(&params)?;
+    let job: JobStatus = call(&node, Request::Status { id: id.clone(), wait_ms: None }).await?;
+    for stage in &job.stages {
+        caller.check_start(&Work::of_stage(&stage.kind))?;
+    }
+
     let request = match params.flag("from_scratch")? {
         Some(true) => Request::Restart { id, token: limited_token(&caller) },
         _ => Request::Retry { id },
     };
-    call(&node, request).await
+    Ok(shown_to(&caller, call(&node, request).await?))
 }
 
 async fn remove(State(node): State<Node>, caller: Caller, params: Params) -> Reply<RemovedJob> {
-    call(&node, Request::Remove { id: id(&params)?, token: limited_token(&caller) }).await
+    call(&node, Request::Remove { id: id(&params)?, token: limited_token(&caller) }).await.map(axum::Json)
 }
 
 async fn logs(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {

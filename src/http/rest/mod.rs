@@ -29,6 +29,7 @@ mod samples;
 pub(super) mod session;
 mod settings;
 mod table;
+mod task_scopes;
 pub mod tasks;
 pub(crate) mod tier;
 pub(crate) mod usage;

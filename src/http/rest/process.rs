@@ -105,7 +105,7 @@ pub(super) fn rows() -> Vec<Route> {
         Route::get("/performance", Scope::Read, "Show request statistics and load", performance),
         Route::get("/api/stats", Scope::Read, "The same as /performance", performance),
         Route::post("/api/v0/shutdown", Scope::Admin, "Stop the daemon", shutdown)
-            .note("As SIGTERM; it answers at once."),
+            .note("As SIGTERM; it answers at once, and later requests are refused."),
     ]
 }
 
@@ -159,6 +159,7 @@ pub(in crate::http) fn cpu_seconds() -> f64 {
 }
 
 async fn shutdown(daemon: Daemon) -> Response {
+    daemon.serving.readiness.stopping();
     daemon.serving.shutdown.cancel();
     // Kubo's clients need the type even of an empty reply.
     [(header::CONTENT_TYPE, "application/json")].into_response()

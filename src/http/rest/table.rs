@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{cluster, cluster_config, content, doctor, jobs, members, peers, repo, tasks, waits};
+use super::{cluster, cluster_config, content, doctor, jobs, members, peers, repo, task_scopes, tasks, waits};
 use crate::{
     content::repo_transfer::ImportEvent,
     http::route::{
@@ -131,14 +131,15 @@ fn tasks() -> Vec<Route> {
     // A token that submits tasks can follow them.
     let of_task = |route: Route| route.or(Tasks).text("id", "The task's ID").required();
     vec![
-        Route::post("/api/v1/tasks", Tasks, "Submit a task", tasks::submit)
+        Route::post("/api/v1/tasks", Tasks, "Submit a task", task_scopes::submit)
             .note("Replies once a master has accepted it; with `wait_ms` at its end, or as it is by then.")
             .note("`timeout_ms` is a minute by default, and also sets the deadline, which is 1 to 24 hours.")
+            .note("Most kinds need the scope `read` too, and `pin` needs `write`.")
             .note("`priority` is 0 to 255.")
             .note("With `direct`, a kind that no member runs gives an error that names the known kinds."),
-        Route::post("/api/v1/tasks/run", Tasks, "Run a task on this node, without a cluster", tasks::run)
+        Route::post("/api/v1/tasks/run", Tasks, "Run a task on this node, without a cluster", task_scopes::run)
             .note("Uses `kind`, `input` and `params` only. Replies at its end; the result is kept for ten minutes."),
-        Route::post("/api/v1/jobs", Tasks, "Run a job, which ends with the request", jobs::run)
+        Route::post("/api/v1/jobs", Tasks, "Run a job, which ends with the request", jobs::run_as)
             .note("`progress` comes twice a second: `stage` from 1, its input `over`, `tasks`, `ended`,")
             .note("`seconds_left`, and `waiting` (why a task waits, or null). `done` has the keys of `job run`.")
             .lines::<jobs::JobEvent>(),
@@ -154,10 +155,10 @@ fn tasks() -> Vec<Route> {
         of_task(Route::get("/api/v1/tasks/wait", Read, "Wait for a task's end", tasks::wait))
             .duration("timeout", "Time limit; a minute by default")
             .note("`kind`, `input` and `attempts` are null."),
-        of_task(Route::get("/api/v1/tasks/result", Read, "Read an ended task's result, if a file", tasks::result))
+        of_task(Route::get("/api/v1/tasks/result", Read, "Read a task's result, if a file", task_scopes::result))
             .duration("timeout", "Time limit; a minute by default")
             .bytes("text/plain"),
-        of_task(Route::get("/api/v1/tasks/output", Read, "Read what the last attempt has printed", tasks::output))
+        of_task(Route::get("/api/v1/tasks/output", Read, "Read the last attempt's log", task_scopes::output))
             .number("offset", "`next` of the previous reply")
             .text("attempt", "`attempt` of the previous reply")
             .number("wait_ms", "How long to wait for more")
@@ -165,7 +166,7 @@ fn tasks() -> Vec<Route> {
         of_task(Route::get("/api/v1/tasks/explain", Read, "Explain why a task runs where it does", tasks::explain))
             .note("As `task explain`."),
         Route::post("/api/v1/tasks/cancel", Tasks, "Cancel a task", tasks::cancel),
-        Route::post("/api/v1/tasks/retry", Tasks, "Submit the work of an ended task as a new task", tasks::retry)
+        Route::post("/api/v1/tasks/retry", Tasks, "Submit the work of an ended task as a new task", task_scopes::retry)
             .duration("timeout", "A longer deadline than it had"),
     ]
 }

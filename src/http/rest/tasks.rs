@@ -435,11 +435,11 @@ pub async fn result(State(node): State<Node>, params: Params) -> Result<Response
     reply::stream(StreamType::Bytes, params.trailers, bytes).await
 }
 
-fn id(params: &Params) -> Result<TaskId, HttpError> {
+pub(super) fn id(params: &Params) -> Result<TaskId, HttpError> {
     parse_id(params.text("id").ok_or_else(|| HttpError::invalid("the task's id is required"))?)
 }
 
-fn parse_id(text: &str) -> Result<TaskId, HttpError> {
+pub(super) fn parse_id(text: &str) -> Result<TaskId, HttpError> {
     text.parse::<TaskId>().map_err(|error| HttpError::invalid(error.to_string()))
 }
 

@@ -95,7 +95,7 @@ pub(super) fn rows() -> Vec<Route> {
             .arg("The path")
             .integer("mtime", "Modification time in seconds since 1970")
             .number("mtime-nsecs", "Its nanoseconds"),
-        Route::post("/api/v0/files/chroot", Scope::Write, "Replace the root of the tree", chroot)
+        Route::post("/api/v0/files/chroot", Scope::Admin, "Replace the root of the tree", chroot)
             .arg("CID of the new root; an empty directory by default")
             .optional()
             .flag("confirm", "Must be true")

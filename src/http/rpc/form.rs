@@ -26,7 +26,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 
 use crate::base::heavy;
-use crate::http::{HttpError, params::Params};
+use crate::http::{HttpError, access::FormArgs, params::Params};
 
 /// The most bytes before a part begins: the parser buffers them.
 const MAX_PREAMBLE_BYTES: usize = 1 << 20;
@@ -137,9 +137,14 @@ impl<S: Send + Sync> FromRequest<S> for Args {
     async fn from_request(request: Request, state: &S) -> Result<Args, HttpError> {
         let (mut head, body) = request.into_parts();
         let Ok(mut params) = Params::from_request_parts(&mut head, state).await;
+        let audited = head.extensions.remove::<FormArgs>();
+
         let mut form = Form::from_request(Request::from_parts(head, body), state).await?;
         if let Some(part) = form.next_part().await? {
             add_lines(&mut params, &part.bytes().await?)?;
+        }
+        if let Some(audited) = audited {
+            audited.record(&params);
         }
         Ok(Args(params))
     }

@@ -15,7 +15,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use axum::{extract::FromRequestParts, http::request::Parts};
+use axum::{
+    extract::FromRequestParts,
+    http::{StatusCode, request::Parts},
+    response::IntoResponse,
+};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -87,6 +91,7 @@ impl Serving {
 
     /// Starts the workers, each of which accepts on all `servers`.
     pub fn serve(self: &Arc<Self>, servers: &[Server], handler: &Handler, tasks: &Tasks) {
+        let handler = self.until_shutdown(handler.clone());
         for worker in 0..self.workers.len() {
             let daemon = Daemon { serving: self.clone(), worker };
             tasks.spawn("api worker", worker::supervise(daemon, servers.to_vec(), handler.clone(), tasks.clone()));
@@ -96,6 +101,7 @@ impl Serving {
 
     /// Serves the gateway, without workers. A stop waits for its requests too.
     pub fn serve_beside(self: &Arc<Self>, server: Server, handler: Handler, tasks: &Tasks) {
+        let handler = self.until_shutdown(handler);
         let (serving, draining, group) = (self.clone(), self.draining.clone(), tasks.clone());
         let handler = web::handler(move |request, connection| {
             let (responding, serving) = (handler(request, connection), serving.clone());
@@ -113,6 +119,20 @@ impl Serving {
             acceptor.drain(Duration::MAX).await;
         };
         tasks.spawn("accept", self.acceptors.track_future(accepting));
+    }
+
+    /// Refuses the requests that begin after `shutdown` has answered: listeners and connections close a moment later.
+    fn until_shutdown(&self, handler: Handler) -> Handler {
+        let shutdown = self.shutdown.clone();
+        web::handler(move |request, connection| {
+            let responding = (!shutdown.is_cancelled()).then(|| handler(request, connection));
+            async move {
+                match responding {
+                    Some(responding) => responding.await,
+                    None => (StatusCode::SERVICE_UNAVAILABLE, HttpError::stopping()).into_response(),
+                }
+            }
+        })
     }
 
     /// Counts a response in the metrics; returns the meter of its body, if that is content.

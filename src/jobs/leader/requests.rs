@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{Entry, Leader, Record, Spec, Specs, Terms};
 use crate::{
     base::{Kind, Role},
-    cluster::{Certificate, catalog::Owner, job_leader::JobCall, state::rows::Table},
+    cluster::{Certificate, catalog::Owner, job_leader::JobCall, model::spec::check_author, state::rows::Table},
     jobs::{
         Error, Job, JobList, JobStage, JobState, JobStatus, Request, calls::Response, digest, from_json,
         journal::Journal, lock, quota::Account, reuse, to_json,
@@ -137,6 +137,10 @@ impl Leader {
         if to_json(&job).len() > MAX_ROW_BYTES || job.plan()?.len() > MAX_STAGES {
             return Err(too_large());
         }
+        for kind in job.kinds()? {
+            check_author(from.role, &kind).map_err(|why| Error::refused(Kind::Denied, why))?;
+        }
+
         let plans = self.jobs.plan(&job, author).await?;
         self.jobs.resolve_inputs(&mut job).await?;
         let status = JobStatus {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::{cluster::Cluster, node::Node, store::pins::OwnerKind};
 
 /// Files and folders of a repo that can be copied as they are.
-const FILES: [(&str, &str); 9] = [
+const FILES: [(&str, &str); 10] = [
     ("config.yaml", "settings"),
     ("config.yml", "settings"),
     ("config.json", "settings"),
@@ -16,6 +16,7 @@ const FILES: [(&str, &str); 9] = [
     ("api-tokens.json", "API tokens"),
     ("pinning-services.json", "remote pinning services"),
     ("audit.log", "the audit log"),
+    ("audit", "older lines of the audit log"),
 ];
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

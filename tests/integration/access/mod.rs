@@ -1,10 +1,13 @@
 //! Tests of access to the API: tokens and their scopes, listeners, limits, and `/api/v2`.
 
+mod audit;
 mod cluster;
 mod listeners;
 mod monitor;
+mod probes;
 mod routes;
 mod tokens;
+mod work;
 
 use std::{
     io::{Read, Write},

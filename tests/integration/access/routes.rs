@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{ABSENT, REQUIRED, call, local, start, token};
+use super::{ABSENT, REQUIRED, call, local, probes::PROBES, start, token};
 use crate::common::Daemon;
 
 /// Words in the paths of routes that touch the daemon's files, keys or settings, or dial a given address.
@@ -20,6 +20,7 @@ const FOR_ADMINS: &[&str] = &[
     "/swarm/connect",
     "/name/publish",
     "/restart",
+    "/files/chroot",
 ];
 /// Last words of paths that change something.
 const CHANGES: &[&str] = &["add", "rm", "put", "write", "import", "cp", "mv", "pub", "gc", "run", "cancel", "update"];
@@ -54,7 +55,7 @@ fn every_route_admits_its_scopes_and_no_other_caller() {
                 assert_eq!((status, &*reply), (200, r#"{"ready":true}"#), "{caller}");
             } else if request == "GET /settled" {
                 assert_eq!((status, &*reply), (200, r#"{"settled":true}"#), "{caller}");
-            } else if request == "GET /health" && expected != 413 {
+            } else if PROBES.contains(&&*request) && expected != 413 {
                 assert_eq!((status, &*reply), (200, r#"{"status":"ok"}"#), "{caller}");
             } else {
                 assert_eq!(status, expected, "{request} with {caller}: {reply}");

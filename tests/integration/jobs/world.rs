@@ -82,10 +82,10 @@ impl World {
         self.start(name, Start { join: Some((&master.address(), &token, role)), ..Start::default() })
     }
 
-    /// Creates a token with the scope `tasks`; returns the path of its file.
+    /// Creates a token with the scopes `read` and `tasks`; returns the path of its file.
     pub fn tasks_token(&self, daemon: &Daemon, name: &str) -> String {
         let file = format!("{}-{name}", daemon.peer);
-        self.write(&file, text(&daemon.json(&["auth", "create", name, "--scope", "tasks"]), "token"));
+        self.write(&file, text(&daemon.json(&["auth", "create", name, "--scope", "read,tasks"]), "token"));
         self.path(&file)
     }
 

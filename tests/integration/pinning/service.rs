@@ -152,3 +152,32 @@ fn requests_outlast_a_crash_and_move_into_a_new_cluster() {
     assert_eq!(ann.get("")["count"], 0);
     until("the content goes", || !survives_gc(&node, &cid));
 }
+
+#[test]
+fn tokens_of_two_members_cannot_share_a_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[]);
+    let early = lone(&folder.path().join("worker"), &[]);
+    let namesake = token(&early, "ann");
+    early.stop();
+    let worker = member(&master, "worker", "worker", &[]);
+
+    let ann = Tenant(&master, token(&master, "ann"));
+    let request = ann.post("", json!({"cid": inline(1)}));
+    let namesake = Tenant(&worker, namesake);
+    assert!(text(&namesake.get("")["error"]["details"]).contains(&master.peer));
+    assert_eq!(namesake.delete(&request), 403);
+
+    run(&worker, "auth revoke ann");
+    assert!(refusal(&worker, "auth create ann --scope pinning").contains("choose another name"));
+    assert_eq!(ann.get(&request)["pin"]["cid"], inline(1));
+
+    // A member's own user becomes one of the cluster.
+    let request = Tenant(&worker, token(&worker, "bob")).post("", json!({"cid": inline(2)}));
+    assert!(refusal(&master, "auth create bob --scope pinning --cluster").contains(&worker.peer));
+    run(&worker, "auth revoke bob");
+    let bob = token(&master, "bob --cluster");
+    for member in [&master, &worker] {
+        assert_eq!(Tenant(member, bob.clone()).get(&request)["pin"]["cid"], inline(2));
+    }
+}

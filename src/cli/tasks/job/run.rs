@@ -132,6 +132,7 @@ impl RunArgs {
             reuse: self.reuse.or(file.reuse),
             retries: self.retries.unwrap_or(file.retries),
             stages: file.stages,
+            is_unpinned: false,
         };
         match (job.check(), self.file) {
             (Err(error), Some(file)) => Err(Failure::new(format!("{}: {error}", file.display()))),

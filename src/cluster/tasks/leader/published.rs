@@ -7,7 +7,7 @@ use super::{
 use crate::base::{Kind, PeerId};
 use crate::cluster::local::boot_ms;
 use crate::cluster::membership::leechers;
-use crate::cluster::model::{ReceiptBody, SignedSpec, TaskId, refusal::RefusalBody, view::Via};
+use crate::cluster::model::{ReceiptBody, SignedSpec, TaskId, refusal::RefusalBody, spec::check_author, view::Via};
 use crate::cluster::tasks::topics::Audience;
 
 /// What a refusal takes from its author's bucket: ten a second, 40 at once. All authors together get twenty times that.
@@ -65,6 +65,10 @@ impl Leader {
 
     /// Why a new spec is not proposed.
     fn objection(&mut self, SignedSpec { spec, certificate, .. }: &SignedSpec) -> Option<(Kind, String)> {
+        if let Err(why) = check_author(certificate.role, &spec.kind) {
+            return Some((Kind::Denied, why.into()));
+        }
+
         let removed = match certificate.node {
             Some(node) => self.raft.state().was_removed(&spec.author, node),
             None => leechers::removed_at(self.raft.state(), &spec.author).map(|at| at.is_some()),

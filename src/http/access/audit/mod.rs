@@ -2,10 +2,10 @@
 //!
 //! Lines are written in batches on a blocking thread, because an append can wait for the block store's syncs.
 
+mod files;
+mod subject;
+
 use std::{
-    fs::{self, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -21,29 +21,22 @@ use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::{Caller, credentials::redact};
+pub(crate) use subject::FormArgs;
+
+use super::Caller;
 use crate::{
     base::{self, Tasks, time},
-    http::route::{BODY_LIMIT_BYTES, RequestBody, Route},
+    http::{
+        params::Params,
+        route::{BODY_LIMIT_BYTES, RequestBody, Route},
+    },
     web::{Connection, Remote},
 };
 
 const FILE: &str = "audit.log";
-/// The size at which the file is rotated.
-const FILE_BYTES: u64 = 16 << 20;
-const OLD_FILES: u32 = 4;
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 /// With more unwritten, requests wait for the disk.
 const MAX_PENDING_BYTES: usize = 1 << 20;
-/// The most items of a list, and characters of a text, in a line.
-const MAX_ITEMS: usize = 16;
-const MAX_CHARS: usize = 200;
-
-/// The options and keys that say what a request is about. Others may hold secrets.
-const SUBJECTS: &[&str] = &[
-    "agree", "cids", "cluster", "id", "input", "key", "kind", "member", "name", "over", "peer", "pin-name", "proposal",
-    "revision", "role", "scopes", "to-files",
-];
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -80,6 +73,10 @@ impl AuditLog {
             });
             *request.body_mut() = Body::new(copying);
         }
+
+        let form = FormArgs::default();
+        request.extensions_mut().insert(form.clone());
+
         let remote = request.extensions().get::<Connection>().map(|connection| connection.remote);
         Entry {
             log: self.clone(),
@@ -88,12 +85,17 @@ impl AuditLog {
             remote,
             uri: request.uri().clone(),
             body,
+            form,
             status: None,
         }
     }
 
-    pub fn is_behind(&self) -> bool {
-        lock(&self.pending).len() > MAX_PENDING_BYTES
+    /// Waits for the disk if many lines are unwritten.
+    pub async fn catch_up(self: &Arc<Self>) {
+        let is_behind = lock(&self.pending).len() > MAX_PENDING_BYTES;
+        if is_behind {
+            self.flush().await;
+        }
     }
 
     /// Writes the pending lines.
@@ -125,26 +127,12 @@ impl AuditLog {
         if lines.is_empty() {
             return;
         }
-        let written = append(&self.path, &lines, FILE_BYTES);
+        let written = files::append(&self.path, &lines);
         if let (Err(error), false) = (&written, *failed) {
             tracing::error!(%error, file = %self.path.display(), "the audit log loses lines until it can be written");
         }
         *failed = written.is_err();
     }
-}
-
-/// Opens the file anew each time, so that other programs can move it away.
-fn append(path: &Path, lines: &[u8], rotate_at: u64) -> io::Result<()> {
-    if fs::metadata(path).is_ok_and(|file| file.len() >= rotate_at) {
-        let old = |number: u32| path.with_extension(format!("log.{number}"));
-        for number in (1..OLD_FILES).rev().filter(|number| old(*number).exists()) {
-            fs::rename(old(number), old(number + 1))?;
-        }
-        fs::rename(path, old(1))?;
-    }
-    let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
-    let whole = file.metadata()?.len();
-    file.write_all(lines).inspect_err(|_| drop(file.set_len(whole)))
 }
 
 /// A request in progress. It is logged when dropped, so that a caller cannot avoid the log by disconnecting.
@@ -155,6 +143,7 @@ pub(super) struct Entry {
     remote: Option<Remote>,
     uri: Uri,
     body: Option<Arc<Mutex<Vec<u8>>>>,
+    form: FormArgs,
     status: Option<StatusCode>,
 }
 
@@ -164,7 +153,7 @@ struct Line<'a> {
     token: Option<&'a str>,
     from: String,
     method: &'a str,
-    path: &'a str,
+    path: String,
     subject: Map<String, Value>,
     status: Option<u16>,
 }
@@ -175,37 +164,9 @@ impl Entry {
     }
 
     fn subject(&self) -> Map<String, Value> {
-        let body = self.body.as_ref().and_then(|body| serde_json::from_slice(&lock(body)).ok());
-        let mut subject: Map<String, Value> = body.unwrap_or_default();
-        subject.retain(|key, _| SUBJECTS.contains(&key.as_str()));
-        let mut args = Vec::new();
-        for (name, value) in url::form_urlencoded::parse(self.uri.query().unwrap_or_default().as_bytes()) {
-            // Parameters that the handler ignores must not pass for the subject.
-            let is_read = self.route.params.iter().any(|param| param.name == name);
-            if is_read && name == "arg" && (args.is_empty() || !self.route.has_secret_args) {
-                args.push(Value::from(value));
-            } else if is_read && SUBJECTS.contains(&&*name) {
-                subject.insert(name.into_owned(), value.into());
-            }
-        }
-        if !args.is_empty() {
-            subject.insert("arg".into(), args.into());
-        }
-        subject.values_mut().for_each(|value| *value = abridged(value));
-        subject
+        let body = self.body.as_ref().map(|body| std::mem::take(&mut *lock(body))).unwrap_or_default();
+        subject::of(self.route, &Params::of(&self.uri, false), &self.form, &body)
     }
-}
-
-/// A value of bounded size, without secrets.
-fn abridged(value: &Value) -> Value {
-    let item = |value: &Value| match value {
-        Value::String(text) => Value::String(redact(text).chars().take(MAX_CHARS).collect()),
-        Value::Array(_) | Value::Object(_) => Value::Null,
-        plain => plain.clone(),
-    };
-    let Value::Array(items) = value else { return item(value) };
-    let more = (items.len() > MAX_ITEMS).then(|| Value::String(format!("and {} more", items.len() - MAX_ITEMS)));
-    items.iter().take(MAX_ITEMS).map(item).chain(more).collect()
 }
 
 impl Drop for Entry {
@@ -219,25 +180,10 @@ impl Drop for Entry {
                 None => "process".into(),
             },
             method: self.route.method.as_str(),
-            path: self.uri.path(),
+            path: subject::text(self.uri.path()),
             subject: self.subject(),
             status: self.status.map(|status| status.as_u16()),
         };
         self.log.push(&crate::http::reply::line(&line));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rotation_keeps_the_newest_files() {
-        let folder = tempfile::tempdir().unwrap();
-        for digit in b"0123456789abc" {
-            append(&folder.path().join(FILE), &[*digit], 2).unwrap();
-        }
-        let read = |suffix| fs::read_to_string(folder.path().join(format!("{FILE}{suffix}"))).unwrap_or_default();
-        assert_eq!(["", ".1", ".2", ".3", ".4", ".5"].map(read), ["c", "ab", "89", "67", "45", ""]);
     }
 }

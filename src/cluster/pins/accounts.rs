@@ -1,0 +1,45 @@
+//! Pin requests belong to the name of a token, and each member creates tokens of its own. So the leader records which
+//! member's token has a name, and refuses it to the others.
+
+use super::{PinTracker, server::check_role};
+use crate::base::{Kind, PeerId};
+use crate::cluster::link::LOG_LIMIT;
+use crate::cluster::model::{Certificate, ClusterError, refused, storage};
+use crate::cluster::state::{ROWS_LEVEL, rows::Table};
+
+const MAX_NAME_BYTES: usize = 255;
+
+/// The member that has each name. The row of a former member does not count.
+struct Accounts;
+
+impl Table for Accounts {
+    const NAME: &str = "pinning-accounts";
+    type Row = PeerId;
+}
+
+/// Gives a name to the caller, or frees it. If another member has it, returns that one and changes nothing.
+pub(super) async fn set(
+    tracker: &PinTracker,
+    from: &Certificate,
+    name: &str,
+    is_claimed: bool,
+) -> Result<Option<PeerId>, ClusterError> {
+    check_role(from)?;
+    if name.len() > MAX_NAME_BYTES {
+        return Err(refused(Kind::Invalid, "this is too long for the name of a token"));
+    }
+
+    let state = tracker.raft.state();
+    let wanted = is_claimed.then_some(from.peer);
+    if state.row::<Accounts>(name).map_err(storage)? == wanted {
+        return Ok(None);
+    }
+
+    tracker.require_level(ROWS_LEVEL).await?;
+    let updating = tracker.link.update::<Accounts, _>(name, LOG_LIMIT, |holder, _| {
+        let other = holder.filter(|peer| *peer != from.peer && state.is_member(peer));
+        *holder = other.or(wanted);
+        Ok(other)
+    });
+    Box::pin(updating).await
+}

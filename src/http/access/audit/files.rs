@@ -1,0 +1,96 @@
+//! The audit log's files. All tokens share `audit.log` and its rotated files. The lines that leave those move to a file
+//! for each token, which is rotated on its own, so only a token's own lines can displace its earlier ones.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, DirBuilder, OpenOptions},
+    io::{self, Write},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+};
+
+use serde::Deserialize;
+
+/// The size at which the shared file is rotated.
+const FILE_BYTES: u64 = 16 << 20;
+const OLD_FILES: u32 = 4;
+/// The folder with the files of tokens, and the size at which each replaces its one old file.
+const TOKENS_FOLDER: &str = "audit";
+const TOKEN_FILE_BYTES: u64 = 4 << 20;
+/// A token's file is measured after so many lines.
+const LINES_PER_WRITE: usize = 64;
+
+/// Appends to the shared file.
+pub(super) fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
+    if has_reached(path, FILE_BYTES) {
+        // On a full disk the rotation makes room for the newest lines, which matter more.
+        if let Err(error) = split_by_token(&old(path, OLD_FILES)) {
+            tracing::error!(%error, "the oldest lines of the audit log cannot be kept");
+        }
+        rotate(path, OLD_FILES)?;
+    }
+    write(path, lines)
+}
+
+fn split_by_token(oldest: &Path) -> io::Result<()> {
+    let text = match fs::read(oldest) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        text => text?,
+    };
+
+    let mut by_file = BTreeMap::<String, Vec<&[u8]>>::new();
+    for line in text.split_inclusive(|byte| *byte == b'\n') {
+        by_file.entry(file_of(line)).or_default().push(line);
+    }
+
+    // A flood comes last, as it may fill the disk.
+    let mut by_file = Vec::from_iter(by_file);
+    by_file.sort_by_key(|(_, lines)| lines.len());
+
+    let folder = oldest.with_file_name(TOKENS_FOLDER);
+    DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+    for (file, lines) in by_file {
+        let path = folder.join(file);
+        for part in lines.chunks(LINES_PER_WRITE) {
+            if has_reached(&path, TOKEN_FILE_BYTES) {
+                rotate(&path, 1)?;
+            }
+            write(&path, &part.concat())?;
+        }
+    }
+    Ok(())
+}
+
+fn file_of(line: &[u8]) -> String {
+    #[derive(Deserialize)]
+    struct WithToken {
+        token: String,
+    }
+
+    match serde_json::from_slice(line) {
+        Ok(WithToken { token }) => format!("token-{}.log", token.replace('/', "%")),
+        Err(_) => "no-token.log".into(),
+    }
+}
+
+fn has_reached(path: &Path, bytes: u64) -> bool {
+    fs::metadata(path).is_ok_and(|file| file.len() >= bytes)
+}
+
+fn old(path: &Path, number: u32) -> PathBuf {
+    path.with_extension(format!("log.{number}"))
+}
+
+fn rotate(path: &Path, old_files: u32) -> io::Result<()> {
+    for number in (1..old_files).rev().filter(|number| old(path, *number).exists()) {
+        fs::rename(old(path, number), old(path, number + 1))?;
+    }
+    fs::rename(path, old(path, 1))
+}
+
+/// Opens the file anew each time, so that other programs can move it away.
+fn write(path: &Path, lines: &[u8]) -> io::Result<()> {
+    let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
+    let whole = file.metadata()?.len();
+    file.write_all(lines).inspect_err(|_| drop(file.set_len(whole)))
+}

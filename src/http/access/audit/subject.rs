@@ -1,0 +1,98 @@
+//! Sans-IO: what an audited request is about, in a bounded size and without secrets.
+
+use std::sync::{Arc, OnceLock};
+
+use serde_json::{Map, Value};
+
+use crate::http::{Route, access::redact, params::Params};
+
+/// The most items of a list, and characters of a text, in a line.
+const MAX_ITEMS: usize = 16;
+const MAX_CHARS: usize = 200;
+/// The levels of lists and objects below a key, as for a list of records.
+const MAX_DEPTH: usize = 2;
+
+/// The options and keys that say what a request is about. Others may hold secrets.
+#[rustfmt::skip]
+const SUBJECTS: &[&str] = &[
+    "agree", "alias", "all", "cid", "cids", "cluster", "content", "copies", "drop", "expire_in", "export", "files_to",
+    "follow", "force", "from", "from_scratch", "id", "input", "key", "kind", "kubo_folder", "max_copies", "member",
+    "method", "min_copies", "name", "over", "owner", "path", "peer", "pin-name", "pins", "private", "program",
+    "proposal", "push", "records", "recursive", "reduce", "reference", "remove", "replication", "replication-max",
+    "replication-min", "revision", "role", "scopes", "service", "stages", "status", "then", "tier", "to", "to-files",
+    "version",
+];
+/// The options of which handlers read every value, and not only the last.
+const REPEATED: [&str; 2] = ["cid", "status"];
+/// A job's further inputs. Their keys are the caller's own.
+const WITH: &str = "with";
+
+/// Takes the arguments of an audited request that has sent some in a form.
+#[derive(Clone, Default)]
+pub(crate) struct FormArgs(Arc<OnceLock<Vec<Value>>>);
+
+impl FormArgs {
+    pub fn record(&self, params: &Params) {
+        self.0.get_or_init(|| args(params));
+    }
+}
+
+/// `body` is the JSON that the handler has read.
+pub(super) fn of(route: &Route, params: &Params, form: &FormArgs, body: &[u8]) -> Map<String, Value> {
+    let mut subject = match serde_json::from_slice::<Map<String, Value>>(body) {
+        Ok(keys) => object(&keys, MAX_DEPTH),
+        Err(_) if body.is_empty() => Map::new(),
+        Err(_) => Map::from_iter([("unreadable".to_owned(), Value::Bool(true))]),
+    };
+
+    // Parameters that the handler ignores must not pass for the subject.
+    for name in route.params.iter().map(|param| param.name).filter(|name| SUBJECTS.contains(name)) {
+        let Some(last) = params.text(name) else { continue };
+        let value = if REPEATED.contains(&name) { Value::from_iter(params.texts(name)) } else { Value::from(last) };
+        subject.insert(name.into(), abridged(&value, MAX_DEPTH));
+    }
+
+    let mut args = form.0.get().cloned().unwrap_or_else(|| args(params));
+    if route.has_secret_args {
+        args.truncate(1);
+    }
+    if !args.is_empty() && route.params.iter().any(|param| param.name == "arg") {
+        subject.insert("arg".into(), args.into());
+    }
+    subject
+}
+
+pub(super) fn text(text: &str) -> String {
+    redact(text).chars().take(MAX_CHARS).collect()
+}
+
+fn args(params: &Params) -> Vec<Value> {
+    list(params.args().map(|arg| text(arg).into()), params.args().count())
+}
+
+fn list(items: impl Iterator<Item = Value>, count: usize) -> Vec<Value> {
+    let more = (count > MAX_ITEMS).then(|| Value::String(format!("and {} more", count - MAX_ITEMS)));
+    items.take(MAX_ITEMS).chain(more).collect()
+}
+
+fn object(keys: &Map<String, Value>, depth: usize) -> Map<String, Value> {
+    let mut kept = Map::new();
+    for (key, value) in keys.iter().filter(|(_, value)| !value.is_null()) {
+        if SUBJECTS.contains(&key.as_str()) {
+            kept.insert(key.clone(), abridged(value, depth));
+        } else if let Some(inputs) = value.as_object().filter(|_| key == WITH) {
+            kept.insert(key.clone(), list(inputs.values().map(|input| abridged(input, 0)), inputs.len()).into());
+        }
+    }
+    kept
+}
+
+fn abridged(value: &Value, depth: usize) -> Value {
+    match value {
+        Value::String(whole) => text(whole).into(),
+        Value::Array(_) | Value::Object(_) if depth == 0 => Value::Null,
+        Value::Array(items) => list(items.iter().map(|item| abridged(item, depth - 1)), items.len()).into(),
+        Value::Object(keys) => object(keys, depth - 1).into(),
+        plain => plain.clone(),
+    }
+}

@@ -1,0 +1,64 @@
+//! The routes of [`tasks`] whose scopes depend on the task. Each checks its caller, then calls the public handler.
+
+use axum::{extract::State, response::Response};
+
+use super::{
+    Json,
+    tasks::{self, OutputReply, TaskIdRequest, TaskOrder, TaskReply, TaskReport},
+};
+use crate::{
+    cluster::model::TaskSpec,
+    http::{Caller, HttpError, Scope, access::Work, params::Params},
+    node::Node,
+};
+
+type Reply<T> = Result<axum::Json<T>, HttpError>;
+
+pub(super) async fn submit(node: State<Node>, caller: Caller, order: Json<TaskOrder>) -> Reply<TaskReply> {
+    caller.check_start(&ordered(&order.0))?;
+    tasks::submit(node, order).await
+}
+
+pub(super) async fn run(node: State<Node>, caller: Caller, order: Json<TaskOrder>) -> Reply<TaskReply> {
+    caller.check_start(&ordered(&order.0))?;
+    tasks::run(node, order).await
+}
+
+pub(super) async fn retry(
+    node: State<Node>,
+    caller: Caller,
+    params: Params,
+    request: Json<TaskIdRequest>,
+) -> Reply<TaskReport> {
+    let task = node.online()?.cluster.task(tasks::parse_id(&request.0.id)?).await?;
+    caller.check_start(&specified(&task.spec))?;
+    tasks::retry(node, params, request).await
+}
+
+pub(super) async fn result(node: State<Node>, caller: Caller, params: Params) -> Result<Response, HttpError> {
+    check_results(&node, &caller, &params).await?;
+    tasks::result(node, params).await
+}
+
+pub(super) async fn output(node: State<Node>, caller: Caller, params: Params) -> Reply<OutputReply> {
+    check_results(&node, &caller, &params).await?;
+    tasks::output(node, params).await
+}
+
+async fn check_results(node: &Node, caller: &Caller, params: &Params) -> Result<(), HttpError> {
+    // Saves a call to a master.
+    if caller.has(Scope::Read) {
+        return Ok(());
+    }
+
+    let task = node.online()?.cluster.task(tasks::id(params)?).await?;
+    caller.check_results(&specified(&task.spec))
+}
+
+fn ordered(order: &TaskOrder) -> Work<'_> {
+    Work::of_task(&order.kind, order.input.is_some(), &order.params)
+}
+
+fn specified(spec: &TaskSpec) -> Work<'_> {
+    Work::of_task(&spec.kind, spec.input.is_some(), &spec.params)
+}

@@ -1,0 +1,53 @@
+//! The users of the Pinning Service API. In a cluster, no two members' own tokens may pin under one name.
+
+use std::time::Duration;
+
+use super::{Pinning, PinningError};
+use crate::{
+    base::{HasKind, Kind},
+    cluster::catalog::REQUESTS,
+};
+
+/// Tokens are created and revoked without a leader too, after this wait for one.
+const LEADER_WAIT: Duration = Duration::from_secs(5);
+
+/// A token's name, and its quota.
+pub struct Account {
+    pub name: String,
+    pub max_pins: Option<u64>,
+    pub max_bytes: Option<u64>,
+}
+
+impl Account {
+    pub(super) fn owner(&self) -> String {
+        format!("{REQUESTS}{}", self.name)
+    }
+}
+
+impl Pinning {
+    /// Reserves a name for this member's own token. Fails if another member has it.
+    pub async fn claim_name(&self, name: &str) -> Result<(), PinningError> {
+        self.set_claim(name, true).await
+    }
+
+    /// Reserves or frees a name if a leader answers. Fails only if another member has it.
+    pub async fn try_set_claim(&self, name: &str, is_claimed: bool) -> Result<(), PinningError> {
+        match tokio::time::timeout(LEADER_WAIT, self.set_claim(name, is_claimed)).await {
+            Ok(Err(error)) if error.kind() == Kind::Denied => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    async fn set_claim(&self, name: &str, is_claimed: bool) -> Result<(), PinningError> {
+        if !self.is_shared() {
+            return Ok(());
+        }
+        let Some(other) = self.cluster.claim_account(name, is_claimed).await? else { return Ok(()) };
+
+        let why = format!(
+            "the pins of '{name}' belong to a token of the member {other}; choose another name, or for one user on \
+             all members revoke that token there and create it with --cluster"
+        );
+        Err(PinningError::new(Kind::Denied, why))
+    }
+}
