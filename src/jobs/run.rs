@@ -1,6 +1,6 @@
 //! Runs the stages of a job, each as soon as those that it depends on have completed.
 
-use std::sync::Mutex;
+use std::{sync::Mutex, time::Duration};
 
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::sync::watch;
@@ -19,6 +19,10 @@ use crate::{
     content::ContentError,
     store::PinKind,
 };
+
+/// How long the results of a caller that may not pin are kept from garbage collection.
+const UNPINNED_LIFETIME: Duration = Duration::from_secs(3600);
+const UNPINNED_NOTE: &str = "the results are kept for an hour and not pinned, because the token lacks the scope write";
 
 /// A job that runs.
 pub struct Run<'a> {
@@ -69,6 +73,9 @@ impl Jobs {
         let run = Run { jobs: self, job: &job, plans: &plans, author, progress, holds: &holds, detached: None };
         let ended = run.stages().boxed().await;
         let Some(last) = run.last_result() else { return ended };
+        if job.is_unpinned {
+            return self.keep_unpinned(last, ended?).await;
+        }
 
         let ended = match ended {
             Ok(mut output) if output.failed.is_empty() => self.push(&job, last).await.map(|version| {
@@ -89,6 +96,18 @@ impl Jobs {
     async fn pin_result(&self, result: Cid, job: &str) -> Result<(), ContentError> {
         let name = self.content.repo().pins().get(&result)?.is_none().then(|| format!("job result: {job}"));
         self.content.pin(&result, PinKind::Recursive, name).boxed().await.map(drop)
+    }
+
+    async fn keep_unpinned(&self, results: Cid, mut output: JobOutput) -> Result<JobOutput, Error> {
+        let hold = self.content.hold(results).await?;
+        self.content.announce(&results).await;
+        self.tasks.spawn("results of a job", async move {
+            tokio::time::sleep(UNPINNED_LIFETIME).await;
+            drop(hold);
+        });
+
+        output.notes.push(UNPINNED_NOTE.into());
+        Ok(output)
     }
 
     /// The job's plan, with `reuse` decided. Fails if no handler can run one of its stages.

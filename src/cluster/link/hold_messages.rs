@@ -40,6 +40,8 @@ pub enum HoldsRequest {
     Shown(Cid, Vec<Cid>),
     /// To the leader: the blocks by which gateways have led to this one.
     ShownAbove(Cid),
+    /// To the leader: reserves the pin requests of this name for the caller's own token, or frees them.
+    Account { name: String, is_claimed: bool },
 }
 
 impl HoldsRequest {
@@ -53,6 +55,7 @@ impl HoldsRequest {
                 | Self::SharedBuckets
                 | Self::Shown(..)
                 | Self::ShownAbove(_)
+                | Self::Account { .. }
         )
     }
 }
@@ -70,6 +73,8 @@ pub enum HoldsResponse {
     RootsAbove(Vec<Cid>),
     Sizes(Vec<Option<u64>>),
     Expiring(Vec<ExpiringPin>),
+    /// The other member that has the name.
+    Account(Option<PeerId>),
     ArchivesTo,
     SharedBuckets(BTreeMap<String, Vec<PeerId>>),
     /// Without the members that did not tell.

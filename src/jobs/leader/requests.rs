@@ -16,6 +16,7 @@ use crate::{
         Certificate,
         catalog::Owner,
         job_leader::JobCall,
+        model::spec::check_author,
         state::{HOLDS_LEVEL, rows::Table},
     },
     jobs::{
@@ -150,6 +151,10 @@ impl Leader {
         if to_json(&job).len() > MAX_ROW_BYTES || job.plan()?.len() > MAX_STAGES {
             return Err(too_large());
         }
+        for kind in job.kinds()? {
+            check_author(from.role, &kind).map_err(|why| Error::refused(Kind::Denied, why))?;
+        }
+
         let plans = self.jobs.plan(&job, author).await?;
         self.jobs.resolve_inputs(&mut job).await?;
         self.jobs.check_push(&job).await?;

@@ -150,6 +150,7 @@ impl RunArgs {
             push: self.push.or(file.push),
             sources: file.sources,
             stages: file.stages,
+            is_unpinned: false,
         };
         match (job.expand_programs().and_then(|()| job.check()), self.file) {
             (Err(error), Some(file)) => Err(Failure::new(format!("{}: {error}", file.display()))),
