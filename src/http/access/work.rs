@@ -7,7 +7,7 @@ use crate::{
     base::Kind,
     cluster::model::{handlers::PROGRAM, spec::PIN_KIND},
     http::HttpError,
-    jobs::Job,
+    jobs::{Job, is_reference},
 };
 
 /// The kinds whose results and logs have neither bytes nor names of their input. Any other may hand its input back.
@@ -43,6 +43,13 @@ impl Caller {
 
     /// Refuses unless it may start this job.
     pub fn check_job(&self, job: &Job) -> Result<(), HttpError> {
+        if job.push.is_some() {
+            self.require(Scope::Write, "a job that pushes its result")?;
+        }
+        if job.clone().inputs().iter().any(|input| is_reference(input)) {
+            self.require(Scope::Read, "a job over a dataset or a model")?;
+        }
+
         for kind in job.kinds()? {
             self.check_start(&Work::of_stage(&kind))?;
         }

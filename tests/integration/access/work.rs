@@ -81,6 +81,8 @@ fn a_job_needs_the_scopes_of_all_its_stages() {
         ("read", json!({"kind": "fetch"})),
         ("read", json!({"program": cid})),
         ("read", json!({"kind": "noop", "reduce": "hash"})),
+        ("read", json!({"kind": "noop", "with": {"model": "model:clip"}})),
+        ("write", json!({"kind": "noop", "push": "dataset:counts"})),
         ("write", json!({"kind": "noop", "then": ["pin"]})),
         ("write", json!({"stages": [{"kind": "noop"}, {"kind": "pin", "over": "input"}]})),
     ] {
