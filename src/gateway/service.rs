@@ -125,7 +125,7 @@ impl Gateway {
         if self.node.is_private() {
             access::protect(response.status(), response.headers_mut());
         }
-        reply::fit_for_proxies(headers);
+        reply::fit_for_proxies(response.headers_mut());
         self.responses.get_or_create(&[("status", response.status().as_u16())]).inc();
         response
     }
