@@ -11,9 +11,13 @@ mapfile -t SERVICE < <(sed -En '/^CapabilityBoundingSet=/,/^$/s/^[A-Z]/--propert
 
 TESTS=$(/mnt/integration --list handlers::{sandbox,programs,limits}:: a_sandboxed_program | sed -n 's/: test$//p')
 for name in $TESTS; do
+  case $name in
   # Only root may move a process into the cgroup.
-  as=(systemd-run --quiet --wait --pipe --uid nobody --setenv IPFS_KIT_TESTED "${SERVICE[@]}")
-  [[ $name != *cgroup* ]] || as=()
+  *cgroup*) as=() ;;
+  # The service would deny some of the probes by itself.
+  *denies_what_works_without_it) as=(setpriv --reuid nobody) ;;
+  *) as=(systemd-run --quiet --wait --pipe --uid nobody --setenv IPFS_KIT_TESTED "${SERVICE[@]}") ;;
+  esac
 
   # A test that is skipped here would run nowhere on this kernel.
   if "${as[@]}" /mnt/integration --include-ignored --exact "$name" >log 2>&1 && ! grep -q ^LOUD log; then
