@@ -123,7 +123,11 @@ export function Job({ id }: { id: string }) {
               </Card>
             )}
             <Timeline job={job} />
-            <Log read={readLog} inputs={[job.ended_ms, members.length > 0]} />
+            {can('read') ? (
+              <Log read={readLog} inputs={[job.ended_ms, members.length > 0]} />
+            ) : (
+              <p>The log needs a token with the scope read.</p>
+            )}
           </>
         )}
       </Loaded>
