@@ -95,6 +95,11 @@ export interface components {
       /** How long the check took */
       time_ms: number
     }
+    BackendCounts: {
+      healthy: number
+      total: number
+      unhealthy: number
+    }
     /** The result of checking all backends. */
     BackendsReply: {
       backends: components['schemas']['Backend'][]
@@ -845,6 +850,13 @@ export interface components {
       SignatureType: string
       Validation: components['schemas']['Validation'] | null
     }
+    /** The backends that have something to work with, in the form that monitors of IPFS nodes read. */
+    IpfsHealth: {
+      details: components['schemas']['Backend'][]
+      nodes: components['schemas']['BackendCounts']
+      /** `healthy` if none has failed, `unhealthy` if the storage has, otherwise `degraded` */
+      status: string
+    }
     /** A line of the reply. */
     JobEvent:
       | {
@@ -886,6 +898,8 @@ export interface components {
        * @default []
        */
       notes: string[]
+      /** The version that it has pushed, as `dataset:NAME@3` */
+      pushed: string | null
       /**
        * Number of entries whose results were reused
        * @default 0
@@ -978,6 +992,8 @@ export interface components {
       notes: string[]
       /** CID of its input */
       over: string
+      /** The version that it has pushed, as `dataset:NAME@3` */
+      pushed: string | null
       /** Entries whose results were reused */
       reused: number
       /** Estimated seconds until the running stages end */
@@ -1606,6 +1622,11 @@ export interface components {
       /** The roots that it holds */
       roots: number
     }
+    /** A stored bundle. */
+    PackedBundle: {
+      /** CID of the bundle, for a job's `program` */
+      cid: string
+    }
     /** `resolve`. */
     PathReply: {
       /** `/ipfs/CID`, and the rest of the path within that block. */
@@ -2230,6 +2251,8 @@ export interface components {
     SamplePage: {
       /** Their CIDs */
       cids: string[]
+      /** Not a column: the paths of symbolic links and other entries that are not files */
+      left_out: string[]
       /** Their paths below the folder */
       paths: string[]
       /** Their bytes */
@@ -2933,6 +2956,20 @@ export interface components {
       node: components['schemas']['NodeHold'][]
       /** Whether this node stores its block */
       stored: boolean
+    }
+    /** A worker's CPython, as far as it decides which wheels fit. */
+    WorkerPython: {
+      /** Architecture and C library as uv names them, such as `x86_64-manylinux_2_36`. */
+      platform: string
+      /** Major, minor and patch number. */
+      version: number[]
+    }
+    /** The Pythons of the workers that would run this node's programs. */
+    WorkerPythons: {
+      /** The oldest patch release of each kind, by the name of its environment in a bundle. */
+      pythons: {
+        [key: string]: components['schemas']['WorkerPython']
+      }
     }
     /** A worker of the API. */
     WorkerStatus: {
@@ -4014,6 +4051,10 @@ export interface components {
             create?: boolean
             /** Empty the file first */
             truncate?: boolean
+            /** Write at the file's end instead of at `offset`; not in Kubo */
+            append?: boolean
+            /** Fail if the file exists; not in Kubo */
+            exclusive?: boolean
             /** Store leaves as raw blocks */
             'raw-leaves'?: boolean
             /** Create missing parent directories */
@@ -6004,10 +6045,14 @@ export interface components {
       /** Run a job, which ends with the request */
       'POST /api/v2/jobs': {
         request: {
+          query?: {
+            /** 32 hex digits; a file `owner-DIGITS` in the repo lets one job run programs on this node */
+            owner?: string
+          }
           /** The description of a job. */
           body: {
             /**
-             * Entries for each task; by default as many as make 100 tasks, and fewer where they are large.
+             * Entries for each task; by default as many as make about 100 tasks, and fewer where they are large.
              * @default null
              */
             chunk?: number | null
@@ -6023,7 +6068,7 @@ export interface components {
             /** Its name in lists; by default that of its first stage. */
             name?: string | null
             /**
-             * CID of a folder or a list, or a path to one.
+             * CID of a folder or a list, `dataset:NAME[@VERSION]` or `model:…`, or a path below one.
              * @default
              */
             over?: string
@@ -6046,12 +6091,18 @@ export interface components {
             priority?: number
             /** CID of a program to run, instead of `kind`. */
             program?: string | null
-            /** The kind of a last stage, whose only task gets all results of the one before. */
+            /** `dataset:NAME` or `model:NAME`, whose next version the result becomes if every task completes. */
+            push?: string | null
+            /** A last stage, written as in `then`, whose only task gets all results of the one before. */
             reduce?: string | null
+            /** Runs every task, and replaces the results that later jobs reuse. */
+            refresh?: boolean
             /** How often a failed task is repeated. */
             retries?: number
             /** Whether results of the same handler, parameters and input are reused; by default those of deterministic handlers. */
             reuse?: boolean | null
+            /** What that version was made from: references or CIDs; by default the job's inputs and programs. */
+            sources?: string[]
             /** Stages with settings of their own, instead of `kind`, `program`, `then` and `reduce`. The last has the job's result. */
             stages?: {
               /**
@@ -6135,12 +6186,12 @@ export interface components {
               }
             }[]
             /**
-             * The kinds of later stages, each of which runs over the results of the one before.
+             * Later stages, each of which runs over the results of the one before: kinds, or programs as `/ipfs/CID`.
              * @default []
              */
             then?: string[]
             /**
-             * Further entries of every task's input: CIDs or paths by their names.
+             * Further entries of every task's input by their names, each written as `over`.
              * @default {}
              */
             with?: {
@@ -6173,6 +6224,59 @@ export interface components {
           }
         }
         line: components['schemas']['JobLog']
+      }
+      /** Make a bundle of a program's folder and libraries */
+      'POST /api/v2/jobs/pack': {
+        request: {
+          /** The parts of a bundle, which the node stores already. */
+          body: {
+            /**
+             * CIDs of folders with installed packages, by the names of their environments.
+             * @default {}
+             */
+            environments?: {
+              [key: string]: string
+            }
+            /** CID of the program's folder. */
+            files: string
+            /** How the program is started. */
+            manifest: {
+              /**
+               * Its arguments.
+               * @default []
+               */
+              args?: string[]
+              /**
+               * The file to run, by its path among the program's files.
+               * @default
+               */
+              entry?: string
+              /**
+               * Its environment variables.
+               * @default {}
+               */
+              env?: {
+                [key: string]: string
+              }
+              /**
+               * Whether the worker's Python runs it, whatever its first line says.
+               * @default false
+               */
+              python?: boolean
+            }
+          }
+        }
+        json: components['schemas']['PackedBundle']
+      }
+      /** List the Pythons of the workers, for a job's libraries */
+      'GET /api/v2/jobs/pythons': {
+        request: {
+          query?: {
+            /** Only this node's, as without a cluster */
+            'this-node'?: boolean
+          }
+        }
+        json: components['schemas']['WorkerPythons']
       }
       /** Run what is missing of a failed or cancelled job */
       'POST /api/v2/jobs/retry': {
@@ -6218,7 +6322,7 @@ export interface components {
           /** The description of a job. */
           body: {
             /**
-             * Entries for each task; by default as many as make 100 tasks, and fewer where they are large.
+             * Entries for each task; by default as many as make about 100 tasks, and fewer where they are large.
              * @default null
              */
             chunk?: number | null
@@ -6234,7 +6338,7 @@ export interface components {
             /** Its name in lists; by default that of its first stage. */
             name?: string | null
             /**
-             * CID of a folder or a list, or a path to one.
+             * CID of a folder or a list, `dataset:NAME[@VERSION]` or `model:…`, or a path below one.
              * @default
              */
             over?: string
@@ -6257,12 +6361,18 @@ export interface components {
             priority?: number
             /** CID of a program to run, instead of `kind`. */
             program?: string | null
-            /** The kind of a last stage, whose only task gets all results of the one before. */
+            /** `dataset:NAME` or `model:NAME`, whose next version the result becomes if every task completes. */
+            push?: string | null
+            /** A last stage, written as in `then`, whose only task gets all results of the one before. */
             reduce?: string | null
+            /** Runs every task, and replaces the results that later jobs reuse. */
+            refresh?: boolean
             /** How often a failed task is repeated. */
             retries?: number
             /** Whether results of the same handler, parameters and input are reused; by default those of deterministic handlers. */
             reuse?: boolean | null
+            /** What that version was made from: references or CIDs; by default the job's inputs and programs. */
+            sources?: string[]
             /** Stages with settings of their own, instead of `kind`, `program`, `then` and `reduce`. The last has the job's result. */
             stages?: {
               /**
@@ -6346,12 +6456,12 @@ export interface components {
               }
             }[]
             /**
-             * The kinds of later stages, each of which runs over the results of the one before.
+             * Later stages, each of which runs over the results of the one before: kinds, or programs as `/ipfs/CID`.
              * @default []
              */
             then?: string[]
             /**
-             * Further entries of every task's input: CIDs or paths by their names.
+             * Further entries of every task's input by their names, each written as `over`.
              * @default {}
              */
             with?: {
@@ -7038,7 +7148,7 @@ export interface components {
         }
         json: components['schemas']['ExplainReply']
       }
-      /** Read what the last attempt has printed */
+      /** Read the last attempt's log */
       'GET /api/v2/tasks/output': {
         request: {
           query: {
@@ -7054,7 +7164,7 @@ export interface components {
         }
         json: components['schemas']['OutputReply']
       }
-      /** Read an ended task's result, if a file */
+      /** Read a task's result, if a file */
       'GET /api/v2/tasks/result': {
         request: {
           query: {
@@ -7324,6 +7434,16 @@ export interface components {
         request: unknown
         json:
           | components['schemas']['ProcessHealth']
+          | {
+              /** @constant */
+              status: 'ok'
+            }
+      }
+      /** Count the backends that work */
+      'GET /health/ipfs': {
+        request: unknown
+        json:
+          | components['schemas']['IpfsHealth']
           | {
               /** @constant */
               status: 'ok'
