@@ -67,7 +67,8 @@ pub enum ExchangeError {
     },
     /// No member delivered the block in time, and a private node asks no one else.
     #[error(
-        "{at_members}; this node is private and asks only members, unless you run 'ipfs-kit pin add --outside CID'"
+        "{at_members}; this node is private and asks only the members that a leader has named (see 'ipfs-kit doctor'); \
+         for public content, run 'ipfs-kit pin add --outside CID'"
     )]
     #[non_exhaustive]
     NotFoundAtMembers {

@@ -48,7 +48,8 @@ fn a_running_cluster_closes_and_opens_again() {
     worker.ok(&["pin", "add", "--outside", &public]);
     assert_eq!(master.ok(&["cat", &public]), b"public");
 
-    master.ok(&["cluster", "config", "rollback", "0"]);
+    assert!(master.fails(&["cluster", "config", "rollback", "0"]).contains("would open"));
+    master.ok(&["cluster", "config", "set", "cluster.private", "default"]);
     await_privacy(worker, "topics");
     assert_eq!(outsider.ok(&["cat", &secret]), b"salaries");
 
@@ -91,4 +92,24 @@ fn a_cluster_that_was_founded_privately_is_restored_privately() {
     let restored = start(&repo, None);
     assert_eq!(restored.json(&["cluster", "status"])["privacy"], "private");
     eventually("the mark is saved", || repo.join("cluster/private").exists().then_some(()));
+}
+
+#[test]
+fn a_private_node_in_a_public_cluster_withholds_its_content_and_opens_an_alert() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = start(&folder.path().join("master"), None);
+    master.ok(&["cluster", "init"]);
+    let token = master.json(&["cluster", "token", "create", "--role", "worker"]);
+    let address = master.address();
+    let join = Some((&*address, token["token"].as_str().unwrap(), "worker"));
+    let env = vec![("IPFS_KIT_CLUSTER_PRIVATE", "true")];
+    let worker =
+        Daemon::start(&folder.path().join("worker"), &Start { join, env, namespace: "privacy", ..Start::default() });
+
+    master.status_when("the leader warns", |status| status["warnings"].to_string().contains("its cluster is not"));
+    let secret = add(&worker, "salaries");
+    assert_withheld(&worker, &master, &secret);
+
+    close(&master);
+    assert_eq!(master.ok(&["cat", &secret]), b"salaries");
 }

@@ -105,6 +105,10 @@ pub async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Fail
             finish(repo, restored, context).await?;
             context
                 .note("a backup has no content or metadata records; 'ipfs-kit repo import' adds those of lost members");
+            context.note(
+                "members, tokens and privacy are as at the time of the backup; repeat later removals and revocations, \
+                 and check 'ipfs-kit cluster status'",
+            );
             Ok(())
         }
     }

@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::{
     base::time,
     cli::{Context, Failure, json_help, tasks::task::with_waiting_line},
-    config::{LIVE, keys},
+    config::{LIVE, cluster_keys, keys},
     http::{
         Client,
         model::{HistoryReply, ProposalReply, RollbackReply, SettingReply, SettingsReply},
@@ -70,16 +70,35 @@ Examples:
     },
 }
 
+fn is_of_members(name: &str) -> bool {
+    cluster_keys().iter().any(|key| key.name == name)
+}
+
+/// Names the members that a cluster cannot close now.
+async fn warn_of_absent_members(key: &str, value: Option<u64>, client: &Client, context: &Context) {
+    if !key.starts_with("cluster.private") || value != Some(1) {
+        return;
+    }
+
+    let Ok(status) = super::status::read(client, context).await else { return };
+    for absent in status.members.iter().filter(|one| matches!(&*one.member.state, "suspect" | "lost")) {
+        context.note(&format!(
+            "warning: {} does not answer; it serves every peer until it runs this release and reaches the leader",
+            absent.member.peer
+        ));
+    }
+}
+
 /// A value as users write it, such as 10MiB.
 fn shown(key: &str, value: u64) -> String {
-    let value_of_member = keys::find(key).and_then(|key| key.shape.value(value));
+    let value_of_member = keys::find(key).filter(|_| is_of_members(key)).and_then(|key| key.shape.value(value));
     value_of_member.map_or_else(|| value.to_string(), |value| value.to_string())
 }
 
 fn line(setting: &SettingReply) -> String {
     let origin = setting.revision.map_or("default".into(), |revision| format!("revision {revision}"));
     let guarded = if setting.guarded { ", guarded" } else { "" };
-    let is_unset = setting.revision.is_none() && keys::find(&setting.key).is_some();
+    let is_unset = setting.revision.is_none() && is_of_members(&setting.key);
     let value = if is_unset { "each member's own".into() } else { shown(&setting.key, setting.value) };
     format!("{} {value} ({origin}{guarded}): {}", setting.key, setting.about)
 }
@@ -128,8 +147,8 @@ pub async fn run(command: ClusterConfigCommand, client: &Client, context: &Conte
             let body = json!({"key": key, "value": value});
             let reply: SettingReply = with_waiting_line(context, log, client.post_json(ROUTE, &body)).await?;
             context.show(&reply, || line(&reply))?;
-            let is_of_members = crate::config::cluster_keys().iter().any(|key| key.name == reply.key);
-            if is_of_members && !LIVE.contains(&reply.key.as_str()) {
+            warn_of_absent_members(&reply.key, Some(reply.value), client, context).await;
+            if is_of_members(&reply.key) && !LIVE.contains(&reply.key.as_str()) {
                 context.note("note: a member adopts it when its daemon starts again");
             }
             Ok(())
@@ -137,13 +156,15 @@ pub async fn run(command: ClusterConfigCommand, client: &Client, context: &Conte
         ClusterConfigCommand::Propose { key, value } => {
             let body = json!({"key": key, "value": value});
             let proposing = client.post_json("/api/v1/cluster/config/propose", &body);
-            let reply = with_waiting_line(context, log, proposing).await?;
+            let reply: ProposalReply = with_waiting_line(context, log, proposing).await?;
+            warn_of_absent_members(&reply.key, reply.value, client, context).await;
             context.show(&reply, || proposal(&reply))
         }
         ClusterConfigCommand::Vote { proposal: number, against } => {
             let body = json!({"proposal": number, "agree": !against});
             let voting = client.post_json("/api/v1/cluster/config/vote", &body);
-            let reply = with_waiting_line(context, log, voting).await?;
+            let reply: ProposalReply = with_waiting_line(context, log, voting).await?;
+            warn_of_absent_members(&reply.key, reply.value, client, context).await;
             context.show(&reply, || proposal(&reply))
         }
         ClusterConfigCommand::History => {

@@ -46,6 +46,11 @@ impl Cluster {
         self.services().map(|services| services.roster.warnings()).unwrap_or_default()
     }
 
+    /// Whether this member admits only its masters, because no leader has named the others yet.
+    pub(crate) fn awaits_roster(&self) -> bool {
+        self.services().is_ok_and(|services| services.roster.is_waiting())
+    }
+
     /// The connected members whose release serves every peer.
     pub(crate) fn outdated_members(&self) -> Vec<PeerId> {
         self.services().map(|services| services.roster.outdated_members()).unwrap_or_default()

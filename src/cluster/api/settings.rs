@@ -3,7 +3,8 @@
 use crate::base::Kind;
 use crate::cluster::model::refused;
 use crate::cluster::settings::{
-    ClusterSetting, ClusterSettings, change, check, fetch, key, number, own_keys, set, unknown_proposal,
+    ClusterSetting, ClusterSettings, change, check, fetch, key, number, own_keys, privacy::Policy, set,
+    unknown_proposal,
 };
 use crate::cluster::state::settings::{Document, Proposal, VoteResult};
 use crate::cluster::{Cluster, ClusterError};
@@ -63,7 +64,9 @@ impl Cluster {
             then.set(known.values_at(revision).ok_or_else(|| refused(Kind::NotFound, unknown()))?, author);
             let values =
                 document.values.keys().chain(then.values.keys()).map(|key| (key.clone(), then.value(key))).collect();
+            let before = Policy::of(document);
             set(self.data(), document, values, masters, author)?;
+            before.check_rollback(document)?;
             Ok(document.revision)
         })
         .await

@@ -32,7 +32,8 @@ impl Monitor {
             match self.problems(&mut unreached, boot_ms()) {
                 Ok(mut problems) => {
                     problems.extend(of_tasks);
-                    problems.extend(self.tiers.alerts());
+                    problems.extend(self.tiers.alerts("tier-failing"));
+                    problems.extend(self.privacy_gaps.alerts("privacy-gap"));
                     problems.extend(self.stranded_alert());
                     let (opened, closed) = alerts.update(problems, self.link.clock.now_ms());
                     opened.iter().for_each(|Alert { name, message, .. }| tracing::warn!(alert = name, "{message}"));

@@ -24,7 +24,8 @@ pub struct Monitor {
     pub pins: Arc<PinTracker>,
     pub tasks: Arc<TaskServer>,
     pub outsiders: outsiders::Outsiders,
-    pub tiers: tiers::TierProblems,
+    pub tiers: tiers::ReportedProblems,
+    pub privacy_gaps: tiers::ReportedProblems,
     /// The open alerts, known on the leader from its first check on.
     pub alerts: watch::Sender<Option<Vec<Alert>>>,
 }

@@ -1,4 +1,4 @@
-//! The alert for members whose S3 tier fails. They repeat it to the leader while it lasts, outside the log.
+//! Alerts for problems that only a member sees, such as a failing S3 tier. It repeats them to the leader, outside the log.
 
 use std::{
     collections::BTreeMap,
@@ -18,9 +18,9 @@ const MAX_CHARS: usize = 1_000;
 
 /// On the leader: each member's problem, and when it was reported.
 #[derive(Default)]
-pub struct TierProblems(Mutex<BTreeMap<PeerId, (u64, String)>>);
+pub struct ReportedProblems(Mutex<BTreeMap<PeerId, (u64, String)>>);
 
-impl TierProblems {
+impl ReportedProblems {
     /// Leechers hold no copies, and their number has no limit.
     pub fn record(&self, from: &Certificate, problem: &str) -> RpcResponse {
         if from.node.is_some() {
@@ -30,11 +30,11 @@ impl TierProblems {
         RpcResponse::Done
     }
 
-    pub(super) fn alerts(&self) -> Vec<Alert> {
+    pub(super) fn alerts(&self, name: &str) -> Vec<Alert> {
         let (mut problems, now_ms) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), boot_ms());
         problems.retain(|_, (at_ms, _)| now_ms < *at_ms + LIFETIME_MS);
         let alerts = problems.iter().map(|(peer, (_, problem))| Alert {
-            name: "tier-failing".into(),
+            name: name.into(),
             peer: Some(*peer),
             message: format!("on {peer}, {problem}"),
             since_ms: 0,

@@ -24,12 +24,14 @@ pub enum MembersRequest {
     Outsider(PeerId, Outsider),
     /// To any master: the facts of the masters in whose places other nodes wait to join.
     Wiped,
+    /// To the leader: what endangers the privacy of the caller's content.
+    PrivacyGap(String),
 }
 
 impl MembersRequest {
     /// Whether protocol 1.3.0 lacks the request.
     pub(super) fn needs_1_4(&self) -> bool {
-        matches!(self, Self::Readmit | Self::Outsider(..) | Self::Wiped)
+        matches!(self, Self::Readmit | Self::Outsider(..) | Self::Wiped | Self::PrivacyGap(_))
     }
 }
 

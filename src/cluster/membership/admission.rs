@@ -16,6 +16,8 @@ use crate::cluster::model::{
 use crate::cluster::state::{Command, FIRST_EPOCH, PRIVACY_LEVEL, Reply};
 use crate::net::Stream;
 
+pub(crate) const OUTDATED: &str = "the cluster is private, and this release would serve every peer; upgrade it";
+
 pub(crate) async fn join(
     link: &Arc<Link>,
     peer: PeerId,
@@ -45,10 +47,7 @@ pub(crate) async fn join(
     let is_client = level == 0 && request.role == Role::Leecher;
     let must_close = link.net.filter().is_private() && !is_client;
     if must_close && level < PRIVACY_LEVEL {
-        return Err(refused(
-            Kind::Denied,
-            "the cluster is private, and this release would serve every peer; upgrade it",
-        ));
+        return Err(refused(Kind::Denied, OUTDATED));
     }
 
     request.addrs.truncate(MAX_ADDRS);
@@ -95,6 +94,14 @@ async fn admit(link: &Link, member: MemberInfo, token_id: [u8; 16]) -> Result<cr
         Ok(node) => node,
         Err(_) => Err(ClusterError::Timeout { what: "the admission".into(), limit }),
     }
+}
+
+/// Fails, in a private cluster, for a daemon that would pass CIDs on. Calls of the first protocol name no level.
+pub(crate) fn refuse_outdated(link: &Link, level: u32) -> Result<(), ClusterError> {
+    if (1..PRIVACY_LEVEL).contains(&level) && link.net.filter().is_private() {
+        return Err(refused(Kind::Denied, OUTDATED));
+    }
+    Ok(())
 }
 
 /// Fails, on a master, for the verified certificate of a removed member. Any other is noted for the roster.

@@ -45,6 +45,7 @@ pub(in crate::cluster) const ALL: [&str; 17] = [
     "tier-failing",
     "name-duplicated",
     "members-stranded",
+    "privacy-gap",
 ];
 /// Those that [`problems`] does not find.
 pub const OF_THE_LEADER: &[&str] = ALL.split_at(4).1;

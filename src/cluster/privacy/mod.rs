@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use self::roster::Roster;
 use super::{
-    link::Link,
+    link::{Link, RpcRequest, member_messages::MembersRequest},
     local::{boot_ms, privacy_marks},
     settings::privacy::{PRIVATE, Policy},
 };
@@ -69,8 +69,11 @@ impl RosterFeed {
         let is_new = before.as_ref().is_none_or(|before| !Arc::ptr_eq(before, &roster));
 
         self.link.while_member(|| {
+            let privacy = roster.policy.applied_to(net.filter().privacy());
             if is_new {
-                net.filter().set_peers(roster.members.keys().copied().collect());
+                // The members of a cluster that is not private would pass this node's content on.
+                let is_private_alone = privacy == Privacy::Private && roster.policy.private.is_none();
+                net.filter().set_peers(roster.members.keys().copied().filter(|_| !is_private_alone).collect());
 
                 // A leecher that has become a worker must not stay listed when that worker is removed.
                 let has_new_role =
@@ -79,7 +82,6 @@ impl RosterFeed {
                 nodes.for_each(|(peer, _)| self.link.leechers.forget(peer));
             }
 
-            let privacy = roster.policy.applied_to(net.filter().privacy());
             if privacy != net.filter().privacy() {
                 tracing::info!(?privacy, "the cluster's privacy is adopted");
             }
@@ -110,6 +112,23 @@ impl RosterFeed {
         outdated
     }
 
+    /// Whether this member is closed, and has had no roster since its start.
+    pub fn is_waiting(&self) -> bool {
+        self.link.net.filter().privacy() != Privacy::Open && self.roster().is_none()
+    }
+
+    /// Repeats this member's warnings to the leader, which opens an alert.
+    pub async fn report_gaps(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(HEARTBEAT).await;
+            let warnings = self.warnings();
+            if !warnings.is_empty() {
+                let request = RpcRequest::Members(MembersRequest::PrivacyGap(warnings.join(". ")));
+                let _ = self.link.call_leader(request, HEARTBEAT).await;
+            }
+        }
+    }
+
     /// What keeps a private member's content from staying private.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
@@ -126,12 +145,14 @@ impl RosterFeed {
         }
         if self.roster().is_some_and(|roster| roster.policy.private.is_none()) {
             warnings.push(format!(
-                "this node is private but its cluster is not, as after restoring an older backup; decide with \
+                "this node is private but its cluster is not, so it exchanges no content with the members; decide with \
                  'ipfs-kit cluster config propose {PRIVATE} true' or 'false'"
             ));
         }
         for peer in self.outdated_members() {
-            warnings.push(format!("{peer} runs an earlier release, which serves its copies to every peer; upgrade it"));
+            warnings.push(format!(
+                "{peer} runs an earlier release, which serves its copies to every peer and gets no work; upgrade it"
+            ));
         }
         warnings
     }

@@ -32,6 +32,10 @@ impl Handler for Services {
                 return readmission::answer(&self.link, from).boxed().await;
             }
             admission::refuse_removed(&self.link, from).await?;
+            if !matches!(request, RpcRequest::Leave | RpcRequest::Hello { .. }) {
+                admission::refuse_outdated(&self.link, level)?;
+            }
+
             // A future is as large as its largest branch, and is copied for each call: the frequent requests have their own.
             let answer = match (request, &self.master) {
                 (RpcRequest::Submit(spec), Some(master)) => tasks::submit(&master.tasks, from, *spec).boxed().await,
@@ -145,6 +149,8 @@ impl Services {
                 master.record_outsider(from, peer, outsider)
             }
             RpcRequest::Members(MembersRequest::Wiped) => master.wiped_masters(),
+            RpcRequest::Members(MembersRequest::PrivacyGap(gap)) if leads => Ok(master.privacy_gaps.record(from, &gap)),
+            RpcRequest::Members(MembersRequest::PrivacyGap(_)) => Ok(link.redirect()),
             RpcRequest::Members(request) => {
                 let (copies, _) = crate::cluster::settings::placement(raft.state()).map_err(storage)?;
                 facts::answer(link, from, request, copies.target).boxed().await

@@ -70,6 +70,7 @@ impl Services {
             Arc::new(Monitor {
                 outsiders: Default::default(),
                 tiers: Default::default(),
+                privacy_gaps: Default::default(),
                 link: link(),
                 raft: raft(),
                 members: pins.members.clone(),
@@ -169,6 +170,7 @@ pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
     if link.role != Role::Leecher {
         tasks.spawn("worker session", session::client::run(worker.clone()));
         tasks.spawn("copies of pins", pins::replicator::run(replicator.clone()));
+        tasks.spawn("gaps in privacy", roster.clone().report_gaps());
         tasks.spawn("buckets of tiers", pins::buckets::report(link.clone()));
         tasks.spawn("problems of tiers", super::health::tiers::report(link.clone()));
     }

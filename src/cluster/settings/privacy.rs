@@ -17,6 +17,8 @@ use crate::net::Privacy;
 
 pub const PRIVATE: &str = "cluster.private";
 pub const PRIVATE_TOPICS: &str = "cluster.private_topics";
+/// Most members in one message.
+const MAX_NAMED: usize = 8;
 
 pub(super) fn read_flag(name: &str, text: &str) -> Result<u64, String> {
     match text {
@@ -34,13 +36,26 @@ pub struct Policy {
 }
 
 impl Policy {
-    pub(super) fn of(document: &Document) -> Policy {
+    pub fn of(document: &Document) -> Policy {
         let flag = |name| document.value(name).map(|value| value > 0);
         Policy { private: flag(PRIVATE), private_topics: flag(PRIVATE_TOPICS) }
     }
 
     pub fn read(state: &State) -> Result<Policy, StateError> {
         Ok(Policy::of(&super::read(state)?))
+    }
+
+    /// Refuses a rollback to `after` that would open the cluster in passing.
+    pub fn check_rollback(self, after: &Document) -> Result<(), ClusterError> {
+        let before = self.applied_to(Privacy::Open);
+        if Policy::of(after).applied_to(Privacy::Open) >= before {
+            return Ok(());
+        }
+
+        let name = if before == Privacy::Private { PRIVATE } else { PRIVATE_TOPICS };
+        let why =
+            format!("this rollback would open the cluster to every peer; if you want that, first set {name} false");
+        Err(refused(Kind::Conflict, why))
     }
 
     /// The privacy of a member that had `before`.
@@ -72,8 +87,11 @@ pub(super) fn review(link: &Link, state: &State, before: Policy, document: &mut 
         return Err(refused(Kind::Conflict, why));
     }
     let admitted = link.net.filter().admitted();
-    if let Some(peer) = link.outdated_peers().into_iter().find(|peer| admitted.peers.contains(peer)) {
-        let why = format!("{peer} runs an earlier release, which serves every peer; upgrade or remove it first");
+    let outdated = link.outdated_peers().into_iter().filter(|peer| admitted.peers.contains(peer));
+    let named = outdated.take(MAX_NAMED).map(|peer| peer.to_string()).collect::<Vec<_>>().join(", ");
+    if !named.is_empty() {
+        let why =
+            format!("upgrade or remove these workers or leechers first, whose release serves every peer: {named}");
         return Err(refused(Kind::Conflict, why));
     }
     Ok(())

@@ -110,7 +110,7 @@ pub struct AlertsReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct AlertReply {
-    /// The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`, `name-duplicated`, `members-stranded` or `no-leader`
+    /// The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`, `name-duplicated`, `members-stranded`, `privacy-gap` or `no-leader`
     pub name: String,
     /// Peer ID of the member that has it; null when it is the cluster's
     pub peer: Option<String>,

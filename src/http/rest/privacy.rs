@@ -44,7 +44,7 @@ pub(super) fn findings(cluster: &Cluster) -> Vec<Finding> {
              the setting cluster.private: false.",
             None,
         ),
-        (Privacy::Private, true) => ("Only members get the cluster's content and topics.", None),
+        (Privacy::Private, true) => ("This node gives content and the cluster's topics to members only.", None),
         (Privacy::Topics, true) => (
             "Only members hear the cluster's topics. Any peer that knows a CID can read its content.",
             cluster.outdated_members().first().map(|peer| format!("Upgrade {peer}, which passes the topics on.")),
@@ -56,8 +56,13 @@ pub(super) fn findings(cluster: &Cluster) -> Vec<Finding> {
     };
 
     let mut findings = vec![finding("privacy", found, advice)];
+    if cluster.awaits_roster() {
+        let found =
+            "No leader has named the members since this node started, so it takes all but masters for outsiders.";
+        findings.push(finding("privacy", found, Some("Start a majority of the masters.".into())));
+    }
     for warning in cluster.privacy_warnings() {
-        findings.push(finding("privacy", "Content may reach other peers.", Some(format!("The cause: {warning}."))));
+        findings.push(finding("privacy", "The privacy is incomplete.", Some(format!("The cause: {warning}."))));
     }
     findings
 }

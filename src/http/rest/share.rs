@@ -3,6 +3,7 @@
 use std::num::NonZeroU64;
 
 use axum::extract::State;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -67,7 +68,9 @@ async fn share(
     };
 
     // Reading the block shows that the link leads somewhere.
-    let cid = rpc::content(&node, &params)?.node_stat(&request.path.parse::<DagPath>()?).await?.cid;
+    let shared: DagPath = request.path.parse()?;
+    let stat = rpc::content(&node, &params)?.node_stat(&shared).await?;
+    let cid = stat.cid;
 
     let path = match expires_ms {
         Some(end) => {
@@ -75,7 +78,12 @@ async fn share(
         }
         None => format!("/ipfs/{cid}"),
     };
-    let url = gateway_url(&node).map(|gateway| gateway + &path);
+
+    // The gateway takes a file's type from its name.
+    let name = shared.segments.last().filter(|_| stat.size.is_some());
+    let query =
+        name.map(|name| format!("?filename={}", utf8_percent_encode(name, NON_ALPHANUMERIC))).unwrap_or_default();
+    let url = gateway_url(&node).map(|gateway| gateway + &path + &query);
     Ok(axum::Json(SharedLink { cid: cid.to_string(), path, url, expires_ms }))
 }
 

@@ -18,6 +18,7 @@ use crate::cluster::link::session::{
     HelloResponse, MAX_FRAME_BYTES, MAX_RUNNING, PROTOCOL, ToLeader, ToWorker, Verdict,
 };
 use crate::cluster::local::peer_limits::{PeerLimits, Permit};
+use crate::cluster::membership::admission::OUTDATED;
 use crate::cluster::model::{ClusterError, Fence, Outcome, TaskId, storage};
 use crate::cluster::raft::{ProposeError, Raft};
 use crate::cluster::state::{Command, Reply, Request};
@@ -101,9 +102,12 @@ async fn serve(
     let (mut reader, mut writer) = stream.split();
     let (read, ups) = mpsc::channel::<ToLeader>(FRAMES);
     let group = server.link.tasks.child();
+    let link = server.link.clone();
     group.spawn("session reader", async move {
         while let Ok(Some(up)) = frame::read(&mut reader, MAX_FRAME_BYTES).await {
-            if read.send(up).await.is_err() {
+            // Its release may have been unknown when the session began.
+            let is_outdated = !link.net.filter().admitted().to_content(&peer) && link.outdated_peers().contains(&peer);
+            if is_outdated || read.send(up).await.is_err() {
                 return;
             }
         }
@@ -169,6 +173,9 @@ fn authenticate(
     let node = certificate.node.ok_or_else(|| refused("the certificate of a worker has no node id".into()))?;
     if server.raft.state().was_removed(&peer, node).map_err(storage)? {
         return Err(refused(format!("member {node} was removed from the cluster")));
+    }
+    if server.link.net.filter().is_private() && server.link.outdated_peers().contains(&peer) {
+        return Err(refused(OUTDATED.into()));
     }
     // This master may not have applied the admission yet; the certificate suffices.
     if server.raft.state().member(node).map_err(storage)?.is_some_and(|member| member.storage_id != storage_id) {
