@@ -386,6 +386,8 @@ impl Stage<'_> {
             notes.push(
                 "no task left any output; a program writes into output/, or with --each to standard output".into(),
             );
+        } else if stage.empty > 0 {
+            notes.push(format!("{} of {} tasks left no output", stage.empty, stage.tasks));
         }
         if self.is_hopeless.load(Ordering::Relaxed) {
             notes.push("every task has failed, which points to the handler and not to single entries".into());

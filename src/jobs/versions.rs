@@ -122,6 +122,12 @@ impl Jobs {
     /// Pushes the result if the job asks for that. A repetition, as by the next leader, finds the same version.
     pub(super) async fn push(&self, job: &Job, result: Cid) -> Result<Option<Version>, Error> {
         let Some((collection, draft)) = job.draft()? else { return Ok(None) };
+        if self.content.node_stat(&result.into()).boxed().await?.links == 0 {
+            let why = "no task left any output, so nothing was pushed; a program writes into output/, or with --each to \
+                       standard output";
+            return Err(Error::Invalid(why.into()));
+        }
+
         let pushed = self.registry.push(collection, result, &draft, true).boxed().await;
 
         pushed.map(Some).map_err(|error| {

@@ -27,7 +27,7 @@ pub struct Alert {
 /// The names of the first twelve alerts; [`OF_THE_LEADER`] has the later ones too.
 pub const NAMES: [&str; 12] = *ALL.first_chunk().expect("none is removed");
 /// The names of all alerts.
-pub(in crate::cluster) const ALL: [&str; 17] = [
+pub(in crate::cluster) const ALL: [&str; 18] = [
     "no-leader",
     "member-lost",
     "member-silent",

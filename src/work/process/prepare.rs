@@ -18,7 +18,7 @@ use super::{
     folder::Folder,
     io,
     python::Interpreter,
-    sandbox::Sandbox,
+    sandbox::{FOR_LIBRARIES, Sandbox},
     supervisor::End,
 };
 use crate::{
@@ -203,6 +203,7 @@ impl Preparation<'_> {
             return Err(WorkError::Unsuited { message });
         };
         let libraries = self.lease_code(root, *environment, Some(interpreter)).await?;
+        self.launch.read.push(FOR_LIBRARIES.into());
 
         let venv = self.folder.path().join(VENV);
         self.launch.env.entry("PATH".into()).or_insert_with(|| self.handler.search_path());

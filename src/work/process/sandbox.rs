@@ -34,6 +34,8 @@ const SYSTEM: &[&str] = &[
     "/proc/meminfo",
     "/sys/devices/system/cpu",
 ];
+/// What Python's libraries read besides. It slows other files down, so only programs with libraries get it.
+pub const FOR_LIBRARIES: &str = "/proc/self/cgroup";
 const DEVICES: [&str; 2] = ["/dev/null", "/dev/zero"];
 
 /// The paths that a program may use, besides the system's and its working folder.

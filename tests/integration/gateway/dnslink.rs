@@ -64,6 +64,7 @@ impl Dns {
             Reply::Error(code) => return Some(head(code, 0)),
             Reply::Link(path) => path,
             Reply::LateLink(path) => {
+                #[allow(clippy::disallowed_methods, reason = "this server is slow on purpose")]
                 thread::sleep(Duration::from_millis(1500));
                 path
             }

@@ -78,6 +78,7 @@ fn a_download_keeps_what_a_limited_gateway_has_admitted() {
             }
 
             // Refusals overtake the blocks.
+            #[allow(clippy::disallowed_methods, reason = "this server is slow on purpose")]
             thread::sleep(Duration::from_millis(50));
             log.lock().unwrap().extend(request.strip_prefix("GET").map(str::to_owned));
             running.fetch_sub(1, SeqCst);

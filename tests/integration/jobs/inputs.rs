@@ -164,3 +164,27 @@ fn a_job_pins_only_its_result_and_names_that_pin() {
     daemon.ok(&run);
     assert_eq!(pins(), format!("{cid} recursive mine\n"));
 }
+
+#[test]
+fn deleting_spares_repos_and_job_files_and_needs_results() {
+    let world = World::new();
+    world.files("in", 1);
+    world.write("out/old", "kept");
+    let daemon = world.start("alone", Start::default());
+    let neighbour = crate::common::Daemon::start(world.path("out/repo").as_ref(), &Start::default());
+    let input = world.path("in");
+    let out = world.path("out");
+
+    assert!(daemon.fails(&["job", "run", "noop", "--over", &input, "-o", &out, "--delete"]).contains("no results"));
+    assert!(
+        daemon.fails(&["job", "run", "noop", "--over", &input, "--push", "dataset:a"]).contains("nothing was pushed")
+    );
+    world.write("out/job.yaml", "kind: copy\nover: ../in\n");
+    let job_file = world.path("out/job.yaml");
+    assert!(daemon.fails(&["job", "run", "--file", &job_file, "-o", &out, "--delete"]).contains("would delete"));
+    assert_eq!(world.read("out/old"), "kept");
+
+    daemon.ok(&["job", "run", "copy", "--over", &input, "-o", &out, "--delete"]);
+    assert!(neighbour.repo.join("version").exists());
+    assert!(!fs::exists(world.path("out/old")).unwrap());
+}

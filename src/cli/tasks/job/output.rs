@@ -23,7 +23,7 @@ pub struct OutputArgs {
     /// Write the results into this folder
     #[arg(short, long, value_name = "DIR")]
     output: Option<PathBuf>,
-    /// If the job completes, delete what else is in that folder, except hidden files
+    /// If the job completes, delete what else is in that folder, except hidden files and repos
     #[arg(long, requires = "output")]
     delete: bool,
 }
@@ -49,6 +49,9 @@ impl OutputArgs {
         }
 
         let real = real_path(folder).map_err(|error| failure(folder, error))?;
+        if let Some(repo) = real.ancestors().find(|folder| self.delete && is_repo(folder)) {
+            return Err(failure(folder, format!("--delete would delete files of the repo {}", repo.display())));
+        }
         if let Some(input) = over.iter().find(|input| real.starts_with(input)) {
             let why = format!("the results would mix with the input {}; choose another folder for -o", input.display());
             return Err(failure(folder, why));
@@ -77,11 +80,16 @@ impl OutputArgs {
         let hint = match (self.delete, is_complete) {
             (false, _) => "--delete removes them",
             (true, false) => "--delete keeps them until the job completes",
-            (true, true) => "--delete keeps hidden files",
+            (true, true) => "--delete keeps hidden files and repos",
         };
         let named = name_some(&Vec::from_iter(others.iter().map(|path| path.as_os_str().as_bytes())));
         Ok(Some(format!("{} also has files that are no results of this run: {named}; {hint}", folder.display())))
     }
+}
+
+/// Whether a folder is the repo of any node.
+fn is_repo(folder: &Path) -> bool {
+    ["version", "identity.key", "blocks"].iter().all(|name| folder.join(name).exists())
 }
 
 /// The canonical form of a path whose last parts may not exist yet.
@@ -138,6 +146,9 @@ impl Merge {
             if old.is_some_and(|old| old != new) {
                 self.obstacles.push(path.clone());
             }
+            if is_repo(&self.into.join(&path)) {
+                return Err(io::Error::other(format!("the result {} has the name of a repo", path.display())));
+            }
             if new.is_dir() && old == Some(new) {
                 self.compare(&path)?;
             } else {
@@ -148,6 +159,10 @@ impl Merge {
     }
 
     fn check(&self, mut inputs: Vec<PathBuf>, deletes: bool) -> io::Result<()> {
+        if deletes && self.results.is_empty() && !self.others.is_empty() {
+            return Err(io::Error::other("the job has no results, so --delete would empty the folder"));
+        }
+
         // An entry of --with may be a folder around the output, such as the working folder.
         inputs.retain(|input| input.starts_with(&self.into));
         inputs.sort();
@@ -184,10 +199,10 @@ impl Merge {
         Ok(self.others)
     }
 
-    /// Deletes an entry, except what is hidden in it, such as `.git`. Follows no links.
+    /// Deletes an entry, except the repos and what is hidden in it, such as `.git`. Follows no links.
     fn delete(&self, below: &Path, kept: &mut Vec<PathBuf>) -> io::Result<()> {
         let path = self.into.join(below);
-        if below.file_name().is_some_and(is_hidden) {
+        if below.file_name().is_some_and(is_hidden) || is_repo(&path) {
             kept.push(below.to_owned());
             return Ok(());
         }

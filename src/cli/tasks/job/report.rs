@@ -49,7 +49,7 @@ fn first_entry(task: &FailedTask) -> String {
 pub fn outcome(output: &JobOutput) -> String {
     let (JobOutput { cid, entries, tasks, failed, reused, .. }, mut text) = (output, String::new());
     for task in failed.iter().take(MAX_FAILED) {
-        let (id, count, first) = (task.id.as_deref().unwrap_or("no task"), task.entries.len(), first_entry(task));
+        let (id, count, first) = (task.id.as_deref().unwrap_or("a task"), task.entries.len(), first_entry(task));
         let _ = writeln!(text, "failed: {id}, with {count} entries from '{first}' on: {}", printable(&task.error));
     }
     if failed.len() > MAX_FAILED {

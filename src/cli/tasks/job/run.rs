@@ -169,9 +169,11 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
     let RunArgs { detach, hidden, .. } = args;
     let folder = args.output.clone();
     let program_options = args.program_options.clone();
+    let descriptions = [args.file.clone(), program_options.requirements.clone(), context.settings()?.file.clone()];
     let mut job = args.job()?;
 
-    let local = files::survey(&mut job, hidden).await?;
+    let mut local = files::survey(&mut job, hidden).await?;
+    local.all.extend(descriptions.iter().flatten().flat_map(std::fs::canonicalize));
     folder.check(&local.over, &local.all)?;
     local.notes.iter().for_each(|note| context.note(&format!("note: {note}")));
 

@@ -35,6 +35,8 @@ const SHARED_MEMORY: &str = "/dev/shm";
 const MAX_NAMES: usize = 512;
 /// The files of `/proc/self` that a program with a device may read.
 const OWN_PROCESS: [&str; 4] = ["cmdline", "maps", "statm", "status"];
+/// DuckDB fails if it cannot open this. Where it is granted, it is empty, so that the program looks for no further files.
+const OWN_CGROUP: &str = "/proc/self/cgroup";
 
 pub(super) struct Files {
     /// The paths that the operator has granted, where the program sees the real files.
@@ -55,8 +57,12 @@ impl Files {
         for &(call, flags) in OPENS {
             // `shm_open` and `sem_open` always pass one of these flags.
             let with = |flag: i32| when(flags, MaskedEq((flag | libc::O_DIRECTORY | libc::O_PATH) as u64), flag);
-            let wanted =
+            let mut wanted =
                 if self.has_device { vec![with(0)?] } else { vec![with(libc::O_NOFOLLOW)?, with(libc::O_EXCL)?] };
+            if self.granted.iter().any(|path| path == Path::new(OWN_CGROUP)) {
+                // Python and the dynamic loader always add `O_CLOEXEC`.
+                wanted.push(when(flags, Eq, libc::O_RDONLY)?);
+            }
             rules.insert(call, wanted);
         }
         for call in [libc::SYS_linkat, libc::SYS_unlinkat] {
@@ -97,6 +103,9 @@ impl Files {
             && let Some(file) = own_process_file(call, &path, flags)
         {
             return call.give(&file, None, flags).map(Reply::Return);
+        }
+        if path == Path::new(OWN_CGROUP) {
+            return call.give(&memfd_create("cgroup", MemfdFlags::CLOEXEC)?, None, flags).map(Reply::Return);
         }
         if !self.is_shared_memory(&path) {
             return Ok(Reply::Continue);

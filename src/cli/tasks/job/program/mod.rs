@@ -40,7 +40,7 @@ pub struct ProgramArgs {
     env: Vec<(String, String)>,
     /// Python libraries to send with the program, besides its inline dependencies; needs uv
     #[arg(long, value_name = "FILE")]
-    requirements: Option<PathBuf>,
+    pub requirements: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]

@@ -103,7 +103,11 @@ fn read_file(path: &Path) -> Result<String, Failure> {
 
 /// The TOML between `# /// script` and `# ///`.
 fn metadata(script: &str) -> Result<Option<String>, &'static str> {
-    let mut lines = script.lines().map(str::trim_end);
+    let script = script.replace("\r\n", "\n");
+    let mut lines = script.split(['\n', '\r']).map(str::trim_end);
+    if lines.clone().any(|line| matches!(line, "#/// script" | "# ///script" | "#///script")) {
+        return Err("its block must begin with '# /// script', with both spaces");
+    }
     if !lines.any(|line| line == "# /// script") {
         return Ok(None);
     }

@@ -49,7 +49,7 @@ impl Source {
         let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
 
         let interpreter = text.lines().next().filter(|line| line.starts_with("#!"));
-        manifest.python = manifest.entry.ends_with(".py")
+        manifest.python = manifest.entry.to_ascii_lowercase().ends_with(".py")
             || interpreter.is_some_and(|line| line.contains("python") || line.contains("uv run"));
         let text = if manifest.python { &*text } else { "" };
         let requirements = Requirements::read(&script, text, options.requirements.as_deref())?;
