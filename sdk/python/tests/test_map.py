@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import secrets
+import signal
 import sys
 import threading
 import zipfile
@@ -126,6 +127,50 @@ def test_a_failure_on_this_node_alone_has_its_traceback(lone: Daemon, node: Daem
 
         assert "in parse\n    return int(path.read_text())\n" in str(failure.value)
         assert "Traceback" in daemon.cli("task", "logs", failure.value.reply["failed"][0]["id"])
+
+
+def test_a_process_that_ends_early_fails_its_task(lone: Daemon, texts: Path) -> None:
+    endings = {
+        "before every file was processed": lambda: os._exit(0),
+        "exit status 3": lambda: os._exit(3),
+        "ended by signal 11": lambda: signal.raise_signal(signal.SIGSEGV),
+        "ended by signal 9": lambda: signal.raise_signal(signal.SIGKILL),
+    }
+    for reason, end in endings.items():
+        with pytest.raises(errors.TaskError, match=reason):
+            IPFSClient(repo=lone.repo).map(lambda path, end=end: "ok" if path.name == "a.txt" else end(), texts, chunk=3)
+
+
+@pytest.mark.parametrize("method", ["fork", "spawn"])
+def test_a_pool_runs_the_functions_of_the_script(lone: Daemon, texts: Path, method: str) -> None:
+    code = """
+import dataclasses, multiprocessing, sys, ipfs_kit_sdk
+repo, folder, method = sys.argv[1:]
+
+@dataclasses.dataclass
+class Square:
+    area: int
+
+# The worker's program has a function of this name too.
+def _store(side):
+    return Square(side * side)
+
+def areas(path):
+    with multiprocessing.get_context(method).Pool(2) as pool:
+        return [square.area for square in pool.map(_store, [2, 3])]
+
+client = ipfs_kit_sdk.IPFSClient(repo=repo)
+print(dict(client.read_folder(client.map(areas, folder, glob="a.txt", progress=False)["cid"])))"""
+    assert python(code, lone.repo, texts, method) == "{'a.txt': b'[4, 9]'}"
+
+
+def test_duckdb_runs_in_the_sandbox(kit: IPFSKit, texts: Path) -> None:
+    def query(path: Path) -> list[tuple[int]]:
+        import duckdb
+
+        return duckdb.sql("select 1").fetchall()
+
+    assert results(kit, kit.map(query, texts, glob="a.txt", requirements=["duckdb"])) == {"a.txt": "[[1]]"}
 
 
 def test_mistakes_are_named(kit: IPFSKit, texts: Path) -> None:

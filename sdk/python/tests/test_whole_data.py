@@ -14,6 +14,7 @@ import pandas as pd
 import pyarrow.dataset as ds
 import pytest
 import zarr
+from rig import Daemon
 
 from ipfs_kit_sdk import IPFSClient, errors
 from ipfs_kit_sdk.fs import MFSFileSystem
@@ -124,6 +125,15 @@ def test_references_are_paths(client: IPFSClient, tmp_path: Path) -> None:
     client.models.push("acme/table", tmp_path)
     assert not pickle.loads(pickle.dumps(fs)).exists("acme/table/later")
     assert client.exists("model:acme/table/later")
+
+
+def test_names_that_are_not_utf8_stay_apart(master: Daemon, client: IPFSClient, tmp_path: Path) -> None:
+    files = {os.fsdecode(name): name for name in [b"a", b"\xe8", b"\xe9", b"\xea/" + b"\xeb" * 200, "\ufffd".encode()]}
+    for name, data in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_bytes(data)
+
+    assert list(client.read_folder(master.cli("add", "-r", "-Q", str(tmp_path)))) == sorted(files.items())
 
 
 def test_what_is_left_out_is_named(client: IPFSClient, tmp_path: Path) -> None:

@@ -171,7 +171,15 @@ class AsyncIPFSClient(Base, MapCalls):
     async def read_folder(self, path: str) -> AsyncGenerator[tuple[str, bytes], None]:
         """The path and the bytes of each file below a folder, sorted by path."""
         root = (await _content.stat(self._session, path))["cid"]
-        for group in _samples.groups(await _samples.listing(self._session, root)):
+        files = await _samples.listing(self._session, root)
+
+        if _samples.has_replaced_names(files):
+            async with aclosing(_samples.read_archive(self._session, root)) as archived:
+                async for file in archived:
+                    yield file
+            return
+
+        for group in _samples.groups(files):
             for (name, _, _), data in zip(group, await _samples.read(self._session, root, group), strict=True):
                 yield name, data
 

@@ -2,14 +2,17 @@
 
 import inspect
 import json
+import mmap
 import os
 import pickle
+import signal
 import sys
 import traceback
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 CALL_FILE = "call.pickle"
@@ -78,13 +81,29 @@ def _set_up(function: Callable[..., Any], setup: Callable[..., Any] | None, inpu
     return lambda path: function(path, state)
 
 
-def main() -> None:
+def _load() -> tuple[dict[str, Any], dict[str, Any]]:
+    """The call, and the functions and classes of the caller's script that it uses, by name."""
+    with Path(__file__).with_name(CALL_FILE).open("rb") as file:
+        unpickler = pickle.Unpickler(file)
+        return unpickler.load(), unpickler.load()
+
+
+def _stand_in_for_script(definitions: dict[str, Any]) -> None:
+    """Lets `multiprocessing` find them by name. In a new module, they cannot replace this file's functions."""
+    script = ModuleType("__main__")
+    vars(script).update(definitions, __file__=__file__)
+    sys.modules["__main__"] = sys.modules["__mp_main__"] = script
+
+
+def _process_files() -> None:
     # Absolute, because the function may change the working folder.
     source = Path("input").absolute()
     output = Path("output").absolute()
 
     with _step("loading the function"):
-        call = pickle.loads(Path(__file__).with_name(CALL_FILE).read_bytes())
+        call, definitions = _load()
+    _stand_in_for_script(definitions)
+
     inputs = {name: source / name for name in call["inputs"]}
     files = list(_files(source, list(inputs.values())))
 
@@ -98,5 +117,32 @@ def main() -> None:
                 _store(result, output / (name + call["suffix"]))
 
 
+def main() -> None:
+    """Works in a child process, because no process can catch its own `os._exit(0)`, or a library's `exit(0)`."""
+    finished = mmap.mmap(-1, 1)
+    child = os.fork()
+    if child == 0:
+        _process_files()
+        finished[0] = 1
+        return
+
+    # The worker sends it to the child too, which may need time to clean up.
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+
+    if code < 0:
+        # SIGKILL has no handler to reset.
+        with suppress(OSError):
+            signal.signal(-code, signal.SIG_DFL)
+        signal.raise_signal(-code)
+
+    if code == 0 and not finished[0]:
+        sys.exit("the function ended its process, as os._exit(0) does, before every file was processed")
+    sys.exit(code)
+
+
 if __name__ == "__main__":
     main()
+elif __name__ == "__mp_main__":
+    # A process that `multiprocessing` has started without forking.
+    globals().update(_load()[1])

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from importlib.machinery import EXTENSION_SUFFIXES
 from operator import methodcaller
 from pathlib import Path
-from types import CodeType, ModuleType
+from types import CodeType, FunctionType, ModuleType
 from typing import IO, Any
 
 import cloudpickle
@@ -26,8 +26,12 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     def __init__(self, file: IO[bytes]) -> None:
         super().__init__(file)
         self.source_lines: dict[str, str] = {}
+        self.script_definitions: dict[str, object] = {}
 
     def reducer_override(self, value: object) -> Any:
+        if isinstance(value, FunctionType | type) and vars(sys.modules["__main__"]).get(name := value.__qualname__) is value:
+            self.script_definitions[name] = value
+
         if not (isinstance(value, CodeType) and value.co_filename):
             return super().reducer_override(value)
 
@@ -53,6 +57,8 @@ def dump(value: object, path: Path) -> dict[str, str]:
         pickler = _Pickler(file)
         try:
             pickler.dump(value)
+            # This second pickle refers to the objects of the first.
+            pickler.dump(pickler.script_definitions.copy())
         except Exception as error:
             raise TypeError(f"the function uses a value that cannot be sent: {error}; create that in setup=") from error
     return pickler.source_lines

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import IO
 
 from . import _content, _samples
-from ._session import Json, Request, Session
+from ._session import Json, Session
 from .errors import InvalidError
 
 # The coarsest step of a file system's modification times.
@@ -90,7 +90,7 @@ async def _download(session: Session, version: Json, folder: Path) -> None:
     root = version["cid"]
     stat = await _content.stat(session, root)
     files = [(Path(version["name"]).name, root, stat["size"])] if stat["type"] == "file" else await _samples.listing(session, root)
-    if any("\N{REPLACEMENT CHARACTER}" in name for name, _, _ in files):
+    if _samples.has_replaced_names(files):
         await _download_archive(session, root, folder)
         return
 
@@ -117,9 +117,7 @@ def _create(path: Path, data: bytes) -> None:
 async def _download_archive(session: Session, root: str, folder: Path) -> None:
     """Unlike a listing in JSON, an archive has the bytes of names that are not UTF-8."""
     with tempfile.TemporaryFile(dir=folder.parent) as spool:
-        async for piece in session.stream(Request("POST /api/v0/get", {"arg": root}, repeatable=True)):
-            await session.io.offload(partial(spool.write, piece))
-        spool.seek(0)
+        await _samples.spool_archive(session, root, spool)
         await session.io.offload(partial(_extract_files, spool, folder))
 
 

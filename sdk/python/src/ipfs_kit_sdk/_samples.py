@@ -1,8 +1,12 @@
 """Lists and reads many files with few requests."""
 
+import tarfile
+import tempfile
 import warnings
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from functools import partial
 from itertools import accumulate, pairwise
+from typing import IO
 
 from . import _content
 from ._form import name_some
@@ -39,6 +43,27 @@ def groups(files: Sequence[File]) -> Iterator[Sequence[File]]:
             first, total = index, size
     if files:
         yield files[first:]
+
+
+def has_replaced_names(files: Sequence[File]) -> bool:
+    return any("\N{REPLACEMENT CHARACTER}" in name for name, _, _ in files)
+
+
+async def spool_archive(session: Session, root: str, spool: IO[bytes]) -> None:
+    async for piece in session.stream(Request("POST /api/v0/get", {"arg": root}, repeatable=True)):
+        await session.io.offload(partial(spool.write, piece))
+    spool.seek(0)
+
+
+async def read_archive(session: Session, root: str) -> AsyncGenerator[tuple[str, bytes], None]:
+    """A folder's files from its TAR archive, which unlike a listing keeps names that are not UTF-8."""
+    with tempfile.TemporaryFile() as spool:
+        await spool_archive(session, root, spool)
+
+        with tarfile.open(fileobj=spool, mode="r:", encoding="utf-8") as archive:
+            for member in sorted(archive, key=lambda member: member.name):
+                if member.isfile() and (file := archive.extractfile(member)):
+                    yield member.name.partition("/")[2], await session.io.offload(file.read)
 
 
 async def read(session: Session, root: str, group: Sequence[File]) -> list[bytes]:
