@@ -34,7 +34,7 @@ export interface components {
     AlertReply: {
       /** The problem and its remedy */
       message: string
-      /** The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`, `name-duplicated`, `members-stranded` or `no-leader` */
+      /** The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`, `name-duplicated`, `members-stranded`, `privacy-gap` or `no-leader` */
       name: string
       /** Peer ID of the member that has it; null when it is the cluster's */
       peer: string | null
