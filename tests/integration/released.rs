@@ -434,3 +434,29 @@ fn a_cluster_with_the_first_release_keeps_no_copies_on_old_workers() {
     let to_upgrade = format!("the worker {} runs an earlier", old[0].peer);
     master.status_when("it names the workers to upgrade", |s| s["warnings"].to_string().contains(&to_upgrade));
 }
+
+#[test]
+fn a_cluster_of_two_builds_gives_the_old_one_no_private_work() {
+    let Some(mixed) = Mixed::new() else { return };
+    let master = mixed.start("master", false, None);
+    master.ok(&["cluster", "init"]);
+    let worker = mixed.start("worker", true, Some((&master, "worker")));
+    let worker_is = |status: &Value, state: &str| with_role(status, "worker").iter().any(|one| one["state"] == state);
+    master.status_when("the level has risen", |status| status["feature_level"].as_u64() >= Some(6));
+
+    let close = ["cluster", "config", "set", "cluster.private", "true"];
+    let doctor = || String::from_utf8(master.run(&["doctor"]).stdout).unwrap();
+    eventually("the worker's release is known", || doctor().contains("passes the topics on").then_some(()));
+    assert!(master.fails(&close).contains(&worker.peer));
+
+    worker.kill();
+    master.status_when("the worker is lost", |status| worker_is(status, "lost"));
+    assert!(String::from_utf8(master.run(&close).stderr).unwrap().contains("does not answer"));
+
+    let _worker = mixed.start("worker", true, None);
+    eventually("an alert opens", || {
+        master.json(&["cluster", "alerts"]).to_string().contains("privacy-gap").then_some(())
+    });
+    master.status_when("the worker has no session", |status| worker_is(status, "lost"));
+    assert_eq!(master.json(&["task", "submit", "noop", "--wait"])["worker"], master.peer.as_str());
+}
