@@ -55,7 +55,7 @@ pub struct RunArgs {
     /// Read the job from a file in YAML or JSON; options override its settings for the whole job
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// A folder or a list: a local path, a CID, dataset:NAME[@VERSION] or model:NAME[@VERSION], or a path below one
+    /// A folder or a list: a local path, a CID, `dataset:NAME[@VERSION]` or `model:NAME[@VERSION]`, or a path below one
     #[arg(long, value_name = "PATH|CID", required_unless_present = "file")]
     over: Option<String>,
     /// Include local files whose names begin with a dot; those of Zarr always are
