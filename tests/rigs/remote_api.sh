@@ -33,7 +33,10 @@ only_probes() {
     "url \($url)\($path)\nrequest \(ascii_upcase)\ncacert api.crt\nmax-time 20\noutput /dev/null\nwrite-out \"%{http_code} \($path)\\n\""] | join("\nnext\n")' >"$SCRATCH/second/all"
   answered=$(on second "curl -s -K all")
   grep -v ^401 <<<"$answered"
-  [ "$(grep -c ^401 <<<"$answered")" -gt 200 ] && [ "$(grep -v ^401 <<<"$answered")" = $'200 /health\n200 /ready\n200 /settled' ] &&
+  [ "$(grep -c ^401 <<<"$answered")" -gt 200 ] &&
+    [ "$(grep -v ^401 <<<"$answered")" = "$(printf '200 %s\n' /api/v0/version /health /health/ipfs /ready /settled)" ] &&
+    [ "$(on second "$CURL $URL/api/v0/version")" = '{"status":"ok"}' ] &&
+    [ "$(on second "$CURL $URL/health/ipfs")" = '{"status":"ok"}' ] &&
     [ "$(on second "$CURL $URL/ready")" = '{"ready":true}' ] &&
     [ "$(on second "$CURL $URL/health")" = '{"status":"ok"}' ]
 }
