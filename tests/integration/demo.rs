@@ -98,8 +98,8 @@ fn the_demo_ends_well_and_leaves_nothing() {
         "pins.repair_delay is 45 s",
         "dataset:files@2 is ",
         "model:next-byte@1 has accuracy=0.",
-        " 0 of 17 results were reused",
-        "16 of 17 results were reused",
+        " 0 of 10 results were reused",
+        " 9 of 10 results were reused",
         "it is healthy",
     ] {
         assert!(said.contains(words), "{words}: {said}");

@@ -17,7 +17,7 @@ the gateway of any member. It does not pin the content.
 
 Examples:
   ipfs-kit share CID
-  ipfs-kit share CID/notes.txt"))]
+  ipfs-kit share CID --format json | jq -r .path"))]
 pub struct ShareArgs {
     /// A CID, or a path below one
     #[arg(value_name = "CID[/PATH]")]
