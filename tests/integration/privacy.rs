@@ -70,6 +70,9 @@ fn a_former_member_stays_closed_until_its_own_setting_opens_it() {
     let former = start(&cluster.leecher.kill(), None);
     assert_withheld(&former, &outsider, &secret);
 
+    let export = former.repo.with_file_name("export");
+    assert!(former.json(&["repo", "export", export.to_str().unwrap()]).to_string().contains("this node is private"));
+
     let opened = start(&former.stop(), Some("false"));
     outsider.ok(&["connect", &opened.address()]);
     assert_eq!(outsider.ok(&["cat", &secret]), b"salaries");

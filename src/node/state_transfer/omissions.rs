@@ -44,6 +44,11 @@ impl Node {
             omissions.push(Omission::new("content that only other members store", "export their repos too"));
         }
 
+        if self.is_private() {
+            let remedy = "import it only into a node that is private too; another serves the content to every peer";
+            omissions.push(Omission::new("that this node is private", remedy));
+        }
+
         for (file, what) in FILES {
             let path = repo.join(file);
             if path.exists() {
