@@ -15,6 +15,7 @@ pub mod id;
 pub mod member;
 pub mod needs;
 pub mod pin;
+pub(crate) mod progress;
 pub mod receipt;
 pub(crate) mod refusal;
 pub mod reports;

@@ -90,6 +90,11 @@ impl TaskSpec {
         self
     }
 
+    /// The size of the parameters' names and values.
+    pub(crate) fn param_bytes(&self) -> usize {
+        self.params.iter().map(|(name, value)| name.len() + value.len()).sum()
+    }
+
     /// Checks the limits that need no key and no clock.
     pub fn check_shape(&self) -> Result<(), SpecError> {
         self.check_sizes()?;
@@ -108,7 +113,7 @@ impl TaskSpec {
         if self.params.len() > MAX_PARAMS {
             return malformed(format!("{} parameters, at most {MAX_PARAMS} are allowed", self.params.len()));
         }
-        let bytes: usize = self.params.iter().map(|(k, v)| k.len() + v.len()).sum();
+        let bytes = self.param_bytes();
         if bytes > MAX_PARAM_BYTES {
             return malformed(format!("{bytes} bytes of parameters, at most {MAX_PARAM_BYTES} are allowed"));
         }

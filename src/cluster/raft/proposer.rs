@@ -60,21 +60,14 @@ const REASON_LIMIT: Duration = Duration::from_secs(1);
 type ProposeResult = Result<Vec<Reply>, ProposeError>;
 
 struct Proposal {
-    requests: Vec<Request>,
+    /// The encoded requests.
+    requests: Vec<Vec<u8>>,
     bytes: usize,
+    /// Whether it may wait for others to share its entry.
+    may_linger: bool,
     /// Whether it admits a member, which one request of an entry may do.
     admits: bool,
     answer: oneshot::Sender<ProposeResult>,
-}
-
-impl Proposal {
-    /// Whether it may wait for others to share its entry.
-    fn may_linger(&self) -> bool {
-        let about_task = |request: &Request| {
-            matches!(request.command, Command::Submit { .. } | Command::Assign { .. } | Command::Complete { .. })
-        };
-        self.requests.iter().all(about_task)
-    }
 }
 
 /// Queues proposals. Cheap to clone.
@@ -107,16 +100,20 @@ impl Proposer {
             let refused = Reply::refused(Kind::Invalid, "this master does not know the command; upgrade it");
             return Ok(vec![refused; requests.len()]);
         }
-        let bytes = requests.iter().map(|r| cbor::to_vec(r).len()).sum();
+        let encoded: Vec<Vec<u8>> = requests.iter().map(cbor::to_vec).collect();
+        let bytes = encoded.iter().map(Vec::len).sum();
         if bytes > CLOSE_BYTES {
             return Err(ProposeError::TooLarge(format!("{bytes} bytes, at most {CLOSE_BYTES}")));
         }
         let admits = requests.iter().any(|r| matches!(r.command, Command::Admit { .. } | Command::Found { .. }));
+        let may_linger = requests.iter().all(|request| request.command.is_step_of_task());
         let (answer, reply) = oneshot::channel();
-        self.queue.try_send(Proposal { requests, bytes, admits, answer }).map_err(|e| match e {
-            mpsc::error::TrySendError::Full(_) => ProposeError::Busy,
-            mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped("the node is stopping".into()),
-        })?;
+        self.queue.try_send(Proposal { requests: encoded, bytes, may_linger, admits, answer }).map_err(
+            |e| match e {
+                mpsc::error::TrySendError::Full(_) => ProposeError::Busy,
+                mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped("the node is stopping".into()),
+            },
+        )?;
         match timeout(PROPOSE_LIMIT, reply).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(ProposeError::Stopped("the node is stopping".into())),
@@ -155,7 +152,7 @@ async fn run(
         let mut batch = vec![first];
         let (mut bytes, mut count) = (batch[0].bytes, batch[0].requests.len());
         let mut admits = batch[0].admits;
-        let mut lingers = batch[0].may_linger();
+        let mut lingers = batch[0].may_linger;
         loop {
             let pause = if lingers { *linger.borrow() } else { Duration::ZERO };
             let due = last_entry + if in_flight.is_empty() { pause } else { pause.max(BEHIND) };
@@ -176,7 +173,7 @@ async fn run(
             bytes += next.bytes;
             count += next.requests.len();
             admits |= next.admits;
-            lingers &= next.may_linger();
+            lingers &= next.may_linger;
             batch.push(next);
         }
         last_entry = now();
@@ -187,9 +184,9 @@ async fn run(
             callers.push((proposal.requests.len(), proposal.answer));
             requests.extend(proposal.requests);
         }
-        let entry = Entry { time_ms: last_ms, proposer: node, requests };
+        let entry = Entry::encode_parts(last_ms, node, &requests);
         let (responder, outcome) = ProgressResponder::complete_only();
-        match raft.client_write_ff(LoggedEntry(entry.encode().into()), Some(responder)).await {
+        match raft.client_write_ff(LoggedEntry(entry.into()), Some(responder)).await {
             Ok(()) => {
                 let raft = raft.clone();
                 in_flight.push(Box::pin(async move {

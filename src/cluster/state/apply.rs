@@ -1,5 +1,7 @@
 //! Sans-IO: applying one log entry to the state.
 
+use std::collections::BTreeMap;
+
 use super::{
     MAX_SETTINGS, ROWS_LEVEL,
     command::{Command, Entry, Event, MAX_ENTRY_REQUESTS, MAX_NOOP_BYTES, MAX_TEXT_BYTES, Reply, Request},
@@ -9,7 +11,7 @@ use super::{
     records::{self, META, META_KEY, Meta, SETTINGS, SettingRecord},
     view::{Overlay, StateRead},
 };
-use crate::base::Kind;
+use crate::base::{Kind, NodeId, PeerId};
 
 /// The result of applying an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,6 +29,8 @@ pub(super) struct EntryContext<'s, 'o> {
     /// The feature level; commands before [`Command::RaiseLevel`] in the same entry still see the old one.
     pub level: u32,
     pub index: u64,
+    /// The members that assignments have looked up, since the last command that may have changed one.
+    pub assignees: BTreeMap<NodeId, Option<PeerId>>,
     pub events: Vec<Event>,
 }
 
@@ -50,7 +54,8 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
     let (before, old_level) = reader::meta(view)?;
     let mut meta = before.clone();
     meta.time_ms = meta.time_ms.max(entry.time_ms);
-    let mut context = EntryContext { view, meta, level: old_level, index, events: Vec::new() };
+    let mut context =
+        EntryContext { view, meta, level: old_level, index, assignees: BTreeMap::new(), events: Vec::new() };
     let mut replies = Vec::with_capacity(entry.requests.len());
     for (at, request) in entry.requests.iter().enumerate() {
         replies.push(if at < MAX_ENTRY_REQUESTS {
@@ -68,6 +73,10 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
 
 impl EntryContext<'_, '_> {
     fn run(&mut self, request: &Request) -> Result<Reply, StateError> {
+        if !request.command.is_step_of_task() {
+            self.assignees.clear();
+        }
+
         match &request.command {
             Command::Found { cluster, founder } => self.found(cluster, founder),
             Command::Noop { payload } if payload.len() > MAX_NOOP_BYTES => {

@@ -37,6 +37,20 @@ impl Entry {
         cbor::to_vec(self)
     }
 
+    /// As [`Entry::encode`], for requests that are encoded already.
+    pub(crate) fn encode_parts(time_ms: u64, proposer: NodeId, requests: &[Vec<u8>]) -> Vec<u8> {
+        /// The head of a CBOR array is that of its length as a number, with this major type.
+        const ARRAY: u8 = 4 << 5;
+
+        // The last byte is the empty array of requests.
+        let mut bytes = Entry { time_ms, proposer, requests: Vec::new() }.encode();
+        bytes.pop();
+
+        let mut head = cbor::to_vec(&requests.len());
+        head[0] |= ARRAY;
+        [bytes, head, requests.concat()].concat()
+    }
+
     /// Reads an entry. Commands of a newer version are kept as [`Command::Unknown`]; any other field that this version
     /// does not know is an error.
     pub fn decode(bytes: &[u8]) -> Result<Self, cbor::CborError> {
@@ -268,6 +282,11 @@ pub enum Command {
 }
 
 impl Command {
+    /// Whether it is one of the three commands that every task needs.
+    pub(crate) fn is_step_of_task(&self) -> bool {
+        matches!(self, Command::Submit { .. } | Command::Assign { .. } | Command::Complete { .. })
+    }
+
     /// Whether this version can apply it; the leader logs no unknown command.
     pub fn is_known(&self) -> bool {
         match self {

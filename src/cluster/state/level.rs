@@ -21,6 +21,8 @@ const RETURN_LEVEL: u32 = 3;
 pub(super) const PRUNE_LEVEL: u32 = 4;
 /// From this level on there are typed tables and [`Command::Write`].
 pub(crate) const ROWS_LEVEL: u32 = 5;
+/// From this level on the spec of a new task has a row of its own.
+pub(super) const SPLIT_LEVEL: u32 = 6;
 /// The level from which every master keeps outsiders out when the settings say so.
 pub(crate) const PRIVACY_LEVEL: u32 = 6;
 /// From this level on each hold has its own numbers of copies, and the registry is in the log.

@@ -24,6 +24,7 @@ pub(crate) mod rows;
 pub mod settings;
 pub mod tables;
 mod task_cache;
+mod task_rows;
 mod tasks;
 #[cfg(test)]
 mod tests;

@@ -13,9 +13,10 @@ use super::{
     error::StateError,
     records::{
         self, MEMBER_PEERS, MEMBERS, META, META_KEY, MemberRow, Meta, PIN_CIDS, PINS, PinId, REPLY_TIMES, SETTINGS,
-        STATE_TABLES, SettingRecord, TASK_ENDS, TASK_STATES, TASKS, TaskRow, node_key,
+        STATE_TABLES, SettingRecord, TASK_ENDS, TASK_STATES, TASKS, node_key,
     },
     task_cache::TaskCache,
+    task_rows,
     tasks::{state_key, state_prefix},
     view::StateRead,
 };
@@ -150,13 +151,26 @@ impl<R: StateRead> StateReader<R> {
         after: Option<&TaskId>,
         limit: usize,
     ) -> Result<Vec<TaskRecord>, StateError> {
-        let Some(state) = state else {
-            let from = after.map(|id| next_key(&id.0)).unwrap_or_default();
-            let rows = self.tables.range(TASKS, &from, None, limit)?;
-            return rows.iter().map(|(_, v)| Ok(records::decode::<TaskRow>(TASKS, v)?.record)).collect();
-        };
+        let Some(state) = state else { return self.tasks_by_id(after, limit) };
         let after = after.map(|id| self.task(id)).transpose()?.flatten();
         self.tasks_in(state, after.map(|record| (record.accepted_index, record.id)), limit)
+    }
+
+    fn tasks_by_id(&self, after: Option<&TaskId>, limit: usize) -> Result<Vec<TaskRecord>, StateError> {
+        let mut from = after.map(|id| next_key(&id.0)).unwrap_or_default();
+        let mut found = Vec::new();
+        while found.len() < limit {
+            let rows = self.tables.range(TASKS, &from, None, limit - found.len())?;
+            let Some((last, _)) = rows.last() else { break };
+            from = next_key(last);
+
+            for (key, value) in &rows {
+                // The longer keys are those of specs.
+                let Ok(id) = key[..].try_into() else { continue };
+                found.extend(task_rows::decode(&self.tables, &TaskId(id), value)?.map(|row| row.record));
+            }
+        }
+        Ok(found)
     }
 
     /// At most `limit` tasks in `state`, after the one with this index of acceptance and id, which need not exist.

@@ -58,7 +58,7 @@ pub fn decode<T: DeserializeOwned>(table: &'static str, bytes: &[u8]) -> Result<
     }
 }
 
-fn decode_body<T: DeserializeOwned>(table: &'static str, body: &[u8]) -> Result<T, StateError> {
+pub(super) fn decode_body<T: DeserializeOwned>(table: &'static str, body: &[u8]) -> Result<T, StateError> {
     cbor::from_slice(body, MAX_RECORD_BYTES).map_err(|e| StateError::Damaged { table, reason: e.to_string() })
 }
 
@@ -144,6 +144,9 @@ pub(super) struct TaskRow {
     /// Oldest first; empty below [`FAILURES_LEVEL`](super::level::FAILURES_LEVEL).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<FailedAttempt>,
+    /// Whether the spec has [a row of its own](super::task_rows).
+    #[serde(skip)]
+    pub is_split: bool,
 }
 
 /// The id of a pin.

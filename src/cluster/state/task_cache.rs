@@ -2,7 +2,7 @@
 //! times as fast as decoding.
 //!
 //! A cached row is used only if its bytes equal the stored ones, so nothing has to be invalidated: neither after a
-//! snapshot, nor between applying an entry and its commit.
+//! snapshot, nor between applying an entry and its commit. The id stands for the spec, whose hash it is.
 
 use std::{
     fmt,
@@ -11,14 +11,15 @@ use std::{
 
 use super::{
     error::StateError,
-    records::{self, TASKS, TaskRow},
+    records::{TASKS, TaskRow},
+    task_rows,
     view::StateRead,
 };
 use crate::cluster::model::TaskId;
 
 /// Cached rows; tasks whose ids begin alike share a slot.
 const SLOTS: usize = 1_024;
-/// The longest cached row, in bytes.
+/// The longest cached row with its parameters, in bytes.
 const MAX_ROW_BYTES: usize = 1_024;
 
 type Slot = Option<Box<(Vec<u8>, TaskRow)>>;
@@ -44,13 +45,13 @@ impl TaskCache {
     }
 
     /// Encodes a row that is about to be written, and caches it.
-    pub(super) fn encode(&self, row: TaskRow) -> Vec<u8> {
-        let bytes = records::encode(&row);
-        if bytes.len() <= MAX_ROW_BYTES
+    pub(super) fn encode(&self, tables: &dyn StateRead, row: TaskRow) -> Vec<u8> {
+        let bytes = task_rows::encode(&row);
+        if bytes.len() + row.record.spec.param_bytes() <= MAX_ROW_BYTES
             && let Some(mut slot) = self.slot(&row.record.id)
         {
             // Otherwise a master that has restarted would read another row than the others.
-            debug_assert_eq!(records::decode::<TaskRow>(TASKS, &bytes).ok().as_ref(), Some(&row));
+            debug_assert_eq!(task_rows::decode(tables, &row.record.id, &bytes).ok().flatten().as_ref(), Some(&row));
             *slot = Some(Box::new((bytes.clone(), row)));
         }
         bytes
@@ -60,10 +61,10 @@ impl TaskCache {
     pub(super) fn read(&self, tables: &dyn StateRead, id: &TaskId) -> Result<Option<TaskRow>, StateError> {
         let Some(bytes) = tables.get(TASKS, &id.0)? else { return Ok(None) };
         if let Some(slot) = self.slot(id)
-            && let Some((_, row)) = slot.as_deref().filter(|(cached, _)| *cached == bytes)
+            && let Some((_, row)) = slot.as_deref().filter(|(cached, row)| row.record.id == *id && *cached == bytes)
         {
             return Ok(Some(row.clone()));
         }
-        records::decode(TASKS, &bytes).map(Some)
+        task_rows::decode(tables, id, &bytes)
     }
 }

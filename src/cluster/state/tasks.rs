@@ -3,7 +3,7 @@
 use sha2::{Digest, Sha256};
 
 use crate::{
-    base::{Kind, NodeId, cbor},
+    base::{Kind, NodeId, PeerId, cbor},
     cluster::model::{
         Fence, MemberState, Outcome, PinRecord, TaskId, TaskRecord, TaskSpec, TaskState,
         spec::{CLOCK_SKEW_MS, MAX_LIFE_MS},
@@ -16,10 +16,11 @@ use super::{
     apply::EntryContext,
     command::{Event, Reply},
     error::StateError,
-    level::{FAILURES_LEVEL, PRUNE_LEVEL},
+    level::{FAILURES_LEVEL, PRUNE_LEVEL, SPLIT_LEVEL},
     pruning::prune_key,
     reader::{get, member_row},
     records::{PINS, PinId, TASK_ENDS, TASK_STATES, TASKS, TaskRow},
+    task_rows::{encode_spec, spec_key},
     view::StateRead,
 };
 
@@ -74,7 +75,12 @@ impl EntryContext<'_, '_> {
         row.record.changed_ms = self.meta.time_ms;
         let record = &row.record;
         if let Some(old) = old {
-            self.view.delete(TASK_STATES, state_key(old, record.accepted_index, &record.id));
+            let key = state_key(old, record.accepted_index, &record.id);
+            if record.state == TaskState::Assigned && record.attempts == 1 {
+                self.view.retract(TASK_STATES, key);
+            } else {
+                self.view.delete(TASK_STATES, key);
+            }
         }
         self.view.put(TASK_STATES, state_key(record.state, record.accepted_index, &record.id), Vec::new());
         if record.state.is_final() {
@@ -84,7 +90,9 @@ impl EntryContext<'_, '_> {
         if let Some(key) = prune_key(record).filter(|_| self.level >= PRUNE_LEVEL) {
             self.view.put(TASK_STATES, key, Vec::new());
         }
-        let (id, bytes) = (record.id, self.view.tasks.encode(row));
+
+        let id = record.id;
+        let bytes = self.view.tasks.encode(self.view, row);
         self.view.put(TASKS, id.0, bytes);
     }
 
@@ -156,9 +164,26 @@ impl EntryContext<'_, '_> {
         };
         self.meta.live_tasks += 1;
         self.meta.tasks += 1;
-        self.save_task(TaskRow { record, tried: Vec::new(), told: None, failures: Vec::new() }, None);
+
+        let is_split = self.level >= SPLIT_LEVEL;
+        if is_split {
+            self.view.put(TASKS, spec_key(task), encode_spec(spec));
+        }
+        self.save_task(TaskRow { record, tried: Vec::new(), told: None, failures: Vec::new(), is_split }, None);
         self.events.push(Event::TaskSubmitted { id: *task });
         Ok(Reply::Task { id: *task, index: self.index, duplicate: false })
+    }
+
+    /// The peer id of a member that takes tasks.
+    fn assignee(&mut self, node: NodeId) -> Result<Option<PeerId>, StateError> {
+        if let Some(known) = self.assignees.get(&node) {
+            return Ok(*known);
+        }
+
+        let row = member_row(self.view, node)?.filter(|row| row.member.state == MemberState::Alive);
+        let peer = row.map(|row| row.member.peer);
+        self.assignees.insert(node, peer);
+        Ok(peer)
     }
 
     pub(super) fn assign(&mut self, task: &TaskId, node: NodeId, attempt: u32) -> Result<Reply, StateError> {
@@ -175,8 +200,7 @@ impl EntryContext<'_, '_> {
         if record.fence.is_some_and(|last| last.index >= self.index) {
             return Ok(Reply::refused(Kind::Conflict, format!("task {task} had an attempt in this entry already")));
         }
-        let member = member_row(self.view, node)?.map(|r| r.member).filter(|m| m.state == MemberState::Alive);
-        let Some(member) = member else {
+        let Some(worker) = self.assignee(node)? else {
             return Ok(Reply::refused(Kind::Conflict, format!("{node} takes no tasks")));
         };
         let fence = Fence { epoch: self.meta.epoch, index: self.index };
@@ -184,7 +208,7 @@ impl EntryContext<'_, '_> {
         record.attempts += 1;
         record.fence = Some(fence);
         record.node = Some(node);
-        record.worker = Some(member.peer);
+        record.worker = Some(worker);
         self.save_task(row, Some(TaskState::Pending));
         self.events.push(Event::TaskAssigned { id: *task, node, fence });
         Ok(Reply::Assigned { task: *task, fence })
@@ -311,6 +335,7 @@ impl EntryContext<'_, '_> {
         }
         self.view.delete(TASK_ENDS, end_key(record));
         self.view.delete(TASKS, record.id.0);
+        self.view.delete(TASKS, spec_key(&record.id));
         self.meta.tasks = self.meta.tasks.saturating_sub(1);
         let pin = PinId(record.id.0);
         if let Some(result) = get::<PinRecord>(self.view, PINS, &pin.0)?.filter(|p| p.task == Some(record.id)) {

@@ -57,6 +57,14 @@ impl<'a> Overlay<'a> {
         self.changes.entry(table).or_default().insert(key.into(), None);
     }
 
+    /// Deletes a key that was set only once. If that was in this overlay, the base never hears of it.
+    pub(super) fn retract(&mut self, table: &'static str, key: Vec<u8>) {
+        let keys = self.changes.entry(table).or_default();
+        if keys.remove(&key).flatten().is_none() {
+            keys.insert(key, None);
+        }
+    }
+
     /// How many keys were changed.
     pub fn len(&self) -> usize {
         self.changes.values().map(BTreeMap::len).sum()

@@ -83,7 +83,7 @@ fn task_row() -> TaskRow {
         changed_index: 301,
         changed_ms: START_MS + 1,
     };
-    TaskRow { record, tried: vec![node], told: Some((fence, [6; 8])), failures: Vec::new() }
+    TaskRow { record, tried: vec![node], told: Some((fence, [6; 8])), failures: Vec::new(), is_split: false }
 }
 
 fn member_row() -> MemberRow {

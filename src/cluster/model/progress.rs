@@ -1,0 +1,54 @@
+//! Sans-IO: the part of a task's record that changes. It is stored and sent without the spec.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Fence, TaskId, TaskRecord, TaskSpec, TaskState};
+use crate::base::{Cid, NodeId, PeerId};
+
+/// A log index and the time of its entry.
+type Moment = (u64, u64);
+/// The fields `attempts`, `fence`, `node`, `worker` and `not_before_ms`.
+type Attempt = (u32, Option<(u16, u64)>, Option<NodeId>, Option<PeerId>, u64);
+/// The fields `result`, `result_bytes` and `error`.
+type Ending = (Option<Cid>, u64, Option<String>);
+
+/// A [`TaskRecord`] without id and spec. It is encoded as arrays, since the names would be most of its bytes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Progress(TaskState, Moment, Moment, Attempt, Ending);
+
+impl Progress {
+    pub(crate) fn of(record: &TaskRecord) -> Self {
+        let fence = record.fence.map(|fence| (fence.epoch, fence.index));
+        Progress(
+            record.state,
+            (record.accepted_index, record.accepted_ms),
+            (record.changed_index, record.changed_ms),
+            (record.attempts, fence, record.node, record.worker, record.not_before_ms),
+            (record.result, record.result_bytes, record.error.clone()),
+        )
+    }
+
+    pub(crate) fn into_record(self, id: TaskId, spec: TaskSpec) -> TaskRecord {
+        let Progress(state, (accepted_index, accepted_ms), (changed_index, changed_ms), attempt, ending) = self;
+        let (attempts, fence, node, worker, not_before_ms) = attempt;
+        let (result, result_bytes, error) = ending;
+
+        TaskRecord {
+            id,
+            spec,
+            state,
+            accepted_index,
+            accepted_ms,
+            attempts,
+            fence: fence.map(|(epoch, index)| Fence { epoch, index }),
+            node,
+            worker,
+            not_before_ms,
+            result,
+            result_bytes,
+            error,
+            changed_index,
+            changed_ms,
+        }
+    }
+}
