@@ -35,6 +35,7 @@ pub fn messages(data: &[u8]) {
     check_round_trip::<super::link::pipeline::Opening>(bytes);
     check_round_trip::<super::membership::relay::Opening>(bytes);
     assert!(super::tasks::topics::read_refusals(bytes, &cluster, 1).is_err());
+    assert!(super::tasks::topics::read_batch(bytes, &cluster, 1).is_err());
     let _ = cbor::from_slice::<(u64, super::link::RpcRequest)>(bytes, LIMIT);
     let _ = cbor::from_slice::<(u64, super::link::RpcResponse)>(bytes, LIMIT);
 }

@@ -52,14 +52,14 @@ use local::{
     metrics::ClusterMetrics,
 };
 use membership::{discovery, join, manage, readmission};
-use model::SignedSpec;
 use service::Services;
+use tasks::publisher::Publication;
 
 pub(crate) use api::{
     auto_role::{AutoRole, Credential},
     founding::Enrolment,
 };
-pub(crate) use api::{catalog, holds};
+pub(crate) use api::{batches, catalog, holds};
 pub(crate) use api::{changes, job_leader, rollout, space, versions};
 pub use compat::{plan, replication, rpc, session};
 pub use error::ClusterError;
@@ -106,13 +106,13 @@ struct Inner {
 
 #[derive(Default)]
 struct Published {
-    specs: HashMap<TaskId, SignedSpec>,
+    specs: HashMap<TaskId, Publication>,
     order: VecDeque<TaskId>,
 }
 
 impl Published {
-    fn insert(&mut self, id: TaskId, signed: SignedSpec) {
-        if self.specs.insert(id, signed).is_none() {
+    fn insert(&mut self, id: TaskId, spec: Publication) {
+        if self.specs.insert(id, spec).is_none() {
             self.order.push_back(id);
         }
         if self.order.len() > MAX_PUBLISHED

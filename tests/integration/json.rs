@@ -579,6 +579,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     assert_eq!(run(master, "cluster token revoke", &[&text(&tokens["tokens"][0], "id")])["revoked"], true);
     run(worker, "cluster pin rm", &[&cid]);
     run(leecher, "task submit", &["noop"]);
+    run(leecher, "task batch", &[&write(&at("tasks.jsonl"), r#"{"kind": "noop"}"#), "--wait"]);
     let task = run(leecher, "task submit", &["word-count", &cid, "--wait"]);
     assert_eq!(task["state"], "completed", "{task}");
     let id = text(&task, "id");

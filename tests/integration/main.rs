@@ -5,6 +5,7 @@
 mod access;
 mod architecture;
 mod backup;
+mod batches;
 mod cli;
 mod cluster_layers;
 mod common;

@@ -14,6 +14,7 @@ use std::{
     process::{Command, Output},
 };
 
+use crate::batches;
 use crate::common::{Daemon, Start, binary, eventually, http, loudly, with_role};
 use ipfs_kit::{
     cluster::state::{FEATURE_LEVEL, KvTables, StateReader},
@@ -123,11 +124,16 @@ fn work(daemon: &Daemon) {
     assert_eq!(done["state"], "completed", "{done}");
 }
 
-/// Runs a task in one request, which only current builds take.
+/// Runs a task, then batches, each in one request, which only current builds take.
 fn work_in_one_request(daemon: &Daemon) {
     let order = json!({"kind": "noop", "wait_ms": 20_000}).to_string();
     let (.., body) = http(daemon, "POST /api/v1/tasks", &[("Content-Type", "application/json")], order);
     assert_eq!(serde_json::from_str::<Value>(&body).unwrap()["state"], "completed", "{body}");
+
+    for direct in [true, false] {
+        let tasks = batches::submit(daemon, &json!({"tasks": batches::noops(5), "direct": direct, "wait_ms": 20_000}));
+        assert_eq!(batches::column(&tasks, "state"), ["completed"; 5], "{tasks:?}");
+    }
 }
 
 fn raised(status: &Value) -> bool {

@@ -2,6 +2,7 @@
 
 mod access;
 pub mod auto_role;
+pub(crate) mod batches;
 pub mod catalog;
 pub mod changes;
 mod copies;

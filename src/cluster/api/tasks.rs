@@ -1,6 +1,6 @@
 //! Runs and lists tasks, cancels and repeats them, follows their changes and output, and explains where they run.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::base::{Cid, Kind, PeerId};
 use crate::cluster::link::{
@@ -18,15 +18,19 @@ use crate::cluster::model::{
     spec::IN_JOB,
     view::Via,
 };
-use crate::cluster::tasks::submit;
+use crate::cluster::tasks::{
+    batch_calls::{self, Call},
+    publisher::Publication,
+    submit,
+};
 use crate::cluster::{Cluster, ClusterError, Submitted};
 
-fn wait_ms(wait: Duration) -> u32 {
+pub(super) fn wait_ms(wait: Duration) -> u32 {
     u32::try_from(wait.as_millis()).unwrap_or(u32::MAX).min(MAX_WAIT_MS)
 }
 
 /// The minimum time from a task's submission to its deadline.
-const MIN_TASK_LIFETIME: Duration = Duration::from_secs(3600);
+pub(super) const MIN_TASK_LIFETIME: Duration = Duration::from_secs(3600);
 
 impl Cluster {
     /// Submits a task; returns once the receipt of its acceptance is verified. The task's deadline is `timeout` from
@@ -81,7 +85,7 @@ impl Cluster {
             Via::Gossip => {
                 let submitted = submit::by_gossip(&self.services()?.submitter, &signed, timeout).await?;
                 let mut published = lock(&self.inner.published);
-                published.insert(submitted.id, signed);
+                published.insert(submitted.id, Publication::Signed(Arc::new(signed)));
                 Ok(submitted)
             }
         }
@@ -93,7 +97,7 @@ impl Cluster {
     /// [`ClusterError::Timeout`], and [`ClusterError::Refused`] of kind not found when no master knows the task.
     pub async fn wait_outcome(&self, task: TaskId, timeout: Duration) -> Result<Receipt, ClusterError> {
         let published = lock(&self.inner.published).specs.get(&task).cloned();
-        let outcome = submit::outcome(&self.services()?.submitter, task, published, timeout).await;
+        let outcome = submit::outcome_of(&self.services()?.submitter, task, published, timeout).await;
         if outcome.is_ok() {
             let mut published = lock(&self.inner.published);
             published.specs.remove(&task);
@@ -136,7 +140,12 @@ impl Cluster {
         let link = self.link()?;
         link.clock.settled().await;
         let spec = submit::spec(&link, priority, kind, input, params, timeout.max(MIN_TASK_LIFETIME));
-        submit::run(&self.services()?.submitter, spec.transient(link.log_ms()), timeout, wait_ms(wait)).await
+        let spec = Arc::new(spec.transient(link.log_ms()));
+        spec.check_shape()?;
+
+        let author = &self.services()?.submitter;
+        let call = Call { task: spec.id(), spec, wait_ms: Some(wait_ms(wait)) };
+        batch_calls::enqueue(author, vec![call]).remove(0).record(author, timeout).await
     }
 
     /// The handlers that would run an author's tasks of a kind now: one for each version, that with most slots first.

@@ -109,9 +109,14 @@ impl Link {
 
     /// Calls the first candidate once, if it has pipelined calls; `None` after any failure, and when another master is elected.
     pub async fn try_pipelined(&self, ask: RpcRequest, limit: Duration) -> Option<RpcResponse> {
+        self.try_pipelined_at(*self.candidates(None).first()?, ask, limit).await
+    }
+
+    /// As [`Link::try_pipelined`], for this master.
+    pub async fn try_pipelined_at(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> Option<RpcResponse> {
         let wait_ms = ask.wait_ms();
         let patience = limit.min(ASK_LIMIT) + Duration::from_millis(u64::from(wait_ms.unwrap_or(0)));
-        let (mut elections, peer) = (self.elections(), *self.candidates(None).first()?);
+        let mut elections = self.elections();
         tokio::select! {
             biased;
             answer = self.pipelines.call(self, peer, ask, patience) => answer.ok()?,

@@ -1,6 +1,7 @@
 //! This member's identity, its view of the masters, and the transport of calls. It knows the messages but not their
 //! handlers, which it reaches through [`Handler`]. Start with [`Link`], [`rpc`] and [`calls`].
 
+pub mod batch_messages;
 pub mod calls;
 pub mod catalog_messages;
 pub mod clock;
@@ -16,6 +17,7 @@ pub mod rollout_messages;
 pub mod rpc;
 pub mod server;
 pub mod session;
+mod single_call;
 pub mod space_messages;
 pub mod tables;
 pub mod worker_messages;

@@ -18,7 +18,7 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Link, RpcRequest, RpcResponse};
+use super::{Link, RpcRequest, RpcResponse, rpc::MAX_ANSWER_BYTES};
 use crate::base::{Kind, PeerId, frame};
 use crate::cluster::local::{
     lock,
@@ -29,13 +29,13 @@ use crate::cluster::state::{Command, FEATURE_LEVEL, Request};
 use crate::net::{Class, Inbound, Net, NetError, Stream};
 
 pub const PROTOCOL: &str = "/ipfs-kit/cluster/1.2.0";
-/// The largest frame, in bytes.
+/// The largest frame of a caller, in bytes.
 pub const MAX_FRAME_BYTES: usize = MAX_SPEC_BYTES + 1024;
 /// Frames that wait for the stream, and streams that wait to be served.
 const QUEUE: usize = 256;
 /// Open streams of one leecher and of all leechers; more are reset.
 const MAX_STREAMS: (usize, usize) = (8, 4_096);
-/// Concurrent calls of one leecher and of all leechers; more are refused as busy.
+/// Concurrent calls of one leecher and of all leechers, a batch counting for each task; more are refused as busy.
 const MAX_CALLS: (usize, usize) = (2_048, 8_192);
 /// Time limit for the first frame.
 const OPENING_LIMIT: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ pub struct Opening {
 /// Whether a request may be pipelined: these are frequent, and small in both directions.
 pub fn carries(request: &RpcRequest) -> bool {
     match request {
-        RpcRequest::Submit(_) | RpcRequest::Outcome { .. } | RpcRequest::Run { .. } => true,
+        RpcRequest::Submit(_) | RpcRequest::Outcome { .. } | RpcRequest::Run { .. } | RpcRequest::Batch(_) => true,
         RpcRequest::Propose(requests) => matches!(requests[..], [Request { command: Command::Submit { .. }, .. }]),
         _ => false,
     }
@@ -146,7 +146,7 @@ async fn drive(
         lock(&waiting).insert(next, responder);
         (next, request)
     });
-    let receiving = frame::read_all(reader, MAX_FRAME_BYTES).try_for_each(|(number, response): (u64, RpcResponse)| {
+    let receiving = frame::read_all(reader, MAX_ANSWER_BYTES).try_for_each(|(number, response): (u64, RpcResponse)| {
         if let Some(responder) = lock(&waiting).remove(&number) {
             // The caller may have given up.
             let _ = responder.send(Some(response));
@@ -201,7 +201,9 @@ async fn serve_stream(
     let answer = |(number, request): (u64, RpcRequest)| async move {
         link.metrics.called(request.name());
         let refused = |kind, message: &str| Err(ClusterError::Refused { kind, message: message.into() });
-        let response = match calls.try_acquire(peer, is_member) {
+        let count = if let RpcRequest::Batch(batch) = &request { batch.count() } else { 1 };
+        let permits: Option<Vec<Permit>> = (0..count).map(|_| calls.try_acquire(peer, is_member)).collect();
+        let response = match permits {
             _ if !carries(&request) => refused(Kind::Invalid, "this request needs a stream of its own"),
             None => refused(Kind::Busy, "too many callers wait here; ask again"),
             Some(_call) => async { link.handler()?.answer(from, level, request).await }.await,

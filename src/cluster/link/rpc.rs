@@ -2,11 +2,9 @@
 //!
 //! Every call but a join carries the caller's certificate, which must name the authenticated peer of the stream.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout_at;
 
+use super::batch_messages::{BatchRequest, BatchResponse};
 use super::catalog_messages::{CatalogRequest, CatalogResponse};
 use super::hold_messages::{self, HoldsRequest, HoldsResponse};
 use super::pin_messages::{CopiesRequest, CopiesResponse, HeldGroups, PinStatus, PinsPage, ReplicaReport};
@@ -14,7 +12,7 @@ use super::registry_messages::{RegistryPage, RegistryRequest};
 use super::rollout_messages::{self, RolloutRequest, RolloutResponse};
 use super::space_messages::{SpaceRequest, SpaceResponse};
 use super::worker_messages::{WorkerRequest, WorkerResponse};
-use crate::base::{Cid, Multiaddr, NodeId, PeerId, Role, cbor, frame, time};
+use crate::base::{Cid, Multiaddr, NodeId, PeerId, Role};
 use crate::cluster::local::member_values::MemberValues;
 use crate::cluster::model::{
     Certificate, ClusterError, Fence, MasterInfo, Receipt, SignedSpec, TaskId, TaskRecord, TaskSpec, TaskState, Token,
@@ -26,12 +24,14 @@ use crate::cluster::model::{
 };
 use crate::cluster::raft::Timing;
 use crate::cluster::state::{
-    FEATURE_LEVEL, PinId, Reply, Request,
+    PinId, Reply, Request,
     group::{Group, Pool},
     legacy::LogValue,
     rows::Write,
 };
-use crate::net::{Class, Net, NetError, Stream};
+
+pub(crate) use super::single_call::send_call;
+pub use super::single_call::{call, read_answer};
 
 /// The protocol's first version.
 pub const PROTOCOL: &str = "/ipfs-kit/cluster/1.0.0";
@@ -87,6 +87,8 @@ pub enum RpcRequest {
     },
     /// Submits a task; the response is its accepted receipt.
     Submit(Box<SignedSpec>),
+    /// Submits or awaits many tasks of the caller.
+    Batch(BatchRequest),
     /// Forwards proposals from a master to the leader.
     Propose(Vec<Request>),
     /// The cluster's status.
@@ -258,7 +260,7 @@ pub enum RpcRequest {
 impl RpcRequest {
     /// The protocols that can carry the request, the newest first. Requests that 1.0.0 knows and that need no feature
     /// level use it alone, which saves a round trip; newer requests need 1.1.0.
-    fn protocols(&self) -> &'static [&'static str] {
+    pub(super) fn protocols(&self) -> &'static [&'static str] {
         match self {
             RpcRequest::Join(_) | RpcRequest::Hello { .. } => &[PROTOCOL_1_1, PROTOCOL],
             RpcRequest::Members(request) if request.needs_1_4() => &[PROTOCOL_1_4],
@@ -268,6 +270,7 @@ impl RpcRequest {
             RpcRequest::Worker(_) => &[PROTOCOL_1_3],
             RpcRequest::Jobs { .. } => &[PROTOCOL_1_3],
             RpcRequest::Submit(_) | RpcRequest::Task(_) | RpcRequest::Outcome { .. } => &[PROTOCOL],
+            RpcRequest::Batch(_) => &[PROTOCOL_1_4],
             RpcRequest::Propose(_) | RpcRequest::Status => &[PROTOCOL],
             RpcRequest::Holds(_) => &[PROTOCOL_1_4],
             RpcRequest::Catalog(request) if request.needs_holds() => &[PROTOCOL_1_4],
@@ -283,6 +286,7 @@ impl RpcRequest {
             RpcRequest::Join(_) => "join",
             RpcRequest::Hello { .. } => "hello",
             RpcRequest::Submit(_) => "submit",
+            RpcRequest::Batch(_) => "batch",
             RpcRequest::Propose(_) => "propose",
             RpcRequest::Status => "status",
             RpcRequest::Task(_) => "task",
@@ -367,6 +371,7 @@ impl RpcRequest {
             | RpcRequest::TaskChange { wait_ms, .. }
             | RpcRequest::Run { wait_ms, .. }
             | RpcRequest::Output { wait_ms, .. } => Some(*wait_ms),
+            RpcRequest::Batch(request) => request.wait_ms(),
             RpcRequest::Holds(request) if request.walks() => Some(hold_messages::WAIT_MS),
             RpcRequest::Rollout(_) => Some(rollout_messages::WAIT_MS),
             _ => None,
@@ -460,6 +465,8 @@ pub enum RpcResponse {
     },
     /// A receipt.
     Receipt(Box<Receipt>),
+    /// Answers [`RpcRequest::Batch`].
+    Batch(BatchResponse),
     /// The state machine's replies to [`RpcRequest::Propose`].
     Replies(Vec<Reply>),
     /// The cluster's status.
@@ -523,61 +530,6 @@ pub enum RpcResponse {
     Readmission(Box<super::member_messages::Readmission>),
     /// As [`RpcResponse::Admitted`], to a private cluster: the new member closes before it gets any content.
     AdmittedPrivately(Box<Admission>),
-}
-
-/// Opens a stream to a member and sends the call.
-pub(crate) async fn send_call(net: &Net, peer: PeerId, call: &Call) -> Result<Stream, ClusterError> {
-    let (streams, protocols) = (net.streams(), call.ask.protocols());
-    let (protocol, mut stream) = match streams.open(peer, protocols, Class::Control).await {
-        Err(NetError::Unsupported { .. }) if !protocols.contains(&PROTOCOL) => {
-            // A daemon that is starting, or is no member, speaks neither version.
-            Box::pin(streams.open(peer, &[PROTOCOL], Class::Control)).await?;
-
-            // It may have begun to speak all versions between the two attempts.
-            match Box::pin(streams.open(peer, protocols, Class::Control)).await {
-                Err(NetError::Unsupported { .. }) => return Err(ClusterError::Outdated { peer }),
-                opened => opened?,
-            }
-        }
-        opened => opened?,
-    };
-    match protocol {
-        PROTOCOL => frame::write(&mut stream, call).await?,
-        _ => frame::write(&mut stream, &CallWithLevel { level: FEATURE_LEVEL, call }).await?,
-    }
-    Ok(stream)
-}
-
-/// Calls a member and returns its response; [`RpcResponse::Error`] becomes an error. A response that has begun
-/// within `limit` gets the time that its size needs on a slow link.
-pub async fn call(net: &Net, peer: PeerId, call: &Call, limit: Duration) -> Result<RpcResponse, ClusterError> {
-    let deadline = time::timer_now() + limit;
-    let late = |limit| ClusterError::Timeout { what: format!("an answer of {peer}"), limit };
-    let mut stream = match timeout_at(deadline, send_call(net, peer, call)).await.map_err(|_| late(limit))? {
-        // A master of a build without levels is in a cluster at level 0.
-        Err(ClusterError::Outdated { .. }) if matches!(call.ask, RpcRequest::Level) => {
-            return Ok(RpcResponse::Level(0));
-        }
-        asked => asked?,
-    };
-    let length = timeout_at(deadline, frame::read_length(&mut stream, MAX_ANSWER_BYTES));
-    let bytes = length.await.map_err(|_| late(limit))??.ok_or(NetError::Closed { peer })?;
-    let transfer = frame::transfer_time(bytes);
-    let body = timeout_at(deadline + transfer, frame::read_body(&mut stream, bytes));
-    let body = body.await.map_err(|_| late(limit + transfer))??;
-    into_result(cbor::from_slice(&body, MAX_ANSWER_BYTES).map_err(frame::FrameError::Cbor)?)
-}
-
-/// Reads one response.
-pub async fn read_answer(stream: &mut Stream, peer: PeerId) -> Result<RpcResponse, ClusterError> {
-    into_result(frame::read(stream, MAX_ANSWER_BYTES).await?.ok_or(NetError::Closed { peer })?)
-}
-
-fn into_result(response: RpcResponse) -> Result<RpcResponse, ClusterError> {
-    match response {
-        RpcResponse::Error(e) => Err(e.into()),
-        answer => Ok(answer),
-    }
 }
 
 /// The error for a response that does not match its request.

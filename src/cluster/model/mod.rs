@@ -5,6 +5,7 @@
 //! with [`cert`].
 
 pub mod alerts;
+pub(crate) mod batch;
 pub(crate) mod bundle;
 pub mod cert;
 pub mod clocks;

@@ -4,12 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::{Cid, Keypair, PeerId, Role};
 
-use super::{
-    Certificate, ClusterId, SpecError, TaskId, TaskRecord, TaskState,
-    cert::{message, signed_by},
-};
+use super::{Certificate, ClusterId, SpecError, TaskId, TaskRecord, TaskState, batch::signed_or_proven, cert::message};
 
-const TAG: &[u8] = b"ipfs-kit task receipt v1\0";
+pub(super) const TAG: &[u8] = b"ipfs-kit task receipt v1\0";
 
 /// The largest encoded receipt, in bytes.
 pub const MAX_RECEIPT_BYTES: usize = 8 * 1024;
@@ -88,7 +85,7 @@ pub struct Receipt {
     pub body: ReceiptBody,
     /// The master's certificate.
     pub certificate: Certificate,
-    /// The master's signature over the body.
+    /// The master's signature over the body, or the proof that it is part of a batch that the master has signed.
     #[serde(with = "serde_bytes")]
     pub signature: Vec<u8>,
 }
@@ -98,7 +95,7 @@ impl Receipt {
     pub fn verify(&self, cluster: &ClusterId, now_ms: u64) -> Result<(), SpecError> {
         self.certificate.verify(cluster, now_ms)?;
         self.certificate.require(Role::Master)?;
-        if !signed_by(&self.certificate.peer_key, &message(TAG, &self.body), &self.signature) {
+        if !signed_or_proven(&self.certificate.peer_key, &message(TAG, &self.body), &self.signature) {
             return Err(SpecError::Forged { signer: self.certificate.peer });
         }
         Ok(())

@@ -7,10 +7,7 @@ use sha2::{Digest, Sha256};
 
 use crate::base::{Cid, Keypair, PeerId, Role, id_text};
 
-use super::{
-    Certificate, ClusterId, Needs, SpecError, TaskId,
-    cert::{message, signed_by},
-};
+use super::{Certificate, ClusterId, Needs, SpecError, TaskId, batch::signed_or_proven, cert::message};
 
 const TAG: &[u8] = b"ipfs-kit task spec v1\0";
 
@@ -152,7 +149,7 @@ pub struct SignedSpec {
     pub spec: TaskSpec,
     /// The author's certificate.
     pub certificate: Certificate,
-    /// The author's signature over the spec.
+    /// The author's signature over the spec, or the proof that it is part of a batch that the author has signed.
     #[serde(with = "serde_bytes")]
     pub signature: Vec<u8>,
 }
@@ -164,7 +161,7 @@ impl SignedSpec {
         let spec = &self.spec;
         spec.check(cluster, now_ms)?;
         self.certificate.verify_shown_by(spec.author, cluster, now_ms)?;
-        if !signed_by(&self.certificate.peer_key, &message(TAG, spec), &self.signature) {
+        if !signed_or_proven(&self.certificate.peer_key, &message(TAG, spec), &self.signature) {
             return Err(SpecError::Forged { signer: spec.author });
         }
         Ok(spec.id())

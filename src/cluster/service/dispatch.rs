@@ -22,7 +22,7 @@ use crate::cluster::raft::ProposeError;
 use crate::cluster::registry;
 use crate::cluster::settings::members;
 use crate::cluster::state::{Reply, Request};
-use crate::cluster::tasks::{inquiry, server as tasks};
+use crate::cluster::tasks::{batch_server, inquiry, server as tasks};
 use crate::net::Stream;
 
 impl Handler for Services {
@@ -39,6 +39,9 @@ impl Handler for Services {
             // A future is as large as its largest branch, and is copied for each call: the frequent requests have their own.
             let answer = match (request, &self.master) {
                 (RpcRequest::Submit(spec), Some(master)) => tasks::submit(&master.tasks, from, *spec).boxed().await,
+                (RpcRequest::Batch(request), Some(master)) => {
+                    batch_server::answer(&master.tasks, from, request).boxed().await
+                }
                 (RpcRequest::Run { spec, wait_ms }, Some(master)) => {
                     tasks::run(&master.tasks, from, *spec, wait_ms.min(MAX_WAIT_MS)).boxed().await
                 }

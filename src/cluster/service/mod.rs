@@ -80,13 +80,13 @@ impl Services {
             })
         });
         let server = master.as_ref().map(|master| master.tasks.clone());
-        let (logged, replicas, receipts, specs, stopping, tasks_returned) = Default::default();
+        let (logged, replicas, stopping, tasks_returned) = Default::default();
         let services = Arc::new(Services {
             link: link(),
             roster: Arc::new(RosterFeed::new(link())),
             values: Arc::new(ValueFeed { link: link(), adopted: parts.member_values.clone(), logged }),
             replicator: Arc::new(Replicator { link: link(), data: data(), replicas }),
-            submitter: Arc::new(Submitter { link: link(), receipts, specs, server: server.clone() }),
+            submitter: Arc::new(Submitter::new(link(), server.clone())),
             worker: Arc::new(Worker { link: link(), data: data(), server, stopping, tasks_returned }),
             master,
             leaving: AtomicBool::new(false),
@@ -134,6 +134,7 @@ pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
     tasks.spawn("cluster connections", connections::dial_masters(link.clone()));
     tasks.spawn("clock comparison", clock::compare(link.clone()));
     tasks.spawn("roster", privacy::follower::run(roster.clone()));
+    submitter.start();
     tasks.spawn("task specs", intake::specs(submitter.clone()));
     tasks.spawn("task receipts", intake::receipts(submitter.clone()));
     if let Some((master, asked)) = master.as_ref().zip(asked) {

@@ -37,7 +37,7 @@ pub fn begin_epoch(
     let (mut meta, level) = reader::meta(view)?;
     meta.epoch = meta.epoch.checked_add(1).ok_or(StateError::IndexOverflow(index))?;
     let members = StateReader::new(&*view).members()?;
-    let mut context = EntryContext { view, meta, level, index, events: Vec::new() };
+    let mut context = EntryContext { view, meta, level, index, assignees: Default::default(), events: Vec::new() };
     let (mut kept, mut removed) = (None, Vec::new());
     for Member { node, peer, storage_id, role, .. } in members {
         let Some(mut row) = member_row(context.view, node)? else { continue };

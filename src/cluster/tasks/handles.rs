@@ -2,10 +2,17 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::{leader::LeaderMsg, publisher::SpecQueue, receipt_waiters::ReceiptWaiters, signals::TaskSignals};
+use super::{
+    batch_calls::{self, Answer, Call},
+    coalesce::Queue,
+    leader::LeaderMsg,
+    publisher::{self, Publication},
+    receipt_waiters::ReceiptWaiters,
+    signals::TaskSignals,
+};
 use crate::cluster::link::Link;
 use crate::cluster::local::options::DataPlane;
 use crate::cluster::membership::Members;
@@ -13,14 +20,43 @@ use crate::cluster::model::ClusterError;
 use crate::cluster::raft::{ProposeError, Raft};
 use crate::cluster::state::{Command, Reply, Request};
 
+/// Concurrent questions about single tasks of a batch; each takes a stream.
+const MAX_INQUIRIES: usize = 16;
+
 /// Submits tasks and collects their receipts, on every member.
 pub struct Submitter {
     pub link: Arc<Link>,
     /// Task receipts and the callers that wait for them.
     pub receipts: ReceiptWaiters,
-    pub specs: SpecQueue,
+    /// Specs to publish; the answer is whether a peer got them.
+    pub(super) specs: Queue<Publication, bool>,
+    /// Specs to send to a master.
+    pub(super) calls: Queue<Call, Answer>,
+    pub(super) inquiries: Semaphore,
     /// `Some` on masters only.
     pub server: Option<Arc<TaskServer>>,
+}
+
+impl Submitter {
+    pub(crate) fn new(link: Arc<Link>, server: Option<Arc<TaskServer>>) -> Self {
+        Submitter {
+            link,
+            receipts: ReceiptWaiters::default(),
+            specs: Queue::new(),
+            calls: Queue::new(),
+            inquiries: Semaphore::new(MAX_INQUIRIES),
+            server,
+        }
+    }
+
+    /// Sends queued specs until the membership ends.
+    pub(crate) fn start(self: &Arc<Self>) {
+        let specs = self.specs.batches(publisher::LINGER);
+        self.link.tasks.spawn("own task specs", publisher::run(self.clone(), specs));
+
+        let calls = self.calls.batches(batch_calls::LINGER);
+        self.link.tasks.spawn("own task calls", batch_calls::run(self.clone(), calls));
+    }
 }
 
 /// Runs tasks, on masters and workers.

@@ -8,9 +8,9 @@ use super::{
     Submitter,
     bucket::Buckets,
     leader::LeaderMsg,
-    publisher,
     topics::{
-        Audience, read_receipts_of, read_refusals, refusals_topic, submissions_topic, tasks_topic, unpack, verify_spec,
+        Audience, batches_topic, read_batch, read_receipts_of, read_refusals, refusals_topic, submissions_topic,
+        tasks_topic, time_of_check, unpack, verify_spec,
     },
 };
 use crate::base::{HasKind, Kind};
@@ -26,6 +26,8 @@ use crate::net::{Incoming, NetError};
 const BOUND: usize = 1_024;
 /// What a spec for the masters alone takes from its publisher's bucket: 5,000 a second.
 const SUBMISSION_COST: f64 = 0.04;
+/// What each further spec of a batch takes: 20,000 a second.
+const BATCHED_COST: f64 = 0.01;
 const RETRY: std::time::Duration = std::time::Duration::from_secs(1);
 
 async fn subscribe(link: &Link, topic: &str) -> Option<mpsc::Receiver<Incoming>> {
@@ -43,9 +45,9 @@ async fn subscribe(link: &Link, topic: &str) -> Option<mpsc::Receiver<Incoming>>
 /// floods are not forwarded.
 pub async fn specs(submitter: Arc<Submitter>) {
     let tasks = &submitter.link.tasks;
-    tasks.spawn("own task specs", publisher::run(submitter.clone()));
     if submitter.server.is_some() {
         tasks.spawn("task submissions", specs_of(submitter.clone(), true));
+        tasks.spawn("task batches", batches(submitter.clone()));
     }
     specs_of(submitter, false).await;
 }
@@ -121,6 +123,62 @@ fn judge(
         submitter.link.note_member(&signed.certificate);
     }
     Ok(specs)
+}
+
+/// Hands the specs of valid batches to the leader task, on a master.
+async fn batches(submitter: Arc<Submitter>) {
+    let link = &submitter.link;
+    let Some(mut incoming) = subscribe(link, &batches_topic(&link.cluster)).await else { return };
+
+    let mut buckets = Buckets::default();
+    while let Some(message) = incoming.recv().await {
+        let verdict = take_batch(&submitter, &message, &mut buckets);
+        match verdict {
+            MessageVerdict::Rejected => message.reject(),
+            // Not even a valid batch is forwarded: its author sends it to every master, and each copy costs a check.
+            _ => message.ignore(),
+        }
+        link.metrics.judged(TASKS, verdict);
+    }
+}
+
+fn take_batch(submitter: &Submitter, message: &Incoming, buckets: &mut Buckets) -> MessageVerdict {
+    if !buckets.take(message.author, SUBMISSION_COST, boot_ms()) {
+        return MessageVerdict::Ignored;
+    }
+
+    let link = &submitter.link;
+    let now_ms = link.log_ms();
+    let specs = match read_batch(&message.data, &link.cluster, now_ms) {
+        Ok(specs) => specs,
+        Err(e) => {
+            tracing::debug!(author = %message.author, via = %message.via, "a batch of tasks is refused: {e}");
+            return MessageVerdict::Rejected;
+        }
+    };
+
+    // A valid batch is not empty. Another peer could replay it under ever new ids, each with a bucket of its own.
+    let (first, SignedSpec { certificate, .. }) = &specs[0];
+    let author = certificate.peer;
+    if author != message.author {
+        return MessageVerdict::Rejected;
+    }
+    link.note_member(certificate);
+
+    let refuse =
+        |task, kind, message| tell_leader(submitter, LeaderMsg::Refuse(author, RefusalBody { task, kind, message }));
+    if !buckets.take(author, (specs.len() - 1) as f64 * BATCHED_COST, boot_ms()) {
+        refuse(*first, Kind::Busy, "its author publishes too many tasks a second".into());
+        return MessageVerdict::Ignored;
+    }
+
+    for (task, signed) in specs {
+        match signed.spec.check(&link.cluster, time_of_check(&signed.spec, now_ms)) {
+            Ok(()) => tell_leader(submitter, LeaderMsg::Spec { task, signed: Box::new(signed), masters_only: true }),
+            Err(e) => refuse(task, e.kind(), e.to_string()),
+        }
+    }
+    MessageVerdict::Accepted
 }
 
 /// Does nothing unless this member is a master. A full queue drops the message: the author publishes its spec again.

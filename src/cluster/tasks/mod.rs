@@ -3,8 +3,12 @@
 //! A spec is published again and again until a receipt arrives that verifies against the cluster id; only the log
 //! decides whether a task is accepted. Start with [`submit`], the submitter's side; `server` is the masters' side, [`intake`]
 //! validates messages of both topics, `leader` schedules by the rules of [`plan`], and [`session`] runs tasks on workers.
+//! Concurrent submissions travel in batches: `publisher` and `batch_calls` send them, `batch_server` answers the calls.
 
+pub(in crate::cluster) mod batch_calls;
+pub(in crate::cluster) mod batch_server;
 pub mod bucket;
+mod coalesce;
 mod compat;
 mod handles;
 pub(in crate::cluster) mod inquiry;
@@ -12,7 +16,7 @@ pub mod intake;
 pub(in crate::cluster) mod kinds;
 pub(super) mod leader;
 pub mod plan;
-mod publisher;
+pub(in crate::cluster) mod publisher;
 pub mod receipt_cache;
 pub mod receipt_waiters;
 pub(in crate::cluster) mod server;

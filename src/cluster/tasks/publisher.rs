@@ -2,69 +2,146 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use super::{
     Submitter,
-    topics::{MAX_ITEMS, Payload, submissions_topic, tasks_topic},
+    coalesce::Batches,
+    leader::LeaderMsg,
+    topics::{Payload, batches_topic, pack_batch, submissions_topic, tasks_topic},
 };
 use crate::base::{PeerId, random};
 use crate::cluster::link::Link;
-use crate::cluster::model::{ClusterError, SignedSpec};
+use crate::cluster::model::{
+    ClusterError, SignedSpec, TaskId, TaskSpec,
+    batch::{self, Batch, Item},
+};
 use crate::net::NetError;
 
-/// Most queued specs; further submitters wait.
-const QUEUE: usize = 1_024;
-/// The pause under load, in which the next message fills: each costs every receiver a signature check for each copy.
-const LINGER: Duration = Duration::from_millis(2);
-/// So many items at once are load. One task has two receipts.
-const LOAD: usize = 3;
+/// The pause under load, in which the next message fills: each costs every master two signature checks.
+pub(super) const LINGER: Duration = Duration::from_millis(4);
 
-/// A spec, and the receiver of whether a peer got it.
-type Queued = (SignedSpec, oneshot::Sender<bool>);
-
-/// The specs that wait for [`run`].
-pub struct SpecQueue {
-    sender: mpsc::Sender<Queued>,
-    receiver: Mutex<mpsc::Receiver<Queued>>,
+/// A spec to publish.
+#[derive(Clone)]
+pub(crate) enum Publication {
+    /// It is published as it is, and gets receipts with signatures of their own.
+    Signed(Arc<SignedSpec>),
+    /// A spec of this member, which is signed with its batch.
+    Own(Arc<TaskSpec>),
 }
 
-impl Default for SpecQueue {
-    fn default() -> Self {
-        let (sender, receiver) = mpsc::channel(QUEUE);
-        SpecQueue { sender, receiver: Mutex::new(receiver) }
+impl Publication {
+    pub fn spec(&self) -> &TaskSpec {
+        match self {
+            Publication::Signed(signed) => &signed.spec,
+            Publication::Own(spec) => spec,
+        }
+    }
+
+    /// The spec with a signature of its own.
+    fn signed(&self, link: &Link) -> Result<SignedSpec, ClusterError> {
+        match self {
+            Publication::Signed(signed) => Ok(SignedSpec::clone(signed)),
+            Publication::Own(spec) => Ok(TaskSpec::clone(spec).sign(link.certificate(), link.repo.keypair())?),
+        }
     }
 }
 
-/// Publishes a spec of this member, for the masters alone if possible. False if no peer received it.
-pub async fn to_masters(author: &Submitter, signed: SignedSpec) -> bool {
-    let (answer, sent) = oneshot::channel();
-    let sending = async { author.specs.sender.send((signed, answer)).await.is_ok() && sent.await == Ok(true) };
-    tokio::select! {
-        sent = sending => sent,
-        () = author.link.tasks.stopped() => false,
+/// Receives whether a queued spec has reached a peer.
+pub(crate) type Sent = oneshot::Receiver<bool>;
+
+/// Queues specs of this member, which go to the masters alone if possible.
+pub(crate) fn enqueue(author: &Submitter, specs: impl IntoIterator<Item = Publication>) -> Vec<Sent> {
+    author.specs.push(specs)
+}
+
+/// Publishes one spec; false if no peer received it.
+pub(super) async fn publish_one(
+    author: &Submitter,
+    spec: &Publication,
+    masters_only: bool,
+) -> Result<bool, ClusterError> {
+    // The receipts of another author's spec would not come to this member.
+    if masters_only && spec.spec().author == author.link.peer {
+        return Ok(enqueue(author, [spec.clone()]).remove(0).await == Ok(true));
     }
+    publish_signed(author, vec![spec.signed(&author.link)?], false).await
 }
 
 /// Publishes queued specs until the membership ends.
-pub async fn run(author: Arc<Submitter>) {
-    let (link, mut queue, mut due) = (&author.link, author.specs.receiver.lock().await, Vec::new());
-    while queue.recv_many(&mut due, MAX_ITEMS).await > 0 {
-        let count = due.len();
-        let (specs, answers): (Vec<_>, Vec<_>) = due.drain(..).unzip();
-        let sent = publish(link, &topic(link).await, Payload::pack(specs, random::u64)).await.unwrap_or(false);
-        for answer in answers {
-            let _ = answer.send(sent);
+pub(super) async fn run(author: Arc<Submitter>, mut queue: Batches<Publication, bool>) {
+    while let Some(due) = queue.next().await {
+        for group in batch::divide(due, |(spec, _)| spec.spec().max_bytes()) {
+            let (specs, answers): (Vec<_>, Vec<_>) = group.into_iter().unzip();
+            let sent = publish_group(&author, specs).await.unwrap_or(false);
+            for answer in answers {
+                let _ = answer.send(sent);
+            }
         }
-        linger(count, MAX_ITEMS).await;
     }
 }
 
-/// Pauses after `count` items of at most `most`, if more are likely to come and none are left over.
-pub async fn linger(count: usize, most: usize) {
-    if (LOAD..most).contains(&count) {
-        tokio::time::sleep(LINGER).await;
+async fn publish_group(author: &Submitter, specs: Vec<Publication>) -> Result<bool, ClusterError> {
+    let takes_batches = masters_take_batches(&author.link).await;
+    let mut batched = Vec::new();
+    let mut signed = Vec::new();
+    for spec in specs {
+        match spec {
+            Publication::Own(spec) if takes_batches => batched.push(Arc::unwrap_or_clone(spec)),
+            spec => signed.push(spec.signed(&author.link)?),
+        }
     }
+
+    let batch_sent = batched.is_empty() || publish_batch(author, batched).await?;
+    let others_sent = signed.is_empty() || publish_signed(author, signed, true).await?;
+    Ok(batch_sent && others_sent)
+}
+
+async fn publish_batch(author: &Submitter, specs: Vec<TaskSpec>) -> Result<bool, ClusterError> {
+    let link = &author.link;
+    let batch = Batch::sign(specs, link.certificate(), link.repo.keypair())?;
+    let payload = pack_batch(&batch, random::u64());
+
+    if author.server.is_some() {
+        for (task, signed) in batch.into_specs(&link.cluster, link.log_ms())? {
+            hand_over(author, task, signed, true).await?;
+        }
+    }
+    Ok(publish(link, &batches_topic(&link.cluster), vec![payload]).await? || author.server.is_some())
+}
+
+async fn publish_signed(author: &Submitter, specs: Vec<SignedSpec>, masters_only: bool) -> Result<bool, ClusterError> {
+    let link = &author.link;
+    if author.server.is_some() {
+        for signed in &specs {
+            hand_over(author, signed.spec.id(), signed.clone(), masters_only).await?;
+        }
+    }
+
+    let topic = if masters_only { topic(link).await } else { tasks_topic(&link.cluster) };
+    Ok(publish(link, &topic, Payload::pack(specs, random::u64)).await? || author.server.is_some())
+}
+
+/// Hands a spec to this master's own leader task, because gossipsub does not deliver to the sender.
+async fn hand_over(
+    author: &Submitter,
+    task: TaskId,
+    signed: SignedSpec,
+    masters_only: bool,
+) -> Result<(), ClusterError> {
+    let Some(server) = &author.server else { return Ok(()) };
+    let message = LeaderMsg::Spec { task, signed: Box::new(signed), masters_only };
+    server.leader_task.send(message).await.map_err(|_| ClusterError::Stopped)
+}
+
+/// Whether the leader and all other connected masters subscribe to batches, which those of earlier releases do not.
+async fn masters_take_batches(link: &Link) -> bool {
+    let subscribers = link.net.gossip().subscribers(&batches_topic(&link.cluster)).await;
+    let leader = link.leader();
+
+    let hears = |master| master == link.peer || subscribers.contains(&master);
+    let is_absent = |master| leader.is_some_and(|leader| leader != master) && !link.net.peers().is_connected(&master);
+    link.masters().iter().all(|master| hears(master.peer) || is_absent(master.peer))
 }
 
 /// The masters' topic needs a connection to the leader, since no member forwards its answers.

@@ -51,13 +51,23 @@ pub async fn submit(server: &TaskServer, from: &Certificate, signed: SignedSpec)
     }
 }
 
-/// Accepts a task of the caller; answers with its record at its end, or as it is after `wait_ms`.
-pub async fn run(server: &TaskServer, from: &Certificate, spec: TaskSpec, wait_ms: u32) -> Response {
+/// Checks a spec that has no signature.
+pub(super) fn check_own(
+    server: &TaskServer,
+    from: &Certificate,
+    spec: &TaskSpec,
+    now_ms: u64,
+) -> Result<(), ClusterError> {
     if spec.author != from.peer {
         return Err(refused(Kind::Denied, format!("a task of {} needs its signature", spec.author)));
     }
-    spec.check(&server.link.cluster, server.link.log_ms())?;
-    check_author(from.role, &spec.kind).map_err(|why| refused(Kind::Denied, why))?;
+    spec.check(&server.link.cluster, now_ms)?;
+    check_author(from.role, &spec.kind).map_err(|why| refused(Kind::Denied, why))
+}
+
+/// Accepts a task of the caller; answers with its record at its end, or as it is after `wait_ms`.
+pub async fn run(server: &TaskServer, from: &Certificate, spec: TaskSpec, wait_ms: u32) -> Response {
+    check_own(server, from, &spec, server.link.log_ms())?;
 
     let task = spec.id();
     let mut end = server.task_ends.subscribe(task);

@@ -4,9 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
     Submitter,
-    leader::LeaderMsg,
-    publisher,
-    topics::{Payload, tasks_topic},
+    publisher::{self, Publication, Sent},
 };
 use crate::base::{Cid, Kind, backoff::Backoff, random, time};
 use crate::cluster::link::{
@@ -81,23 +79,7 @@ pub(crate) fn spec(
 /// Publishes a spec. A master also hands it to its own leader task, because gossipsub does not deliver to the sender.
 /// False if no peer received it.
 pub async fn publish(author: &Submitter, signed: &SignedSpec) -> Result<bool, ClusterError> {
-    publish_to(author, signed, true).await
-}
-
-async fn publish_to(author: &Submitter, signed: &SignedSpec, masters_only: bool) -> Result<bool, ClusterError> {
-    // The receipts of another author's spec would not come to this member.
-    let (link, masters_only) = (&author.link, masters_only && signed.spec.author == author.link.peer);
-    if let Some(side) = &author.server {
-        let msg = LeaderMsg::Spec { task: signed.spec.id(), signed: Box::new(signed.clone()), masters_only };
-        side.leader_task.send(msg).await.map_err(|_| ClusterError::Stopped)?;
-    }
-    let received = match masters_only {
-        true => publisher::to_masters(author, signed.clone()).await,
-        false => {
-            publisher::publish(link, &tasks_topic(&link.cluster), Payload::pack(vec![signed], random::u64)).await?
-        }
-    };
-    Ok(received || author.server.is_some())
+    publisher::publish_one(author, &Publication::Signed(Arc::new(signed.clone())), true).await
 }
 
 /// Submits by gossip: publishes the spec until the accepted receipt arrives. Calls a master only shortly before `limit`, to
@@ -108,13 +90,28 @@ pub async fn by_gossip(
     limit: Duration,
 ) -> Result<Submitted, ClusterError> {
     let id = signed.verify(&author.link.cluster, author.link.log_ms())?;
+    until_accepted(author, id, &Publication::Signed(Arc::new(signed.clone())), None, limit).await
+}
+
+/// As [`by_gossip`], for a spec that needs no check. `queued` is its first publication, if that is under way.
+pub(in crate::cluster) async fn until_accepted(
+    author: &Arc<Submitter>,
+    id: TaskId,
+    spec: &Publication,
+    mut queued: Option<Sent>,
+    limit: Duration,
+) -> Result<Submitted, ClusterError> {
     let repeating = async {
         let mut sent = 0;
         loop {
             let is_heard = sent < DIRECT_PUBLICATIONS
                 || author.receipts.refusal(&id).is_some()
                 || publisher::reaches(&author.link, None).await;
-            let wait = if publish_to(author, signed, is_heard).await? {
+            let is_received = match queued.take() {
+                Some(queued) => queued.await == Ok(true),
+                None => Box::pin(publisher::publish_one(author, spec, is_heard)).await?,
+            };
+            let wait = if is_received {
                 sent += 1;
                 REPEAT.wait(sent, random::fraction() / 4.0)
             } else {
@@ -126,7 +123,11 @@ pub async fn by_gossip(
     let timing_out = async {
         let (deadline, asking) = (tokio::time::sleep(limit), WAITS_LIMIT.min(limit / 2));
         tokio::time::sleep(limit - asking).await;
-        let why = tokio::time::timeout(asking, Box::pin(waits(&author.link, id))).await.ok().flatten();
+        let inquiry = async {
+            let _permit = author.inquiries.acquire().await;
+            waits(&author.link, id).await
+        };
+        let why = tokio::time::timeout(asking, Box::pin(inquiry)).await.ok().flatten();
         deadline.await;
         let what = match why {
             Some(why) => format!("{why}. The accepted receipt of task {id}"),
@@ -222,36 +223,6 @@ pub(crate) async fn offer(
     Ok(Submitted { id, accepted: *receipt })
 }
 
-/// Submits a spec of this node by RPC; returns the task's record at its end, or as it is after `wait_ms`.
-pub(crate) async fn run(
-    author: &Arc<Submitter>,
-    spec: TaskSpec,
-    limit: Duration,
-    wait_ms: u32,
-) -> Result<TaskRecord, ClusterError> {
-    spec.check_shape()?;
-    let wait = Duration::from_millis(u64::from(wait_ms));
-    let request = RpcRequest::Run { spec: Box::new(spec.clone()), wait_ms };
-    let response = match author.link.master {
-        Some(_) => {
-            let limit = limit.saturating_add(wait);
-            Some(Box::pin(ask(&author.link, request, limit)).await.map_err(|error| with_task(error, &spec, limit))?)
-        }
-        None => author.link.try_pipelined(request, limit).await,
-    };
-    if let Some(RpcResponse::Task(Some(record))) = response {
-        return Ok(*record);
-    }
-    // Every master knows these calls, and the same spec is the same task.
-    Box::pin(async {
-        let task = send(author, spec.sign(author.link.certificate(), author.link.repo.keypair())?, limit).await?.id;
-        // The record tells whether it has ended.
-        let _ = outcome(author, task, None, wait).await;
-        record(&author.link, task, limit).await
-    })
-    .await
-}
-
 /// Verifies the receipt of a call. A master answers its own calls, so it has signed the receipt itself.
 fn check(link: &Link, receipt: &Receipt) -> Result<(), ClusterError> {
     if link.master.is_none() {
@@ -268,21 +239,31 @@ pub async fn outcome(
     published: Option<SignedSpec>,
     limit: Duration,
 ) -> Result<Receipt, ClusterError> {
+    outcome_of(author, task, published.map(|signed| Publication::Signed(Arc::new(signed))), limit).await
+}
+
+/// As [`outcome`], for a spec that may have been part of a batch.
+pub(in crate::cluster) async fn outcome_of(
+    author: &Arc<Submitter>,
+    task: TaskId,
+    published: Option<Publication>,
+    limit: Duration,
+) -> Result<Receipt, ClusterError> {
     let repeating = async {
         // Without the accepted receipt, the cache has dropped the task: its outcome has most likely arrived long ago.
         let mut round = if author.receipts.get(&task).accepted.is_some() { 2 } else { 0 };
-        let alive = |s: &SignedSpec| s.spec.not_after_ms > author.link.log_ms() + 1_000;
-        if let Some(signed) = published {
+        let alive = |spec: &TaskSpec| spec.not_after_ms > author.link.log_ms() + 1_000;
+        if let Some(published) = published {
             // No receipt arrives after this membership, but a master still answers, or says why not.
-            while alive(&signed) && !author.link.tasks.is_stopped() {
+            while alive(published.spec()) && !author.link.tasks.is_stopped() {
                 tokio::time::sleep(REPEAT.wait(round, random::fraction() / 4.0)).await;
-                publish(author, &signed).await?;
+                Box::pin(publisher::publish_one(author, &published, true)).await?;
                 round += 1;
             }
         }
         loop {
             let question = RpcRequest::Outcome { task, wait_ms: OUTCOME_WAIT_MS.min(MAX_WAIT_MS) };
-            match ask(&author.link, question, limit).await {
+            match Box::pin(ask(&author.link, question, limit)).await {
                 Ok(RpcResponse::Receipt(receipt)) => {
                     check(&author.link, &receipt)?;
                     if receipt.body.task() == task {

@@ -4,7 +4,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::{PeerId, Role, cbor};
 use crate::cluster::{
-    model::{ClusterId, Receipt, SignedSpec, SpecError, refusal::Refusal},
+    model::{
+        ClusterId, Receipt, ReceiptBody, SignedSpec, SpecError, TaskId, TaskSpec,
+        batch::{Batch, is_proof},
+        refusal::Refusal,
+    },
     state::TASK_KEPT_MS,
 };
 
@@ -28,6 +32,11 @@ pub(crate) fn submissions_topic(cluster: &ClusterId) -> String {
     format!("ipfs-kit/{cluster}/submissions")
 }
 
+/// As [`submissions_topic`], for batches. Masters of earlier releases do not subscribe.
+pub(crate) fn batches_topic(cluster: &ClusterId) -> String {
+    format!("ipfs-kit/{cluster}/batches")
+}
+
 /// The topic on which the leader refuses an author's specs.
 pub(crate) fn refusals_topic(cluster: &ClusterId, author: PeerId) -> String {
     format!("ipfs-kit/{cluster}/refusals/{author}")
@@ -39,13 +48,15 @@ pub(crate) enum Audience {
     #[default]
     Everyone,
     Author(PeerId),
+    /// An author that has sent a batch, and so can read one.
+    BatchAuthor(PeerId),
 }
 
 impl Audience {
     pub fn topic(self, cluster: &ClusterId) -> String {
         match self {
             Audience::Everyone => receipts_topic(cluster),
-            Audience::Author(author) => format!("{}/{author}", receipts_topic(cluster)),
+            Audience::Author(author) | Audience::BatchAuthor(author) => format!("{}/{author}", receipts_topic(cluster)),
         }
     }
 }
@@ -93,6 +104,54 @@ pub(super) fn unpack<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<Vec
     }
 }
 
+/// A message with a batch.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BatchPayload<B> {
+    v: u8,
+    salt: u64,
+    batch: B,
+}
+
+const BATCH_VERSION: u8 = 2;
+
+pub(super) fn pack_batch<T: Serialize>(batch: &Batch<T>, salt: u64) -> Vec<u8> {
+    cbor::to_vec(&BatchPayload { v: BATCH_VERSION, salt, batch })
+}
+
+fn unpack_batch<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<Batch<T>, SpecError> {
+    let why = match cbor::from_slice::<BatchPayload<Batch<T>>>(bytes, MAX_PAYLOAD_BYTES) {
+        Ok(payload) if payload.v == BATCH_VERSION => return Ok(payload.batch),
+        Ok(payload) => format!("version {} of the payload is not known", payload.v),
+        Err(error) => error.to_string(),
+    };
+    Err(SpecError::Malformed { why })
+}
+
+/// Decodes a payload of the topic of batches, and verifies its signature.
+pub(crate) fn read_batch(
+    bytes: &[u8],
+    cluster: &ClusterId,
+    now_ms: u64,
+) -> Result<Vec<(TaskId, SignedSpec)>, SpecError> {
+    unpack_batch::<TaskSpec>(bytes)?.into_specs(cluster, now_ms)
+}
+
+/// The time at which a published spec has to be valid: before its deadline, for as long as its record is kept.
+pub(super) fn time_of_check(spec: &TaskSpec, now_ms: u64) -> u64 {
+    let last_ms = spec.not_after_ms.saturating_sub(1);
+    let is_kept = now_ms.saturating_sub(last_ms) <= TASK_KEPT_MS;
+    if is_kept { now_ms.min(last_ms) } else { now_ms }
+}
+
+/// Fails for a proof in a payload of version 1, on which members of all releases must come to the same verdict.
+fn refuse_proof(signature: &[u8]) -> Result<(), SpecError> {
+    if is_proof(signature) {
+        return Err(SpecError::Malformed { why: "an item of this payload needs a signature of its own".into() });
+    }
+    Ok(())
+}
+
 /// Decodes and verifies a payload of the tasks topic. One invalid spec invalidates the message, because its
 /// publisher signed it as a whole. A spec stays valid after its deadline for as long as its record is kept: its author
 /// may have missed the receipts.
@@ -109,9 +168,9 @@ pub(super) fn verify_spec(
     cluster: &ClusterId,
     now_ms: u64,
 ) -> Result<(), SpecError> {
-    let last_ms = signed.spec.not_after_ms.saturating_sub(1);
-    let is_kept = now_ms.saturating_sub(last_ms) <= TASK_KEPT_MS;
-    let now_ms = if is_kept { now_ms.min(last_ms) } else { now_ms };
+    refuse_proof(&signed.signature)?;
+
+    let now_ms = time_of_check(&signed.spec, now_ms);
     if publisher != Some(signed.spec.author) {
         return signed.verify(cluster, now_ms).map(drop);
     }
@@ -131,15 +190,22 @@ pub fn read_receipts(bytes: &[u8], cluster: &ClusterId, now_ms: u64) -> Result<V
     read_receipts_of(None, bytes, cluster, now_ms)
 }
 
-/// As [`read_receipts`], with a `publisher` as in [`verify_spec`].
+/// As [`read_receipts`], with a `publisher` as in [`verify_spec`]. An author's own topic also carries batches.
 pub(super) fn read_receipts_of(
     publisher: Option<PeerId>,
     bytes: &[u8],
     cluster: &ClusterId,
     now_ms: u64,
 ) -> Result<Vec<Receipt>, SpecError> {
+    if publisher.is_some()
+        && let Ok(batch) = unpack_batch::<ReceiptBody>(bytes)
+    {
+        return batch.into_receipts(cluster, now_ms);
+    }
+
     let receipts: Vec<Receipt> = unpack(bytes)?;
     for receipt in &receipts {
+        refuse_proof(&receipt.signature)?;
         if publisher == Some(receipt.certificate.peer) {
             receipt.certificate.verify(cluster, now_ms)?;
             receipt.certificate.require(Role::Master)?;
@@ -154,7 +220,7 @@ pub(super) fn read_receipts_of(
 mod tests {
     use super::*;
     use crate::base::{Keypair, Role};
-    use crate::cluster::model::{ClusterKey, ReceiptBody, Subject, TaskId, TaskSpec};
+    use crate::cluster::model::{ClusterKey, Subject};
 
     fn cluster() -> (ClusterKey, Keypair, crate::cluster::Certificate) {
         let key = Keypair::ed25519_from_bytes([1; 32]).unwrap();

@@ -1,6 +1,7 @@
 //! A submitter learns why its task is not accepted, and is not told of a refusal when the task may have been accepted.
 
 use super::*;
+use crate::cluster::model::SignedSpec;
 
 /// A master, and a leecher that has as many unfinished tasks as it may.
 async fn at_quota() -> (Node, Node) {

@@ -31,6 +31,7 @@ pub(super) mod session;
 mod settings;
 pub(crate) mod share;
 mod table;
+pub(crate) mod task_batches;
 mod task_scopes;
 pub mod tasks;
 pub(crate) mod tier;

@@ -2,7 +2,10 @@
 
 use serde_json::Value;
 
-use super::{cluster, cluster_config, content, doctor, jobs, members, peers, privacy, repo, task_scopes, tasks, waits};
+use super::{
+    cluster, cluster_config, content, doctor, jobs, members, peers, privacy, repo, task_batches, task_scopes, tasks,
+    waits,
+};
 use crate::{
     content::repo_transfer::ImportEvent,
     http::route::{
@@ -138,6 +141,9 @@ fn tasks() -> Vec<Route> {
             .note("Most kinds need the scope `read` too, and `pin` needs `write`.")
             .note("`priority` is 0 to 255.")
             .note("With `direct`, a kind that no member runs gives an error that names the known kinds."),
+        Route::post("/api/v1/tasks/batch", Tasks, "Submit up to 1,000 tasks", task_batches::submit)
+            .note("Each is accepted or refused on its own, so check `accepted`. They run in any order.")
+            .note("A malformed CID, or a task for which the token lacks a scope, fails the request and submits none."),
         Route::post("/api/v1/tasks/run", Tasks, "Run a task on this node, without a cluster", task_scopes::run)
             .note("Uses `kind`, `input` and `params` only. Replies at its end; the result is kept for ten minutes."),
         Route::post("/api/v1/jobs", Tasks, "Run a job, which ends with the request", jobs::run_as)

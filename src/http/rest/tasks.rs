@@ -12,7 +12,9 @@ use crate::{
     base::{HasKind, Kind, Role, cid},
     cluster::{
         FailedAttempt, Fence, MemberFit, Receipt, ReceiptBody, TaskExplanation, TaskId, TaskOutput, TaskRecord,
-        TaskState, Via, model::handlers,
+        TaskState, Via,
+        batches::{Accepted, BatchOptions, NewTask},
+        model::handlers,
     },
     http::{
         HttpError,
@@ -23,7 +25,7 @@ use crate::{
 };
 
 /// Default time limit for a receipt.
-const RECEIPT_LIMIT: Duration = Duration::from_secs(60);
+pub(super) const RECEIPT_LIMIT: Duration = Duration::from_secs(60);
 
 /// The request body of `POST /api/v1/tasks`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -257,9 +259,12 @@ pub async fn submit(State(node): State<Node>, Json(request): Json<TaskOrder>) ->
         let record = cluster.submit_and_wait(request.priority, &request.kind, input, request.params, limit, wait);
         return Ok(axum::Json(record_reply(record.await?)));
     }
-    let submitted = cluster.submit_with_priority(request.priority, &request.kind, input, request.params, via, limit);
-    let submitted = Box::pin(submitted).await?;
-    let mut task = receipt_reply(&submitted.accepted);
+
+    let new = NewTask { kind: request.kind.clone(), input, params: request.params, priority: request.priority };
+    let options = BatchOptions { via, timeout: limit, wait: None, needs_receipts: true };
+    let (_, accepted) = cluster.submit_batch(vec![new], options).await?.remove(0);
+
+    let mut task = accepted_reply(accepted?);
     task.kind = Some(request.kind);
     task.input = input.map(|c| c.to_string());
     Ok(axum::Json(task))
@@ -446,6 +451,17 @@ pub(super) fn id(params: &Params) -> Result<TaskId, HttpError> {
 
 pub(super) fn parse_id(text: &str) -> Result<TaskId, HttpError> {
     text.parse::<TaskId>().map_err(|error| HttpError::invalid(error.to_string()))
+}
+
+pub(super) fn accepted_reply(accepted: Accepted) -> TaskReply {
+    match accepted {
+        Accepted::Record(record) => record_reply(*record),
+        Accepted::Receipts { accepted, outcome: None } => receipt_reply(&accepted),
+        Accepted::Receipts { accepted, outcome: Some(outcome) } => {
+            let TaskReply { accepted_index, accepted_by, .. } = receipt_reply(&accepted);
+            TaskReply { accepted_index, accepted_by, ..receipt_reply(&outcome) }
+        }
+    }
 }
 
 fn receipt_reply(receipt: &Receipt) -> TaskReply {

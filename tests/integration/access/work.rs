@@ -52,6 +52,11 @@ fn a_task_needs_the_scope_of_the_direct_call() {
         assert_needs("read", &master, &tasks, route, &sent.to_string());
         assert_needs("write", &master, &tasks, route, &json!({"kind": "pin", "input": cid}).to_string());
     }
+    for (kind, scope) in [("fetch", "read"), ("pin", "write")] {
+        let batch = json!({"tasks": [{"kind": "noop"}, {"kind": kind, "input": cid}]});
+        assert_needs(scope, &master, &tasks, "POST /api/v2/tasks/batch", &batch.to_string());
+    }
+    assert_eq!(output(&master, &tasks, "task list --state all")["tasks"], json!([]));
     assert_eq!(pins(&master), "");
 
     let [fetched, _] = [("fetch", "read"), ("pin", "write")].map(|(kind, scope)| {

@@ -1,5 +1,6 @@
 //! `task`: submits tasks to the cluster, follows them and reads their results.
 
+mod batch;
 mod control;
 
 use std::{collections::BTreeMap, future::pending, path::PathBuf, time::Duration};
@@ -85,6 +86,8 @@ Examples:
         #[arg(long, value_name = "0..255", default_value_t = 0)]
         priority: u8,
     },
+    /// Submit many tasks from a file with one JSON object a line
+    Batch(batch::BatchArgs),
     /// Show the state of a task
     #[command(after_help = json_help::<TaskReport>("Examples:
   ipfs-kit task status ID"))]
@@ -173,6 +176,7 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
             context.show(&TaskReport::from(task.clone()), || text(&task))?;
             if wait { completed(task) } else { Ok(()) }
         }
+        TaskCommand::Batch(args) => batch::run(args, client, context).await,
         TaskCommand::Status { id } => {
             let mut report = with_waiting_line(context, "a master's answer", client.task_report(&id)).await?;
             report.task = with_cid_base(report.task, context)?;

@@ -494,6 +494,7 @@ impl Leader {
                 match self.raft.state().task(&id) {
                     Ok(Some(record)) => {
                         self.deadlines.remove(&(record.spec.not_after_ms, id));
+                        self.quota.ended(&record.spec.author);
                         if let (TaskState::Completed, Some((node, _))) = (state, attempt) {
                             let prefetches = self.sessions.get(&node).is_some_and(|session| session.runs(PREFETCHES));
                             self.prefetch.completed(node, &record.spec.kind, prefetches, boot_ms());

@@ -7,7 +7,9 @@ use super::{
 use crate::base::{Kind, PeerId};
 use crate::cluster::local::boot_ms;
 use crate::cluster::membership::leechers;
-use crate::cluster::model::{ReceiptBody, SignedSpec, TaskId, refusal::RefusalBody, spec::check_author, view::Via};
+use crate::cluster::model::{
+    ReceiptBody, SignedSpec, TaskId, batch::is_proof, refusal::RefusalBody, spec::check_author, view::Via,
+};
 use crate::cluster::tasks::topics::Audience;
 
 /// What a refusal takes from its author's bucket: ten a second, 40 at once. All authors together get twenty times that.
@@ -38,6 +40,8 @@ impl Leader {
 
     /// A verified spec: a known task is answered with its receipts, a new one is proposed.
     pub(super) fn submit_gossiped(&mut self, task: TaskId, signed: SignedSpec, audience: Audience) {
+        let audience = if is_proof(&signed.signature) { Audience::BatchAuthor(signed.spec.author) } else { audience };
+
         match self.raft.state().task(&task) {
             Ok(Some(record)) => {
                 self.receipt(audience, ReceiptBody::accepted(&record));
@@ -47,6 +51,8 @@ impl Leader {
                     self.note_published(task, audience);
                 }
             }
+            // A repetition while its proposal is under way.
+            Ok(None) if self.audiences.get(&task) == Some(&audience) => {}
             Ok(None) => match self.objection(&signed) {
                 Some((kind, why)) => self.refuse_spec(signed.spec.author, task, kind, &why),
                 None => {

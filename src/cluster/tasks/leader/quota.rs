@@ -11,14 +11,25 @@ const COUNT_MS: u64 = 2_000;
 /// Records read at once.
 const PAGE: usize = 1_000;
 
-/// The unfinished tasks of each author. They are counted only while all together are as many as one may have.
+/// The unfinished tasks of each author. Every admission and end changes the numbers, so a batch cannot pass the limit.
+/// They are corrected from the state only while all together are as many as one may have.
 #[derive(Debug, Default)]
 pub(super) struct Quota {
     live: HashMap<PeerId, u64>,
-    limit: u64,
+    /// `None` until the setting has been read.
+    limit: Option<u64>,
     /// Whether they are being counted.
     counting: bool,
     counted_ms: u64,
+}
+
+impl Quota {
+    /// A task of this author has ended.
+    pub fn ended(&mut self, author: &PeerId) {
+        if let Some(live) = self.live.get_mut(author) {
+            *live = live.saturating_sub(1);
+        }
+    }
 }
 
 fn count(state: &State) -> Result<HashMap<PeerId, u64>, StateError> {
@@ -50,9 +61,12 @@ impl Leader {
                 Ok(read) => read,
                 Err(e) => return tracing::error!("the tasks cannot be counted: {e}"),
             };
-        self.quota.limit = limit;
+        self.quota.limit = Some(limit);
         if live < limit {
-            return self.quota.live.clear();
+            // Proposals that have failed were counted too.
+            let most = live + self.work() as u64;
+            self.quota.live.values_mut().for_each(|own| *own = most.min(*own));
+            return self.quota.live.retain(|_, own| *own > 0);
         }
         self.quota.counting = true;
         self.start(async move {
@@ -71,13 +85,13 @@ impl Leader {
         if let Some(why) = self.retention.refusal(author) {
             return Some(why);
         }
-        // Authors who were not counted have few.
-        let live = self.quota.live.get_mut(author)?;
-        if *live < self.quota.limit {
+
+        let limit = self.quota.limit.unwrap_or(u64::MAX);
+        let live = self.quota.live.entry(*author).or_default();
+        if *live < limit {
             *live += 1;
             return None;
         }
-        let limit = self.quota.limit;
         Some(format!(
             "{author} has {live} unfinished tasks, and the setting tasks.per_author of the cluster allows {limit}; try again later"
         ))

@@ -1,20 +1,28 @@
 //! Signs receipts and refusals, and publishes them, batched when many are queued.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::sync::mpsc;
 
 use crate::base::{PeerId, random};
-use crate::cluster::model::{ClusterError, Receipt, ReceiptBody, refusal::RefusalBody};
+use crate::cluster::model::{
+    ClusterError, Receipt, ReceiptBody,
+    batch::{self, Batch, Item},
+    refusal::RefusalBody,
+};
 use crate::cluster::tasks::{
-    Submitter, publisher,
-    topics::{Audience, Payload, refusals_topic},
+    Submitter,
+    coalesce::LOAD,
+    publisher,
+    topics::{Audience, Payload, pack_batch, refusals_topic},
 };
 
 /// Most queued receipts; more are dropped, and their submitters repeat the spec.
 const QUEUE: usize = 4_096;
 /// Most that are signed before they are published.
 const BATCH: usize = 256;
+/// The pause under load, in which the next message fills.
+const LINGER: Duration = Duration::from_millis(2);
 
 /// An answer to a published spec.
 pub(super) enum Notice {
@@ -35,18 +43,23 @@ async fn run(submitter: Arc<Submitter>, mut queue: mpsc::Receiver<Notice>) {
         if let Err(e) = publish(&submitter, std::mem::take(&mut due)).await {
             tracing::debug!("receipts were not published: {e}");
         }
-        publisher::linger(count, BATCH).await;
+        if (LOAD..BATCH).contains(&count) {
+            tokio::time::sleep(LINGER).await;
+        }
     }
 }
 
-async fn publish(Submitter { link, receipts, .. }: &Submitter, due: Vec<Notice>) -> Result<(), ClusterError> {
-    let mut batches: BTreeMap<Audience, Vec<Receipt>> = BTreeMap::new();
+async fn publish(submitter: &Submitter, due: Vec<Notice>) -> Result<(), ClusterError> {
+    let Submitter { link, receipts, .. } = submitter;
+    let mut batched: BTreeMap<PeerId, Vec<ReceiptBody>> = BTreeMap::new();
+    let mut signed: BTreeMap<Audience, Vec<Receipt>> = BTreeMap::new();
     for notice in due {
         match notice {
+            Notice::Receipt(Audience::BatchAuthor(author), body) => batched.entry(author).or_default().push(*body),
             Notice::Receipt(audience, body) => {
                 let receipt = body.sign(link.certificate(), link.repo.keypair())?;
                 receipts.note(receipt.clone());
-                batches.entry(audience).or_default().push(receipt);
+                signed.entry(audience).or_default().push(receipt);
             }
             Notice::Refusal(author, body) if author == link.peer => receipts.note_refusal(body),
             Notice::Refusal(author, body) => {
@@ -55,8 +68,29 @@ async fn publish(Submitter { link, receipts, .. }: &Submitter, due: Vec<Notice>)
             }
         }
     }
-    for (audience, batch) in batches {
-        publisher::publish(link, &audience.topic(&link.cluster), Payload::pack(batch, random::u64)).await?;
+
+    for (author, bodies) in batched {
+        publish_batches(submitter, author, bodies).await?;
+    }
+    for (audience, items) in signed {
+        publisher::publish(link, &audience.topic(&link.cluster), Payload::pack(items, random::u64)).await?;
+    }
+    Ok(())
+}
+
+async fn publish_batches(submitter: &Submitter, author: PeerId, bodies: Vec<ReceiptBody>) -> Result<(), ClusterError> {
+    let Submitter { link, receipts, .. } = submitter;
+    let topic = Audience::BatchAuthor(author).topic(&link.cluster);
+
+    for bodies in batch::divide(bodies, Item::max_bytes) {
+        let batch = Batch::sign(bodies, link.certificate(), link.repo.keypair())?;
+        if author == link.peer {
+            for receipt in batch.into_receipts(&link.cluster, link.clock.now_ms())? {
+                receipts.note(receipt);
+            }
+        } else {
+            publisher::publish(link, &topic, vec![pack_batch(&batch, random::u64())]).await?;
+        }
     }
     Ok(())
 }

@@ -1,0 +1,138 @@
+//! Submits many tasks at once. They share their messages and signatures, also with those of concurrent callers.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::future::join_all;
+
+use super::tasks::{MIN_TASK_LIFETIME, wait_ms};
+use crate::base::{Cid, Kind};
+use crate::cluster::local::lock;
+use crate::cluster::model::{Receipt, TaskId, TaskRecord, TaskSpec, refused, spec::check_author, view::Via};
+use crate::cluster::tasks::{
+    Submitter,
+    batch_calls::{self, Call, Ticket},
+    publisher::{self, Publication, Sent},
+    submit,
+};
+use crate::cluster::{Cluster, ClusterError};
+
+/// A task to submit.
+pub(crate) struct NewTask {
+    pub kind: String,
+    pub input: Option<Cid>,
+    pub params: BTreeMap<String, String>,
+    pub priority: u8,
+}
+
+/// How the tasks of a batch are submitted.
+#[derive(Clone, Copy)]
+pub(crate) struct BatchOptions {
+    pub via: Via,
+    /// As for [`Cluster::submit`].
+    pub timeout: Duration,
+    /// How long to wait for their ends, 20 s at most. It makes them transient.
+    pub wait: Option<Duration>,
+    /// Whether receipts are needed even where a master could answer with records, which is faster.
+    pub needs_receipts: bool,
+}
+
+/// What is known about an accepted task.
+pub(crate) enum Accepted {
+    Receipts { accepted: Box<Receipt>, outcome: Option<Box<Receipt>> },
+    Record(Box<TaskRecord>),
+}
+
+/// A task on its way to the masters.
+enum Queued {
+    Published(Publication, Sent),
+    ForReceipt(Ticket),
+    ForRecord(Ticket),
+}
+
+impl Cluster {
+    /// Submits tasks, each of which is accepted or refused on its own; returns their ids and results in order.
+    pub(crate) async fn submit_batch(
+        &self,
+        tasks: Vec<NewTask>,
+        options: BatchOptions,
+    ) -> Result<Vec<(TaskId, Result<Accepted, ClusterError>)>, ClusterError> {
+        let author = &self.services()?.submitter;
+        let link = &author.link;
+        link.clock.settled().await;
+
+        // Masters do not answer a published batch whose certificate has expired.
+        if options.via == Via::Gossip {
+            link.certificate().verify(&link.cluster, link.log_ms())?;
+        }
+
+        let mut checked = Vec::with_capacity(tasks.len());
+        let mut valid = Vec::with_capacity(tasks.len());
+        for NewTask { kind, input, params, priority } in tasks {
+            let spec = submit::spec(link, priority, &kind, input, params, options.timeout.max(MIN_TASK_LIFETIME));
+            let spec = if options.wait.is_some() { spec.transient(link.log_ms()) } else { spec };
+            let task = spec.id();
+            let verdict = check(author, &spec);
+            if verdict.is_ok() {
+                valid.push((task, Arc::new(spec)));
+            }
+            checked.push((task, verdict));
+        }
+
+        let mut queued = enqueue(author, valid, options).into_iter();
+        let mut following = Vec::with_capacity(checked.len());
+        for (task, verdict) in checked {
+            let queued = verdict.map(|()| queued.next().expect("each valid task was queued"));
+            following.push(async move {
+                match queued {
+                    Ok(queued) => (task, self.follow_task(author, task, queued, options).await),
+                    Err(error) => (task, Err(error)),
+                }
+            });
+        }
+        Ok(join_all(following).await)
+    }
+
+    async fn follow_task(
+        &self,
+        author: &Arc<Submitter>,
+        task: TaskId,
+        queued: Queued,
+        BatchOptions { timeout, wait, .. }: BatchOptions,
+    ) -> Result<Accepted, ClusterError> {
+        let accepted = Box::new(match queued {
+            Queued::ForRecord(ticket) => return Ok(Accepted::Record(Box::new(ticket.record(author, timeout).await?))),
+            Queued::ForReceipt(ticket) => ticket.receipt(author, timeout).await?,
+            Queued::Published(spec, sent) => {
+                let submitted = submit::until_accepted(author, task, &spec, Some(sent), timeout).await?;
+                lock(&self.inner.published).insert(task, spec);
+                submitted.accepted
+            }
+        });
+
+        // The task is accepted, whatever keeps its outcome from arriving in time.
+        let outcome = match wait {
+            Some(wait) => self.wait_outcome(task, Duration::from_millis(wait_ms(wait).into())).await.ok(),
+            None => None,
+        };
+        Ok(Accepted::Receipts { accepted, outcome: outcome.map(Box::new) })
+    }
+}
+
+/// The masters check the same, but publish only a few refusals a second.
+fn check(author: &Submitter, spec: &TaskSpec) -> Result<(), ClusterError> {
+    spec.check_shape()?;
+    check_author(author.link.role, &spec.kind).map_err(|why| refused(Kind::Denied, why))
+}
+
+fn enqueue(author: &Submitter, specs: Vec<(TaskId, Arc<TaskSpec>)>, options: BatchOptions) -> Vec<Queued> {
+    if options.via == Via::Gossip {
+        let specs: Vec<_> = specs.into_iter().map(|(_, spec)| Publication::Own(spec)).collect();
+        let sent = publisher::enqueue(author, specs.iter().cloned());
+        return specs.into_iter().zip(sent).map(|(spec, sent)| Queued::Published(spec, sent)).collect();
+    }
+
+    let wait_ms = options.wait.filter(|_| !options.needs_receipts).map(wait_ms);
+    let calls = specs.into_iter().map(|(task, spec)| Call { task, spec, wait_ms }).collect();
+    let queued = if wait_ms.is_some() { Queued::ForRecord } else { Queued::ForReceipt };
+    batch_calls::enqueue(author, calls).into_iter().map(queued).collect()
+}

@@ -1,0 +1,77 @@
+//! A queue that joins concurrent submissions into batches. A single one passes without delay.
+
+use std::{sync::Mutex, time::Duration};
+
+use tokio::sync::{mpsc, oneshot};
+
+use crate::cluster::local::lock;
+
+/// So many items at once are load. One task has two receipts.
+pub(super) const LOAD: usize = 3;
+/// The most submissions that are joined.
+const MAX_JOINED: usize = 256;
+/// The most submissions that wait.
+const MAX_QUEUED: usize = 4_096;
+
+/// Items, each with the sender of its answer.
+pub(super) type Items<T, A> = Vec<(T, oneshot::Sender<A>)>;
+
+pub(super) struct Queue<T, A> {
+    sender: mpsc::Sender<Items<T, A>>,
+    receiver: Mutex<Option<mpsc::Receiver<Items<T, A>>>>,
+}
+
+impl<T, A> Queue<T, A> {
+    pub fn new() -> Self {
+        let (sender, receiver) = mpsc::channel(MAX_QUEUED);
+        Queue { sender, receiver: Mutex::new(Some(receiver)) }
+    }
+
+    /// Queues items that stay together. Their answers fail if the queue is full or the membership has ended.
+    pub fn push(&self, items: impl IntoIterator<Item = T>) -> Vec<oneshot::Receiver<A>> {
+        let with_answer = |item| {
+            let (sender, receiver) = oneshot::channel();
+            ((item, sender), receiver)
+        };
+        let (items, answers) = items.into_iter().map(with_answer).unzip();
+
+        let _ = self.sender.try_send(items);
+        answers
+    }
+
+    /// The receiving end, which pauses for `linger` after concurrent submissions.
+    pub fn batches(&self, linger: Duration) -> Batches<T, A> {
+        let receiver = lock(&self.receiver).take().expect("a membership starts one reader");
+        Batches { receiver, linger, is_loaded: false }
+    }
+}
+
+pub(super) struct Batches<T, A> {
+    receiver: mpsc::Receiver<Items<T, A>>,
+    linger: Duration,
+    is_loaded: bool,
+}
+
+impl<T, A> Batches<T, A> {
+    /// The queued items whose callers still wait.
+    pub async fn next(&mut self) -> Option<Items<T, A>> {
+        if self.is_loaded {
+            tokio::time::sleep(self.linger).await;
+        }
+        let mut items = self.receiver.recv().await?;
+
+        // Lets the requests that have arrived already reach the queue.
+        tokio::task::yield_now().await;
+        let mut joined = 1;
+        while joined < MAX_JOINED
+            && let Ok(more) = self.receiver.try_recv()
+        {
+            items.extend(more);
+            joined += 1;
+        }
+
+        self.is_loaded = (LOAD..MAX_JOINED).contains(&joined);
+        items.retain(|(_, answer)| !answer.is_closed());
+        Some(items)
+    }
+}

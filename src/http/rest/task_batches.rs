@@ -1,0 +1,145 @@
+//! `/api/v1/tasks/batch`: submits many tasks in one request.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use axum::extract::State;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Json,
+    tasks::{RECEIPT_LIMIT, TaskReply, accepted_reply},
+};
+use crate::{
+    base::{HasKind, Kind, cbor, cid},
+    cluster::{
+        ClusterError, TaskId, Via,
+        batches::{Accepted, BatchOptions, NewTask},
+    },
+    http::{Caller, HttpError, access::Work},
+    node::Node,
+};
+
+/// The most tasks of one request.
+pub(crate) const MAX_TASKS: usize = 1_000;
+
+/// Tasks to submit together.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct BatchOrder {
+    /// 1 to 1,000 tasks.
+    pub tasks: Vec<BatchTask>,
+    /// Sends them to a master instead of publishing them.
+    pub direct: bool,
+    /// Time limit for their acceptance, in milliseconds; it also sets their deadline, which is 1 to 24 hours.
+    pub timeout_ms: Option<u64>,
+    /// How long the reply waits for their ends, in milliseconds, at most 20,000.
+    pub wait_ms: Option<u64>,
+    /// Adds each task's receipt to the reply.
+    pub receipts: bool,
+}
+
+/// One task of a batch.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct BatchTask {
+    /// The kind of task.
+    pub kind: String,
+    /// CID of the input.
+    #[serde(default)]
+    pub input: Option<String>,
+    /// Parameters of the task.
+    #[serde(default)]
+    pub params: BTreeMap<String, String>,
+    /// Each step brings the task ten turns forward in the queue.
+    #[serde(default)]
+    pub priority: u8,
+}
+
+/// What became of the tasks of a batch.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct BatchReply {
+    /// How many tasks were accepted
+    pub accepted: usize,
+    /// The tasks in the given order; the `state` of the others is `refused`, or `unknown` if no master has answered
+    pub tasks: Vec<BatchEntry>,
+}
+
+/// A task of a batch.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct BatchEntry {
+    /// The task.
+    #[serde(flatten)]
+    pub task: TaskReply,
+    /// The kind of its `error`, such as `denied` or `busy`; null if it was accepted
+    #[schemars(with = "Option<String>")]
+    pub error_kind: Option<Kind>,
+    /// Its latest receipt, which can be verified without the rest of the batch, as CBOR in base64; only on request
+    pub receipt: Option<String>,
+}
+
+pub(super) async fn submit(
+    State(node): State<Node>,
+    caller: Caller,
+    Json(order): Json<BatchOrder>,
+) -> Result<axum::Json<BatchReply>, HttpError> {
+    let count = order.tasks.len();
+    if !(1..=MAX_TASKS).contains(&count) {
+        return Err(HttpError::invalid(format!("a batch has 1 to {MAX_TASKS} tasks, not {count}")));
+    }
+
+    let mut new = Vec::with_capacity(count);
+    for (at, task) in order.tasks.iter().enumerate() {
+        let named = |error: HttpError| HttpError::new(error.kind, format!("task {} of the batch: {error}", at + 1));
+        new.push(checked(&caller, task).map_err(named)?);
+    }
+
+    let options = BatchOptions {
+        via: if order.direct { Via::Direct } else { Via::Gossip },
+        timeout: order.timeout_ms.map_or(RECEIPT_LIMIT, Duration::from_millis),
+        wait: order.wait_ms.map(Duration::from_millis),
+        needs_receipts: order.receipts,
+    };
+    let results = node.online()?.cluster.submit_batch(new, options).await?;
+
+    let mut reply = BatchReply::default();
+    for (task, (id, result)) in order.tasks.into_iter().zip(results) {
+        reply.accepted += usize::from(result.is_ok());
+        let mut entry = match result {
+            Ok(accepted) => accepted_entry(accepted, order.receipts),
+            Err(error) => failed_entry(id, &error),
+        };
+        entry.task.kind = Some(task.kind);
+        entry.task.input = task.input;
+        reply.tasks.push(entry);
+    }
+    Ok(axum::Json(reply))
+}
+
+fn checked(caller: &Caller, task: &BatchTask) -> Result<NewTask, HttpError> {
+    caller.check_start(&Work::of_task(&task.kind, task.input.is_some(), &task.params))?;
+
+    let input = task.input.as_deref().map(cid::parse).transpose()?;
+    Ok(NewTask { kind: task.kind.clone(), input, params: task.params.clone(), priority: task.priority })
+}
+
+fn accepted_entry(accepted: Accepted, with_receipt: bool) -> BatchEntry {
+    let receipt = match &accepted {
+        Accepted::Receipts { accepted, outcome } if with_receipt => {
+            Some(data_encoding::BASE64.encode(&cbor::to_vec(outcome.as_ref().unwrap_or(accepted))))
+        }
+        _ => None,
+    };
+    BatchEntry { task: accepted_reply(accepted), error_kind: None, receipt }
+}
+
+fn failed_entry(id: TaskId, error: &ClusterError) -> BatchEntry {
+    let state = match error {
+        ClusterError::Spec(_)
+        | ClusterError::Refused { kind: Kind::Invalid | Kind::Denied | Kind::Conflict | Kind::Busy, .. } => "refused",
+        _ => "unknown",
+    };
+    let task =
+        TaskReply { id: id.to_string(), state: state.into(), error: Some(error.to_string()), ..TaskReply::default() };
+    BatchEntry { task, error_kind: Some(error.kind()), receipt: None }
+}
