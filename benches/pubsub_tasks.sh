@@ -24,4 +24,8 @@ for size in "${SIZES[@]}"; do
   "$TOOLS" load "$(http_of l1)" pubsub $CLIENTS "$LENGTH" >"$SCRATCH/kit.$size" || exit 1
   "$SCRATCH/nats" load "nats://127.0.0.1:$((PORT + 2))" $CLIENTS "$LENGTH" >"$SCRATCH/nats.$size" || exit 1
   rate_row "$size" nats
+
+  "$TOOLS" load "$(http_of l1)" pubsub-batches $CLIENTS "$LENGTH" >"$SCRATCH/kit.$size-batched" || exit 1
+  cp "$SCRATCH/nats.$size" "$SCRATCH/nats.$size-batched"
+  rate_row "$size-batched" nats
 done

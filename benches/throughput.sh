@@ -25,8 +25,11 @@ echo "|---|---|---|---|---|---|"
 for clients in 1 16 128; do
   for ((round = 0; round < ROUNDS; round++)); do
     "$TOOLS" load "$(http_of l1)" tasks $clients "$LENGTH" >>"$SCRATCH/kit.$clients" || exit 1
+    [ $clients != 128 ] || "$TOOLS" load "$(http_of l1)" batches $clients "$LENGTH" >>"$SCRATCH/kit.batched" || exit 1
     "$SCRATCH/nats" load "nats://127.0.0.1:$((PORT + 2))" $clients "$LENGTH" >>"$SCRATCH/nats.$clients" || exit 1
     "$VENV/bin/python" -m noop $clients "$LENGTH" >>"$SCRATCH/celery.$clients" || exit 1
   done
   rate_row $clients nats celery
 done
+for side in nats celery; do cp "$SCRATCH/$side.128" "$SCRATCH/$side.batched"; done
+rate_row batched nats celery

@@ -3,6 +3,7 @@
 //! `load API_URL WORK CLIENTS SECONDS` prints the rate and the p99 in milliseconds. The kinds of work:
 //! - `tasks`, `receipts`: no-op tasks from submission to outcome, in one request, or in two with signed receipts;
 //! - `pubsub`: as `receipts`, but the daemon publishes them;
+//! - `batches`, `pubsub-batches`: as `tasks` and `pubsub`, with as many tasks at a time, but 32 in each request;
 //! - `pins`, `churn`: new pins of the cluster, or in turns a new pin and its removal;
 //! - `ipfs-cluster`: new pins at the REST API of IPFS Cluster.
 
@@ -12,10 +13,27 @@ use ipfs_kit::{
     base::{Block, Codec, Hash, random},
     http::{client::Client, model::TaskReply},
 };
-use serde::de::IgnoredAny;
+use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 
 use crate::Fail;
+
+const WORK: [&str; 8] = ["tasks", "receipts", "pubsub", "batches", "pubsub-batches", "pins", "churn", "ipfs-cluster"];
+const BATCH_TASKS: usize = 32;
+
+#[derive(Deserialize)]
+struct BatchReply {
+    tasks: Vec<TaskReply>,
+}
+
+async fn batch(client: &Client, direct: bool, size: usize) -> Result<(), Fail> {
+    let order = json!({"tasks": vec![json!({"kind": "noop"}); size], "direct": direct, "wait_ms": 20_000});
+    let reply: BatchReply = client.post_json("/api/v1/tasks/batch", &order).await?;
+    match reply.tasks.iter().find(|task| task.state != "completed") {
+        Some(task) => Err(format!("{task:?}").into()),
+        None => Ok(()),
+    }
+}
 
 async fn task(client: &Client, direct: bool, wait_ms: Option<u64>) -> Result<(), Fail> {
     let order = json!({"kind": "noop", "direct": direct, "wait_ms": wait_ms});
@@ -37,11 +55,12 @@ async fn change_pin(client: &Client, route: &'static str, number: u64) -> Result
 
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
-    let [url, what @ ("tasks" | "receipts" | "pubsub" | "pins" | "churn" | "ipfs-cluster"), clients, seconds] =
-        *arguments
-    else {
-        return Err("usage: load API_URL tasks|receipts|pubsub|pins|churn|ipfs-cluster CLIENTS SECONDS".into());
+    let (url, what, clients, seconds) = match *arguments {
+        [url, what, clients, seconds] if WORK.contains(&what) => (url, what, clients.parse::<usize>()?, seconds),
+        _ => return Err(format!("usage: load API_URL {} CLIENTS SECONDS", WORK.join("|")).into()),
     };
+    let size = if what.ends_with("batches") { clients.clamp(1, BATCH_TASKS) } else { 1 };
+
     let (length, began) = (Duration::from_secs(seconds.parse()?), Instant::now());
     let one_client = async |_| {
         let (client, mut times) = (Client::connect(url)?.with_timeout(Some(Duration::from_secs(60))), Vec::new());
@@ -52,6 +71,8 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
                 "tasks" => task(&client, true, Some(5_000)).await?,
                 "receipts" => task(&client, true, None).await?,
                 "pubsub" => task(&client, false, None).await?,
+                "batches" => batch(&client, true, size).await?,
+                "pubsub-batches" => batch(&client, false, size).await?,
                 "ipfs-cluster" => {
                     // The client takes static routes, and this process ends in seconds.
                     client.post_json::<IgnoredAny>(format!("/pins/{}", cid(random::u64())?).leak(), &()).await?;
@@ -66,8 +87,8 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
         }
         Ok::<_, Fail>(times)
     };
-    let mut times = futures::future::try_join_all((0..clients.parse::<usize>()?).map(one_client)).await?.concat();
-    let rate = times.len() as f64 / began.elapsed().as_secs_f64();
+    let mut times = futures::future::try_join_all((0..clients / size).map(one_client)).await?.concat();
+    let rate = (times.len() * size) as f64 / began.elapsed().as_secs_f64();
     times.sort();
     println!("{rate:.0} {:.1}", times[times.len() * 99 / 100].as_secs_f64() * 1000.0);
     Ok(())

@@ -375,6 +375,8 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
     }
     work(&old_worker);
     work(&new_worker);
+    work_in_one_request(&new_worker);
+    work(&mixed.start("old-leecher", true, Some((&masters[0].2, "leecher"))));
     // A release of today's feature level may still be a master.
     if old_level == u64::from(FEATURE_LEVEL) {
         return;

@@ -157,6 +157,14 @@ export class IPFSClient {
     await this.api.call('POST /api/v2/cluster/pins/rm', { body: { cids: [cid] }, signal })
   }
 
+  /** Submits up to 1,000 tasks. Each is accepted or refused on its own, so check `accepted`. */
+  submitTasks(
+    tasks: Schemas['BatchTask'][],
+    { signal, ...options }: Omit<Body<'POST /api/v2/tasks/batch'>, 'tasks'> & Abortable = {},
+  ): Promise<Schemas['BatchReply']> {
+    return this.api.call('POST /api/v2/tasks/batch', { body: { direct: true, ...options, tasks }, signal })
+  }
+
   /** Hands a job to the cluster, where it outlives this program. */
   submitJob(
     job: Body<'POST /api/v2/jobs/submit'>,

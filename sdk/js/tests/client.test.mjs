@@ -133,7 +133,7 @@ test('events continue after a restart of the node', async () => {
   await events.return()
 })
 
-test('cluster pins and jobs', async () => {
+test('cluster pins, jobs and tasks', async () => {
   await daemon.run('cluster', 'init')
   assert.equal((await client.clusterStatus()).members.length, 1)
   const [{ cid }] = await client.addAll([{ path: 'texts/a', content: 'one two three' }])
@@ -145,4 +145,7 @@ test('cluster pins and jobs', async () => {
   assert.equal(JSON.parse(await client.get(`${job.cid}/a`)).words, 3)
   await client.removeJob(job.id)
   await assert.rejects(client.waitJob(job.id), { kind: 'not_found' })
+
+  const { accepted, tasks } = await client.submitTasks([{ kind: 'noop' }, { kind: 'No Kind' }], { wait_ms: 20_000 })
+  assert.deepEqual([accepted, ...tasks.map(({ state }) => state)], [1, 'completed', 'refused'])
 })

@@ -110,6 +110,17 @@ def test_tasks(client, worker):
     assert failure.value.reply["state"] == "cancelled"
 
 
+def test_batches(client, worker):
+    cids = [client.add(b"word " * count)["cid"] for count in (1, 2, 3)]
+    tasks = client.submit_tasks([{"kind": "word-count", "input": cid, "needs": ["cores=1"]} for cid in cids])
+    results = [client.wait_task(task["id"], timeout=60)["result"] for task in tasks]
+    assert [json.loads(client.get(result))["words"] for result in results] == [1, 2, 3]
+
+    with pytest.raises(errors.TaskError, match="1 of 2") as failure:
+        client.submit_tasks([{"kind": "noop"}, {"kind": "No Kind"}])
+    assert [task["state"] for task in failure.value.reply["tasks"]] == ["pending", "refused"]
+
+
 def test_jobs(client, worker, tmp_path):
     for name in "ab":
         (tmp_path / name).write_text(name)

@@ -225,12 +225,21 @@ fn batches_pass_through_followers_and_outlast_the_leader() {
     let status = cluster.leecher.status_when("a leader", |status| status["leader"].is_string());
     let leader = cluster.masters.iter().position(|master| status["leader"] == master.peer).unwrap();
     let leader = cluster.masters.remove(leader);
-    std::thread::scope(|scope| {
-        scope.spawn(|| run(&cluster.leecher, true));
-        scope.spawn(|| run(&cluster.leecher, false));
-        leader.kill();
-    });
+    let accepted = submit(&cluster.leecher, &json!({"tasks": noops(200)}));
 
-    let listed = cluster.leecher.json(&["task", "list", "--state", "completed"]);
-    assert!(listed["tasks"].as_array().unwrap().len() >= 8 * 70);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let under_way = [true, false].map(|direct| {
+        let client = Client::connect(&cluster.leecher.api).unwrap();
+        let order = json!({"tasks": noops(70), "direct": direct});
+        runtime.spawn(async move { client.post_json::<Value>("/api/v1/tasks/batch", &order).await.unwrap() })
+    });
+    leader.kill();
+
+    let replies = under_way.map(|request| runtime.block_on(request).unwrap());
+    let later = replies.iter().flat_map(|reply| reply["tasks"].as_array().unwrap());
+    for task in accepted.iter().chain(later) {
+        assert_eq!(task["state"], "pending", "{task}");
+        let request = format!("GET /api/v2/tasks/status?id={}", task["id"].as_str().unwrap());
+        eventually("it completes", || http(&cluster.leecher, &request, &[], "").2.contains("completed").then_some(()));
+    }
 }

@@ -135,6 +135,7 @@ class IPFSClient(Base):
     cluster_peers = _call(AsyncIPFSClient.cluster_peers)
     cluster_state = _call(AsyncIPFSClient.cluster_state)
     submit_task = _call(AsyncIPFSClient.submit_task)
+    submit_tasks = _call(AsyncIPFSClient.submit_tasks)
     task_status = _call(AsyncIPFSClient.task_status)
     wait_task = _call(AsyncIPFSClient.wait_task)
     cancel_task = _call(AsyncIPFSClient.cancel_task)

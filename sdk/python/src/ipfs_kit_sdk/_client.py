@@ -299,6 +299,21 @@ class AsyncIPFSClient(Base, MapCalls):
         body = {"kind": kind, "input": input, "params": task_params(params, needs), "priority": priority, "direct": True}
         return await self._session.call(Request("POST /api/v2/tasks", body=body | {"timeout_ms": round(self._session.timeout * 1000)}))
 
+    async def submit_tasks(self, tasks: Sequence[Mapping[str, Any]]) -> list[Json]:
+        """Submits up to 1,000 tasks, each with the arguments of `submit_task` as keys, and returns them in order.
+
+        Unless all are accepted it raises `TaskError`, whose `reply["tasks"]` also has those that were.
+        """
+        orders = [dict(task) for task in tasks]
+        for order in orders:
+            order["params"] = task_params(order.get("params"), order.pop("needs", ()))
+
+        body = {"tasks": orders, "direct": True, "timeout_ms": round(self._session.timeout * 1000)}
+        reply = await self._session.call(Request("POST /api/v2/tasks/batch", body=body))
+        if failed := [task for task in reply["tasks"] if task["error_kind"]]:
+            raise TaskError(f"{len(failed)} of {len(orders)} tasks were not accepted, the first with: {failed[0]['error']}", reply)
+        return list(reply["tasks"])
+
     async def task_status(self, id: str) -> Json:
         """The task as it is now."""
         return await self._session.call(Request("GET /api/v2/tasks/status", {"id": id}))

@@ -36,7 +36,7 @@ class TimedOutError(IPFSError):
 
 
 class TaskError(IPFSError):
-    """A task, or some tasks of a job, did not complete."""
+    """A task, or some tasks of a job, did not complete; or some tasks of a batch were not accepted."""
 
     def __init__(self, message: str, reply: dict[str, Any] | None = None) -> None:
         super().__init__(message)

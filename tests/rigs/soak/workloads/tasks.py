@@ -1,4 +1,4 @@
-"""Single tasks, sent directly or by gossip, and jobs in the foreground."""
+"""Single tasks and batches, sent directly or by gossip, and jobs in the foreground."""
 
 from ..content import Content, upload
 from ..harness import PATIENCE, require, until
@@ -6,6 +6,7 @@ from .base import Action, Workload
 from .jobs import checksums
 
 MAX_OPEN_TASKS = 10
+BATCH_TASKS = 8
 
 
 class Tasks(Workload):
@@ -14,12 +15,26 @@ class Tasks(Workload):
         self.text = upload(self.cluster.leecher, {"text": b"some words\n"}, "pin=true")
 
     def actions(self) -> list[Action]:
-        return [self.submit, self.submit, self.submit, self.run_job]
+        return [self.submit, self.submit, self.submit, self.submit_batch, self.run_job]
 
     def submit(self) -> None:
         task = {"kind": "word-count", "input": self.text.cid, "direct": self.random.random() < 0.5}
         self.open.append(self.insist([], lambda: self.cluster.leecher.post("tasks", task))["id"])
-        if len(self.open) > MAX_OPEN_TASKS:
+        self.wait_for_oldest()
+
+    def submit_batch(self) -> None:
+        """Its first task is malformed. A fault may leave the others unknown, but each accepted one has to complete."""
+        tasks = [{"kind": "No Kind"}] + [{"kind": "word-count", "input": self.text.cid}] * BATCH_TASKS
+        order = {"tasks": tasks, "direct": self.random.random() < 0.5, "timeout_ms": 10_000}
+        malformed, *others = self.insist([], lambda: self.cluster.leecher.post("tasks/batch", order))["tasks"]
+        require(malformed["state"] == "refused", f"a malformed task was not refused: {malformed}")
+        require(all(task["state"] in ("pending", "unknown") for task in others), f"a valid task was refused: {others}")
+
+        self.open += [task["id"] for task in others if task["state"] == "pending"]
+        self.wait_for_oldest()
+
+    def wait_for_oldest(self) -> None:
+        while len(self.open) > MAX_OPEN_TASKS:
             self.wait(self.open.pop(0))
 
     def run_job(self) -> None:
