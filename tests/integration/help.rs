@@ -146,6 +146,7 @@ impl World {
             fs::write(template.join(file), format!("the content of {file}\n").repeat(20)).unwrap();
         }
         fs::write(template.join("value.json"), r#"{"album": [{"title": "summer"}]}"#).unwrap();
+        fs::write(template.join("tasks.jsonl"), r#"{"kind": "noop"}"#).unwrap();
         fs::write(template.join("site.yaml"), "logging:\n  level: info\n").unwrap();
         let ok = |args: &[&str]| {
             let out = binary().current_dir(&template).args(["--repo", "repo"]).args(args).output().unwrap();

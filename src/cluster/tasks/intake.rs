@@ -28,6 +28,9 @@ const BOUND: usize = 1_024;
 const SUBMISSION_COST: f64 = 0.04;
 /// What each further spec of a batch takes: 20,000 a second.
 const BATCHED_COST: f64 = 0.01;
+/// A follower reads batches up to this size, a few specs. It keeps them only to save their author a repetition after an
+/// election, which is not worth its time under load.
+const MAX_FOLLOWED_BYTES: usize = 1_536;
 const RETRY: std::time::Duration = std::time::Duration::from_secs(1);
 
 async fn subscribe(link: &Link, topic: &str) -> Option<mpsc::Receiver<Incoming>> {
@@ -132,6 +135,12 @@ async fn batches(submitter: Arc<Submitter>) {
 
     let mut buckets = Buckets::default();
     while let Some(message) = incoming.recv().await {
+        let leads = submitter.server.as_ref().is_some_and(|server| server.raft.watch().borrow().is_leader);
+        if !leads && message.data.len() > MAX_FOLLOWED_BYTES {
+            message.ignore();
+            continue;
+        }
+
         let verdict = take_batch(&submitter, &message, &mut buckets);
         match verdict {
             MessageVerdict::Rejected => message.reject(),
