@@ -159,7 +159,7 @@ export class IPFSClient {
 
   /** Submits up to 1,000 tasks. Each is accepted or refused on its own, so check `accepted`. */
   submitTasks(
-    tasks: Schemas['BatchTask'][],
+    tasks: NonNullable<Body<'POST /api/v2/tasks/batch'>['tasks']>,
     { signal, ...options }: Omit<Body<'POST /api/v2/tasks/batch'>, 'tasks'> & Abortable = {},
   ): Promise<Schemas['BatchReply']> {
     return this.api.call('POST /api/v2/tasks/batch', { body: { direct: true, ...options, tasks }, signal })

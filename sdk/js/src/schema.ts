@@ -127,6 +127,85 @@ export interface components {
       TotalIn: number
       TotalOut: number
     }
+    /** A task of a batch. */
+    BatchEntry: {
+      /**
+       * Peer ID of the master that signed the receipt of its acceptance
+       * @default null
+       */
+      accepted_by: string | null
+      /**
+       * Raft log index at which it was accepted
+       * @default null
+       */
+      accepted_index: number | null
+      /**
+       * How often it was assigned to a worker
+       * @default null
+       */
+      attempts: number | null
+      /**
+       * Why it failed
+       * @default null
+       */
+      error: string | null
+      /** The kind of its `error`, such as `denied` or `busy`; null if it was accepted */
+      error_kind: string | null
+      /**
+       * Fencing token of the last attempt, `EPOCH.INDEX`; that of a later attempt is greater
+       * @default null
+       */
+      fence: string | null
+      /**
+       * Task ID
+       * @default
+       */
+      id: string
+      /**
+       * CID of the input
+       * @default null
+       */
+      input: string | null
+      /**
+       * Kind of task
+       * @default null
+       */
+      kind: string | null
+      /**
+       * Peer ID of the master that signed the receipt of its outcome
+       * @default null
+       */
+      outcome_by: string | null
+      /**
+       * Raft log index of its outcome
+       * @default null
+       */
+      outcome_index: number | null
+      /** Its latest receipt, which can be verified without the rest of the batch, as CBOR in base64; only on request */
+      receipt: string | null
+      /**
+       * CID of the result
+       * @default null
+       */
+      result: string | null
+      /**
+       * `pending`, `assigned`, `running`, `completed`, `failed`, `cancelled` or `timed_out`
+       * @default
+       */
+      state: string
+      /**
+       * Peer ID of the worker that runs it or ran it last
+       * @default null
+       */
+      worker: string | null
+    }
+    /** What became of the tasks of a batch. */
+    BatchReply: {
+      /** How many tasks were accepted */
+      accepted: number
+      /** The tasks in the given order; the `state` of the others is `refused`, or `unknown` if no master has answered */
+      tasks: components['schemas']['BatchEntry'][]
+    }
     /** The results of a run. */
     Benchmark: {
       /** Size of each file */
@@ -7126,6 +7205,60 @@ export interface components {
           }
         }
         json: components['schemas']['TaskReply']
+      }
+      /** Submit up to 1,000 tasks */
+      'POST /api/v2/tasks/batch': {
+        request: {
+          /** Tasks to submit together. */
+          body: {
+            /**
+             * Sends them to a master instead of publishing them.
+             * @default false
+             */
+            direct?: boolean
+            /**
+             * Adds each task's receipt to the reply.
+             * @default false
+             */
+            receipts?: boolean
+            /**
+             * 1 to 1,000 tasks.
+             * @default []
+             */
+            tasks?: {
+              /**
+               * CID of the input.
+               * @default null
+               */
+              input?: string | null
+              /** The kind of task. */
+              kind: string
+              /**
+               * Parameters of the task.
+               * @default {}
+               */
+              params?: {
+                [key: string]: string
+              }
+              /**
+               * Each step brings the task ten turns forward in the queue.
+               * @default 0
+               */
+              priority?: number
+            }[]
+            /**
+             * Time limit for their acceptance, in milliseconds; it also sets their deadline, which is 1 to 24 hours.
+             * @default null
+             */
+            timeout_ms?: number | null
+            /**
+             * How long the reply waits for their ends, in milliseconds, at most 20,000.
+             * @default null
+             */
+            wait_ms?: number | null
+          }
+        }
+        json: components['schemas']['BatchReply']
       }
       /** Cancel a task */
       'POST /api/v2/tasks/cancel': {

@@ -31,3 +31,29 @@ fn a_cached_row_is_visible_only_while_the_tables_have_it() {
     machine.one(Command::ForgetTasks { before_ms: machine.time_ms });
     assert_eq!(state(), None);
 }
+
+#[test]
+fn a_spec_is_written_once_beside_older_rows_and_deleted_with_its_task() {
+    let mut machine = TestMachine::founded();
+    let worker = machine.worker(2);
+    let old = machine.submit(1);
+    machine.raise_level();
+    let new = machine.submit(2);
+
+    let tables = KvTables(machine.kv.clone());
+    for (task, has_spec) in [(old, true), (new, false)] {
+        let requests = vec![Request::once(Command::Assign { task, node: worker, attempt: 1 })];
+        let mut view = Overlay::new(&tables);
+        apply(&mut view, machine.index + 1, &Entry { time_ms: START_MS, proposer: FOUNDER, requests }).unwrap();
+        let written: Vec<u8> = view.into_changes().into_iter().filter_map(|(_, _, value)| value).flatten().collect();
+        assert_eq!(written.windows(4).any(|bytes| bytes == b"noop"), has_spec);
+        machine.one(Command::Cancel { task });
+    }
+
+    let listed: Vec<TaskId> = machine.state.tasks(None, None, 2).unwrap().iter().map(|task| task.spec.id()).collect();
+    assert_eq!(listed, [old.min(new), old.max(new)]);
+
+    machine.time_ms += 3 * TASK_KEPT_MS;
+    machine.one(Command::ForgetTasks { before_ms: machine.time_ms });
+    assert!(machine.rows().iter().all(|(table, ..)| !table.starts_with("task")));
+}
