@@ -2,23 +2,26 @@
 
 use std::{
     ffi::OsStr,
-    os::unix::ffi::{OsStrExt, OsStringExt},
+    os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
 };
 
-use super::{Failure, output::printable::printable};
+use serde_json::{Value, json};
+
+use super::{Context, Failure, output::printable::printable, reach};
 use crate::{
     base::spawn_blocking,
-    content::{IgnoreRules, WalkEvent, WalkOptions, Walker},
+    content::{IgnoreRules, WalkOptions, Walker, local::Scan, root_of},
+    http::{Client, client::incremental::Incremental, rest::uploads::UploadRequest},
     jobs::name_some,
 };
 
 /// Hidden files without which a format cannot be read: those of Zarr v2. The Python SDK has the same list.
 const KEPT_DOT_FILES: [&str; 4] = [".zarray", ".zattrs", ".zgroup", ".zmetadata"];
 
-/// What a walk finds besides the files.
-#[derive(Default)]
+/// What a walk finds.
 pub struct Survey {
+    pub scan: Scan,
     /// The hidden files and folders that it leaves out, by their paths below the root.
     hidden: Vec<Vec<u8>>,
     /// The canonical paths of the root and of the targets of its links.
@@ -41,8 +44,27 @@ pub fn walk_options(with_hidden: bool) -> WalkOptions {
     WalkOptions { recursive: true, hidden: true, dereference: true, rules }
 }
 
+/// A folder in the user's cache.
+pub fn cache_folder(name: &str) -> Option<PathBuf> {
+    let named = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let cache = named.or_else(|| Some(std::env::home_dir()?.join(".cache")))?;
+    Some(cache.join("ipfs_kit").join(name))
+}
+
+pub fn incremental(context: &Context, rehash: bool, request: UploadRequest) -> Incremental {
+    Incremental { cache_folder: cache_folder("files"), rehash, is_local: reach::named_api(context).is_none(), request }
+}
+
+/// Removes the pins of a streamed upload, once something else keeps its content.
+pub async fn end_lease(client: &Client, owner: &str, context: &Context) {
+    let request = json!({"cids": [], "owner": owner, "all": true});
+    if let Err(error) = client.post_json::<Value>("/api/v1/cluster/pins/rm", &request).await {
+        context.note(&printable(&format!("note: the pin of the owner {owner} stays for a day: {error}")));
+    }
+}
+
 impl Survey {
-    /// Walks `root` as its upload will. Fails at a link that cannot be followed.
+    /// Walks `root` for its upload. Fails at a link that cannot be followed.
     pub async fn of(root: &Path, with_hidden: bool) -> Result<Survey, Failure> {
         let root = root.to_owned();
         spawn_blocking(move || Survey::walk(&root, with_hidden)).await.map_err(|_| Failure::Stopped)?
@@ -54,22 +76,24 @@ impl Survey {
     }
 
     fn walk(root: &Path, with_hidden: bool) -> Result<Survey, Failure> {
-        let mut survey = Survey::default();
-        survey.roots.push(root.canonicalize().map_err(|error| failure(root, error))?);
+        let (canonical, name) = root_of(root, true)?;
+        let mut walker = Walker::new(root, &name, walk_options(with_hidden));
+        let mut survey = Survey { scan: Scan::begin(), hidden: Vec::new(), roots: vec![canonical] };
 
-        let mut walker = Walker::new(root, b".", walk_options(with_hidden));
-        while let Some(event) = walker.step()? {
-            let WalkEvent::Dir(name, _) = event else { continue };
-            let below: PathBuf = Path::new(OsStr::from_bytes(&name)).components().skip(1).collect();
-            let folder = root.join(&below);
+        loop {
+            let has_more = survey.scan.step(&mut walker);
 
-            // The walker reports what cannot be read.
-            for entry in folder.read_dir().into_iter().flatten().flatten() {
-                if is_hidden(&entry.file_name()) && !with_hidden {
-                    survey.hidden.push(below.join(entry.file_name()).into_os_string().into_vec());
-                } else if entry.file_type().is_ok_and(|kind| kind.is_symlink()) {
-                    survey.roots.push(target(&entry.path(), &folder)?);
-                }
+            // Before the walker's error, which says less about a broken link.
+            let notes = walker.take_notes();
+            for link in notes.symlinks {
+                survey.roots.push(target(&link, link.parent().unwrap_or(root))?);
+            }
+            for path in notes.left_out {
+                survey.hidden.push(path.strip_prefix(root).unwrap_or(&path).as_os_str().as_bytes().to_vec());
+            }
+
+            if !has_more? {
+                break;
             }
         }
 

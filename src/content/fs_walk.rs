@@ -12,7 +12,7 @@ use std::{
 
 use rustix::fs::OFlags;
 
-use super::{AddOptions, ContentError, ignore_rules::IgnoreRules, tree::MAX_DEPTH};
+use super::{AddOptions, ContentError, ignore_rules::IgnoreRules, local::Stamp, tree::MAX_DEPTH};
 use crate::dag::{DagError, unixfs::Attributes};
 
 /// Entries of a folder read and sorted at a time, which bounds memory for large folders.
@@ -59,6 +59,15 @@ pub struct Walker {
     /// The root, until it is returned.
     root: Option<(PathBuf, Vec<u8>)>,
     open: Vec<Level>,
+    last_stamp: Stamp,
+    notes: Option<WalkNotes>,
+}
+
+/// The entries that a walk has listed, and that its events do not show as such.
+#[derive(Debug, Default)]
+pub(crate) struct WalkNotes {
+    pub left_out: Vec<PathBuf>,
+    pub symlinks: Vec<PathBuf>,
 }
 
 #[derive(Debug)]
@@ -74,7 +83,18 @@ struct Level {
 impl Walker {
     /// A walk of `path`, whose root is called `name`.
     pub fn new(path: &Path, name: &[u8], options: WalkOptions) -> Self {
-        Walker { options, root: Some((path.to_owned(), name.to_vec())), open: Vec::new() }
+        let root = Some((path.to_owned(), name.to_vec()));
+        Walker { options, root, open: Vec::new(), last_stamp: Stamp::default(), notes: None }
+    }
+
+    /// The notes since the last call. The first call starts them.
+    pub(crate) fn take_notes(&mut self) -> WalkNotes {
+        self.notes.replace(WalkNotes::default()).unwrap_or_default()
+    }
+
+    /// The stamp of the last file that was returned.
+    pub(super) fn last_stamp(&self) -> Stamp {
+        self.last_stamp
     }
 
     /// The next item; `None` at the end.
@@ -83,7 +103,7 @@ impl Walker {
             return self.visit(path, name).map(Some);
         }
         let Some(level) = self.open.last_mut() else { return Ok(None) };
-        level.fill(&self.options)?;
+        level.fill(&self.options, &mut self.notes)?;
         match level.names.pop() {
             Some(own) => {
                 let (path, name) = (level.path.join(&own), [&level.name[..], b"/", own.as_bytes()].concat());
@@ -122,6 +142,7 @@ impl Walker {
             Ok(WalkEvent::Symlink(name, found, target.into_os_string().into_vec()))
         } else if kind.is_file() {
             let size = meta.len();
+            self.last_stamp = Stamp::of(&meta);
             Ok(WalkEvent::File(name, found, path, size))
         } else if kind.is_dir() {
             if !self.options.recursive {
@@ -142,16 +163,24 @@ impl Walker {
 
 impl Level {
     /// Reads and sorts the next names when none are left, as `readdir` has no defined order.
-    fn fill(&mut self, options: &WalkOptions) -> Result<(), ContentError> {
+    fn fill(&mut self, options: &WalkOptions, notes: &mut Option<WalkNotes>) -> Result<(), ContentError> {
         let Some(rest) = self.rest.as_mut().filter(|_| self.names.is_empty()) else { return Ok(()) };
         while self.names.len() < BATCH_NAMES {
             let Some(entry) = rest.next() else {
                 self.rest = None;
                 break;
             };
-            let name = entry.map_err(|e| ContentError::io(&self.path, e))?.file_name();
+            let entry = entry.map_err(|e| ContentError::io(&self.path, e))?;
+            let name = entry.file_name();
             let hidden = name.as_bytes().starts_with(b".") && !options.hidden;
-            if !hidden && !options.rules.leaves_out(name.as_bytes()) {
+            let is_left_out = hidden || options.rules.leaves_out(name.as_bytes());
+
+            match notes {
+                Some(notes) if is_left_out => notes.left_out.push(entry.path()),
+                Some(notes) if entry.file_type().is_ok_and(|kind| kind.is_symlink()) => notes.symlinks.push(entry.path()),
+                _ => {}
+            }
+            if !is_left_out {
                 self.names.push(name);
             }
         }

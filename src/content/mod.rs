@@ -35,6 +35,7 @@ mod holds;
 mod hostile_tests;
 mod ignore_rules;
 mod links;
+pub(crate) mod local;
 mod ls;
 mod many_files;
 pub mod mfs;
@@ -51,6 +52,7 @@ mod refs;
 pub mod repo_transfer;
 mod size;
 mod stat;
+mod supplied;
 pub mod tar;
 #[cfg(test)]
 mod tests;

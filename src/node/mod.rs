@@ -21,6 +21,7 @@ mod storage_limit;
 mod subscriptions;
 mod tasks;
 mod tiering;
+pub(crate) mod upload;
 
 use std::{sync::Arc, time::Duration};
 

@@ -32,6 +32,7 @@ pub fn program(path: &str) -> Command {
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("IPFS_KIT_")) {
         command.env_remove(name);
     }
+    command.env("XDG_CACHE_HOME", Path::new(env!("CARGO_TARGET_TMPDIR")).join("cache"));
     command.env("IPFS_KIT_CONFIG", "/dev/null").stdin(Stdio::null());
     command
 }

@@ -13,14 +13,16 @@ use crate::{
         Context, Failure, Need, cluster, json_help,
         output::{
             bytes,
+printable::printable,
             progress::{Progress, ProgressArg, ProgressMode},
         },
         reach,
         several::{Errors, FastProvide, MAX_CONCURRENT, Parallel},
+        upload,
     },
     content::{IgnoreRules, WalkOptions},
     http::{
-        client::{AddOptions, Added},
+        Client, client::{AddOptions, Added, ClientError, incremental::{Incremental, Uploaded}}, rest::uploads::UploadRequest,
         model::MetaRecord,
     },
 };
@@ -33,6 +35,7 @@ use crate::{
   ipfs-kit add notes.txt --title Notes --tag draft     found by 'meta query tag=draft'
   ipfs-kit add -w notes.txt           a folder with the file in it, so that its name is kept
   ipfs-kit add notes.txt --to-files /drafts/     into the files tree (MFS), too
+  ipfs-kit add -r --incremental photos     reads only what has changed
   ipfs-kit add --hidden -r project    files whose names begin with a dot too
   ipfs-kit add -r --ignore '*.log' --ignore-rules-path .gitignore project
   ipfs-kit add -n --profile unixfs-v1-2025 film.mkv     only its CID
@@ -65,6 +68,12 @@ pub struct AddArgs {
     /// File name for standard input
     #[arg(long, value_name = "NAME")]
     pub stdin_name: Option<String>,
+    /// Do not read files again that are unchanged since the last such add; --cluster implies it
+    #[arg(long)]
+    pub incremental: bool,
+    /// Read all files, also those that seem unchanged
+    #[arg(long)]
+    pub rehash: bool,
     #[command(flatten)]
     pub parallel: Parallel,
     #[command(flatten)]
@@ -171,6 +180,12 @@ pub struct StoreOptions {
     pub fscache: bool,
 }
 
+impl StoreOptions {
+    fn is_for_cluster(&self) -> bool {
+        self.cluster || self.copies.copies.is_some()
+    }
+}
+
 /// Options that change the CIDs.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Options that change the CIDs")]
@@ -233,15 +248,23 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     };
     let progress = Progress::new(context, flag, "added", groups.len());
     let (mut roots, mut errors) = (Vec::new(), Errors::new(groups.len()));
+    let mut streamed = Vec::new();
+    let mut warnings = Vec::new();
+    let incremental = &incremental(&args, context);
+    let at_once = if incremental.is_some() && !are_small(&args.paths) { 1 } else { concurrency(&args.paths) };
     let (shown, sent, how) = (&progress, &client, &options);
     let mut coming = stream::iter(groups.into_iter().enumerate())
-        .map(|(number, paths)| async move { (paths, sent.add_all(paths, how, shown.of(number)).await) })
-        .buffered(concurrency(&args.paths));
+        .map(|(number, paths)| async move { (paths, add(sent, paths, how, incremental.as_ref(), shown.of(number)).await) })
+        .buffered(at_once);
     let adding = async {
         while let Some((paths, added)) = coming.next().await {
             shown.item_done(added.is_ok());
             match added {
-                Ok(added) => roots.extend(added),
+                Ok(uploaded) => {
+streamed.extend(uploaded.lease_owner.map(|owner| (uploaded.added.cid.clone(), owner)));
+warnings.extend(uploaded.warnings);
+roots.push(uploaded.added);
+}
                 Err(error) => errors.add(&paths[0].display().to_string(), error),
             }
         }
@@ -249,10 +272,17 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     progress.while_counting(adding, client.add_total(&args.paths, &options)).await;
     drop(coming);
     drop(progress);
-    if (args.store.cluster || args.store.copies.copies.is_some()) && !roots.is_empty() {
+    if args.store.is_for_cluster() && !roots.is_empty() {
         let cids: Vec<String> = roots.iter().map(|root| root.cid.clone()).collect();
         cluster::pins::add(node.client(), &cids, &args.store.copies).await?;
     }
+    for (cid, owner) in &streamed {
+        upload::end_lease(node.client(), owner, context).await;
+        if options.pin {
+            context.note(&format!("note: this node has no space for {cid}, so only the cluster pins it"));
+        }
+    }
+    warnings.iter().for_each(|warning| context.note(&format!("warning: {}", printable(warning))));
     if !(args.store.tags.is_empty() && args.store.title.is_none() || roots.is_empty()) {
         let record = |root: &Added| MetaRecord {
             cid: root.cid.clone(),
@@ -269,22 +299,55 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
         roots.iter_mut().try_for_each(|root| context.rebase(&mut root.cid))?;
         let root = |Added { cid, name, size, files }| Root { cid, name, size, files };
         let roots: Vec<_> = roots.into_iter().map(root).collect();
-        let output = AddOutput { last: roots.last().cloned(), pinned: options.pin && !options.only_hash, roots };
+        let pinned = options.pin && !options.only_hash && streamed.is_empty();
+        let output = AddOutput { last: roots.last().cloned(), pinned, roots };
         context.show(&output, || output.text(&args.print))?;
     }
     errors.end()
 }
 
+async fn add(
+    client: &Client,
+    paths: &[PathBuf],
+    options: &AddOptions,
+    incremental: Option<&Incremental>,
+    progress: impl FnMut(u64),
+) -> Result<Uploaded, ClientError> {
+    match incremental {
+        Some(how) => client.add_incremental(paths, options, how, None, progress).await,
+        None => Ok(client.add_form(paths, options, None, progress).await?.into()),
+    }
+}
+
+fn incremental(args: &AddArgs, context: &Context) -> Option<Incremental> {
+    let store = &args.store;
+    // Sending a small file is faster than asking about it.
+    let is_implied = store.is_for_cluster() && (store.wrap_with_directory || !are_small(&args.paths));
+    let stays_here = store.pin == Some(true) || store.pin_name.is_some() || store.to_files.is_some();
+
+    let request = UploadRequest {
+        cluster: store.is_for_cluster() && !stays_here,
+        copies: store.copies.copies,
+        min_copies: store.copies.min_copies,
+        max_copies: store.copies.max_copies,
+        ..UploadRequest::default()
+    };
+    (args.incremental || is_implied).then(|| upload::incremental(context, args.rehash, request))
+}
+
+/// Adding such files is mostly waiting for syncs, which concurrent requests share.
+fn are_small(paths: &[PathBuf]) -> bool {
+    const SMALL_BYTES: u64 = 1 << 20;
+    paths.iter().all(|path| path.metadata().is_ok_and(|found| found.is_file() && found.len() <= SMALL_BYTES))
+}
+
 /// How many paths are added at once.
 fn concurrency(paths: &[PathBuf]) -> usize {
-    /// Adding such files is mostly waiting for syncs, which concurrent requests share.
-    const SMALL_BYTES: u64 = 1 << 20;
     const CONCURRENT_SMALL: usize = 32;
-    let is_small = |path: &PathBuf| path.metadata().is_ok_and(|found| found.is_file() && found.len() <= SMALL_BYTES);
     // Only one request can read standard input.
     if paths.iter().filter(|path| path.as_os_str() == "-").count() > 1 {
         1
-    } else if paths.iter().all(is_small) {
+    } else if are_small(paths) {
         CONCURRENT_SMALL
     } else {
         MAX_CONCURRENT

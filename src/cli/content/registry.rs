@@ -20,12 +20,13 @@ use crate::{
             progress::{Progress, ProgressArg},
         },
         reach,
-        upload::{Survey, walk_options},
+        upload::{self, Survey, walk_options},
     },
     http::{
         Client,
-        client::AddOptions,
+        client::{AddOptions, incremental::Uploaded},
         rest::registry::{RegistryPush, RegistryRemoval, RegistryRemoved, RegistryTag},
+        rest::uploads::UploadRequest,
     },
     names::ContentPath,
     registry::{Collection, Diff, Draft, List, Log, ValueChange, Version, check_alias, check_name},
@@ -118,7 +119,7 @@ Examples:
 }
 
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<Version>("Symbolic links are followed. Unchanged files are stored once.
+#[command(after_help = json_help::<Version>("Symbolic links are followed. Unchanged files are neither read nor stored again.
 
 Examples:
   ipfs-kit dataset push pets photos -m 'with the summer pictures'
@@ -147,6 +148,9 @@ struct PushArgs {
     /// Include files whose names begin with a dot; those of Zarr always are
     #[arg(short = 'H', long)]
     hidden: bool,
+    /// Read all files, also those that seem unchanged since the last push
+    #[arg(long)]
+    rehash: bool,
     /// Return before the cluster has copies of the files
     #[arg(long)]
     no_wait: bool,
@@ -238,25 +242,38 @@ fn warn(context: &Context, warnings: &[String]) {
     }
 }
 
+async fn upload_files(kind: Collection, args: &PushArgs, client: &Client, context: &Context) -> Result<Uploaded, Failure> {
+    let is_stdin = args.path.as_os_str() == "-";
+    let survey = if is_stdin { None } else { Some(Survey::of(&args.path, args.hidden).await?) };
+    let left_out = survey.as_ref().and_then(Survey::warning);
+    let scan = survey.map(|survey| survey.scan);
+
+    let progress = Progress::new(context, args.progress, "added", 1);
+    if let Some(scan) = &scan {
+        progress.expect(scan.bytes());
+    }
+
+    // A folder around a file keeps its name.
+    let wrap = args.path.is_file();
+    let options = AddOptions { walk: walk_options(args.hidden), wrap, pin: false, ..Default::default() };
+    let version_of = Some(format!("{kind}:{}", args.name));
+    let how = upload::incremental(context, args.rehash, UploadRequest { version_of, cluster: true, ..Default::default() });
+
+    let client = client.clone().for_push();
+    let paths = std::slice::from_ref(&args.path);
+    let mut uploaded = client.add_incremental(paths, &options, &how, scan, progress.of(0)).await?;
+    uploaded.warnings.extend(left_out);
+    Ok(uploaded)
+}
+
 async fn push(kind: Collection, args: PushArgs, client: &Client, context: &Context) -> Result<Version, Failure> {
     let client = client.clone().with_timeout(context.timeout_or(None)).without_cid_base();
-    let mut left_out = None;
-    let content = match args.path.to_str().filter(|text| !args.path.exists() && ContentPath::parse(text).is_ok()) {
-        Some(stored) => stored.to_owned(),
+    let stored = args.path.to_str().filter(|text| !args.path.exists() && ContentPath::parse(text).is_ok());
+    let (content, lease_owner, warnings) = match stored {
+        Some(stored) => (stored.to_owned(), None, Vec::new()),
         None => {
-            if args.path.is_dir() {
-                left_out = Survey::of(&args.path, args.hidden).await?.warning();
-            }
-
-            let client = client.clone().for_push();
-            let walk = walk_options(args.hidden);
-            // A folder around a file keeps its name.
-            let wrap = args.path.is_file();
-            let options = AddOptions { walk, wrap, dereference_args: true, pin: false, ..Default::default() };
-            let (paths, progress) = ([args.path.clone()], Progress::new(context, args.progress, "added", 1));
-            let adding = client.add_all(&paths, &options, progress.of(0));
-            let mut added = progress.while_counting(adding, client.add_total(&paths, &options)).await?;
-            added.pop().ok_or_else(|| Failure::new("nothing was added"))?.cid
+            let Uploaded { added, lease_owner, warnings } = upload_files(kind, &args, &client, context).await?;
+            (added.cid, lease_owner, warnings)
         }
     };
     let version = Draft {
@@ -270,7 +287,10 @@ async fn push(kind: Collection, args: PushArgs, client: &Client, context: &Conte
 
     let request = RegistryPush { kind, content, version, no_wait: args.no_wait };
     let mut version: Version = client.post_json("/api/v1/registry/push", &request).await?;
-    version.warnings.extend(left_out);
+    if let Some(owner) = lease_owner {
+        upload::end_lease(&client, &owner, context).await;
+    }
+    version.warnings.extend(warnings);
     Ok(version)
 }
 

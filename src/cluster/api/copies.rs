@@ -22,7 +22,7 @@ impl Cluster {
         loop {
             match Box::pin(self.pin_status(root)).await {
                 Ok(Some(status)) if has_all_copies(&status) => return Ok(status),
-                Ok(Some(status)) if is_being_copied(&status) => last_activity = time::now(),
+                Ok(Some(status)) if status.is_being_copied() => last_activity = time::now(),
                 Ok(Some(_)) if last_activity.elapsed() < SUBSTITUTE_WAIT => {}
                 Ok(Some(status)) if status.complete() > 0 => return Ok(status),
                 Ok(Some(status)) => {
@@ -50,11 +50,13 @@ fn has_all_copies(status: &PinStatus) -> bool {
     status.complete() >= possible.min(status.target as usize).max(1)
 }
 
-fn is_being_copied(status: &PinStatus) -> bool {
-    status.replicas.iter().any(|copy| match copy.state.as_str() {
+impl PinStatus {
+pub(crate) fn is_being_copied(&self) -> bool {
+    self.replicas.iter().any(|copy| match copy.state.as_str() {
         "pinned" | "failed" => false,
         // A holder that is away with a reason has yet to report to a new leader.
         "away" => copy.reason.is_some(),
         _ => true,
     })
+}
 }

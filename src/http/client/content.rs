@@ -19,6 +19,9 @@ use crate::{
     http::model::{AddEvent, BlockReply, NodeStatReply},
 };
 
+/// Gets the event of each file and folder.
+type OnAdded<'a> = Option<&'a mut (dyn FnMut(&AddEvent) + Send + Sync)>;
+
 /// Options of `add`. `None` means the node's default, which is Kubo's unless configured otherwise.
 #[derive(Clone, Debug)]
 pub struct AddOptions {
@@ -104,9 +107,9 @@ impl Default for AddOptions {
 }
 
 impl AddOptions {
-    fn request(&self) -> ApiRequest {
+    pub(super) fn request(&self) -> ApiRequest {
         let mut request =
-            ApiRequest::post("/api/v0/add").with("pin", self.pin).with("progress", false).with("roots-only", true);
+            ApiRequest::post("/api/v0/add").with("pin", self.pin).with("progress", false);
         let flags = [
             ("only-hash", self.only_hash),
             ("wrap-with-directory", self.wrap),
@@ -180,7 +183,7 @@ impl Client {
         let groups: Vec<&[PathBuf]> = if options.wrap { vec![paths] } else { paths.chunks(1).collect() };
         let (mut out, mut before) = (Vec::new(), 0);
         for paths in groups {
-            let added = self.add_form(paths, options, |bytes| progress(before + bytes)).await?;
+            let added = self.add_form(paths, options, None, |bytes| progress(before + bytes)).await?;
             before += added.size;
             out.push(added);
         }
@@ -194,17 +197,17 @@ impl Client {
         options: &AddOptions,
         progress: impl FnMut(u64),
     ) -> Result<Added, ClientError> {
-        self.add_form(&[path.to_owned()], options, progress).await
+        self.add_form(&[path.to_owned()], options, None, progress).await
     }
 
     /// Adds bytes as one file named [`AddOptions::stdin_name`].
     pub async fn add_bytes(&self, data: &[u8], options: &AddOptions) -> Result<Added, ClientError> {
         let name = options.stdin_name.clone().unwrap_or_default();
         let (boundary, body) = upload::single(&name, data);
-        let mut request = options.request();
+        let mut request = options.request().with("roots-only", true);
         request.body = Body::from(body);
         request.content_type = Some(format!("multipart/form-data; boundary={boundary}"));
-        let cid = last_root(self.send(request).await?).await?;
+        let cid = last_root(self.send(request).await?, None).await?;
         Ok(Added { cid, name, size: data.len() as u64, files: 1 })
     }
 
@@ -214,18 +217,19 @@ impl Client {
         crate::base::spawn_blocking(move || upload::total(&paths, &options)).await.ok()?
     }
 
-    async fn add_form(
+    pub(crate) async fn add_form(
         &self,
         paths: &[PathBuf],
         options: &AddOptions,
+        on_added: OnAdded<'_>,
         mut progress: impl FnMut(u64),
     ) -> Result<Added, ClientError> {
         let Upload { body, boundary, mut counted, failure, name } = upload::start(paths, options)?;
         let name = if options.wrap { String::new() } else { name };
-        let mut request = options.request();
+        let mut request = options.request().with("roots-only", on_added.is_none());
         request.body = body;
         request.content_type = Some(format!("multipart/form-data; boundary={boundary}"));
-        let sending = async { last_root(self.send_unbounded(request).await?).await };
+        let sending = async { last_root(self.send_unbounded(request).await?, on_added).await };
         tokio::pin!(sending);
         let mut watching = true;
         let outcome = loop {
@@ -332,10 +336,13 @@ impl Client {
 }
 
 /// The last root in the response to `add`.
-async fn last_root(reply: Reply) -> Result<String, ClientError> {
+async fn last_root(reply: Reply, mut on_added: OnAdded<'_>) -> Result<String, ClientError> {
     let mut lines = reply.lines();
     let mut root = None;
     while let Some(event) = lines.next::<AddEvent>().await? {
+        if let Some(on_added) = &mut on_added {
+on_added(&event);
+}
         if event.hash.is_some() {
             root = event.hash;
         }

@@ -8,6 +8,7 @@ mod dag;
 mod error;
 mod files;
 mod form;
+pub(crate) mod incremental;
 #[cfg(not(fuzzing))]
 mod jobs;
 mod kubo;

@@ -80,6 +80,20 @@ fn sources(paths: &[PathBuf], options: &AddOptions) -> Result<Vec<(UploadSource,
     Ok(out)
 }
 
+/// A path, and the name of its root.
+pub(super) type NamedRoot = (PathBuf, Vec<u8>);
+
+/// `None` for what only a form can add or refuse: standard input, equal names, and a name that `to-files` cannot take.
+pub(super) fn named_roots(paths: &[PathBuf], options: &AddOptions) -> Result<Option<Vec<NamedRoot>>, ClientError> {
+    let mut names = HashSet::new();
+    let named = |(source, name): (UploadSource, Vec<u8>)| match source {
+        _ if options.to_files.is_some() && str::from_utf8(&name).is_err() => None,
+        UploadSource::Path(path) => names.insert(name.clone()).then_some((path, name)),
+        UploadSource::Stdin => None,
+    };
+    Ok(sources(paths, options)?.into_iter().map(named).collect())
+}
+
 /// The total bytes of all files below `paths`; `None` when unknown, as for standard input.
 pub(super) fn total(paths: &[PathBuf], options: &AddOptions) -> Option<u64> {
     sources(paths, options).ok()?.into_iter().try_fold(0u64, |sum, source| match source {

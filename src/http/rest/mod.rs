@@ -34,6 +34,7 @@ mod table;
 mod task_scopes;
 pub mod tasks;
 pub(crate) mod tier;
+pub(crate) mod uploads;
 pub(crate) mod usage;
 pub mod waits;
 pub(crate) mod why;

@@ -20,7 +20,7 @@ use super::{
     part,
 };
 use crate::{
-    base::{HasKind, Hash},
+    base::{Cid, HasKind, Hash},
     content::{
         AddEvent as Event, AddEventFilter, AddOptions, Added, Content,
         mfs::{CpOptions, FilesPath},
@@ -166,7 +166,9 @@ async fn run(
             }
         }
         if let Some(to) = to_files {
-            copy_to_files(&content, &roots, &to).await?;
+            for root in &roots {
+copy_to_files(&content, root.cid, &root.path, &to).await?;
+}
         }
     }
     Ok(())
@@ -181,16 +183,13 @@ fn check_root_name(path: &[u8]) -> Result<(), HttpError> {
     })
 }
 
-/// Copies the roots into the files tree: into `to` when it ends with a slash, else to the path `to`.
-async fn copy_to_files(content: &Content, roots: &[Added], to: &FilesPath) -> Result<(), HttpError> {
-    for root in roots {
-        let to = if to.names_directory() { to.join(&root.path) } else { to.clone() };
-        let from = format!("/ipfs/{}", root.cid);
-        content.files().cp(&from, &to, &CpOptions::default(), true).await.map_err(|error| {
-            let why = format!("to-files: {} is added as {}, but cannot be copied there: {error}", root.path, root.cid);
-            HttpError::new(error.kind(), why)
-        })?;
-    }
+/// Copies a root into the files tree: into `to` when it ends with a slash, else to the path `to`.
+pub async fn copy_to_files(content: &Content, root: Cid, name: &str, to: &FilesPath) -> Result<(), HttpError> {
+    let to = if to.names_directory() { to.join(name) } else { to.clone() };
+    content.files().cp(&format!("/ipfs/{root}"), &to, &CpOptions::default(), true).await.map_err(|error| {
+        let why = format!("to-files: {name} is added as {root}, but cannot be copied there: {error}");
+        HttpError::new(error.kind(), why)
+    })?;
     Ok(())
 }
 
@@ -206,7 +205,7 @@ async fn read_symlink_target(mut part: Part<'_>) -> Result<Vec<u8>, HttpError> {
 }
 
 /// The options of the request, combined as in Kubo; `import` has the node's defaults.
-fn options(params: &Params, import: &ImportParams) -> Result<AddOptions, HttpError> {
+pub fn options(params: &Params, import: &ImportParams) -> Result<AddOptions, HttpError> {
     for refused in ["nocopy", "fscache"] {
         if params.flag(refused)? == Some(true) {
             let why = "this node keeps every block in its own store and has no filestore; leave it out";
@@ -245,7 +244,7 @@ fn options(params: &Params, import: &ImportParams) -> Result<AddOptions, HttpErr
 }
 
 /// The `to-files` path in the files tree; empty means the root.
-fn to_files(params: &Params, options: &AddOptions) -> Result<Option<FilesPath>, HttpError> {
+pub fn to_files(params: &Params, options: &AddOptions) -> Result<Option<FilesPath>, HttpError> {
     let Some(path) = params.text("to-files") else { return Ok(None) };
     for (other, given) in [("only-hash", options.only_hash), ("wrap-with-directory", options.wrap)] {
         if given {

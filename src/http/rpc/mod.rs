@@ -3,7 +3,7 @@
 //! POST only, as in Kubo. An unsupported option that would change the result is rejected with an error, never ignored.
 //! One module per command group; start reading at `table.rs`.
 
-mod add;
+pub(super) mod add;
 pub mod bitswap;
 mod block;
 pub mod bootstrap;

@@ -45,10 +45,10 @@ pub struct CopyOptions {
     pub copies: Option<u8>,
     /// With fewer copies it is copied at once [default: the cluster's pins.min_copies]
     #[arg(long, value_name = "N", requires = "copies")]
-    min_copies: Option<u8>,
+    pub min_copies: Option<u8>,
     /// Most copies while one moves to another member [default: one more than --copies]
     #[arg(long, value_name = "N", requires = "copies")]
-    max_copies: Option<u8>,
+    pub max_copies: Option<u8>,
 }
 
 impl CopyOptions {

@@ -13,7 +13,8 @@ use crate::{
         tasks::task::need,
         upload::{Survey, walk_options},
     },
-    http::{Client, client::AddOptions},
+    content::local::Scan,
+    http::{Client, client::{AddOptions, incremental::Incremental}},
     jobs::{Job, is_reference},
     names::ContentPath,
 };
@@ -62,6 +63,8 @@ pub struct LocalInputs {
     pub over: Vec<PathBuf>,
     /// What is left out.
     pub notes: Vec<String>,
+    /// The files of each input.
+    pub scans: HashMap<String, Scan>,
 }
 
 /// Looks at the inputs that are local files or folders, before anything is added.
@@ -88,19 +91,22 @@ pub async fn survey(job: &mut Job, with_hidden: bool) -> Result<LocalInputs, Fai
             found.over.clone_from(&survey.roots);
         }
         found.all.extend(survey.roots);
+        found.scans.insert(input.clone(), survey.scan);
     }
     Ok(found)
 }
 
 /// Adds those inputs, and names them by their CIDs. They get no pin, which would outlast the job.
-pub async fn add(client: &Client, job: &mut Job, with_hidden: bool) -> Result<(), Failure> {
+pub async fn add(client: &Client, job: &mut Job, mut scans: HashMap<String, Scan>, with_hidden: bool, how: &Incremental) -> Result<(), Failure> {
     let options = AddOptions { walk: walk_options(with_hidden), pin: false, ..AddOptions::default() };
     let client = client.clone().for_push();
 
     let mut added = HashMap::new();
     for input in job.inputs().into_iter().filter(|input| is_local(input)) {
         if !added.contains_key(input.as_str()) {
-            added.insert(input.clone(), client.add(Path::new(input), &options, |_| {}).await?.cid);
+            let paths = [PathBuf::from(input.as_str())];
+            let uploaded = client.add_incremental(&paths, &options, how, scans.remove(input.as_str()), |_| {}).await?;
+            added.insert(input.clone(), uploaded.added.cid);
         }
         *input = added[input.as_str()].clone();
     }

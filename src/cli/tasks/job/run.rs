@@ -17,7 +17,7 @@ use crate::{
     cli::{
         Context, Failure, Need, json_help,
         node::daemon::Stop,
-        reach,
+        reach, upload,
         tasks::task::{Line, need, pair, with_needs},
     },
     cluster::Cluster,
@@ -61,6 +61,9 @@ pub struct RunArgs {
     /// Include local files whose names begin with a dot; those of Zarr always are
     #[arg(short = 'H', long)]
     hidden: bool,
+    /// Read all local files, also those that seem unchanged since the last run
+    #[arg(long)]
+    rehash: bool,
     #[command(flatten)]
     output: OutputArgs,
     /// If every task completes, make the results the next version of dataset:NAME or model:NAME
@@ -167,6 +170,7 @@ fn node_needed(job: &Job, detach: bool, context: &Context) -> Need {
 
 pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
     let RunArgs { detach, hidden, .. } = args;
+    let incremental = upload::incremental(context, args.rehash, Default::default());
     let folder = args.output.clone();
     let program_options = args.program_options.clone();
     let descriptions = [args.file.clone(), program_options.requirements.clone(), context.settings()?.file.clone()];
@@ -182,7 +186,7 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
     let (mut stop, line) = (Stop::listen()?, Line::new(context, "reading the input".to_owned()));
     let running = async {
         Packer { client: &client, context, line: &line }.pack_job(&mut job, &program_options).await?;
-        files::add(&client, &mut job, hidden).await?;
+        files::add(&client, &mut job, local.scans, hidden, &incremental).await?;
         if detach {
             line.set("members copy the input".into());
             let JobStatus { id, state, error, tasks, .. } = client.post_json("/api/v1/jobs/submit", &job).await?;

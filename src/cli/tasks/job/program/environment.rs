@@ -65,7 +65,5 @@ impl Packer<'_> {
 
 /// The folder that has a file with a CID for each resolution.
 fn records() -> Option<PathBuf> {
-    let named = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
-    let cache = named.or_else(|| Some(std::env::home_dir()?.join(".cache")))?;
-    Some(cache.join("ipfs_kit/environments"))
+    crate::cli::upload::cache_folder("environments")
 }

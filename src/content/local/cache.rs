@@ -1,0 +1,157 @@
+//! [`FileCache`]: the CIDs of the files of earlier uploads. A cache that cannot be read or written only costs time.
+//!
+//! Each set of paths and import options has one file, which is replaced as a whole: the last root, a record for each
+//! file, and a checksum.
+
+use std::{
+    cmp::Reverse,
+    collections::HashMap,
+    fs,
+    io::{self, Write},
+    os::unix::fs::{DirBuilderExt, MetadataExt},
+    path::{Path, PathBuf},
+};
+
+use bytes::{Buf, BufMut, Bytes};
+use sha2::{Digest, Sha256};
+
+use super::{Hashed, Scan, Stamp};
+use crate::{
+    base::{Cid, cid},
+    content::AddOptions,
+};
+
+/// Part of the key. It changes with the format, and whenever the same options give other CIDs.
+const FORMAT: u32 = 1;
+/// Beyond these limits of the folder, the files that were used longest ago are removed.
+const MAX_FILES: usize = 256;
+const MAX_BYTES: u64 = 1 << 30;
+
+pub(crate) struct FileCache {
+    /// `None` for a user without a home.
+    path: Option<PathBuf>,
+    /// The root of the last upload.
+    pub root: Option<Cid>,
+    /// For each file of the scan, if it is known.
+    pub known: Vec<Option<Hashed>>,
+}
+
+impl FileCache {
+    /// Looks up the files of a scan of `paths`.
+    pub fn load(folder: Option<&Path>, paths: &[PathBuf], options: &AddOptions, scan: &Scan) -> FileCache {
+        let path = folder.map(|folder| folder.join(file_name(paths, options)));
+        let stored = path.as_ref().and_then(|path| fs::read(path).ok());
+
+        let decoded = stored.and_then(|bytes| decode(&Bytes::from(bytes), scan));
+        let (root, known) = decoded.unwrap_or_else(|| (None, vec![None; scan.files.len()]));
+        FileCache { path, root, known }
+    }
+
+    pub fn save(&self, scan: &Scan) {
+        let Some(path) = &self.path else { return };
+        if let Err(error) = replace(path, &self.encode(scan)) {
+            tracing::info!(%error, path = %path.display(), "the cache cannot be written, so files will be read again");
+        }
+    }
+
+    fn encode(&self, scan: &Scan) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_field(&mut out, &self.root.map(|root| root.to_bytes()).unwrap_or_default());
+
+        for (file, hashed) in scan.files.iter().zip(&self.known) {
+            let Some(hashed) = hashed.as_ref().filter(|_| file.stamp.is_settled(scan.began_ms)) else { continue };
+            put_field(&mut out, &file.name);
+            out.put_u64(file.stamp.size);
+            out.put_u64(file.stamp.inode);
+            out.put_i64(file.stamp.mtime_ns);
+            out.put_i64(file.stamp.ctime_ns);
+            out.put_u64(hashed.tsize);
+            put_field(&mut out, &hashed.cid.to_bytes());
+            put_field(&mut out, &hashed.leaves);
+        }
+
+        let checksum = crc32fast::hash(&out);
+        out.put_u32(checksum);
+        out
+    }
+}
+
+fn file_name(paths: &[PathBuf], options: &AddOptions) -> String {
+    let AddOptions { params, preserve_mode, preserve_mtime, set, .. } = options;
+    let paths: Vec<_> = paths.iter().map(|path| path.canonicalize().unwrap_or_else(|_| path.clone())).collect();
+
+    let key = format!("{FORMAT} {paths:?} {params:?} {preserve_mode} {preserve_mtime} {set:?}");
+    data_encoding::HEXLOWER.encode(&Sha256::digest(key.as_bytes())[..16])
+}
+
+/// `None` if the bytes are damaged.
+fn decode(bytes: &Bytes, scan: &Scan) -> Option<(Option<Cid>, Vec<Option<Hashed>>)> {
+    let (mut rest, checksum) = bytes.split_last_chunk::<4>()?;
+    if crc32fast::hash(rest) != u32::from_be_bytes(*checksum) {
+        return None;
+    }
+
+    let root = cid::from_bytes(field(&mut rest)?).ok();
+    let positions: HashMap<&[u8], usize> = scan.files.iter().map(|file| &file.name[..]).zip(0..).collect();
+    let mut known = vec![None; scan.files.len()];
+
+    while !rest.is_empty() {
+        let name = field(&mut rest)?;
+        let stamp = Stamp {
+            size: rest.try_get_u64().ok()?,
+            inode: rest.try_get_u64().ok()?,
+            mtime_ns: rest.try_get_i64().ok()?,
+            ctime_ns: rest.try_get_i64().ok()?,
+        };
+        let hashed = Hashed {
+            tsize: rest.try_get_u64().ok()?,
+            cid: cid::read(&mut field(&mut rest)?).ok()?,
+            leaves: bytes.slice_ref(field(&mut rest)?),
+        };
+
+        if let Some(&at) = positions.get(name).filter(|at| scan.files[**at].stamp == stamp) {
+            known[at] = Some(hashed);
+        }
+    }
+    Some((root, known))
+}
+
+fn put_field(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.put_u64(bytes.len() as u64);
+    out.extend_from_slice(bytes);
+}
+
+fn field<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(rest.try_get_u64().ok()?).ok()?;
+    rest.split_off(..length)
+}
+
+/// Not synced: the checksum finds what a crash has torn.
+fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let folder = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+
+    let mut file = tempfile::NamedTempFile::new_in(folder)?;
+    file.write_all(bytes)?;
+    // A rename over another file makes ext4 write the data first.
+    let _ = fs::remove_file(path);
+    file.persist(path)?;
+
+    trim(folder, path)
+}
+
+fn trim(folder: &Path, kept: &Path) -> io::Result<()> {
+    let entries = folder.read_dir()?.flatten();
+    let mut files: Vec<_> = entries.filter_map(|entry| Some((entry.path(), entry.metadata().ok()?))).collect();
+    files.sort_by_key(|(path, meta)| Reverse((path == kept, meta.mtime(), meta.mtime_nsec())));
+
+    let mut bytes = 0;
+    for (rank, (path, meta)) in files.into_iter().enumerate() {
+        bytes += meta.len();
+        if path != kept && (rank >= MAX_FILES || bytes > MAX_BYTES) {
+            // Another command may have been faster.
+            let _ = fs::remove_file(path);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,174 @@
+//! Hashes local files, and reads single leaves of them again.
+
+use std::{
+    fs::File,
+    io::{self, Read, Seek, SeekFrom},
+    os::unix::fs::OpenOptionsExt,
+    sync::{Mutex, PoisonError},
+};
+
+use bytes::{Buf, BufMut, Bytes};
+use rustix::fs::OFlags;
+
+use super::scan::{LocalFile, Scan, Stamp};
+use crate::{
+    base::{Block, Cid, cid},
+    content::{AddOptions, ContentError},
+    dag::{
+        Layout,
+        chunk::Chunker,
+        file::{FileRoot, TreeBuilder, leaf_with},
+        unixfs::Attributes,
+    },
+};
+
+const MIN_READ_BYTES: usize = 64 * 1024;
+const MAX_THREADS: usize = 8;
+
+/// Gets the bytes of each read. Its error ends the work.
+pub(crate) type OnRead<'a> = &'a dyn Fn(u64) -> Result<(), ContentError>;
+
+/// What is known of a file's DAG.
+#[derive(Clone)]
+pub(crate) struct Hashed {
+    pub cid: Cid,
+    pub tsize: u64,
+    /// The encoded list of its leaves. Empty for a file of one block, and for one that a node has hashed.
+    pub leaves: Bytes,
+}
+
+impl Hashed {
+    pub(super) fn each_leaf(&self) -> impl Iterator<Item = FileRoot> {
+        let mut rest = &self.leaves[..];
+        std::iter::from_fn(move || {
+            let size = rest.try_get_u32().ok()?.into();
+            let tsize = rest.try_get_u32().ok()?.into();
+            Some(FileRoot { cid: cid::read(&mut rest).ok()?, tsize, size })
+        })
+    }
+}
+
+/// Fills the gaps in `known`, which has a place for each file of the scan. What is hashed before an error stays.
+pub(crate) fn hash_missing(
+    scan: &Scan,
+    known: &mut [Option<Hashed>],
+    options: &AddOptions,
+    on_read: &(impl Fn(u64) -> Result<(), ContentError> + Sync),
+) -> Result<(), ContentError> {
+    let gaps: Vec<_> = scan.files.iter().zip(known).filter(|(_, place)| place.is_none()).collect();
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS).min(gaps.len());
+
+    let gaps = Mutex::new(gaps.into_iter());
+    let failure = std::sync::OnceLock::new();
+    let work = || {
+        while failure.get().is_none() {
+            let Some((file, place)) = gaps.lock().unwrap_or_else(PoisonError::into_inner).next() else { return };
+            match file.hash(options, on_read) {
+                Ok((hashed, _)) => *place = Some(hashed),
+                Err(error) => drop(failure.set(error)),
+            }
+        }
+    };
+
+    std::thread::scope(|scope| {
+        for _ in 1..threads {
+            // The others do the work of a thread that cannot start.
+            let _ = std::thread::Builder::new().spawn_scoped(scope, work);
+        }
+        work();
+    });
+    failure.into_inner().map_or(Ok(()), Err)
+}
+
+impl LocalFile {
+    /// Reads the whole file. Also returns its block, if it is a single leaf.
+    pub(super) fn hash(&self, options: &AddOptions, on_read: OnRead) -> Result<(Hashed, Option<Block>), ContentError> {
+        let params = &options.params;
+        let attributes = options.file_attributes(&self.found);
+        let is_balanced = params.layout == Layout::Balanced;
+
+        let mut only_chunk = (is_balanced && self.stamp.size == 0).then(Bytes::new);
+        let mut tree = TreeBuilder::new(params.clone())?;
+        let mut leaves = Vec::new();
+        self.each_chunk(options, on_read, &mut |chunk| {
+            if is_balanced && chunk.len() as u64 == self.stamp.size {
+                only_chunk = Some(chunk);
+                return Ok(());
+            }
+
+            let (_, leaf) = leaf_with(params, chunk, &Attributes::default())?;
+            leaves.put_u32(leaf.size as u32);
+            leaves.put_u32(leaf.tsize as u32);
+            leaves.extend(leaf.cid.to_bytes());
+            tree.push(leaf)?;
+            Ok(())
+        })?;
+
+        let (block, root) = match only_chunk {
+            Some(chunk) => leaf_with(params, chunk, &attributes).map(|(leaf, root)| (Some(leaf.block), root))?,
+            None => (None, tree.finish(&attributes)?.1),
+        };
+        Ok((Hashed { cid: root.cid, tsize: root.tsize, leaves: leaves.into() }, block))
+    }
+
+    fn each_chunk(
+        &self,
+        options: &AddOptions,
+        on_read: OnRead,
+        each: &mut dyn FnMut(Bytes) -> Result<(), ContentError>,
+    ) -> Result<(), ContentError> {
+        let file = self.open()?;
+        let piece_bytes = options.params.chunker.max_bytes().max(MIN_READ_BYTES) as u64;
+        let mut chunker = Chunker::new(options.params.chunker);
+
+        let mut left = self.stamp.size;
+        while left > 0 {
+            let piece = self.read(&file, left.min(piece_bytes))?;
+            left -= piece.len() as u64;
+            on_read(piece.len() as u64)?;
+
+            chunker.push(piece);
+            while let Some(chunk) = chunker.next_chunk() {
+                each(chunk)?;
+            }
+        }
+
+        let has_more = (&file).read(&mut [0]).map_err(|error| self.failed(error))? > 0;
+        if has_more || Stamp::of(&file.metadata().map_err(|error| self.failed(error))?) != self.stamp {
+            return Err(self.changed());
+        }
+        chunker.finish().map_or(Ok(()), each)
+    }
+
+    /// The leaf of these bytes. The caller compares its CID.
+    pub(super) fn leaf(&self, options: &AddOptions, offset: u64, size: u64) -> Result<Block, ContentError> {
+        let mut file = self.open()?;
+        file.seek(SeekFrom::Start(offset)).map_err(|error| self.failed(error))?;
+        Ok(leaf_with(&options.params, self.read(&file, size)?, &Attributes::default())?.0.block)
+    }
+
+    fn open(&self) -> Result<File, ContentError> {
+        // A pipe may have taken the file's place.
+        let flags = OFlags::NONBLOCK.bits() as i32;
+        File::options().read(true).custom_flags(flags).open(&self.path).map_err(|error| self.failed(error))
+    }
+
+    fn read(&self, file: &File, size: u64) -> Result<Bytes, ContentError> {
+        let mut piece = Vec::with_capacity(size as usize);
+        file.take(size).read_to_end(&mut piece).map_err(|error| self.failed(error))?;
+        if piece.len() as u64 == size { Ok(piece.into()) } else { Err(self.changed()) }
+    }
+
+    pub(super) fn changed(&self) -> ContentError {
+        let why = if self.is_unchanged() {
+            "its content has changed, but not its size and times; run the command again with `--rehash`"
+        } else {
+            "it has changed during the upload; run the command again when nothing writes to it"
+        };
+        self.failed(io::Error::new(io::ErrorKind::InvalidInput, why))
+    }
+
+    fn failed(&self, error: io::Error) -> ContentError {
+        ContentError::io(&self.path, error)
+    }
+}

@@ -1,0 +1,69 @@
+//! The first upload to a node on this machine is a plain add, which reads and hashes each byte once. The cache learns
+//! the CIDs from its events.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+
+use super::{Added, ClientError, Run, UploadTerms, blocking};
+use crate::{
+    base::cid,
+    content::local::{FileCache, Hashed, Scan},
+    http::model::AddEvent,
+};
+
+/// Opening a file costs as much as reading so many bytes.
+const OPENING_BYTES: u64 = 4_096;
+/// An upload counts as a first one while the cache saves less than this fraction of its cost.
+const MIN_SAVING_DIVISOR: u64 = 100;
+
+impl Run<'_> {
+    pub(super) async fn is_first(&self, terms: &UploadTerms, scan: &Scan, cache: &FileCache) -> bool {
+        if !self.how.is_local || terms.room.is_some() || self.options.only_hash {
+            return false;
+        }
+
+        let cost = scan.bytes().saturating_add(scan.files.len() as u64 * OPENING_BYTES);
+        let known = scan.files.iter().zip(&cache.known).filter(|(_, hashed)| hashed.is_some());
+        let saving: u64 = known.map(|(file, _)| file.stamp.size + OPENING_BYTES).sum();
+        if saving <= cost / MIN_SAVING_DIVISOR {
+            return true;
+        }
+
+        // The last upload went to another repo, or was collected.
+        match cache.root {
+            Some(root) if !terms.member => self.client.clone().offline().stat(&root.to_string()).await.is_err(),
+            _ => false,
+        }
+    }
+
+    pub(super) async fn add_first(&self, scan: Scan, mut cache: FileCache) -> Result<Added, ClientError> {
+        let positions: HashMap<&[u8], usize> = scan.files.iter().map(|file| &file.name[..]).zip(0..).collect();
+        let mut learn = |event: &AddEvent| {
+            // Names that are not UTF-8 cannot be told apart in events.
+            if !event.name.contains(char::REPLACEMENT_CHARACTER)
+                && let Some(&at) = positions.get(event.name.as_bytes())
+            {
+                cache.known[at] = hashed(event);
+            }
+        };
+        let added =
+            self.client.add_form(self.paths, self.options, Some(&mut learn), |bytes| self.meter.set(bytes)).await?;
+        drop(positions);
+
+        cache.root = cid::parse(&added.cid).ok();
+        blocking(move || {
+            for (file, hashed) in scan.files.iter().zip(&mut cache.known) {
+                hashed.take_if(|_| !file.is_unchanged());
+            }
+            cache.save(&scan);
+            Ok(added)
+        })
+        .await
+    }
+}
+
+fn hashed(event: &AddEvent) -> Option<Hashed> {
+    let cid = cid::parse(event.hash.as_ref()?).ok()?;
+    Some(Hashed { cid, tsize: event.size.as_ref()?.parse().ok()?, leaves: Bytes::new() })
+}

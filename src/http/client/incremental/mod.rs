@@ -1,0 +1,246 @@
+//! Adds local files without reading the unchanged ones, and sends the node only what it lacks. Start with
+//! [`Client::add_incremental`].
+
+mod blocks;
+mod first;
+
+use std::{
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use serde::de::DeserializeOwned;
+use tokio_util::sync::CancellationToken;
+
+use super::{AddOptions, Added, Client, ClientError, transport::ApiRequest, upload};
+use crate::{
+    base::{Kind, spawn_blocking, units::format_size},
+    content::{
+        self, ContentError, Walker,
+        local::{FileCache, LocalDag, Scan, hash_missing},
+        stream_closed,
+    },
+    http::rest::uploads::{UploadReply, UploadRequest, UploadTerms},
+};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// A token's rate limit may refuse some of an upload's many requests.
+const BUSY_PAUSE: Duration = Duration::from_secs(1);
+const BUSY_ATTEMPTS: u32 = 90;
+/// With this much hashed, the cache is saved before the upload too, which may be interrupted.
+const EARLY_SAVE_BYTES: u64 = 8 << 20;
+
+/// What an incremental add has beside the options of a plain one.
+#[derive(Clone)]
+pub(crate) struct Incremental {
+    pub cache_folder: Option<PathBuf>,
+    /// Reads every file, whatever the cache says.
+    pub rehash: bool,
+    /// Whether the node runs on this machine.
+    pub is_local: bool,
+    pub request: UploadRequest,
+}
+
+pub(crate) struct Uploaded {
+    pub added: Added,
+    /// Set if only the cluster has the content. The caller pins it, and then removes the pins of this owner.
+    pub lease_owner: Option<String>,
+    pub warnings: Vec<String>,
+}
+
+impl From<Added> for Uploaded {
+    fn from(added: Added) -> Self {
+        Uploaded { added, lease_owner: None, warnings: Vec::new() }
+    }
+}
+
+/// Shared with the threads that read files. Hashing and sending each count as half of a byte's progress.
+#[derive(Default)]
+struct Meter {
+    total: AtomicU64,
+    hashed: AtomicU64,
+    sent: AtomicU64,
+    cancelled: CancellationToken,
+}
+
+impl Meter {
+    fn done(&self) -> u64 {
+        self.hashed.load(Relaxed).midpoint(self.sent.load(Relaxed)).min(self.total.load(Relaxed))
+    }
+
+    /// For a plain add, which does both at once.
+    fn set(&self, bytes: u64) {
+        self.total.fetch_max(bytes, Relaxed);
+        self.hashed.store(bytes, Relaxed);
+        self.sent.store(bytes, Relaxed);
+    }
+
+    fn check(&self) -> Result<(), ContentError> {
+        if self.cancelled.is_cancelled() { Err(stream_closed(())) } else { Ok(()) }
+    }
+}
+
+struct Run<'a> {
+    client: &'a Client,
+    paths: &'a [PathBuf],
+    options: &'a AddOptions,
+    how: &'a Incremental,
+    meter: Arc<Meter>,
+}
+
+impl Client {
+    /// Adds one path, or several with [`AddOptions::wrap`]. `scan` is their walk, if the caller has made it already.
+    pub(crate) async fn add_incremental(
+        &self,
+        paths: &[PathBuf],
+        options: &AddOptions,
+        how: &Incremental,
+        scan: Option<Scan>,
+        mut progress: impl FnMut(u64),
+    ) -> Result<Uploaded, ClientError> {
+        let run = Run { client: self, paths, options, how, meter: Arc::default() };
+        let _threads = run.meter.cancelled.clone().drop_guard();
+
+        let mut adding = Box::pin(run.add(scan));
+        loop {
+            match tokio::time::timeout(PROGRESS_INTERVAL, &mut adding).await {
+                Ok(outcome) => return outcome.inspect(|uploaded| progress(uploaded.added.size)),
+                Err(_) => progress(run.meter.done()),
+            }
+        }
+    }
+}
+
+impl Run<'_> {
+    async fn add(&self, scan: Option<Scan>) -> Result<Uploaded, ClientError> {
+        let Some(roots) = upload::named_roots(self.paths, self.options)? else { return self.add_plainly().await };
+        let name = roots.last().filter(|_| !self.options.wrap).map(|(_, name)| String::from_utf8_lossy(name));
+        let name = name.unwrap_or_default().into_owned();
+        let scan = match scan {
+            Some(scan) => scan,
+            None => self.scan(roots).await?,
+        };
+        self.meter.total.store(scan.bytes(), Relaxed);
+
+        let mut request = UploadRequest { bytes: scan.bytes(), name: name.clone(), ..self.how.request.clone() };
+        let terms: UploadTerms = match self.call(|| self.request("/api/v1/uploads/terms").json(&request)).await {
+            // A daemon of an earlier release, or another implementation of Kubo's API.
+            Err(ClientError::Refused { kind: Kind::NotFound, .. } | ClientError::Malformed { .. }) => {
+                tracing::info!("the daemon takes no incremental uploads, so all files are read");
+                return self.add_plainly().await;
+            }
+            terms => terms?,
+        };
+        let &AddOptions { empty_dirs, wrap, preserve_mode, preserve_mtime, .. } = self.options;
+        let import = content::AddOptions { empty_dirs, wrap, preserve_mode, preserve_mtime, ..terms.import.options()? };
+
+        let (scan, cache) = self.load_cache(scan, import.clone()).await?;
+        if self.is_first(&terms, &scan, &cache).await {
+            return Ok(self.add_first(scan, cache).await?.into());
+        }
+
+        let mut added = Added { cid: String::new(), name, size: scan.bytes(), files: scan.count() };
+        let dag = self.build(scan, cache, import).await?;
+        let root = dag.root;
+        added.cid = root.to_string();
+        if self.options.only_hash {
+            return Ok(added.into());
+        }
+        check_room(&dag, &terms)?;
+
+        request.bytes = dag.tsize;
+        request.base = dag.previous_root().map(|root| root.to_string());
+        let reply = self.call(|| self.request("/api/v1/uploads").arg(root).json(&request)).await?;
+        let UploadReply { lease_owner, warnings, .. } = self.supply(dag, reply).await?;
+        Ok(Uploaded { added, lease_owner, warnings })
+    }
+
+    async fn add_plainly(&self) -> Result<Uploaded, ClientError> {
+        Ok(self.client.add_form(self.paths, self.options, None, |bytes| self.meter.set(bytes)).await?.into())
+    }
+
+    async fn scan(&self, roots: Vec<upload::NamedRoot>) -> Result<Scan, ClientError> {
+        let walk = self.options.walk.clone();
+        let meter = self.meter.clone();
+        blocking(move || {
+            let mut scan = Scan::begin();
+            for (path, name) in roots {
+                let mut walker = Walker::new(&path, &name, walk.clone());
+                while scan.step(&mut walker)? {
+                    meter.check()?;
+                }
+            }
+            Ok(scan)
+        })
+        .await
+    }
+
+    async fn load_cache(&self, scan: Scan, import: content::AddOptions) -> Result<(Scan, FileCache), ClientError> {
+        let paths = self.paths.to_vec();
+        let how = self.how.clone();
+        blocking(move || {
+            let mut cache = FileCache::load(how.cache_folder.as_deref(), &paths, &import, &scan);
+            if how.rehash {
+                cache.known.fill(None);
+            }
+            Ok((scan, cache))
+        })
+        .await
+    }
+
+    async fn build(&self, scan: Scan, mut cache: FileCache, import: content::AddOptions) -> Result<LocalDag, ClientError> {
+        let meter = self.meter.clone();
+        let must_save = self.options.only_hash || self.how.rehash;
+        blocking(move || {
+            let on_read = |bytes| {
+                meter.hashed.fetch_add(bytes, Relaxed);
+                meter.check()
+            };
+            let hashed = hash_missing(&scan, &mut cache.known, &import, &on_read);
+            if must_save || meter.hashed.load(Relaxed) >= EARLY_SAVE_BYTES {
+                cache.save(&scan);
+            }
+            hashed?;
+
+            meter.hashed.store(scan.bytes(), Relaxed);
+            LocalDag::build(scan, cache, import)
+        })
+        .await
+    }
+
+    /// A request with the options of the add.
+    fn request(&self, path: &'static str) -> ApiRequest {
+        ApiRequest { path, ..self.options.request() }
+    }
+
+    async fn call<T: DeserializeOwned>(&self, request: impl Fn() -> ApiRequest) -> Result<T, ClientError> {
+        for _ in 1..BUSY_ATTEMPTS {
+            match self.client.send(request()).await {
+                Err(ClientError::Refused { kind: Kind::Busy, .. }) => tokio::time::sleep(BUSY_PAUSE).await,
+                reply => return reply?.json().await,
+            }
+        }
+        self.client.send(request()).await?.json().await
+    }
+}
+
+fn check_room(dag: &LocalDag, terms: &UploadTerms) -> Result<(), ClientError> {
+    let Some(room) = terms.room.filter(|room| dag.tsize > *room && dag.distinct_bytes() > *room) else { return Ok(()) };
+    let message = format!(
+        "the content is too large for this cluster: it has {}, and the members can keep {} with its number of copies. \
+         Add workers, or raise their `storage.max`",
+        format_size(dag.distinct_bytes()),
+        format_size(room)
+    );
+    Err(ClientError::Refused { kind: Kind::Conflict, message })
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, ContentError> + Send + 'static,
+) -> Result<T, ClientError> {
+    Ok(spawn_blocking(work).await.map_err(ContentError::joined)??)
+}

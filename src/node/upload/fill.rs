@@ -1,0 +1,214 @@
+//! [`Filler`]: completes a held DAG on this node. A block is stored after its parent, so the hold keeps it.
+
+use std::{collections::HashMap, sync::Arc};
+
+use futures::TryStreamExt;
+
+use super::{Result, Supplier, UploadError, base::Base};
+use crate::{
+    base::{Block, Cid, Codec, Kind, LinkedBlock, heavy},
+    content::CidSet,
+    dag::pb::PbNode,
+    node::Node,
+    store::pins::{RootList, RootState},
+};
+
+/// The limits of one request to the client.
+const BATCH_BLOCKS: usize = 4_096;
+const BATCH_BYTES: u64 = 32 << 20;
+/// A larger DAG has an inner node as its root, which counts as this much.
+const NODE_BYTES: u64 = 1 << 20;
+const MAX_PENDING_LINKS: usize = 1_000_000;
+/// After so many failures to fetch from other members, only the client is asked.
+const MAX_FETCH_FAILURES: u32 = 3;
+
+/// A DAG that the upload has.
+#[derive(Clone)]
+pub(super) struct Wanted {
+    pub cid: Cid,
+    /// Its declared size.
+    pub bytes: u64,
+    pub base: Option<Box<Base>>,
+}
+
+pub(super) struct Filler<'a> {
+    pub node: &'a Node,
+    pub supplier: &'a mut Supplier,
+    /// Whether the blocks are the cluster's, and not the user's own.
+    is_reclaimed: bool,
+    fetch_failures: u32,
+}
+
+impl<'a> Filler<'a> {
+    pub fn new(node: &'a Node, supplier: &'a mut Supplier, is_reclaimed: bool) -> Self {
+        Filler { node, supplier, is_reclaimed, fetch_failures: 0 }
+    }
+
+    pub async fn fill(&mut self, root: Wanted) -> Result<()> {
+        if self.node.content().is_complete(root.cid).await? {
+            return Ok(());
+        }
+
+        let block = self.block(root.cid).await?;
+        let links = self.links(&root, &block.block).await?;
+        self.fill_below(block, links).await
+    }
+
+    /// Stores a root, and completes the DAGs of its links.
+    pub async fn fill_below(&mut self, root: LinkedBlock, links: Vec<Wanted>) -> Result<()> {
+        self.store_root(root).await?;
+
+        let mut seen = CidSet::default();
+        let mut pending = self.lacking(links, &mut seen).await?;
+        while !pending.is_empty() {
+            let batch = take_batch(&mut pending);
+            for (wanted, block) in self.store_batch(batch).await? {
+                let links = self.links(&wanted, &block).await?;
+                pending.extend(self.lacking(links, &mut seen).await?);
+                check_pending(pending.len())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the root first, so that an interrupted upload is reclaimed, or kept for its user.
+    async fn store_root(&self, root: LinkedBlock) -> Result<()> {
+        let repo = self.node.repo();
+        let cid = *root.block.cid();
+        if self.is_reclaimed {
+            repo.pins().release_ahead(cid).await?;
+        }
+
+        repo.blocks().put(vec![root]).await?;
+        let list = if self.is_reclaimed { RootList::Released } else { RootList::Own };
+        Ok(repo.pins().list_root(list, cid, RootState::Normal).await?)
+    }
+
+    /// Gets one block from the client, without storing it.
+    pub async fn block(&mut self, cid: Cid) -> Result<LinkedBlock> {
+        let mut supplied = self.node.content().supplied_blocks(self.supplier.ask(vec![cid]).await?);
+
+        let mut found = None;
+        while let Some(blocks) = supplied.try_next().await? {
+            found = found.or(blocks.into_iter().find(|linked| *linked.block.cid() == cid));
+        }
+        found.ok_or_else(|| not_supplied(&cid))
+    }
+
+    /// Gets blocks from the client and stores them; others are ignored. Returns those that have links.
+    async fn store_batch(&mut self, batch: Vec<Wanted>) -> Result<Vec<(Wanted, Block)>> {
+        let cids = batch.iter().map(|wanted| wanted.cid).collect();
+        let mut supplied = self.node.content().supplied_blocks(self.supplier.ask(cids).await?);
+
+        let mut open: HashMap<Cid, Wanted> = batch.into_iter().map(|wanted| (wanted.cid, wanted)).collect();
+        let mut nodes = Vec::new();
+        let mut node_bytes = 0;
+        while let Some(mut blocks) = supplied.try_next().await? {
+            blocks.retain(|linked| {
+                let Some(wanted) = open.remove(linked.block.cid()) else { return false };
+                if !linked.links.is_empty() {
+                    node_bytes += linked.block.data().len() as u64;
+                    nodes.push((wanted, linked.block.clone()));
+                }
+                true
+            });
+            if node_bytes > 4 * BATCH_BYTES {
+                return Err(UploadError::new(Kind::Invalid, "the blocks are larger than their links declare"));
+            }
+            self.node.repo().blocks().put(blocks).await?;
+        }
+
+        open.keys().next().map_or(Ok(nodes), |cid| Err(not_supplied(cid)))
+    }
+
+    /// The links of a block, in their order.
+    pub async fn links(&mut self, wanted: &Wanted, block: &Block) -> Result<Vec<Wanted>> {
+        heavy::step(block.data().len()).await;
+        let links = match Codec::from(wanted.cid.codec()) {
+            Codec::DagPb => PbNode::decode_shared(block.data())?.links,
+            Codec::Raw => Vec::new(),
+            _ => return Err(UploadError::new(Kind::Invalid, format!("{} is neither dag-pb nor raw", wanted.cid))),
+        };
+
+        let mut bases = Vec::new();
+        if let Some(base) = &wanted.base
+            && !links.is_empty()
+            && self.may_fetch()
+        {
+            match Box::pin(base.of_links(self.node, &links)).await {
+                Ok(found) => bases = found,
+                Err(error) => self.note_failure(&error.message),
+            }
+        }
+
+        bases.resize(links.len(), None);
+        Ok(links.into_iter().zip(bases).map(|(link, base)| Wanted { cid: link.cid, bytes: link.tsize, base }).collect())
+    }
+
+    /// Those links that neither this node nor another member has, the first one last.
+    async fn lacking(&mut self, mut links: Vec<Wanted>, seen: &mut CidSet) -> Result<Vec<Wanted>> {
+        let content = self.node.content();
+        links.retain(|link| seen.insert(&link.cid));
+        let cids: Vec<Cid> = links.iter().map(|link| link.cid).collect();
+        let are_complete = Box::pin(content.are_complete(&cids)).await?;
+
+        let mut lacking = Vec::new();
+        let mut runs: Vec<(Arc<_>, Vec<Wanted>)> = Vec::new();
+        for (link, is_complete) in links.into_iter().zip(are_complete) {
+            let origin = link.base.as_ref().filter(|base| base.has_all_of(&link.cid)).map(|base| base.origin.clone());
+            match (origin, runs.last_mut()) {
+                _ if is_complete => {}
+                (None, _) => lacking.push(link),
+                (Some(origin), Some((last, run))) if Arc::ptr_eq(last, &origin) => run.push(link),
+                (Some(origin), _) => runs.push((origin, vec![link])),
+            }
+        }
+
+        for (origin, run) in runs {
+            if self.may_fetch() {
+                let roots = run.iter().map(|link| link.cid).collect();
+                match Box::pin(content.fetch_below(origin.hinted(content), roots)).await {
+                    Ok(()) => continue,
+                    Err(error) => self.note_failure(&error.to_string()),
+                }
+            }
+            lacking.extend(run.into_iter().map(|link| Wanted { base: None, ..link }));
+        }
+
+        lacking.reverse();
+        Ok(lacking)
+    }
+
+    fn may_fetch(&self) -> bool {
+        self.fetch_failures < MAX_FETCH_FAILURES
+    }
+
+    fn note_failure(&mut self, error: &str) {
+        tracing::info!(error, "an upload gets unchanged blocks from its client, as members do not send them");
+        self.fetch_failures += 1;
+    }
+}
+
+fn take_batch(pending: &mut Vec<Wanted>) -> Vec<Wanted> {
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    while batch.len() < BATCH_BLOCKS
+        && bytes < BATCH_BYTES
+        && let Some(wanted) = pending.pop()
+    {
+        bytes += wanted.bytes.min(NODE_BYTES);
+        batch.push(wanted);
+    }
+    batch
+}
+
+pub(super) fn check_pending(links: usize) -> Result<()> {
+    if links <= MAX_PENDING_LINKS {
+        return Ok(());
+    }
+    Err(UploadError::new(Kind::Invalid, format!("an upload may have {MAX_PENDING_LINKS} links waiting")))
+}
+
+fn not_supplied(cid: &Cid) -> UploadError {
+    UploadError::new(Kind::Invalid, format!("the request lacks the wanted block {cid}"))
+}

@@ -1,0 +1,122 @@
+//! [`Leases`]: the cluster's holds on the parts of an unfinished upload. They outlive an interruption for a day.
+
+use std::{
+    collections::HashMap,
+    time::{Duration, Instant},
+};
+
+use super::{Result, UploadError, window::has_minimum};
+use crate::{
+    base::{Cid, Kind, time},
+    cluster::{
+        Cluster,
+        catalog::{Entry, Owner},
+        replication::Pool,
+        space::Verdict,
+    },
+    dag::parts::Part,
+};
+
+const LEASE: Duration = Duration::from_secs(24 * 3_600);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
+
+/// What the cluster has of a part.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Presence {
+    Absent,
+    /// It has a record, but not its minimum of copies.
+    Lacking,
+    /// It has its minimum of copies, but not its target.
+    Weak,
+    Copied,
+}
+
+pub(super) struct Leases<'a> {
+    cluster: &'a Cluster,
+    pub owner: String,
+    pool: Option<Pool>,
+    /// For each root, the number of its places in unfinished nodes.
+    needed: HashMap<Cid, usize>,
+    renewed: Instant,
+}
+
+impl<'a> Leases<'a> {
+    pub fn new(cluster: &'a Cluster, root: Cid, pool: Option<Pool>) -> Self {
+        Leases { cluster, owner: format!("upload:{root}"), pool, needed: HashMap::new(), renewed: time::now() }
+    }
+
+    /// Notes roots for a later [`Leases::spread`], and leases those that the cluster knows.
+    pub async fn require(&mut self, roots: &[Cid]) -> Result<Vec<Presence>> {
+        roots.iter().for_each(|root| *self.needed.entry(*root).or_default() += 1);
+
+        // The lease comes before the look at the copies, as their other pins may go at any time.
+        let leased = self.take_known(roots).await?;
+        let mut found = HashMap::new();
+        if !leased.is_empty() {
+            for (root, verdict) in leased.iter().zip(self.verdicts(&leased).await?) {
+                found.insert(*root, self.presence(*root, verdict).await?);
+            }
+        }
+        Ok(roots.iter().map(|root| found.get(root).copied().unwrap_or(Presence::Absent)).collect())
+    }
+
+    /// Leases roots. This node holds what it stores of them until they are copied.
+    pub async fn take(&self, roots: &[Cid]) -> Result<()> {
+        let entries = roots.iter().map(|root| self.entry(*root)).collect();
+        Ok(Box::pin(self.cluster.put_entries(entries, self.pool)).await?)
+    }
+
+    /// Replaces the leases of parts by one of their node.
+    pub async fn spread(&mut self, node: Cid, parts: Vec<Part>) -> Result<()> {
+        let mut roots: Vec<Cid> = parts.iter().map(|part| part.root).collect();
+        if self.verdicts(&roots).await?.contains(&Verdict::Unpinned) {
+            return Err(UploadError::new(Kind::Conflict, "the pins of this upload were removed"));
+        }
+        Box::pin(self.cluster.hold_spread(self.entry(node), self.pool, parts)).await?;
+
+        for root in &roots {
+            self.needed.entry(*root).and_modify(|count| *count -= 1);
+        }
+        self.needed.retain(|_, count| *count > 0);
+        roots.retain(|root| !self.needed.contains_key(root));
+        Ok(Box::pin(self.cluster.release_pins(&Owner::Named(self.owner.clone()), Some(roots))).await?)
+    }
+
+    pub async fn renew_if_due(&mut self) -> Result<()> {
+        if self.renewed.elapsed() >= RENEWAL_INTERVAL {
+            let roots: Vec<Cid> = self.needed.keys().copied().collect();
+            self.take_known(&roots).await?;
+            self.renewed = time::now();
+        }
+        Ok(())
+    }
+
+    /// Leases and returns the roots that have a record.
+    async fn take_known(&self, roots: &[Cid]) -> Result<Vec<Cid>> {
+        let verdicts = self.verdicts(roots).await?;
+        let mut known: Vec<Cid> = std::iter::zip(roots, verdicts)
+            .filter_map(|(root, verdict)| (verdict != Verdict::Unpinned).then_some(*root))
+            .collect();
+        known.sort_unstable();
+        known.dedup();
+
+        self.take(&known).await?;
+        Ok(known)
+    }
+
+    async fn presence(&self, root: Cid, verdict: Verdict) -> Result<Presence> {
+        if verdict == Verdict::Copied {
+            return Ok(Presence::Copied);
+        }
+        let status = Box::pin(self.cluster.pin_status(root)).await?;
+        Ok(if status.as_ref().is_some_and(has_minimum) { Presence::Weak } else { Presence::Lacking })
+    }
+
+    async fn verdicts(&self, roots: &[Cid]) -> Result<Vec<Verdict>> {
+        Ok(Box::pin(self.cluster.verdicts(roots.to_vec())).await?.each)
+    }
+
+    fn entry(&self, root: Cid) -> Entry {
+        Entry { expires_ms: Some(self.cluster.time_in(LEASE)), ..Entry::new(&self.owner, root) }
+    }
+}

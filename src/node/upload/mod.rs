@@ -1,0 +1,136 @@
+//! Incremental uploads: a client names a root, and the node asks it for the blocks that it lacks, from the top down.
+//!
+//! Large content for the cluster passes through part by part. Invariants: the node believes the client nothing but
+//! blocks that match their CIDs, and asks for a block only after its parent. Start with [`Node::receive`].
+
+mod base;
+mod fill;
+mod leases;
+mod session;
+mod spread;
+mod window;
+
+pub(crate) use session::{Sessions, Step, Supplier};
+
+use self::fill::{Filler, Wanted};
+use super::Node;
+use crate::{
+    base::{Cid, HasKind, Kind, Role},
+    cluster::{Cluster, replication::Pool},
+    content::{AddOptions, Purpose},
+    registry::Collection,
+    store::pins::HoldGuard,
+};
+
+/// A node has space for so many parts at least.
+const PARTS_PER_CAPACITY: u64 = 16;
+const MIN_PART_BYTES: u64 = 1 << 20;
+
+type Result<T, E = UploadError> = std::result::Result<T, E>;
+
+#[derive(Debug)]
+pub(crate) struct UploadError {
+    pub kind: Kind,
+    pub message: String,
+}
+
+impl UploadError {
+    pub fn new(kind: Kind, message: impl Into<String>) -> UploadError {
+        UploadError { kind, message: message.into() }
+    }
+}
+
+impl<E: HasKind> From<E> for UploadError {
+    fn from(error: E) -> Self {
+        UploadError::new(error.kind(), error.to_string())
+    }
+}
+
+pub(crate) struct Upload {
+    pub root: Cid,
+    /// The size of the DAG, as the client declares it.
+    pub bytes: u64,
+    pub options: AddOptions,
+    /// Set if the cluster is to keep the content, and this node need not.
+    pub pool: Option<Pool>,
+    /// An earlier root of the same files.
+    pub base: Option<Cid>,
+    /// The name of which it becomes a version.
+    pub version_of: Option<(Collection, String)>,
+}
+
+/// How content passes through this node.
+pub(crate) struct Streaming {
+    part_bytes: u64,
+    /// The largest DAG that the cluster can keep.
+    pub room: u64,
+}
+
+/// The end of an upload.
+pub(crate) enum Received {
+    /// This node has all blocks.
+    Whole(HoldGuard),
+    /// The cluster keeps the root for `lease_owner`.
+    Streamed { lease_owner: String, warnings: Vec<String> },
+}
+
+impl Node {
+    /// `None` if this node takes `bytes` whole. It does so for its own pin whenever it has the space.
+    pub(crate) async fn streaming(&self, bytes: u64, pool: Option<Pool>, is_pinned: bool) -> Result<Option<Streaming>> {
+        let Some((cluster, pool)) = self.as_member().zip(pool) else { return Ok(None) };
+        if bytes <= 2 * MIN_PART_BYTES {
+            return Ok(None);
+        }
+        let Some(limits) = Box::pin(cluster.part_limits(pool)).await? else { return Ok(None) };
+
+        if (is_pinned || bytes <= limits.whole_pin()) && self.has_space_for(bytes).await {
+            return Ok(None);
+        }
+        let share = self.repo().blocks().capacity().unwrap_or(u64::MAX) / PARTS_PER_CAPACITY;
+        let part_bytes = limits.part_bytes.min(1 << share.max(MIN_PART_BYTES).ilog2());
+        Ok(Some(Streaming { part_bytes, room: limits.room }))
+    }
+
+    /// Completes a DAG, on this node or in the cluster.
+    pub(crate) async fn receive(&self, upload: &Upload, supplier: &mut Supplier) -> Result<Received> {
+        let &Upload { root, bytes, pool, ref options, .. } = upload;
+        let streaming = if options.pin && self.content().is_complete(root).await? {
+            None
+        } else {
+            self.streaming(bytes, pool, options.pin).await?
+        };
+
+        let wanted = Wanted { cid: root, bytes, base: Box::pin(base::of_upload(self, upload)).await };
+        let is_reclaimed = streaming.is_some() || (self.as_member().is_some() && upload.version_of.is_some());
+        let mut filler = Filler::new(self, supplier, is_reclaimed);
+        if let Some((cluster, streaming)) = self.as_member().zip(streaming) {
+            return Box::pin(spread::stream(filler, cluster, upload, wanted, streaming.part_bytes)).await;
+        }
+
+        let hold = self.content().hold(root).await?;
+        Box::pin(filler.fill(wanted)).await?;
+
+        let content = self.content().for_purpose(if is_reclaimed { Purpose::Job } else { Purpose::User });
+        content.commit_supplied(root, options).await?;
+        Ok(Received::Whole(hold))
+    }
+
+    /// The cluster, if this node is one of its masters or workers.
+    pub(crate) fn as_member(&self) -> Option<&Cluster> {
+        let cluster = &self.online().ok()?.cluster;
+        cluster.membership().is_some_and(|member| member.role != Role::Leecher).then_some(cluster)
+    }
+
+    /// Reclaims released blocks if that may help.
+    async fn has_space_for(&self, bytes: u64) -> bool {
+        let blocks = self.repo().blocks();
+        let Some(capacity) = blocks.capacity() else { return true };
+
+        // With the records around the blocks.
+        let needed = bytes.saturating_add(bytes / 16);
+        if blocks.free_bytes() < needed && needed <= capacity {
+            blocks.request_space(needed).await;
+        }
+        blocks.free_bytes() >= needed
+    }
+}

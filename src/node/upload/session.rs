@@ -1,0 +1,99 @@
+//! Connects the requests of a client with the task of its upload. Each request brings the blocks that the reply before
+//! it has asked for.
+
+use std::{
+    collections::HashMap,
+    io,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use tokio::sync::{mpsc, oneshot};
+
+use super::{Result, UploadError};
+use crate::base::{Cid, Kind, random};
+
+const MAX_SESSIONS: usize = 64;
+/// The wait for a client's next request.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+type Car = BoxStream<'static, io::Result<Bytes>>;
+
+/// The reply to a request.
+pub(crate) enum Step {
+    Wanted(Vec<Cid>),
+    Done { lease_owner: Option<String>, warnings: Vec<String> },
+}
+
+struct Call {
+    car: Car,
+    reply: oneshot::Sender<Result<Step>>,
+}
+
+/// The running uploads, by their secret ids.
+#[derive(Default)]
+pub(crate) struct Sessions(Mutex<HashMap<String, mpsc::Sender<Call>>>);
+
+impl Sessions {
+    /// Returns the id, the task's end of the session, and its first step.
+    pub fn open(&self) -> Result<(String, Supplier, impl Future<Output = Result<Step>> + use<>)> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, calls| !calls.is_closed());
+        if all.len() >= MAX_SESSIONS {
+            return Err(UploadError::new(Kind::Busy, format!("{MAX_SESSIONS} uploads are running; try again later")));
+        }
+
+        let id = data_encoding::HEXLOWER.encode(&random::bytes::<16>());
+        let (sender, calls) = mpsc::channel(1);
+        all.insert(id.clone(), sender);
+
+        let (reply, step) = oneshot::channel();
+        Ok((id, Supplier { calls, reply: Some(reply) }, async move { step.await.map_err(|_| ended())? }))
+    }
+
+    pub async fn supply(&self, id: &str, car: Car) -> Result<Step> {
+        let calls = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(id).cloned().ok_or_else(ended)?;
+        let (reply, step) = oneshot::channel();
+        calls.send(Call { car, reply }).await.map_err(|_| ended())?;
+        step.await.map_err(|_| ended())?
+    }
+}
+
+/// The client, as its upload's task sees it.
+pub(crate) struct Supplier {
+    calls: mpsc::Receiver<Call>,
+    reply: Option<oneshot::Sender<Result<Step>>>,
+}
+
+impl Supplier {
+    pub(super) async fn ask(&mut self, cids: Vec<Cid>) -> Result<Car> {
+        self.reply.take().ok_or_else(ended)?.send(Ok(Step::Wanted(cids))).map_err(|_| ended())?;
+
+        let call = tokio::time::timeout(IDLE_TIMEOUT, self.calls.recv()).await.ok().flatten().ok_or_else(ended)?;
+        self.reply = Some(call.reply);
+        Ok(call.car)
+    }
+
+    /// Awaits `work`, unless the client goes away.
+    pub(super) async fn while_waiting<T>(&mut self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let reply = self.reply.as_mut().ok_or_else(ended)?;
+        tokio::select! {
+            biased;
+            () = reply.closed() => Err(ended()),
+            outcome = work => outcome,
+        }
+    }
+
+    pub fn finish(self, outcome: Result<Step>) {
+        if let Some(reply) = self.reply {
+            let _ = reply.send(outcome);
+        }
+    }
+}
+
+fn ended() -> UploadError {
+    let why = "this upload has ended, as it was idle or the daemon has stopped; run the command again to continue";
+    UploadError::new(Kind::NotFound, why)
+}
