@@ -59,7 +59,7 @@ pub(crate) use api::{
     auto_role::{AutoRole, Credential},
     founding::Enrolment,
 };
-pub(crate) use api::{catalog, holds};
+pub(crate) use api::{catalog, holds, parts};
 pub(crate) use api::{changes, job_leader, rollout, space, versions};
 pub use compat::{plan, replication, rpc, session};
 pub use error::ClusterError;

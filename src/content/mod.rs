@@ -40,6 +40,7 @@ mod many_files;
 pub mod mfs;
 mod open;
 mod options;
+mod parts;
 mod pin_verify;
 mod pins;
 #[cfg(test)]

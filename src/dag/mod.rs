@@ -21,6 +21,7 @@ pub mod file;
 pub(crate) mod fuzz;
 pub mod hamt;
 mod params;
+pub(crate) mod parts;
 pub mod path;
 pub mod pb;
 pub mod read;

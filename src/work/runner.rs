@@ -39,7 +39,7 @@ use crate::{
         CONCURRENT_PINS, Content, ContentError, Copier, CopyFailure, Counted, PinProgress, PrefetchBudget, Purpose,
         Throttle,
     },
-    dag::pb::PbNode,
+    dag::{parts::Part, pb::PbNode},
     store::pins::{HoldGuard, Owner, OwnerKind},
 };
 
@@ -480,6 +480,20 @@ impl DataPlane for TaskRunner {
         Box::pin(async move {
             let _held = content.hold(cid).await.ok()?;
             content.size_above(cid, limit, Counted::All).await.ok()?
+        })
+    }
+
+    fn cut(&self, node: Cid, part_bytes: u64) -> BoxFuture<'static, Result<Vec<Part>, String>> {
+        let content = self.content.clone();
+        Box::pin(async move { content.cut(node, part_bytes).await.map_err(|error| error.to_string()) })
+    }
+
+    fn build_manifest(&self, node: Cid, part: Part) -> BoxFuture<'static, ()> {
+        let content = self.content.clone();
+        Box::pin(async move {
+            if let Err(error) = content.build_manifest(node, part).await {
+                tracing::debug!(%node, %error, "the manifest of a part cannot be built");
+            }
         })
     }
 

@@ -109,8 +109,12 @@ impl Cluster {
         let id = if matches!(change, Change::Settle { .. }) { NO_ID } else { random::bytes() };
 
         let roots = super::space::given_roots(&change);
+        let pool = match &change {
+            Change::Put { pool, .. } => *pool,
+            _ => None,
+        };
         let proposal = async move { self.ask_catalog(CatalogRequest::Change { change, id }).await.map(drop) };
-        self.giving(&roots, Box::pin(proposal)).await
+        self.giving(&roots, pool.unwrap_or_default(), Box::pin(proposal)).await
     }
 
     pub(crate) async fn entry(&self, id: EntryId) -> Result<Option<Entry>, ClusterError> {
@@ -147,6 +151,7 @@ impl Cluster {
                     addrs,
                     entries,
                     has_tiers: false,
+                    parts: None,
                 }))
             }
             Err(error) => Err(error),
@@ -162,6 +167,14 @@ impl Cluster {
         let failed = status.replicas.iter().find(|copy| copy.state == "failed" && status.complete() == 0);
         let error = failed.and_then(|copy| copy.reason.clone());
         let Some(request) = &entry.request else { return Ok(Progress { is_complete, bytes: 0, error }) };
+
+        if let Some(size) = self.spread_size(entry.cid).await? {
+            let waiting = size.waiting.into_iter().filter(|_| !request.origins.is_empty());
+            join_all(waiting.map(|(holder, part)| self.measure(holder, part, request.origins.clone()))).await;
+            let is_complete = is_complete && size.bytes.is_some();
+            return Ok(Progress { is_complete, bytes: size.bytes.unwrap_or(0), error });
+        }
+
         let mut asked = status.replicas;
         asked.retain(|copy| if is_complete { copy.state == "pinned" } else { copy.state != "away" });
         let origins = if is_complete { Vec::new() } else { request.origins.clone() };

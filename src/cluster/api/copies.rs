@@ -21,8 +21,8 @@ impl Cluster {
 
         loop {
             match Box::pin(self.pin_status(root)).await {
-                Ok(Some(status)) if has_all_copies(&status) => return Ok(status),
-                Ok(Some(status)) if is_being_copied(&status) => last_activity = time::now(),
+                Ok(Some(status)) if status.has_all_copies() => return Ok(status),
+                Ok(Some(status)) if status.is_being_copied() => last_activity = time::now(),
                 Ok(Some(_)) if last_activity.elapsed() < SUBSTITUTE_WAIT => {}
                 Ok(Some(status)) if status.complete() > 0 => return Ok(status),
                 Ok(Some(status)) => {
@@ -40,21 +40,4 @@ impl Cluster {
             tokio::time::sleep((began.elapsed() / 8).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
         }
     }
-}
-
-/// A cluster may have fewer members than the target.
-fn has_all_copies(status: &PinStatus) -> bool {
-    // Copies with a reason are left from other numbers, and the holders for the new ones may not be chosen yet.
-    let is_placed = status.replicas.iter().any(|copy| copy.reason.is_none());
-    let possible = if is_placed { status.replicas.len() } else { usize::MAX };
-    status.complete() >= possible.min(status.target as usize).max(1)
-}
-
-fn is_being_copied(status: &PinStatus) -> bool {
-    status.replicas.iter().any(|copy| match copy.state.as_str() {
-        "pinned" | "failed" => false,
-        // A holder that is away with a reason has yet to report to a new leader.
-        "away" => copy.reason.is_some(),
-        _ => true,
-    })
 }

@@ -12,6 +12,7 @@ pub mod holds;
 pub mod job_leader;
 mod leave;
 mod members;
+pub mod parts;
 mod pins;
 mod privacy;
 mod probes;

@@ -31,7 +31,7 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::pin_add`], and [`ClusterError::Refused`] when [`crate::cluster::state::group::MAX_POOLS`] other pools are in use.
     pub async fn pin_add_to(&self, pool: Pool, cids: Vec<Cid>) -> Result<(), ClusterError> {
-        self.giving(&cids, Box::pin(self.change_pins(cids.clone(), true, pool))).await
+        self.giving(&cids, pool, Box::pin(self.change_pins(cids.clone(), true, pool))).await
     }
 
     /// Removes pins from the cluster; unknown ones are no error. Members drop their copies.

@@ -14,7 +14,10 @@ use crate::cluster::link::{
 use crate::cluster::local::boot_ms;
 use crate::cluster::model::{refused, storage};
 use crate::cluster::pins::space;
-use crate::cluster::state::catalog::{Change, Entry, Owner};
+use crate::cluster::state::{
+    catalog::{Change, Entry, Owner},
+    group::Pool,
+};
 use crate::cluster::{Cluster, ClusterError};
 use crate::store::pins::RootList;
 
@@ -38,6 +41,7 @@ impl Cluster {
     pub(super) async fn giving(
         &self,
         roots: &[Cid],
+        pool: Pool,
         proposal: BoxFuture<'_, Result<(), ClusterError>>,
     ) -> Result<(), ClusterError> {
         let link = self.link()?;
@@ -55,7 +59,7 @@ impl Cluster {
         }
         let _guards = self.data().guard(stored.clone()).await?;
 
-        Box::pin(self.check_sizes(roots)).await?;
+        Box::pin(self.check_sizes(roots, pool)).await?;
         if stored.is_empty() {
             return proposal.await;
         }
@@ -69,8 +73,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Refuses a root that is known to be larger than every member.
-    async fn check_sizes(&self, roots: &[Cid]) -> Result<(), ClusterError> {
+    /// Refuses a root that is known to be larger than every member, and too large to be spread over them.
+    async fn check_sizes(&self, roots: &[Cid], pool: Pool) -> Result<(), ClusterError> {
         let link = self.link()?;
         let Some(own) = link.repo.blocks().capacity() else { return Ok(()) };
         if roots.len() > MAX_MEASURED_ROOTS {
@@ -88,7 +92,8 @@ impl Cluster {
             };
 
             if let Some(declared) = declared.filter(|declared| *declared > own)
-                && let Ok(Some(refusal)) = timeout(MEASURE_TIMEOUT, Box::pin(self.too_large(*root, declared))).await
+                && let Ok(Some(refusal)) =
+                    timeout(MEASURE_TIMEOUT, Box::pin(self.too_large(*root, declared, pool))).await
             {
                 return Err(refusal);
             }
@@ -97,13 +102,19 @@ impl Cluster {
     }
 
     /// `None` also if a member does not tell its capacity.
-    async fn too_large(&self, root: Cid, declared: u64) -> Option<ClusterError> {
+    async fn too_large(&self, root: Cid, declared: u64, pool: Pool) -> Option<ClusterError> {
+        let limits = self.part_limits(pool).await.ok()?;
+        let room = limits.filter(|limits| declared > limits.whole_pin()).map_or(0, |limits| limits.room);
+        if declared <= room {
+            return None;
+        }
+
         let link = &*self.link().ok()?;
         let members = self.status().await.ok()?.members;
         let calls = stream::iter(members).map(|member| call(link, member.peer, SpaceRequest::Capacity, CALL_TIMEOUT));
 
         let mut answers = calls.buffer_unordered(CONCURRENT_CALLS);
-        let mut largest = link.repo.blocks().capacity()?;
+        let mut largest = link.repo.blocks().capacity()?.max(room);
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok(SpaceResponse::Limit(Some(capacity))) if capacity < declared => largest = largest.max(capacity),
@@ -113,8 +124,8 @@ impl Cluster {
 
         let size = self.data().size_above(root, largest).await?;
         let message = format!(
-            "{root} is too large for this cluster: it has at least {}, and the largest member stores {}. \
-             Raise `storage.max`, or pin its parts",
+            "{root} is too large for this cluster: it has at least {}, and the members have room for a pin of {}. \
+             Raise `storage.max`, or add workers",
             format_size(size),
             format_size(largest)
         );

@@ -33,7 +33,7 @@ impl Monitor {
         let lag = raft.matched.iter().map(|(_, stored)| raft.committed.saturating_sub(*stored)).max();
         gauge("raft_lag_entries", "Committed entries that the slowest master lacks, on the leader", lag.unwrap_or(0));
         let meta = state.meta()?;
-        gauge("pins", "Pins of the cluster, on the leader", meta.pins);
+        gauge("pins", "Pins of the cluster and their parts, on the leader", meta.pins);
         gauge("tasks_open", "Tasks that wait or run, on the leader", meta.live_tasks);
         gauge("tasks_open_limit", "The most tasks that may be open, on the leader", MAX_LIVE_TASKS);
         let members = Family::<[(&str, String); 2], Gauge>::default();

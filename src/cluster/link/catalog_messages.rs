@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use super::pin_messages::{PinState, PinStatus};
+use super::{
+    part_messages::PartsSummary,
+    pin_messages::{PinState, PinStatus},
+};
 use crate::base::{Cid, Multiaddr};
 use crate::cluster::state::HOLDS_LEVEL;
 use crate::cluster::state::catalog::{Change, Entry, EntryId, Filter, RequestPage, RequestQuery};
@@ -107,4 +110,7 @@ pub struct PinDetails {
     /// Whether any member has an S3 tier.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_tiers: bool,
+    /// `None` if members keep it whole.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parts: Option<PartsSummary>,
 }

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::catalog_messages::PinDetails;
+use super::{
+    catalog_messages::PinDetails,
+    part_messages::{PartsRequest, PartsResponse},
+};
 use crate::base::{Cid, PeerId};
 use crate::cluster::model::TaskId;
 use crate::cluster::state::{PinId, catalog::EntryId, group::Pool};
@@ -42,6 +45,8 @@ pub enum HoldsRequest {
     ShownAbove(Cid),
     /// To the leader: reserves the pin requests of this name for the caller's own token, or frees them.
     Account { name: String, is_claimed: bool },
+    /// To the leader: a question about spread pins.
+    Parts(PartsRequest),
 }
 
 impl HoldsRequest {
@@ -56,6 +61,7 @@ impl HoldsRequest {
                 | Self::Shown(..)
                 | Self::ShownAbove(_)
                 | Self::Account { .. }
+                | Self::Parts(PartsRequest::Limits(_) | PartsRequest::Plan(_) | PartsRequest::Locate(_))
         )
     }
 }
@@ -82,6 +88,7 @@ pub enum HoldsResponse {
     OwnBuckets(Vec<String>),
     Shown,
     ShownAbove(Vec<Cid>),
+    Parts(PartsResponse),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -130,4 +137,6 @@ pub struct RootUsage {
     pub holders: Vec<PeerId>,
     /// `None` if no holder could measure it.
     pub bytes: Option<u64>,
+    /// Whether it is only a part of the owners' roots.
+    pub is_part: bool,
 }

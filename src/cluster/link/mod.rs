@@ -9,6 +9,7 @@ pub mod elections;
 pub mod hold_messages;
 pub mod member_messages;
 mod own_addresses;
+pub mod part_messages;
 pub mod pin_messages;
 pub mod pipeline;
 pub mod registry_messages;

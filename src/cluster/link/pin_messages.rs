@@ -129,7 +129,7 @@ pub struct PinStatus {
     pub min: u32,
     /// The target of copies.
     pub target: u32,
-    /// The members that hold it or are to hold it.
+    /// The members that hold it or are to hold it. For a pin that is kept in parts, those of its weakest part.
     pub replicas: Vec<ReplicaStatus>,
 }
 
@@ -138,6 +138,23 @@ impl PinStatus {
     pub(crate) fn can_replace(&self) -> bool {
         let reachable = self.replicas.iter().filter(|replica| replica.state != "away").count();
         self.complete() >= reachable.min(self.target as usize).max(self.min as usize)
+    }
+
+    /// A cluster may have fewer members than the target.
+    pub(crate) fn has_all_copies(&self) -> bool {
+        // Copies with a reason are left from other numbers, and the holders for the new ones may not be chosen yet.
+        let is_placed = self.replicas.iter().any(|copy| copy.reason.is_none());
+        let possible = if is_placed { self.replicas.len() } else { usize::MAX };
+        self.complete() >= possible.min(self.target as usize).max(1)
+    }
+
+    pub(crate) fn is_being_copied(&self) -> bool {
+        self.replicas.iter().any(|copy| match copy.state.as_str() {
+            "pinned" | "failed" => false,
+            // A holder that is away with a reason has yet to report to a new leader.
+            "away" => copy.reason.is_some(),
+            _ => true,
+        })
     }
 
     /// The members that have a complete copy and can be reached.

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::base::Cid;
-use crate::cluster::state::PinId;
 
 /// The most roots of one [`SpaceRequest::Verdicts`], and of [`Verdicts::uncopied`].
 pub const MAX_ROOTS: usize = 1_000;
@@ -13,8 +12,6 @@ pub const MAX_ROOTS: usize = 1_000;
 pub enum SpaceRequest {
     /// To the leader: whether the cluster can do without the caller's blocks of these roots.
     Verdicts(Vec<Cid>),
-    /// To the leader: the size up to which a pin is within the quota of one of its owners.
-    Quota(PinId),
     /// To any member: the most bytes that it can store.
     Capacity,
     /// From a master: collects garbage.
@@ -25,7 +22,7 @@ pub enum SpaceRequest {
 #[serde(rename_all = "snake_case")]
 pub enum SpaceResponse {
     Verdicts(Verdicts),
-    /// A quota or a capacity in bytes; `None` if there is no limit.
+    /// A capacity in bytes; `None` if there is no limit.
     Limit(Option<u64>),
     Collected(Collected),
 }

@@ -10,6 +10,7 @@ use crate::cluster::model::{
     ClusterError, Fence, Outcome, TaskId, TaskSpec, handlers::HandlerInfo, reports::TaskOutput, setting::ClusterKey,
     timing::Timing,
 };
+use crate::dag::parts::Part;
 use crate::net::Net;
 use crate::store::{Repo, pins::TemporaryPin};
 
@@ -158,6 +159,18 @@ pub trait DataPlane: Send + Sync + 'static {
     #[doc(hidden)]
     fn size_above(&self, _cid: Cid, _limit: u64) -> BoxFuture<'static, Option<u64>> {
         Box::pin(async { None })
+    }
+
+    /// The parts of a node that is too large to be copied whole, or why it cannot be read.
+    #[doc(hidden)]
+    fn cut(&self, _node: Cid, _part_bytes: u64) -> BoxFuture<'static, Result<Vec<Part>, String>> {
+        Box::pin(async { Err("this node stores no content".into()) })
+    }
+
+    /// Stores the manifest of one of those parts, if the node can be fetched.
+    #[doc(hidden)]
+    fn build_manifest(&self, _node: Cid, _part: Part) -> BoxFuture<'static, ()> {
+        Box::pin(async {})
     }
 
     /// Whether this member has only a part of a DAG, from a copy that is unfinished or did not fit.

@@ -88,6 +88,11 @@ pub(super) async fn of_own_copy(member: &Replicator, root: Cid) -> Result<Vec<St
 
 /// Leaves out the holders that do not answer in time, or run an earlier release.
 pub(super) async fn of_copies(tracker: &PinTracker, root: Cid, holders: Vec<PeerId>) -> BTreeMap<PeerId, Vec<String>> {
+    // No holder can tell for all parts.
+    if !matches!(tracker.raft.state().catalog().spread(&root), Ok(None)) {
+        return BTreeMap::new();
+    }
+
     let members = BTreeSet::from_iter(holders).into_iter().filter(|peer| tracker.raft.state().is_member(peer));
     let requests = members.map(|peer| (peer, HoldsRequest::OwnBuckets(root))).collect();
 

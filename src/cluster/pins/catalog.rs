@@ -81,6 +81,11 @@ impl PinTracker {
         if let Change::Put { pool: Some(pool), .. } = &change {
             check_capacity(self, pool.checked()?)?;
         }
+        if let Change::Spread { hold: Some(hold), .. } = &change
+            && let Some(pool) = hold.1
+        {
+            check_capacity(self, pool.checked()?)?;
+        }
         self.require_level(change.level()).await?;
         self.settle_before_removal(&change).await?;
 

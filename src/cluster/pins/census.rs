@@ -1,13 +1,17 @@
 //! Counts and lists the pins that lack copies, on the leader. Only groups with too few complete holders are read.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use super::{
     PinTracker,
-    status::{groups_for, page, short_groups, statuses},
+    status::{groups_for, of_copied, only_pins, page, short_groups, statuses},
 };
 use crate::base::{NodeId, PeerId, time};
-use crate::cluster::link::pin_messages::{CopiesResponse, PinState};
+use crate::cluster::link::pin_messages::{CopiesResponse, PAGE, PinState, PinStatus};
 use crate::cluster::model::{ClusterError, storage};
 use crate::cluster::settings;
 use crate::cluster::state::PinId;
@@ -29,30 +33,55 @@ pub struct Census {
     pub failed: BTreeMap<PeerId, (usize, String)>,
 }
 
+impl Census {
+    fn add(&mut self, status: &PinStatus) {
+        self.under_replicated += u64::from(PinState::UnderReplicated.matches(status));
+        self.unavailable += u64::from(PinState::Unavailable.matches(status));
+    }
+}
+
 async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
     let results = settings::copy_results(tracker.raft.state()).map_err(storage)?;
     let (groups, due_ms) =
         (short_groups(tracker, None)?, tracker.raft.now_ms().saturating_sub(GRACE.as_millis() as u64));
     let (mut census, mut after) = (Census::default(), None);
+    let has_spreads = tracker.raft.state().catalog().has_spreads().map_err(storage)?;
+    let mut with_short_parts = BTreeSet::new();
+
     loop {
         let (mut rows, next) = page(tracker, &groups, after)?;
         rows.retain(|(_, pin)| pin.time_ms <= due_ms && (pin.task.is_none() || results));
-        for (pin, status) in statuses(tracker, rows).await? {
+        for (pin, status) in of_copied(tracker, rows).await? {
             if !PinState::UnderReplicated.matches(&status) {
                 continue;
             }
-            census.under_replicated += u64::from(pin.task.is_none());
-            census.unavailable += u64::from(pin.task.is_none() && PinState::Unavailable.matches(&status));
+            if pin.task.is_none() {
+                let mut pins = match has_spreads {
+                    true => tracker.raft.state().catalog().pins_with(&pin.cid).map_err(storage)?,
+                    false => BTreeSet::from([pin.cid]),
+                };
+                if pins.remove(&pin.cid) {
+                    census.add(&status);
+                }
+                with_short_parts.extend(pins);
+            }
             for copy in status.replicas.into_iter().filter(|copy| copy.state == "failed") {
                 census.failed.entry(copy.peer).or_insert((0, copy.reason.unwrap_or_default())).0 += 1;
             }
         }
         after = next;
         if after.is_none() {
-            return Ok(census);
+            break;
         }
         tokio::task::yield_now().await;
     }
+
+    for root in with_short_parts {
+        let newest = tracker.raft.state().records_of(&root).map_err(storage)?.pop();
+        let spread = statuses(tracker, Vec::from_iter(newest)).await?;
+        spread.iter().for_each(|(_, status)| census.add(status));
+    }
+    Ok(census)
 }
 
 /// Runs on every master, and counts while it leads a cluster with pins.
@@ -85,10 +114,25 @@ pub(crate) async fn list(
 ) -> Result<CopiesResponse, ClusterError> {
     let groups = groups_for(tracker, Some(state), leaving)?;
     let (mut rows, next) = page(tracker, &groups, after)?;
+    if leaving.is_none() {
+        let mut pins = statuses(tracker, only_pins(tracker, rows)?).await?;
+        pins.retain(|(_, status)| state.matches(status));
+        let pins = pins.iter().map(|(pin, status)| (pin.cid, status.complete())).collect();
+        return Ok(CopiesResponse::List { pins, next });
+    }
+
+    // The member may hold any part of a spread pin.
     rows.retain(|(_, pin)| pin.task.is_none());
-    let pins = statuses(tracker, rows).await?.into_iter().filter_map(|(_, mut status)| {
+    let mut fewest_copies = BTreeMap::new();
+    for (pin, mut status) in of_copied(tracker, rows).await? {
         status.replicas.retain(|copy| Some(copy.node) != leaving);
-        state.matches(&status).then(|| (status.cid, status.complete()))
-    });
-    Ok(CopiesResponse::List { pins: pins.collect(), next })
+        if !state.matches(&status) {
+            continue;
+        }
+        for root in tracker.raft.state().catalog().pins_with(&pin.cid).map_err(storage)? {
+            let fewest = fewest_copies.entry(root).or_insert(usize::MAX);
+            *fewest = status.complete().min(*fewest);
+        }
+    }
+    Ok(CopiesResponse::List { pins: fewest_copies.into_iter().take(PAGE).collect(), next })
 }

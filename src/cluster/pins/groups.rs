@@ -198,6 +198,11 @@ fn reload(groups: &watch::Sender<Groups>, raft: &Raft) -> Result<(), StateError>
 
 /// Whether a pin, which may be removed by now, is that of a task's result. The ids of other pins follow from their CIDs.
 fn is_result(state: &State, id: &PinId, cid: &Cid) -> Result<bool, StateError> {
+    // The events of parts name no CID.
+    if *cid == Cid::default() {
+        return Ok(false);
+    }
+
     let pool = Group::of(id).pool;
     Ok(pool.is_default() && pool.pin_id(cid) != *id && state.pin(id)?.is_none_or(|pin| pin.task.is_some()))
 }

@@ -10,6 +10,7 @@ use futures::{StreamExt, stream};
 use super::{
     PinTracker, Replicator, accounts, buckets,
     listing::{self, MAX_ENTRIES},
+    parts::{self, survey::parts_in_place_of},
     server::is_away,
     status,
 };
@@ -22,17 +23,17 @@ use crate::cluster::model::{Certificate, ClusterError, PinRecord, refused, stora
 use crate::cluster::settings;
 use crate::cluster::state::{
     HOLDS_LEVEL, PinId, StateError,
-    catalog::{Entry, EntryId, USER},
+    catalog::{Entry, EntryId, Owner, USER},
     group::{Group, Pool},
 };
 
 /// The time that a holder gets to walk the DAGs of one page. For the rest it takes the sizes that their roots declare.
 const WALK_TIMEOUT: Duration = Duration::from_secs(8);
 /// The time in which the members have to answer.
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(12);
+pub(super) const MEMBERS_TIMEOUT: Duration = Duration::from_secs(12);
 const CONCURRENT_CALLS: usize = 64;
 /// The roots in a page of the usage.
-const PAGE: usize = 1_000;
+pub(super) const PAGE: usize = 1_000;
 /// The most roots and the most bytes in an answer to `why`.
 const MAX_ROOTS: usize = 100;
 const MAX_WHY_BYTES: usize = 2 << 20;
@@ -64,6 +65,9 @@ pub async fn answer(
             HoldsResponse::Lowered(lowered(tracker, cids, pool).map_err(storage)?)
         }
         (_, Some(tracker)) if !tracker.leads() => return Ok(member.link.redirect()),
+        (HoldsRequest::Parts(request), Some(tracker)) => {
+            HoldsResponse::Parts(Box::pin(parts::answer(tracker, request)).await?)
+        }
         (HoldsRequest::Expiring(ids), Some(tracker)) => {
             HoldsResponse::Expiring(expiring(tracker, &ids).map_err(storage)?)
         }
@@ -168,7 +172,11 @@ pub(super) async fn ask_members(
 }
 
 /// The members that have the result of a task, and can be reached.
-fn result_holders(tracker: &PinTracker, id: &PinId, result: &PinRecord) -> Result<Vec<PeerId>, ClusterError> {
+pub(super) fn result_holders(
+    tracker: &PinTracker,
+    id: &PinId,
+    result: &PinRecord,
+) -> Result<Vec<PeerId>, ClusterError> {
     let state = tracker.raft.state();
 
     let mut holders = BTreeSet::new();
@@ -197,16 +205,24 @@ async fn why(tracker: &PinTracker, cid: Cid) -> Result<ClusterHolds, ClusterErro
             _ => holds.silent.push(member.peer),
         }
     }
-    holds.is_cut_off = above.len() > MAX_ROOTS;
 
     // Both versions of a CID name the same root.
     let mut roots = Vec::from_iter(Cid::new_v0(*cid.hash()).ok().filter(|v0| v0.codec() == cid.codec()));
     roots.push(Cid::new_v1(cid.codec(), *cid.hash()));
-    roots.extend(above.into_iter().take(MAX_ROOTS));
+
+    // Users know the pins above a part, and not the part.
+    let mut pins_above = BTreeSet::new();
+    for root in above.iter().chain(&roots) {
+        pins_above.extend(state.catalog().pins_with(root).map_err(storage)?);
+    }
+    roots.retain(|root| pins_above.remove(root));
+    holds.is_cut_off = above.len().max(pins_above.len()) > MAX_ROOTS;
+    roots.extend(pins_above.into_iter().take(MAX_ROOTS));
 
     let mut bytes = 0;
     for root in roots {
-        if let Some(details) = listing::details(tracker, root).await? {
+        if let Some(mut details) = listing::details(tracker, root).await? {
+            details.entries.retain(|entry| !entry.is_part());
             bytes += cbor::to_vec(&details).len();
             holds.is_cut_off |= details.entries.len() == MAX_ENTRIES || bytes > MAX_WHY_BYTES;
             if bytes > MAX_WHY_BYTES {
@@ -226,6 +242,18 @@ async fn why(tracker: &PinTracker, cid: Cid) -> Result<ClusterHolds, ClusterErro
     Ok(holds)
 }
 
+/// The owners of a root and of the pins above it, and whether it is only a part of those.
+fn owners_of(tracker: &PinTracker, root: &Cid) -> Result<(Vec<String>, bool), StateError> {
+    let catalog = tracker.raft.state().catalog();
+    let pins = catalog.pins_with(root)?;
+
+    let mut owners = BTreeSet::new();
+    for pin in &pins {
+        owners.extend(catalog.owners_of(pin)?.into_iter().filter(|owner| Owner::parse(owner).whole().is_none()));
+    }
+    Ok((owners.into_iter().collect(), !pins.contains(root)))
+}
+
 async fn usage(tracker: &PinTracker, after: Option<PinId>) -> Result<HoldsResponse, ClusterError> {
     let state = tracker.raft.state();
     let rows = state.pins(after.as_ref(), PAGE).map_err(storage)?;
@@ -233,13 +261,17 @@ async fn usage(tracker: &PinTracker, after: Option<PinId>) -> Result<HoldsRespon
     let (results, pins): (Vec<_>, Vec<_>) = rows.into_iter().partition(|(_, record)| record.task.is_some());
 
     let mut roots = Vec::new();
-    for (record, status) in status::statuses(tracker, pins).await? {
-        let owners = state.catalog().owners_of(&record.cid).map_err(storage)?;
-        roots.push((record.cid, RootUsage { owners, holders: status.holders(), bytes: None }));
+    for (record, status) in status::of_records(tracker, pins).await? {
+        let (owners, is_part) = owners_of(tracker, &record.cid).map_err(storage)?;
+        let usage = match parts_in_place_of(tracker, &status)? {
+            Some(_) => RootUsage { owners, holders: Vec::new(), bytes: Some(0), is_part },
+            None => RootUsage { owners, holders: status.holders(), bytes: None, is_part },
+        };
+        roots.push((record.cid, usage));
     }
     for (id, record) in results {
         let holders = result_holders(tracker, &id, &record)?;
-        roots.push((record.cid, RootUsage { owners: Vec::new(), holders, bytes: None }));
+        roots.push((record.cid, RootUsage { owners: Vec::new(), holders, bytes: None, is_part: false }));
     }
 
     // Every holder is asked, since one may be slow or run an earlier release.

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use super::{
     PinTracker,
+    parts::survey::survey,
     sites::Sites,
     status::{self, Row},
 };
@@ -65,8 +66,8 @@ async fn by_index(tracker: &PinTracker, query: PinQuery, mut page: Page) -> Resu
 async fn by_id(tracker: &PinTracker, query: PinQuery, mut page: Page) -> Result<PinList, ClusterError> {
     let after = query.after.as_ref().map(|after| after.as_slice().try_into().map(PinId)).transpose();
     let after = after.map_err(|_| refused(Kind::Invalid, "'after' is no 'next' of an earlier page of this list"))?;
-    let (mut rows, mut next) = status::page(tracker, &status::groups_for(tracker, query.state, None)?, after)?;
-    rows.retain(|(_, pin)| pin.task.is_none());
+    let (rows, mut next) = status::page(tracker, &status::groups_for(tracker, query.state, None)?, after)?;
+    let mut rows = status::only_pins(tracker, rows)?;
     if query.state.is_none() && rows.len() > page.limit {
         rows.truncate(page.limit);
         next = rows.last().map(|(id, _)| *id);
@@ -75,11 +76,12 @@ async fn by_id(tracker: &PinTracker, query: PinQuery, mut page: Page) -> Result<
     let catalog = tracker.raft.state().catalog();
     rows.retain(|(_, pin)| copies.get(&pin.cid).is_some_and(|copies| copies.index == pin.index));
     for (at, (id, pin)) in rows.iter().enumerate() {
+        // The root before an update is no longer listed.
+        let is_listed = |entry: &Entry| entry.cid == pin.cid && !entry.is_part();
         let entry = match catalog.keeping(&pin.cid, 1).map_err(storage)?.pop() {
             None => Some(Entry::plain(pin)),
-            Some(entry) if entry.cid == pin.cid => Some(entry),
-            // The root before an update is no longer listed.
-            Some(_) => catalog.keeping(&pin.cid, PAGE).map_err(storage)?.into_iter().find(|entry| entry.cid == pin.cid),
+            Some(entry) if is_listed(&entry) => Some(entry),
+            Some(_) => catalog.keeping_jobs_last(&pin.cid, PAGE).map_err(storage)?.into_iter().find(is_listed),
         };
         if entry.is_some_and(|entry| !page.push(entry)) && at + 1 < rows.len() {
             next = Some(*id);
@@ -119,7 +121,10 @@ pub(super) async fn details(tracker: &PinTracker, cid: Cid) -> Result<Option<Pin
     // The entries first: without them a record that is being removed would look like a plain pin.
     let mut entries = state.catalog().keeping_jobs_last(&cid, MAX_ENTRIES).map_err(storage)?;
     let newest = state.records_of(&cid).map_err(storage)?.pop();
-    let Some((pin, status)) = status::statuses(tracker, Vec::from_iter(newest)).await?.pop() else { return Ok(None) };
+    let Some((pin, mut status)) = status::of_records(tracker, Vec::from_iter(newest)).await?.pop() else {
+        return Ok(None);
+    };
+    let parts = Box::pin(survey(tracker, &mut status)).await?;
     if entries.is_empty() {
         entries.push(Entry::plain(&pin));
     }
@@ -130,5 +135,5 @@ pub(super) async fn details(tracker: &PinTracker, cid: Cid) -> Result<Option<Pin
             if copy.peer == tracker.link.peer { peers.announce_addrs() } else { peers.addresses_of(&copy.peer) };
         addrs.extend(known.into_iter().take(ADDRS_PER_HOLDER).filter_map(|address| address.with_p2p(copy.peer).ok()));
     }
-    Ok(Some(PinDetails { status, zones, addrs, entries, has_tiers: tracker.progress.buckets.exist() }))
+    Ok(Some(PinDetails { status, zones, addrs, entries, has_tiers: tracker.progress.buckets.exist(), parts }))
 }

@@ -7,7 +7,7 @@
 //! [`superseded`] moves pins between pools, and [`server`] answers the calls of members. [`catalog`] and [`listing`] serve
 //! names, labels and owners; [`sites`] has the zones and capacities, and [`holds`] answers `why` and `cluster usage`.
 //! [`space`] tells what members may reclaim, [`buckets`] which copies share an S3 bucket, and [`rollout`] whether members
-//! can be stopped or replaced.
+//! can be stopped or replaced. [`parts`] spreads large pins over members.
 
 mod accounts;
 mod audit;
@@ -19,6 +19,7 @@ pub mod holds;
 mod leader;
 mod listing;
 mod origins;
+pub mod parts;
 pub mod placement;
 pub mod probe;
 pub mod progress;

@@ -42,6 +42,7 @@ pub struct Progress {
     pub(in crate::cluster) groups: watch::Sender<Groups>,
     pub(in crate::cluster) census: watch::Sender<Census>,
     pub(super) buckets: MemberBuckets,
+    pub(super) capacities: super::parts::limits::CapacityCache,
     pub(super) shown: super::shown::ShownLinks,
     /// Each member's last report, with its time since boot.
     reports: Mutex<HashMap<NodeId, (u64, Arc<ReplicaReport>)>>,

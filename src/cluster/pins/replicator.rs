@@ -21,6 +21,7 @@ use crate::cluster::link::{
 };
 use crate::cluster::local::{boot_ms, lock, options::CopyError, resources};
 use crate::cluster::model::ClusterError;
+use crate::cluster::pins::parts::copying::{self, Wanted};
 use crate::cluster::state::{PinId, group::Group};
 
 /// Copies that are dropped at once, so that they share their syncs.
@@ -102,12 +103,9 @@ impl Copies {
         let mut replicas = lock(&member.replicas);
         self.aborts.iter().filter(|(pin, _)| replicas.is_needless(pin)).for_each(|(_, copy)| copy.abort());
         for (pin, Root { cid, source }) in replicas.due(boot_ms()) {
-            if let Some(source) = source {
-                member.data.hint(cid, source);
-            }
             let link = member.link.clone();
-            let quota = Box::pin(async move { space::quota(&link, pin).await });
-            let (copy, abort) = abortable(member.data.keep_within(owner(&pin), cid, quota));
+            let wanted = Wanted { link, data: member.data.clone(), pin, owner: owner(&pin), root: cid, source };
+            let (copy, abort) = abortable(copying::copy(wanted));
             self.aborts.insert(pin, abort);
             self.running.push(Box::pin(copy.map(move |result| (pin, result.ok()))));
         }

@@ -4,9 +4,9 @@ use super::{
     PinTracker,
     placement::Fitness,
     roll_call::RollCall,
-    status::{Row, page, short_groups, statuses},
+    status::{Row, of_copied, page, pin_with, short_groups},
 };
-use crate::base::{Kind, NodeId, PeerId, Role};
+use crate::base::{Cid, Kind, NodeId, PeerId, Role};
 use crate::cluster::link::{
     Response, RpcResponse,
     pin_messages::{PinStatus, ReplicaStatus},
@@ -101,7 +101,7 @@ fn has_failed(pin: &PinStatus, present: &RollCall<'_>) -> bool {
 async fn copied_pins(tracker: &PinTracker, mut rows: Vec<Row>) -> Result<Vec<PinStatus>, ClusterError> {
     let copies_results = settings::copy_results(tracker.raft.state()).map_err(storage)?;
     rows.retain(|(_, pin)| pin.task.is_none() || copies_results);
-    Ok(statuses(tracker, rows).await?.into_iter().map(|(_, status)| status).collect())
+    Ok(of_copied(tracker, rows).await?.into_iter().map(|(_, status)| status).collect())
 }
 
 /// Refuses if a pin without any copy is being copied from this member, which is not one of its holders.
@@ -119,7 +119,7 @@ pub async fn check_not_only_source(tracker: &PinTracker, node: NodeId) -> Result
             let roots = uncopied.iter().map(|pin| pin.cid).collect();
             let stored = RollCall::among(tracker, vec![member.clone()]).await.stored(roots).await;
             if let Some(pin) = uncopied.iter().find(|pin| stored.contains(&pin.cid)) {
-                return Err(only_source(member.peer, pin));
+                return Err(only_source(member.peer, pin_with(tracker, pin.cid)?, pin));
             }
         }
 
@@ -131,8 +131,7 @@ pub async fn check_not_only_source(tracker: &PinTracker, node: NodeId) -> Result
     }
 }
 
-fn only_source(member: PeerId, pin: &PinStatus) -> ClusterError {
-    let cid = pin.cid;
+fn only_source(member: PeerId, cid: Cid, pin: &PinStatus) -> ClusterError {
     let message = format!(
         "{member} has the only copy of {cid}, or a part of it, as no holder has it yet; wait until 'ipfs-kit cluster pin \
          status {cid}' shows a copy, or give it up with --force"
@@ -160,7 +159,8 @@ async fn objections(tracker: &PinTracker, peers: &[PeerId], destroy: bool) -> Re
     }
     let endangered = stop.endangered_pins().await?;
     for pin in endangered.iter().take(MAX_NAMED) {
-        let mut objection = format!("{} would have {} of {} copies", pin.cid, stop.staying.copies(pin), pin.target);
+        let mut objection =
+            format!("{} would have {} of {} copies", name_of(tracker, pin.cid)?, stop.staying.copies(pin), pin.target);
         if pin.complete() == 0 {
             objection.push_str("; it has none now, and 'ipfs-kit cluster pin rm' gives it up");
         }
@@ -170,6 +170,12 @@ async fn objections(tracker: &PinTracker, peers: &[PeerId], destroy: bool) -> Re
         objections.push(format!("at least {} more would lack copies", endangered.len() - MAX_NAMED));
     }
     Ok(objections)
+}
+
+/// How users know a record: by its CID, or as a part of one of their pins.
+fn name_of(tracker: &PinTracker, root: Cid) -> Result<String, ClusterError> {
+    let pin = pin_with(tracker, root)?;
+    Ok(if pin == root { root.to_string() } else { format!("a part of {pin}") })
 }
 
 /// The cluster as it would be without some members.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{PinTracker, groups, placement::GROUPS, status::state_of};
-use crate::base::{Cid, Kind, NodeId, PeerId, Role, time};
+use crate::base::{Cid, Kind, NodeId, PeerId, Role};
 use crate::cluster::link::{
     LOG_LIMIT, Response, RpcResponse,
     pin_messages::{HeldGroups, MAX_LISTED, PAGE, PinsPage, ReplicaReport},
@@ -137,10 +137,18 @@ pub fn pins(
     let more = rows.len() == PAGE;
     let mut page = PinsPage { next: rows.last().map(|(id, _)| *id).filter(|_| more), applied, ..PinsPage::default() };
     let results = of.is_some() && settings::copy_results(state).map_err(storage)?;
+    let has_spreads = state.catalog().has_spreads().map_err(storage)?;
     let newest_only = of.is_none() && !tracker.progress.groups.borrow().pools().is_empty();
     let holders = of.map(|group| complete_holders(tracker, group)).transpose()?.unwrap_or_default();
     for (id, pin) in rows.into_iter().filter(|(_, pin)| pin.task.is_none() || results) {
         if newest_only && state.records_of(&pin.cid).map_err(storage)?.last().is_some_and(|(newest, _)| *newest != id) {
+            continue;
+        }
+        let is_hidden = match of {
+            Some(_) => has_spreads && state.catalog().is_only_in_parts(&pin).map_err(storage)?,
+            None => has_spreads && state.catalog().is_only_a_part(&pin.cid).map_err(storage)?,
+        };
+        if is_hidden {
             continue;
         }
         page.scanned += 1;
@@ -191,7 +199,7 @@ fn source(
     }
     let peer = match pin.holders.first() {
         Some(node) => tracker.raft.state().member(*node).map_err(storage)?.map(|member| member.peer),
-        None => tracker.progress.origins().of(pin, time::unix_ms()),
+        None => tracker.origin_of(pin).map_err(storage)?,
     };
     Ok(peer.filter(|peer| is_up(tracker, peer)))
 }
@@ -318,6 +326,7 @@ pub fn check_copies_elsewhere(tracker: &PinTracker, node: NodeId) -> Response {
         loop {
             let page = pins(tracker, Some(of), 0, after)?;
             if let Some((_, cid)) = page.pins.iter().find(|(id, _)| !is_safe(id)) {
+                let cid = super::status::pin_with(tracker, *cid)?;
                 let leaves =
                     |other: &NodeId| *other != node && departures.contains_key(other) && is_present(tracker, *other);
                 if groups.holders(of).iter().any(leaves) {

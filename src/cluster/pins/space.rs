@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::{PinTracker, Replicator, status::status_of};
+use super::{PinTracker, Replicator, parts::survey::survey, status::status_of};
 use crate::base::{Cid, Kind, PeerId, Role};
 use crate::cluster::link::{
-    Link, REQUEST_TIMEOUT, Response, RpcRequest, RpcResponse,
+    Link, Response, RpcRequest, RpcResponse,
     space_messages::{Collected, MAX_ROOTS, SpaceRequest, SpaceResponse, Verdict, Verdicts},
     unexpected,
 };
@@ -37,21 +37,25 @@ pub async fn answer(
             SpaceResponse::Collected(collect(member).await?)
         }
         (_, None) => return Ok(member.link.redirect()),
-        (SpaceRequest::Quota(pin), Some(leader)) => SpaceResponse::Limit(leader.quota(&pin).map_err(storage)?),
         // Members delete what is unpinned, so the state must have every acknowledged pin.
         (_, Some(leader)) if leader.raft.read_barrier().await.is_err() => return Ok(member.link.redirect()),
-        (SpaceRequest::Verdicts(roots), Some(leader)) => SpaceResponse::Verdicts(leader.verdicts(from.peer, &roots)?),
+        (SpaceRequest::Verdicts(roots), Some(leader)) => {
+            SpaceResponse::Verdicts(leader.verdicts(from.peer, &roots).await?)
+        }
     };
     Ok(RpcResponse::Space(response))
 }
 
 impl PinTracker {
-    fn verdicts(&self, caller: PeerId, roots: &[Cid]) -> Result<Verdicts, ClusterError> {
+    async fn verdicts(&self, caller: PeerId, roots: &[Cid]) -> Result<Verdicts, ClusterError> {
         if roots.len() > MAX_ROOTS {
             return Err(refused(Kind::Invalid, format!("a call may ask about {MAX_ROOTS} roots")));
         }
         let state = self.raft.state();
-        let each = roots.iter().map(|root| self.verdict(caller, root)).collect::<Result<_, _>>()?;
+        let mut each = Vec::new();
+        for root in roots {
+            each.push(self.verdict(caller, root).await?);
+        }
 
         let mut uncopied = Vec::new();
         for id in self.progress.open_pins(boot_ms()).into_iter().take(MAX_ROOTS) {
@@ -64,7 +68,7 @@ impl PinTracker {
         Ok(Verdicts { log: state.log_id().map_err(storage)?, each, uncopied })
     }
 
-    fn verdict(&self, caller: PeerId, root: &Cid) -> Result<Verdict, ClusterError> {
+    async fn verdict(&self, caller: PeerId, root: &Cid) -> Result<Verdict, ClusterError> {
         let state = self.raft.state();
         let mut record = state.records_of(root).map_err(storage)?.pop();
 
@@ -81,8 +85,9 @@ impl PinTracker {
             return Ok(if is_held { Verdict::Copied } else { Verdict::Lacking });
         }
 
-        let status = status_of(self, &id, &pin)?;
-        let is_holder = status.replicas.iter().any(|copy| copy.peer == caller && copy.state == "pinned");
+        let mut status = status_of(self, &id, &pin)?;
+        let is_whole = pin.task.is_some() || Box::pin(survey(self, &mut status)).await?.is_none();
+        let is_holder = is_whole && status.replicas.iter().any(|copy| copy.peer == caller && copy.state == "pinned");
         Ok(if is_holder || status.complete() >= status.target.max(1) as usize {
             Verdict::Copied
         } else if status.replicas.is_empty() || status.replicas.iter().any(|copy| copy.state == "copying") {
@@ -93,7 +98,7 @@ impl PinTracker {
     }
 
     /// The largest allowance of the requests that wait for a pin; `None` if anything else keeps it.
-    fn quota(&self, id: &PinId) -> Result<Option<u64>, StateError> {
+    pub(super) fn quota(&self, id: &PinId) -> Result<Option<u64>, StateError> {
         let state = self.raft.state();
         // The request may have failed by the measure of another holder.
         let Some(pin) = state.pin(id)? else { return Ok(Some(0)) };
@@ -111,14 +116,6 @@ impl PinTracker {
             largest = largest.max(Some(state.catalog().allowance(&entry)?));
         }
         Ok(largest)
-    }
-}
-
-/// The size up to which a pin may be copied. Without an answer there is no limit: the leader measures requests too.
-pub(super) async fn quota(link: &Link, pin: PinId) -> u64 {
-    match link.wait_for_leader(RpcRequest::Space(SpaceRequest::Quota(pin)), REQUEST_TIMEOUT).await {
-        Ok(RpcResponse::Space(SpaceResponse::Limit(Some(bytes)))) => bytes,
-        _ => u64::MAX,
     }
 }
 

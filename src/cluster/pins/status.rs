@@ -8,11 +8,18 @@ use std::{
 
 use futures::{StreamExt, stream};
 
-use super::{PinTracker, replicator::FEW, server::is_away};
+use super::{
+    PinTracker,
+    parts::survey::{parts_in_place_of, survey},
+    replicator::FEW,
+    server::is_away,
+};
 use crate::base::{Cid, NodeId, PeerId};
 use crate::cluster::link::{
     Response, RpcRequest, RpcResponse,
-    pin_messages::{CopiesRequest, CopiesResponse, PAGE, PinState, PinStatus, ReplicaReport, ReplicaStatus},
+    pin_messages::{
+        CopiesRequest, CopiesResponse, KEEPS_REST, PAGE, PinState, PinStatus, ReplicaReport, ReplicaStatus,
+    },
 };
 use crate::cluster::local::boot_ms;
 use crate::cluster::model::{ClusterError, MemberState, PinRecord, storage};
@@ -74,6 +81,47 @@ pub(super) fn status_of(tracker: &PinTracker, id: &PinId, pin: &PinRecord) -> Re
     Ok(by_reports(&holders_of(tracker, Group::of(id))?, copies, id, pin))
 }
 
+/// Reads the copies of many roots, by the reports alone.
+pub(super) struct Reports<'a> {
+    tracker: &'a PinTracker,
+    settings: Copies,
+}
+
+impl<'a> Reports<'a> {
+    pub fn new(tracker: &'a PinTracker) -> Result<Self, ClusterError> {
+        let (settings, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
+        Ok(Reports { tracker, settings })
+    }
+
+    /// The copies of all records of a root. One without a record has none.
+    pub fn status(&self, root: Cid) -> Result<PinStatus, ClusterError> {
+        let mut newest: Option<PinStatus> = None;
+        for (id, pin) in self.tracker.raft.state().records_of(&root).map_err(storage)?.iter().rev() {
+            let status = by_reports(&holders_of(self.tracker, Group::of(id))?, self.settings, id, pin);
+            match &mut newest {
+                Some(newest) => add_former_copies(newest, status),
+                None => newest = Some(status),
+            }
+        }
+        Ok(newest.unwrap_or(PinStatus { cid: root, time_ms: 0, min: 1, target: 1, replicas: Vec::new() }))
+    }
+
+    /// Whether every holder of a root has said that it has no copy.
+    pub fn all_lack(&self, root: Cid) -> Result<bool, ClusterError> {
+        for (id, _) in self.tracker.raft.state().records_of(&root).map_err(storage)? {
+            let lacks = |report: &ReplicaReport| {
+                report.missing.contains(&id)
+                    || report.failed.iter().any(|(pin, reason)| *pin == id && !reason.ends_with(KEEPS_REST))
+            };
+            let holders = holders_of(self.tracker, Group::of(&id))?;
+            if holders.is_empty() || !holders.iter().all(|holder| holder.report.as_deref().is_some_and(lacks)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
 /// The state of the pin logged at `index`, by the report of a member that is its holder `since` another index.
 pub(super) fn state_of(report: &ReplicaReport, id: &PinId, index: u64, since: u64) -> (&'static str, Option<String>) {
     if let Ok(at) = report.failed.binary_search_by_key(id, |(pin, _)| *pin) {
@@ -85,8 +133,58 @@ pub(super) fn state_of(report: &ReplicaReport, id: &PinId, index: u64, since: u6
     (if !read || unlisted || report.missing.binary_search(id).is_ok() { "copying" } else { "pinned" }, None)
 }
 
-/// The status of up to [`PAGE`] records, but for those that a newer one of the same CID replaces.
+/// The status of up to [`PAGE`] pins as users see it: a spread one has the copies of its weakest part.
 pub(super) async fn statuses(
+    tracker: &PinTracker,
+    rows: Vec<Row>,
+) -> Result<Vec<(PinRecord, PinStatus)>, ClusterError> {
+    let mut found = of_records(tracker, rows).await?;
+    let has_spreads = tracker.raft.state().catalog().has_spreads().map_err(storage)?;
+
+    for (pin, status) in &mut found {
+        if has_spreads && pin.task.is_none() {
+            Box::pin(survey(tracker, status)).await?;
+        }
+    }
+    Ok(found)
+}
+
+/// The status of those of these records that members copy: whole pins, and parts.
+pub(super) async fn of_copied(
+    tracker: &PinTracker,
+    rows: Vec<Row>,
+) -> Result<Vec<(PinRecord, PinStatus)>, ClusterError> {
+    let mut copied = Vec::new();
+    for (pin, status) in of_records(tracker, rows).await? {
+        if pin.task.is_some() || parts_in_place_of(tracker, &status)?.is_none() {
+            copied.push((pin, status));
+        }
+    }
+    Ok(copied)
+}
+
+/// For messages: the root itself if it is a pin, or else a pin that it is a part of.
+pub(super) fn pin_with(tracker: &PinTracker, root: Cid) -> Result<Cid, ClusterError> {
+    let mut pins = tracker.raft.state().catalog().pins_with(&root).map_err(storage)?;
+    Ok(pins.take(&root).or(pins.pop_first()).unwrap_or(root))
+}
+
+/// Leaves out the results of tasks, and the parts of spread pins.
+pub(super) fn only_pins(tracker: &PinTracker, rows: Vec<Row>) -> Result<Vec<Row>, ClusterError> {
+    let catalog = tracker.raft.state().catalog();
+    let has_spreads = catalog.has_spreads().map_err(storage)?;
+
+    let mut pins = Vec::new();
+    for (id, pin) in rows {
+        if pin.task.is_none() && !(has_spreads && catalog.is_only_a_part(&pin.cid).map_err(storage)?) {
+            pins.push((id, pin));
+        }
+    }
+    Ok(pins)
+}
+
+/// The own copies of up to [`PAGE`] records, but for those that a newer one of the same CID replaces.
+pub(super) async fn of_records(
     tracker: &PinTracker,
     rows: Vec<Row>,
 ) -> Result<Vec<(PinRecord, PinStatus)>, ClusterError> {
@@ -186,10 +284,16 @@ pub(super) fn groups_for(
     state: Option<PinState>,
     leaving: Option<NodeId>,
 ) -> Result<Vec<Group>, ClusterError> {
-    match state {
-        Some(PinState::UnderReplicated | PinState::Unavailable) => short_groups(tracker, leaving),
-        _ => Ok(tracker.progress.groups.borrow().all().collect()),
+    if matches!(state, Some(PinState::UnderReplicated | PinState::Unavailable)) {
+        let short = short_groups(tracker, leaving)?;
+
+        // A spread pin is not in the groups of its parts.
+        let has_spreads = tracker.raft.state().catalog().has_spreads().map_err(storage)?;
+        if short.is_empty() || leaving.is_some() || !has_spreads {
+            return Ok(short);
+        }
     }
+    Ok(tracker.progress.groups.borrow().all().collect())
 }
 
 /// A page of the records in these groups, and its end if more may follow.

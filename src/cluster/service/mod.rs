@@ -190,7 +190,8 @@ async fn lead(master: Arc<Monitor>, roster: Arc<RosterFeed>) {
             }
             let evicting = async { tokio::join!(master.keep_slots_free(), master.forget_lost_workers()) };
             let listing = privacy::leader::run(&roster, &master.raft);
-            tokio::join!(biased; master.members.lead(), master.pins.lead(), master.watch_alerts(), evicting, listing);
+            let placing = futures::future::join(master.pins.lead(), master.pins.tend_parts());
+            tokio::join!(biased; master.members.lead(), placing, master.watch_alerts(), evicting, listing);
         };
         alongside(async { drop(leads.wait_for(|leads| !leads).await) }, Some(duties)).await;
         *master.members.heard() = Default::default();

@@ -116,7 +116,8 @@ impl ReclaimRun {
         let due = self.mark_listed(&mut collection, due)?;
         self.mark(&mut collection, needed)?;
 
-        let (kept, unkept): (Vec<_>, Vec<_>) = due.into_iter().partition(|row| collection.marker().keeps(&row.root));
+        let (kept, unkept): (Vec<_>, Vec<_>) =
+            due.into_iter().partition(|row| collection.marker().keeps_all_below(&row.root));
         let candidates = self.runtime.block_on(self.unmarked_below(&mut collection, &unkept))?;
         let removed = if candidates.is_empty() { 0 } else { self.sweep(&mut collection, candidates)? };
         drop(collection);

@@ -10,6 +10,7 @@ use super::{
     Json,
     bucket_risk::{self, BucketRisk},
     pin_catalog::{self, EntryReply},
+    pin_parts::PartsReply,
 };
 use crate::{
     base::{Cid, Kind, cid},
@@ -85,11 +86,14 @@ pub struct ReplicasReply {
     pub min: u32,
     /// The number of copies that the cluster keeps of it
     pub target: u32,
-    /// The members that hold it or are to hold it
+    /// The members that hold it or are to hold it; for a pin in parts, those of its weakest part
     pub copies: Vec<CopyReply>,
     /// The pins that keep it, up to 100; one with another CID was updated, and keeps it until that is copied
     #[serde(default)]
     pub(crate) entries: Vec<EntryReply>,
+    /// Only for a large pin, which is spread over members
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) parts: Option<PartsReply>,
     #[serde(flatten)]
     pub(crate) risk: BucketRisk,
 }
@@ -139,15 +143,17 @@ impl From<PinStatus> for ReplicasReply {
             target: status.target,
             copies: copy.collect(),
             entries: Vec::new(),
+            parts: None,
             risk: BucketRisk::default(),
         }
     }
 }
 
 impl ReplicasReply {
-    pub(super) fn detailed(PinDetails { status, zones, entries, .. }: PinDetails) -> Self {
+    pub(super) fn detailed(PinDetails { status, zones, entries, parts, .. }: PinDetails) -> Self {
         let mut reply = ReplicasReply { entries: entries.into_iter().map(Into::into).collect(), ..status.into() };
         reply.copies.iter_mut().zip(zones).for_each(|(copy, zone)| copy.zone = zone);
+        reply.parts = parts.as_ref().map(PartsReply::without_paths);
         reply
     }
 }
@@ -261,7 +267,12 @@ pub async fn status(State(node): State<Node>, params: Params) -> Reply<ReplicasR
     let Some(wait_ms) = wait_ms.map_err(|_| HttpError::invalid("'wait_ms' is a whole number of milliseconds"))? else {
         let details = details().await?;
         let has_tiers = details.has_tiers;
+        let parts = details.parts.clone();
+
         let mut reply = ReplicasReply::detailed(details);
+        if let Some(parts) = parts {
+            reply.parts = Some(Box::pin(PartsReply::with_paths(node.content(), cid, &parts)).await);
+        }
         if has_tiers {
             reply.risk = bucket_risk::of_copies(cluster, cid, &mut reply.copies).await;
         }

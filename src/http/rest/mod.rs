@@ -21,6 +21,7 @@ pub(crate) mod ok_to_stop;
 pub mod operations;
 pub mod peers;
 pub(crate) mod pin_catalog;
+pub(crate) mod pin_parts;
 pub(crate) mod plugins;
 mod privacy;
 pub(crate) mod process;

@@ -51,7 +51,7 @@ pub(crate) struct MemberUsage {
     pub peer: String,
     /// `alive`, `suspect`, `lost` or `draining`; the copies of a member that is away are not counted
     pub state: String,
-    /// Its complete copies
+    /// Its complete copies of pins and of their parts
     pub roots: u64,
     /// Their bytes
     pub bytes: u64,
@@ -89,7 +89,9 @@ async fn usage(State(node): State<Node>) -> Result<Json<UsageReply>, HttpError> 
         for root in &roots {
             let owners = root.owners.iter().map(|owner| OwnerReply::from(Owner::parse(owner)));
             for owner in owners.chain(root.owners.is_empty().then(|| OwnerReply::task_result(None))) {
-                by_owner.entry(owner).or_default().add(root);
+                let sum = by_owner.entry(owner).or_default();
+                sum.add(root);
+                sum.roots -= u64::from(root.is_part);
             }
             for holder in &root.holders {
                 by_member.entry(*holder).or_default().add(root);

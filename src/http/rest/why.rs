@@ -72,6 +72,7 @@ impl From<Owner> for OwnerReply {
             Owner::Named(name) => (OwnerKind::Pin.as_str(), Some(name)),
             Owner::Requests(token) => (OwnerKind::Request.as_str(), Some(token)),
             Owner::Versions(name) => (OwnerKind::Version.as_str(), Some(name)),
+            Owner::PartOf(whole) => ("part", Some(whole.to_string())),
             Owner::Followed => ("followed_name", None),
             Owner::Job(job) | Owner::Checkpoint { job, .. } => ("job", Some(job)),
         };

@@ -225,6 +225,15 @@ impl Marker {
         index.mark(&index.key(&cid.hash().to_bytes()), |old| old).is_some_and(|(_, marks)| marks::is_marked(marks))
     }
 
+    /// Whether a stored block is known to be marked with all that it links to. A hold on its raw CID marks it alone.
+    pub(crate) fn keeps_all_below(&self, cid: &Cid) -> bool {
+        let index = self.core.index();
+        let Some((location, marks)) = index.mark(&index.key(&cid.hash().to_bytes()), |old| old) else { return false };
+
+        let is_leaf = cid.codec() == Codec::Raw.code() || location.meta_len == BARE_V0;
+        marks::is_marked(marks) && (is_leaf || marks::was_walked(marks, link_codec(cid)) || self.walked.contains(cid))
+    }
+
     /// Marks a block; [`Marker::walk`] marks what it links to.
     pub fn keep(&mut self, cid: &Cid) {
         let core = Arc::clone(&self.core);

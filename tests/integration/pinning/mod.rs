@@ -12,6 +12,7 @@ mod remote;
 mod rollout;
 mod service;
 mod space;
+mod spread;
 mod unfinished;
 
 use std::{io::Write, path::Path};

@@ -27,12 +27,16 @@ use crate::{
         Client,
         client::ClientError,
         model::{ClusterPinsReply, ReplicasReply},
-        rest::pin_catalog::{ClusterPin, label},
+        rest::{
+            pin_catalog::{ClusterPin, label},
+            pin_parts::{PartsReply, PathAtRisk},
+        },
     },
 };
 
 /// Longest wait of one request for copies, in milliseconds. The leader chooses substitutes for full members within it.
 const WAIT_MS: u64 = 2_500;
+const SHOWN_PATHS: usize = 20;
 const CIDS_PER_REQUEST: usize = 500;
 /// Pins whose status is asked at once; each answer takes two round trips to the leader.
 const CONCURRENT_STATUS: usize = 32;
@@ -341,10 +345,42 @@ pub async fn pin(command: ClusterPinCommand, client: &Client, context: &Context)
     }
 }
 
+/// Continues the first line of a status. If parts lack copies, the holders of the weakest one follow.
+fn parts_text(parts: &PartsReply) -> String {
+    let mut out = format!(", in {} parts on {} members", parts.total, parts.members);
+    if parts.lacking == 0 {
+        return out;
+    }
+
+    out.push_str(&format!("\nparts with too few copies: {}", parts.lacking));
+    for PathAtRisk { path, copies } in parts.at_risk.iter().take(SHOWN_PATHS) {
+        let risk = match copies {
+            0 => "no copy".into(),
+            1 => "1 copy".into(),
+            _ => format!("{copies} copies"),
+        };
+        out.push_str(&format!("\n  {}: {risk}", printable(path)));
+    }
+    if parts.at_risk.len() > SHOWN_PATHS {
+        out.push_str(&format!("\n  and {} more, which --json lists", parts.at_risk.len() - SHOWN_PATHS));
+    }
+    if parts.more_at_risk && !parts.at_risk.is_empty() {
+        out.push_str("\n  further paths are at risk and not listed");
+    }
+
+    out.push_str("\nholders of the weakest part:");
+    out
+}
+
 fn text(status: &ReplicasReply) -> String {
     let short = if status.replicated { "" } else { ", fewer than the minimum" };
     let mut out = format!("{}: {} of {} copies{short}", status.cid, status.complete, status.target);
-    for copy in &status.copies {
+    if let Some(parts) = &status.parts {
+        out.push_str(&parts_text(parts));
+    }
+
+    let are_parts_complete = status.parts.as_ref().is_some_and(|parts| parts.lacking == 0);
+    for copy in status.copies.iter().filter(|_| !are_parts_complete) {
         let zone = copy.zone.as_ref().map(|zone| format!(" in {}", printable(zone))).unwrap_or_default();
         out.push_str(&format!("\n  {} {}{zone}{}", copy.peer, copy.state, printable(&copy.remarks())));
     }

@@ -6,8 +6,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Entry, EntryId, Progress, index};
-use crate::base::{Cid, Kind};
+use crate::base::{Cid, Kind, PeerId};
 use crate::cluster::state::{FORGET_BATCH, HOLDS_LEVEL, Overlay, ROWS_LEVEL, StateError, group::Pool, records::META};
+use crate::dag::parts::Part;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -37,6 +38,10 @@ pub enum Change {
     Expire { now_ms: u64 },
     /// Derives the numbers of copies of these roots again, after the cluster's settings have changed.
     Derive(Vec<Cid>),
+    /// Keeps a held root in parts, unless it has some already. `hold` is added first, as by `Put`.
+    Spread { root: Cid, parts: Vec<Part>, source: Option<PeerId>, hold: Option<Box<(Entry, Option<Pool>)>> },
+    /// Ends the whole copies of those of these spread roots whose newest record still has this log index.
+    DropWhole(Vec<(Cid, u64)>),
 }
 
 impl Change {
@@ -45,6 +50,7 @@ impl Change {
         let has_new_fields = |entry: &Entry| entry.pool.is_some() || !entry.replaced.is_empty();
         match self {
             Change::Unpin { .. } | Change::Derive(_) | Change::Update { name: Some(_), .. } => HOLDS_LEVEL,
+            Change::Spread { .. } | Change::DropWhole(_) => HOLDS_LEVEL,
             Change::Put { entries, .. } if entries.iter().any(has_new_fields) => HOLDS_LEVEL,
             Change::Request { entry, .. } if has_new_fields(entry) => HOLDS_LEVEL,
             _ => ROWS_LEVEL,
@@ -91,7 +97,7 @@ impl<'v, 'o> Writer<'v, 'o> {
                     self.withdraw(&id)?;
                 }
             }
-            Change::Derive(_) => {}
+            Change::Derive(_) | Change::Spread { .. } | Change::DropWhole(_) => {}
         }
         Ok(Ok(()))
     }

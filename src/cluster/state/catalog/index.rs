@@ -92,10 +92,13 @@ impl Catalog<'_> {
         self.under(&root_prefix(root), limit)?.iter().filter_map(|id| self.get(id).transpose()).collect()
     }
 
-    /// As [`Catalog::keeping`], with the entries of jobs last: any number of jobs may read a root that is also pinned.
+    /// As [`Catalog::keeping`], with the entries of jobs and of parts last: a pinned root may have any number of those.
     pub fn keeping_jobs_last(self, root: &Cid, limit: usize) -> Result<Vec<Entry>, StateError> {
         let mut ids = self.under(&root_prefix(root), usize::MAX)?;
-        ids.sort_by_cached_key(|id| Owner::parse(&id.owner).is_job());
+        ids.sort_by_cached_key(|id| {
+            let owner = Owner::parse(&id.owner);
+            (owner.whole().is_some(), owner.is_job())
+        });
         ids.iter().take(limit).filter_map(|id| self.get(id).transpose()).collect()
     }
 

@@ -70,7 +70,7 @@ impl Writer<'_, '_> {
                 }
             }
             // Refused below their feature level.
-            Change::Unpin { .. } | Change::Derive(_) => {}
+            Change::Unpin { .. } | Change::Derive(_) | Change::Spread { .. } | Change::DropWhole(_) => {}
             Change::Expire { now_ms } => {
                 let expired = self.catalog().expired(self.now_ms.min(*now_ms), FORGET_BATCH)?;
                 expired.iter().try_for_each(|id| self.remove(id))?;

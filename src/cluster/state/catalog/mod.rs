@@ -16,6 +16,7 @@ mod query;
 mod records;
 mod replacement;
 mod requests;
+mod spread;
 
 pub use change::{Change, Writer};
 pub use entry::{Entry, EntryId, FOLLOWED, Labels, REQUESTS, USER};
@@ -23,3 +24,4 @@ pub use index::Catalog;
 pub use owner::Owner;
 pub use query::Filter;
 pub use requests::{NameMatch, PinRequest, Progress, RequestPage, RequestQuery, RequestState};
+pub use spread::Spread;

@@ -3,11 +3,13 @@
 use std::fmt;
 
 use super::{FOLLOWED, REQUESTS, USER};
+use crate::base::{Cid, cid};
 
 const JOBS: &str = "job:";
 /// In characters of base32.
 const JOB_ID_LENGTH: usize = 16;
 const CHECKPOINT: &str = ":checkpoint-";
+const PART_OF: &str = "part-of:";
 const VERSIONS: &str = "registry:";
 
 /// The owner of a hold in the cluster.
@@ -27,6 +29,8 @@ pub enum Owner {
     Checkpoint { job: String, slot: u8 },
     /// The versions of `dataset:NAME` or `model:NAME`.
     Versions(String),
+    /// The parts of this spread root.
+    PartOf(Cid),
 }
 
 impl Owner {
@@ -34,6 +38,9 @@ impl Owner {
     pub fn parse(text: &str) -> Owner {
         if let Some(token) = text.strip_prefix(REQUESTS) {
             return Owner::Requests(token.into());
+        }
+        if let Some(whole) = text.strip_prefix(PART_OF).and_then(|text| cid::parse(text).ok()) {
+            return Owner::PartOf(whole);
         }
         if let Some(job) = text.strip_prefix(JOBS).and_then(Owner::parse_job) {
             return job;
@@ -53,6 +60,14 @@ impl Owner {
 
     pub fn is_job(&self) -> bool {
         matches!(self, Owner::Job(_) | Owner::Checkpoint { .. })
+    }
+
+    /// The spread root, if this is the owner of its parts.
+    pub fn whole(&self) -> Option<Cid> {
+        match self {
+            Owner::PartOf(whole) => Some(*whole),
+            _ => None,
+        }
     }
 
     /// Users may choose owners such as `job:nightly`, so only the form of a job's id counts.
@@ -79,6 +94,7 @@ impl fmt::Display for Owner {
             Owner::Requests(token) => write!(f, "{REQUESTS}{token}"),
             Owner::Job(id) => write!(f, "{JOBS}{id}"),
             Owner::Checkpoint { job, slot } => write!(f, "{JOBS}{job}{CHECKPOINT}{slot}"),
+            Owner::PartOf(whole) => write!(f, "{PART_OF}{whole}"),
             Owner::Versions(name) => write!(f, "{VERSIONS}{name}"),
         }
     }

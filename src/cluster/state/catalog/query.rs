@@ -31,6 +31,11 @@ fn start_of(pattern: &str) -> String {
 
 impl Filter {
     fn matches(&self, entry: &Entry) -> bool {
+        // Parts are listed only for those who name their owner.
+        if entry.is_part() && self.owner.as_ref() != Some(&entry.id.owner) {
+            return false;
+        }
+
         self.name.as_ref().is_none_or(|name| fits(name, entry.name.as_ref()))
             && self.owner.as_ref().is_none_or(|owner| fits(owner, Some(&entry.id.owner)))
             && self.labels.iter().all(|(label, value)| fits(value, entry.labels.get(label)))

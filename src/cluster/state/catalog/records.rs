@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Catalog, Change, Entry, EntryId, FOLLOWED, USER, Writer};
+use super::{Catalog, Change, Entry, EntryId, FOLLOWED, USER, Writer, spread};
 use crate::base::{Cid, Kind};
 use crate::cluster::model::PinRecord;
 use crate::cluster::state::{
@@ -53,6 +53,22 @@ impl EntryContext<'_, '_> {
             return self.change_catalog_at_level_5(change);
         }
 
+        if let Some(whole) = spread::touched_whole(change) {
+            let why = format!("the parts of {whole} follow its pins; change or remove those instead");
+            return Ok(Reply::refused(Kind::Invalid, why));
+        }
+
+        let reply = match change {
+            Change::Spread { root, parts, source, hold } => self.spread(*root, parts, *source, hold.as_deref())?,
+            Change::DropWhole(roots) => self.drop_whole(roots)?,
+            _ => self.change_holds(change)?,
+        };
+        self.update_outdated_parts()?;
+        Ok(reply)
+    }
+
+    /// Changes entries, and derives the records of their roots.
+    pub(super) fn change_holds(&mut self, change: &Change) -> Result<Reply, StateError> {
         let mut roots = added_roots(change);
         if !roots.is_empty() && self.meta.pins + roots.len() as u64 > MAX_PINS {
             return Ok(Reply::refused(Kind::Busy, format!("the cluster has room for {MAX_PINS} pins")));
@@ -109,6 +125,7 @@ impl EntryContext<'_, '_> {
                 self.put_pin(other_id, PinRecord { index: self.index - 1, ..other })?;
             }
         }
+        self.outdate_parts(&cid)?;
         self.put_pin(id, record)
     }
 
@@ -143,6 +160,7 @@ impl EntryContext<'_, '_> {
 
         // Also without a change: a new record makes the holders try a missing copy again.
         self.put_record(cid, pool)?;
+        self.update_outdated_parts()?;
         Ok(true)
     }
 
@@ -160,12 +178,13 @@ impl EntryContext<'_, '_> {
         for root in roots {
             if !Catalog(self.view).keeps(&root)? {
                 self.records_of(&root)?.iter().for_each(|(id, pin)| self.remove_pin(*id, pin));
+                self.outdate_parts(&root)?;
             }
         }
         Ok(())
     }
 
-    fn records_of(&self, cid: &Cid) -> Result<Vec<(PinId, PinRecord)>, StateError> {
+    pub(super) fn records_of(&self, cid: &Cid) -> Result<Vec<(PinId, PinRecord)>, StateError> {
         StateReader::new(&*self.view).records_of(cid)
     }
 }

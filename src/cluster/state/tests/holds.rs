@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use proptest::{prelude::*, test_runner::RngSeed};
 
 use super::{TestMachine, cid};
-use crate::base::Cid;
+use crate::base::{Block, Cid};
 use crate::cluster::state::{
     Command, KvTables, ROWS_LEVEL, Request, StateRead,
-    catalog::{Change, Entry, EntryId, USER},
+    catalog::{Change, Entry, EntryId, Owner, USER},
     group::{Group, Pool},
     records::META,
 };
+use crate::dag::parts::Part;
 
 fn put(entry: Entry, copies: Option<u8>) -> Change {
     Change::Put { entries: vec![entry], pool: copies.map(|target| Pool::new(None, target, None).unwrap()) }
@@ -149,4 +150,48 @@ proptest! {
         prop_assert!(machine.pinned_roots().is_empty());
         prop_assert!(KvTables(machine.kv).range(META, b"pin/", Some(b"pin0"), 1).unwrap().is_empty());
     }
+}
+
+fn spread(root: Cid, parts: impl IntoIterator<Item = Cid>) -> Change {
+    let parts = parts.into_iter().map(|root| Part { root, first: 0, count: 1, bytes: 0 }).collect();
+    Change::Spread { root, parts, source: None, hold: None }
+}
+
+#[test]
+fn parts_follow_the_strongest_pin_above_them_and_go_with_the_last() {
+    let mut machine = TestMachine::with_catalog();
+    machine.change(put(named("old", cid(1), None), Some(4)));
+    machine.change(put(named("new", cid(2), None), Some(3)));
+    machine.change(spread(cid(1), [cid(10), cid(11)]));
+    machine.change(spread(cid(2), [cid(11), cid(12)]));
+    machine.change(spread(cid(11), [cid(20)]));
+    assert_eq!([10, 12, 20].map(|part| machine.target(cid(part))), [Some(4), Some(3), Some(4)]);
+    assert_eq!(machine.state.catalog().pins_with(&cid(20)).unwrap(), [cid(1), cid(2)].into());
+
+    assert!(!machine.change(remove(&Owner::PartOf(cid(11)).to_string(), cid(20))));
+    machine.change(remove(USER, cid(20)));
+    machine.change(remove(USER, cid(1)));
+    assert_eq!([10, 12, 20].map(|part| machine.target(cid(part))), [None, Some(3), Some(3)]);
+
+    // A holder may cut a root that has been removed meanwhile.
+    machine.change(remove(USER, cid(2)));
+    machine.change(spread(cid(2), [cid(11)]));
+    assert_eq!(machine.state.meta().unwrap().pins, 0);
+    assert!(KvTables(machine.kv).range(META, b"pin/", Some(b"pin0"), 1).unwrap().is_empty());
+}
+
+#[test]
+fn the_parts_of_a_huge_pin_are_released_in_several_entries() {
+    let part = |branch: u8, leaf: u8| *Block::new_v0(vec![branch, leaf]).unwrap().cid();
+    let mut machine = TestMachine::with_catalog();
+    machine.change(put(named("huge", cid(1), None), None));
+    machine.change(spread(cid(1), (0..10).map(|branch| part(branch, 0))));
+    for branch in 0..10 {
+        machine.change(spread(part(branch, 0), (1..=255).map(|leaf| part(branch, leaf))));
+    }
+
+    machine.change(remove(USER, cid(1)));
+    assert!(machine.state.catalog().has_outdated_parts().unwrap());
+    machine.change(Change::DropWhole(Vec::new()));
+    assert_eq!(machine.state.meta().unwrap().pins, 0);
 }

@@ -1,0 +1,123 @@
+//! Sans-IO: messages about pins that are kept in parts. The leader answers them all.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::{Cid, Multiaddr, PeerId};
+use crate::cluster::state::{PinId, group::Pool};
+use crate::dag::parts::Part;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PartsRequest {
+    Limits(Pool),
+    Plan(PinId),
+    Locate(Cid),
+    Size(Cid),
+}
+
+/// The response to the [`PartsRequest`] of the same name.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PartsResponse {
+    /// `None` while the cluster cannot keep parts.
+    Limits(Option<PartLimits>),
+    Plan(Box<CopyPlan>),
+    /// With addresses of the members that it names.
+    Locate(Location, BTreeMap<PeerId, Vec<Multiaddr>>),
+    /// `None` if the root is not spread.
+    Size(Option<SpreadSize>),
+}
+
+/// What the capacities of the members allow in one pool, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartLimits {
+    /// The bound for cutting.
+    pub part_bytes: u64,
+    /// The largest DAG whose copies fit on the members, if they keep nothing else.
+    pub room: u64,
+    /// Whether there are more members to choose from than copies. If not, each would keep every part.
+    pub can_share: bool,
+}
+
+impl PartLimits {
+    /// A larger part is cut again.
+    pub fn whole_part(&self) -> u64 {
+        self.part_bytes.saturating_mul(2)
+    }
+
+    /// A larger pin is spread.
+    pub fn whole_pin(&self) -> u64 {
+        self.part_bytes.saturating_mul(8)
+    }
+}
+
+/// How a holder is to copy a pin. The default is a whole copy of any size.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct CopyPlan {
+    /// The size up to which the pin is within the quota of one of its owners.
+    pub quota: Option<u64>,
+    pub cut: Option<CutPlan>,
+    /// Whether it has been cut already.
+    pub is_spread: bool,
+    /// For a manifest: the node from which it can be built.
+    pub part_of: Option<(Cid, Part)>,
+}
+
+/// When a holder cuts a pin in place of copying it.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct CutPlan {
+    /// Only a larger pin is cut.
+    pub above: u64,
+    /// Whether it stays whole as long as the holder has the space.
+    pub prefers_whole: bool,
+    pub limits: PartLimits,
+}
+
+/// Where a root of the cluster is. All lists are empty for a CID without a record.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Location {
+    /// The members that have its block, or else the one that it probably comes from.
+    pub peers: Vec<PeerId>,
+    /// The spread roots above it, the nearest first. Their providers may have it.
+    pub above: Vec<Cid>,
+    pub parts: Vec<LocatedPart>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LocatedPart {
+    pub part: Part,
+    /// As [`Location::peers`].
+    pub peers: Vec<PeerId>,
+    pub is_spread: bool,
+}
+
+/// How much of a spread pin is stored.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SpreadSize {
+    /// Of the parts that have a complete copy; `None` if a holder did not tell.
+    pub bytes: Option<u64>,
+    /// Holders that lack a part, each with one of those parts.
+    pub waiting: BTreeMap<PeerId, Cid>,
+}
+
+/// The parts of a spread pin, whose status is that of its weakest part.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct PartsSummary {
+    pub total: u64,
+    /// The members with a complete copy of any part.
+    pub members: u64,
+    /// The parts below the pin's target of copies.
+    pub lacking: u64,
+    /// Some of those, the ones with the fewest copies first.
+    pub at_risk: Vec<PartAtRisk>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PartAtRisk {
+    /// The parts from the pin's root down to this one.
+    pub route: Vec<Part>,
+    /// The members that have a complete copy and can be reached.
+    pub holders: Vec<PeerId>,
+}

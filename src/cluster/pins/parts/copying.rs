@@ -1,0 +1,144 @@
+//! A holder's work on one pin: it makes a whole copy, or cuts the pin into parts. Start with [`copy`].
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{FutureExt, future::ready};
+
+use crate::base::{Cid, PeerId};
+use crate::cluster::link::{
+    Link, REQUEST_TIMEOUT, RpcRequest,
+    catalog_messages::CatalogRequest,
+    part_messages::{CopyPlan, CutPlan, PartsRequest, PartsResponse},
+};
+use crate::cluster::local::options::{CopyError, DataPlane};
+use crate::cluster::pins::server::NO_ID;
+use crate::cluster::state::{PinId, catalog::Change};
+use crate::dag::parts;
+
+/// A holder waits so many times for the leader to take a spread pin from it. Then it makes way for other copies.
+const WAITS: u32 = 15;
+const WAIT: Duration = Duration::from_secs(2);
+
+/// A pin that this member has to hold.
+pub struct Wanted {
+    pub link: Arc<Link>,
+    pub data: Arc<dyn DataPlane>,
+    pub pin: PinId,
+    /// The owner of the hold on its copy.
+    pub owner: String,
+    pub root: Cid,
+    /// The member to ask first.
+    pub source: Option<PeerId>,
+}
+
+/// Succeeds only with a whole copy. For a pin that is spread it waits to be aborted.
+pub async fn copy(wanted: Wanted) -> Result<(), CopyError> {
+    // It is asked for only when it is awaited, which a pin of one block does not do.
+    let plan = ask_for_plan(wanted.link.clone(), wanted.pin).boxed().shared();
+    wanted.hint(wanted.root);
+
+    let mut _manifest = None;
+    if parts::is_manifest(&wanted.root) {
+        _manifest = wanted.data.guard(vec![wanted.root]).await.ok();
+        Box::pin(wanted.build_manifest(plan.clone().await)).await;
+    }
+
+    let limit = plan.clone().map(|plan| size_limit(&plan)).boxed();
+    let Err(error) = wanted.data.keep_within(wanted.owner.clone(), wanted.root, limit).await else { return Ok(()) };
+
+    let measured = wanted.data.size_over_quota(wanted.root);
+    if !error.full && measured.is_none() {
+        return Err(error);
+    }
+    Box::pin(wanted.handle_too_large(plan.await, measured, error)).await
+}
+
+/// Without an answer there is no limit: the leader measures requests too, and a copy that does not fit is tried again.
+async fn ask_for_plan(link: Arc<Link>, pin: PinId) -> CopyPlan {
+    match super::ask(&link, PartsRequest::Plan(pin), REQUEST_TIMEOUT).await {
+        Ok(PartsResponse::Plan(plan)) => *plan,
+        _ => CopyPlan::default(),
+    }
+}
+
+/// The size at which a whole copy is given up.
+fn size_limit(plan: &CopyPlan) -> u64 {
+    let bound = plan.cut.filter(|cut| plan.is_spread || !cut.prefers_whole).map(|cut| cut.above);
+    bound.into_iter().chain(plan.quota).min().unwrap_or(u64::MAX)
+}
+
+impl Wanted {
+    fn hint(&self, cid: Cid) {
+        if let Some(source) = self.source {
+            self.data.hint(cid, source);
+        }
+    }
+
+    /// After a failure the copy looks for the manifest as for any block.
+    async fn build_manifest(&self, plan: CopyPlan) {
+        let Some((whole, part)) = plan.part_of else { return };
+        if self.link.repo.blocks().has(&self.root).await.unwrap_or(false) {
+            return;
+        }
+
+        // Another holder of the part may have the manifest when no one has the node.
+        self.hint(parts::block_alone(&whole));
+        tokio::select! {
+            () = self.data.build_manifest(whole, part) => {}
+            _ = self.data.declared_size(self.root) => {}
+        }
+    }
+
+    /// Decides about a pin that found no space, or was `measured` to be over its limit.
+    async fn handle_too_large(&self, plan: CopyPlan, measured: Option<u64>, error: CopyError) -> Result<(), CopyError> {
+        let quota = plan.quota.unwrap_or(u64::MAX);
+        let Some(cut) = plan.cut.filter(|_| measured <= Some(quota)) else { return Err(error) };
+
+        // What remains of a damaged copy may be all that there is.
+        let is_repair = !self.data.kept(self.owner.clone()).await.is_empty();
+        if plan.is_spread && !is_repair {
+            return self.wait_for_release().await;
+        }
+
+        let is_large = measured > Some(cut.above) || self.is_larger_than(cut.above).await;
+        if !is_large {
+            return Err(error);
+        }
+
+        // Parts of a pin that cannot fit would fill every disk. A whole copy fails at once, and with the reason.
+        if is_repair || self.is_larger_than(quota.min(cut.limits.room)).await {
+            return self.data.keep_within(self.owner.clone(), self.root, ready(quota).boxed()).await;
+        }
+
+        self.spread(cut).await?;
+        self.wait_for_release().await
+    }
+
+    async fn is_larger_than(&self, bytes: u64) -> bool {
+        self.data.declared_size(self.root).await > Some(bytes) && self.data.size_above(self.root, bytes).await.is_some()
+    }
+
+    async fn spread(&self, cut: CutPlan) -> Result<(), CopyError> {
+        let failed = |why: String| CopyError { reason: format!("it could not be cut into parts: {why}"), full: false };
+
+        self.hint(parts::block_alone(&self.root));
+        let parts = self.data.cut(self.root, cut.limits.part_bytes).await.map_err(failed)?;
+
+        let change = Change::Spread { root: self.root, parts, source: self.source, hold: None };
+        let request = RpcRequest::Catalog(Box::new(CatalogRequest::Change { change, id: NO_ID }));
+        self.link.wait_for_leader(request, REQUEST_TIMEOUT).await.map_err(|error| failed(error.to_string()))?;
+        Ok(())
+    }
+
+    async fn wait_for_release(&self) -> Result<(), CopyError> {
+        for _ in 0..WAITS {
+            tokio::time::sleep(WAIT).await;
+
+            // It may have been removed and pinned anew.
+            if !ask_for_plan(self.link.clone(), self.pin).await.is_spread {
+                break;
+            }
+        }
+        Err(CopyError { reason: "it is being copied in parts".into(), full: false })
+    }
+}

@@ -1,0 +1,120 @@
+//! The size of parts, which follows the capacities of the members.
+
+use std::sync::{Arc, Mutex};
+
+use crate::base::Role;
+use crate::cluster::link::part_messages::PartLimits;
+use crate::cluster::local::{boot_ms, lock};
+use crate::cluster::model::MemberState;
+use crate::cluster::pins::{PinTracker, sites::Sites};
+use crate::cluster::state::{HOLDS_LEVEL, StateError, group::Pool};
+
+const MIN_PART_BYTES: u64 = 2 << 20;
+const MAX_PART_BYTES: u64 = 512 << 20;
+/// The smallest member has room for at least so many parts.
+const PARTS_PER_MEMBER: u64 = 32;
+/// A member that is this many times smaller than the median makes the parts no smaller. It gets few of them.
+const OUTLIER_FACTOR: u64 = 8;
+/// The capacities of more members are read only once in [`CACHE_MS`].
+const MANY_MEMBERS: usize = 16;
+const CACHE_MS: u64 = 5_000;
+
+/// The capacities of the members that take copies, in ascending order.
+#[derive(Debug, Default)]
+struct Capacities {
+    workers: Vec<u64>,
+    /// With the masters, which stand in for workers that are too few or full.
+    all: Vec<u64>,
+    read_ms: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct CapacityCache(Mutex<Arc<Capacities>>);
+
+impl Capacities {
+    fn limits(&self, copies: usize) -> Option<PartLimits> {
+        let preferred = if self.workers.len() >= copies { &self.workers } else { &self.all };
+        let median = preferred.get(preferred.len() / 2)?;
+        let smallest = preferred[0].max(median / OUTLIER_FACTOR);
+
+        // A power of two changes rarely, so later versions are cut as earlier ones were.
+        let part_bytes = 1 << (smallest / PARTS_PER_MEMBER).clamp(MIN_PART_BYTES, MAX_PART_BYTES).ilog2();
+        Some(PartLimits { part_bytes, room: self.room(copies), can_share: preferred.len() > copies })
+    }
+
+    /// No member keeps more than one copy, so the others have to keep the rest, however large the largest ones are.
+    fn room(&self, copies: usize) -> u64 {
+        let copies = copies.min(self.all.len());
+        let without_largest = |largest: usize| {
+            let others = &self.all[..self.all.len() - largest];
+            others.iter().copied().fold(0, u64::saturating_add) / (copies - largest) as u64
+        };
+        (0..copies).map(without_largest).min().unwrap_or(0)
+    }
+}
+
+impl PinTracker {
+    /// `None` while the cluster cannot keep parts.
+    pub(super) fn part_limits(&self, pool: Pool) -> Result<Option<PartLimits>, StateError> {
+        let state = self.raft.state();
+        if state.level()? < HOLDS_LEVEL {
+            return Ok(None);
+        }
+
+        let mut capacities = lock(&self.progress.capacities.0).clone();
+        if capacities.all.len() <= MANY_MEMBERS || boot_ms() >= capacities.read_ms + CACHE_MS {
+            capacities = Arc::new(self.read_capacities()?);
+            *lock(&self.progress.capacities.0) = capacities.clone();
+        }
+        Ok(capacities.limits(pool.copies(state.catalog().default_copies()?).target))
+    }
+
+    fn read_capacities(&self) -> Result<Capacities, StateError> {
+        let state = self.raft.state();
+        let mut capacities = Capacities { read_ms: boot_ms(), ..Capacities::default() };
+
+        // Lost members count, so that a restart changes no cut.
+        for member in state.members()? {
+            if !matches!(member.state, MemberState::Alive | MemberState::Lost) {
+                continue;
+            }
+            let reported = self.progress.reported(member.node, boot_ms()).map(|report| report.resources.disk_total);
+            let logged = state.row::<Sites>(&Sites::key(member.node))?.map(|site| site.capacity);
+            let Some(capacity) = logged.or(reported).filter(|capacity| *capacity > 0) else { continue };
+
+            capacities.all.push(capacity);
+            if member.role == Role::Worker {
+                capacities.workers.push(capacity);
+            }
+        }
+
+        capacities.workers.sort_unstable();
+        capacities.all.sort_unstable();
+        Ok(capacities)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The size of parts and the room for two copies, all in MiB.
+    fn limits(workers: &[u64]) -> (u64, u64) {
+        let workers: Vec<u64> = workers.iter().map(|mebibytes| mebibytes << 20).collect();
+        let limits = Capacities { all: workers.clone(), workers, read_ms: 0 }.limits(2).unwrap();
+        (limits.part_bytes >> 20, limits.room >> 20)
+    }
+
+    #[test]
+    fn parts_follow_the_smallest_member_unless_it_is_an_outlier() {
+        assert_eq!(limits(&[256; 6]), (8, 768));
+        assert_eq!(limits(&[200, 1_000, 1_000]).0, 4);
+        assert_eq!(limits(&[100, 1 << 20, 1 << 20]).0, 512);
+    }
+
+    #[test]
+    fn one_large_member_gives_no_room_for_a_second_copy() {
+        assert_eq!(limits(&[100, 100, 10_000]).1, 200);
+        assert_eq!(limits(&[100]).1, 100);
+    }
+}

@@ -1,0 +1,50 @@
+//! Pins that are spread over members in parts (ADR 54).
+//!
+//! A holder asks the leader for a [`plan`] before it copies a DAG, and cuts one that is too large ([`copying`]). The log
+//! then holds the parts as it holds pins, so placement and repair know nothing of them. [`survey`] joins their states
+//! into that of one pin, [`location`] tells readers where they are, and [`upkeep`] is the leader's duty.
+
+pub mod copying;
+pub mod limits;
+mod location;
+mod plan;
+mod size;
+pub mod survey;
+mod upkeep;
+
+use std::time::Duration;
+
+use super::PinTracker;
+use crate::cluster::link::{
+    Link, RpcRequest, RpcResponse,
+    hold_messages::{HoldsRequest, HoldsResponse},
+    part_messages::{PartsRequest, PartsResponse},
+    unexpected,
+};
+use crate::cluster::model::{ClusterError, storage};
+
+/// Parts are not cut again below so many levels. A chain of blocks would otherwise get a row for each block.
+const MAX_DEPTH: usize = 48;
+
+pub(super) async fn answer(leader: &PinTracker, request: PartsRequest) -> Result<PartsResponse, ClusterError> {
+    Ok(match request {
+        PartsRequest::Limits(pool) => PartsResponse::Limits(leader.part_limits(pool.checked()?).map_err(storage)?),
+        PartsRequest::Plan(pin) => PartsResponse::Plan(Box::new(leader.copy_plan(&pin)?)),
+        PartsRequest::Locate(cid) => {
+            let location = leader.locate(cid)?;
+            let addresses = leader.addresses_in(&location);
+            PartsResponse::Locate(location, addresses)
+        }
+        PartsRequest::Size(root) => PartsResponse::Size(size::measure(leader, root).await?),
+    })
+}
+
+pub async fn ask(link: &Link, request: PartsRequest, timeout: Duration) -> Result<PartsResponse, ClusterError> {
+    let request = RpcRequest::Holds(Box::new(HoldsRequest::Parts(request)));
+    if let RpcResponse::Holds(response) = Box::pin(link.wait_for_leader(request, timeout)).await?
+        && let HoldsResponse::Parts(response) = *response
+    {
+        return Ok(response);
+    }
+    Err(unexpected(link.peer))
+}

@@ -1,0 +1,63 @@
+//! The leader's duty for spread pins: it ends their whole copies, and has parts follow their roots.
+
+use std::time::Duration;
+
+use super::survey::PartWalk;
+use crate::base::{Cid, time};
+use crate::cluster::link::LOG_LIMIT;
+use crate::cluster::model::{ClusterError, storage};
+use crate::cluster::pins::{PinTracker, status::Reports};
+use crate::cluster::state::{Command, catalog::Change};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// A pause is at least so many times as long as the work before it.
+const PAUSE_FACTOR: u32 = 4;
+const ROOTS_PER_CHANGE: usize = 200;
+
+impl PinTracker {
+    /// Runs while this master leads.
+    pub async fn tend_parts(&self) {
+        loop {
+            let began = time::now();
+            if let Err(error) = Box::pin(self.tend_once()).await {
+                tracing::debug!(%error, "spread pins are updated later");
+            }
+            self.raft.next_turn(INTERVAL.max(began.elapsed() * PAUSE_FACTOR)).await;
+        }
+    }
+
+    async fn tend_once(&self) -> Result<(), ClusterError> {
+        let state = self.raft.state();
+        let kept_whole = state.catalog().kept_whole().map_err(storage)?;
+
+        let mut ended = Vec::new();
+        for root in kept_whole {
+            let Some((_, newest)) = state.records_of(&root).map_err(storage)?.pop() else { continue };
+            if Reports::new(self)?.all_lack(root)? || self.are_parts_copied(root).await? {
+                ended.push((root, newest.index));
+            }
+            if ended.len() == ROOTS_PER_CHANGE {
+                break;
+            }
+        }
+
+        // Every change of the catalog updates some outdated parts.
+        let has_outdated_parts = state.catalog().has_outdated_parts().map_err(storage)?;
+        if has_outdated_parts || !ended.is_empty() {
+            self.link.propose_one(Command::Catalog(Box::new(Change::DropWhole(ended))), LOG_LIMIT).await?;
+        }
+        Ok(())
+    }
+
+    async fn are_parts_copied(&self, root: Cid) -> Result<bool, ClusterError> {
+        let Some(spread) = self.raft.state().catalog().spread(&root).map_err(storage)? else { return Ok(false) };
+
+        let mut walk = PartWalk::new(self, spread)?;
+        while let Some(part) = walk.next().await? {
+            if !part.has_all_copies() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,154 @@
+//! The blocks behind the [parts](crate::dag::parts) of a large node: their manifests, and the paths that they hold.
+
+use bytes::Bytes;
+
+use super::{Content, ContentError, Purpose};
+use crate::{
+    base::{Block, Cid, Codec, LinkedBlock, PeerId},
+    dag::{
+        hamt,
+        parts::{self, Part},
+        pb::{self, PbLink, PbNode},
+        unixfs::{DataType, UnixFs},
+    },
+    store::pins::{RootList, RootState},
+};
+
+/// The most shards of a directory that are read to name the entries of one part.
+const MAX_SHARDS: usize = 64;
+
+impl Content {
+    /// Cuts a node into parts, and stores their manifests as reclaimable blocks. Fetches only the node.
+    pub(crate) async fn cut(&self, node: Cid, part_bytes: u64) -> Result<Vec<Part>, ContentError> {
+        let links = parts::sized_links(&node, &self.block_alone(&node).await?)?;
+        let parts = parts::cut(&node, &links, part_bytes);
+
+        let manifests = parts.iter().filter_map(|part| parts::manifest(&node, &links, part)).collect();
+        match self.store_manifests(manifests).await {
+            // The holders of the parts can build them too.
+            Err(error) if error.is_full() => Ok(parts),
+            stored => stored.map(|()| parts),
+        }
+    }
+
+    /// Builds the manifest of a part from its node, so that no copy depends on the member that has cut it.
+    pub(crate) async fn build_manifest(&self, node: Cid, part: Part) -> Result<(), ContentError> {
+        let links = parts::sized_links(&node, &self.block_alone(&node).await?)?;
+        self.store_manifests(Vec::from_iter(parts::manifest(&node, &links, &part))).await
+    }
+
+    /// Reads a block in such a way that it keeps nothing below it from being reclaimed.
+    async fn block_alone(&self, node: &Cid) -> Result<Bytes, ContentError> {
+        let alone = parts::block_alone(node);
+        self.for_purpose(Purpose::Cluster).source(alone).get(&alone).await
+    }
+
+    async fn store_manifests(&self, manifests: Vec<Block>) -> Result<(), ContentError> {
+        let roots: Vec<Cid> = manifests.iter().map(|block| *block.cid()).collect();
+        let mut blocks = Vec::new();
+        for block in manifests {
+            let links = pb::link_cids(block.data())?;
+            blocks.push(LinkedBlock { block, links });
+        }
+
+        // An unlisted manifest would keep its part for good. The first rows outlast a crash, but may be pruned while
+        // they have no block.
+        self.list_released(&roots).await?;
+        self.repo.pins().save_lists().await?;
+        self.repo.blocks().put(blocks).await?;
+        self.list_released(&roots).await
+    }
+
+    async fn list_released(&self, roots: &[Cid]) -> Result<(), ContentError> {
+        for root in roots {
+            self.repo.pins().list_root(RootList::Released, *root, RootState::Normal).await?;
+        }
+        Ok(())
+    }
+
+    /// The files and folders below `root` with data in a part. `route` has the parts from the root down to that one, and
+    /// `holders` may have it. Where a block cannot be read, the folder above it is named.
+    pub(crate) async fn paths_in_part(&self, root: Cid, route: &[Part], holders: &[PeerId]) -> Vec<String> {
+        let mut node = root;
+        let mut path = String::new();
+        // The links of `node` that the route has narrowed down to: their first position, and their number.
+        let mut first = 0;
+        let mut count = None;
+
+        for part in route.iter().filter(|part| part.count > 0) {
+            first += part.first as usize;
+            count = Some(part.count as usize);
+            if part.count > 1 {
+                continue;
+            }
+
+            let Some((kind, links)) = self.named_links(&node).await else { return vec![shown(path)] };
+            match links.get(first).filter(|link| !link.name.is_empty()) {
+                Some(link) => path = joined(&path, &link.name),
+                // The entries of a shard are named below.
+                None if kind == DataType::HamtShard && route.last() == Some(part) => break,
+                None => {}
+            }
+            node = part.root;
+            first = 0;
+            count = None;
+        }
+
+        let names = match count {
+            Some(count) => self.names_in(node, first, count, holders).await,
+            None => None,
+        };
+        match names {
+            Some(names) => names.iter().map(|name| joined(&path, name)).collect(),
+            None => vec![shown(path)],
+        }
+    }
+
+    /// The entries below some links of a directory; `None` if it is none, or they cannot all be read.
+    async fn names_in(&self, node: Cid, first: usize, count: usize, holders: &[PeerId]) -> Option<Vec<Vec<u8>>> {
+        let (DataType::Directory | DataType::HamtShard, links) = self.named_links(&node).await? else { return None };
+        let mut pending: Vec<PbLink> = links.into_iter().skip(first).take(count).collect();
+        let mut names = Vec::new();
+        let mut shards = 0;
+
+        while let Some(link) = pending.pop() {
+            if !link.name.is_empty() {
+                names.push(link.name);
+                continue;
+            }
+
+            shards += 1;
+            if shards > MAX_SHARDS {
+                return None;
+            }
+            holders.iter().for_each(|holder| self.hint(&parts::block_alone(&link.cid), *holder));
+            pending.extend(self.named_links(&link.cid).await?.1);
+        }
+        Some(names)
+    }
+
+    /// The links of a UnixFS node, without the prefixes that a shard gives their names. Other nodes have none.
+    async fn named_links(&self, node: &Cid) -> Option<(DataType, Vec<PbLink>)> {
+        if Codec::from(node.codec()) != Codec::DagPb {
+            return Some((DataType::Raw, Vec::new()));
+        }
+
+        let PbNode { mut links, data } = PbNode::decode_shared(&self.block_alone(node).await.ok()?).ok()?;
+        let message = UnixFs::decode(&data?).ok()?;
+        if message.kind == DataType::HamtShard {
+            let digits = hamt::slot_digits(message.fanout.filter(|fanout| *fanout > 1)? as usize);
+            for link in &mut links {
+                link.name = link.name.get(digits..)?.to_vec();
+            }
+        }
+        Some((message.kind, links))
+    }
+}
+
+fn joined(path: &str, name: &[u8]) -> String {
+    format!("{path}/{}", String::from_utf8_lossy(name))
+}
+
+fn shown(path: String) -> String {
+    if path.is_empty() { "/".into() } else { path }
+}
