@@ -37,7 +37,7 @@ pub struct PartLimits {
     pub part_bytes: u64,
     /// The largest DAG whose copies fit on the members, if they keep nothing else.
     pub room: u64,
-    /// Whether there are more members to choose from than copies. If not, each would keep every part.
+    /// Whether more members without a tier take copies than a pin has. If not, parts would relieve none of them.
     pub can_share: bool,
 }
 

@@ -47,6 +47,10 @@ impl MemberBuckets {
         !self.current().is_empty()
     }
 
+    pub fn has_tier(&self, member: &PeerId) -> bool {
+        lock(&self.0).get(member).is_some_and(|report| boot_ms() < report.at_ms + LIFETIME_MS)
+    }
+
     /// The buckets that several members have, each with these members.
     pub fn shared(&self) -> BTreeMap<String, Vec<PeerId>> {
         let mut members: BTreeMap<String, Vec<PeerId>> = BTreeMap::new();

@@ -34,12 +34,13 @@ pub struct CapacityCache(Mutex<Arc<Capacities>>);
 impl Capacities {
     fn limits(&self, copies: usize) -> Option<PartLimits> {
         let preferred = if self.workers.len() >= copies { &self.workers } else { &self.all };
-        let median = preferred.get(preferred.len() / 2)?;
-        let smallest = preferred[0].max(median / OUTLIER_FACTOR);
+        let disks = &preferred[..preferred.partition_point(|capacity| *capacity < u64::MAX)];
+        let median = disks.get(disks.len() / 2).unwrap_or(&0);
+        let smallest = u64::max(*preferred.first()?, median / OUTLIER_FACTOR);
 
         // A power of two changes rarely, so later versions are cut as earlier ones were.
         let part_bytes = 1 << (smallest / PARTS_PER_MEMBER).clamp(MIN_PART_BYTES, MAX_PART_BYTES).ilog2();
-        Some(PartLimits { part_bytes, room: self.room(copies), can_share: preferred.len() > copies })
+        Some(PartLimits { part_bytes, room: self.room(copies), can_share: disks.len() > copies })
     }
 
     /// No member keeps more than one copy, so the others have to keep the rest, however large the largest ones are.
@@ -82,6 +83,8 @@ impl PinTracker {
             let logged = state.row::<Sites>(&Sites::key(member.node))?.map(|site| site.capacity);
             let Some(capacity) = logged.or(reported).filter(|capacity| *capacity > 0) else { continue };
 
+            // A tier takes any size.
+            let capacity = if self.progress.buckets.has_tier(&member.peer) { u64::MAX } else { capacity };
             capacities.all.push(capacity);
             if member.role == Role::Worker {
                 capacities.workers.push(capacity);
