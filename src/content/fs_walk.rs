@@ -177,7 +177,9 @@ impl Level {
 
             match notes {
                 Some(notes) if is_left_out => notes.left_out.push(entry.path()),
-                Some(notes) if entry.file_type().is_ok_and(|kind| kind.is_symlink()) => notes.symlinks.push(entry.path()),
+                Some(notes) if entry.file_type().is_ok_and(|kind| kind.is_symlink()) => {
+                    notes.symlinks.push(entry.path())
+                }
                 _ => {}
             }
             if !is_left_out {

@@ -13,6 +13,7 @@ mod push;
 mod records;
 mod reference;
 mod rows;
+mod spread;
 mod sync;
 mod table;
 mod transfer;

@@ -45,6 +45,8 @@ struct Candidate<'a> {
     content: Cid,
     /// `None` if the push repeats the existing version `id`.
     record: Option<Record>,
+    /// Whether its content is a part of it, which this node need not have.
+    is_in_parts: bool,
 }
 
 impl Registry {
@@ -104,8 +106,7 @@ impl Registry {
         let _content = self.take_upload(root).await?;
 
         let mut record = self.record_of_push(collection, root, draft).await?;
-        Box::pin(self.content_for_push()?.fetch(&root)).await?;
-        record.size = self.content.node_stat(&root.into()).await?.cumulative_size;
+        record.size = self.content_for_push()?.node_stat(&root.into()).await?.cumulative_size;
         record.check()?;
 
         let authority = self.sync(Scope::Name(collection, &draft.name)).await?;
@@ -113,6 +114,13 @@ impl Registry {
             Authority::Lone => None,
             Authority::Leader(cluster) | Authority::Upgrading(cluster) => Some(cluster),
         };
+        let is_in_parts = match authority {
+            Authority::Leader(cluster) => self.is_for_parts(cluster, root, record.size.unwrap_or(0), wait).await?,
+            _ => false,
+        };
+        if !is_in_parts {
+            Box::pin(self.content_for_push()?.fetch(&root)).await?;
+        }
         let repeated = self.repeated_version(collection, &draft.name, &record, cluster).await?;
 
         let adding = self.content.repo().blocks().adding();
@@ -123,8 +131,8 @@ impl Registry {
         let _manifest = self.content.hold(id).await?;
         drop(adding);
 
-        let candidate =
-            Candidate { collection, draft, id, content: root, record: repeated.is_none().then_some(record) };
+        let record = repeated.is_none().then_some(record);
+        let candidate = Candidate { collection, draft, id, content: root, record, is_in_parts };
         match cluster {
             None => self.commit_version(&candidate).await,
             Some(cluster) => Box::pin(self.copy_and_commit(cluster, authority, &candidate, wait)).await,
@@ -176,6 +184,9 @@ impl Registry {
         // It has a key of its own, so that a late renewal cannot give the version's hold an expiry.
         let lease = Entry { id: EntryId::new(&owner, format!("push/{id}")), ..Entry::new(&owner, id) };
 
+        if candidate.is_in_parts && candidate.record.is_some() {
+            self.hold_in_parts(cluster, Entry { expires_ms: Some(cluster.time_in(LEASE)), ..lease.clone() }).await?;
+        }
         let is_leased = match (renew(cluster, &lease).await, authority) {
             (Ok(()), _) => true,
             // The masters are of a release that has no owners of pins.
@@ -188,7 +199,9 @@ impl Registry {
             self.content.repo().pins().hand_over(vec![candidate.content]).await?;
 
             let lack = if wait && is_leased {
-                let status = Box::pin(wait_for_copies(cluster, &lease, authority)).await?;
+                // Other numbers of copies would move every part.
+                let may_substitute = matches!(authority, Authority::Leader(_)) && !candidate.is_in_parts;
+                let status = Box::pin(wait_for_copies(cluster, &lease, may_substitute)).await?;
                 let is_lacking = status.complete() < status.target as usize;
                 is_lacking.then(|| format!("has only {} of {} copies", status.complete(), status.target))
             } else {
@@ -264,14 +277,14 @@ impl Registry {
 }
 
 /// Waits for as many of a lease's copies as the live members can keep. Fails if those are fewer than the minimum.
-async fn wait_for_copies(cluster: &Cluster, lease: &Entry, authority: Authority<'_>) -> Result<PinStatus> {
+async fn wait_for_copies(cluster: &Cluster, lease: &Entry, may_substitute: bool) -> Result<PinStatus> {
     let mut status = cluster.wait_for_copies(lease.cid).await?;
     let min = status.min as usize;
 
     // A holder that is away is replaced at once only below the minimum, so the lease asks for the target as its minimum.
     if status.complete() < status.target as usize
         && status.replicas.iter().any(|copy| copy.state == "away")
-        && matches!(authority, Authority::Leader(_))
+        && may_substitute
         && let Ok(pool) = Pool::new(Some(status.target as u8), status.target as u8, None)
     {
         let entry = Entry { expires_ms: Some(cluster.time_in(LEASE)), ..lease.clone() };

@@ -92,9 +92,11 @@ impl Registry {
             return Ok(true);
         }
 
-        // A member keeps this hold until the cluster has its copies.
+        // A member keeps this hold until the cluster has its copies, unless the content has only passed through.
         for row in &rows {
-            if let Some(version) = row.version() {
+            if let Some(version) = row.version()
+                && (!matches!(authority, Authority::Leader(_)) || self.content.is_complete(version.id).await?)
+            {
                 self.content.repo().pins().hold_for(&row.local_owner(), &version.id).await?;
             }
         }

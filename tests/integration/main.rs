@@ -22,6 +22,7 @@ mod founding;
 mod gateway;
 mod handlers;
 mod help;
+mod incremental;
 mod interface;
 mod jobs;
 mod joins;

@@ -13,7 +13,7 @@ use crate::{
         Context, Failure, Need, cluster, json_help,
         output::{
             bytes,
-printable::printable,
+            printable::printable,
             progress::{Progress, ProgressArg, ProgressMode},
         },
         reach,
@@ -22,8 +22,13 @@ printable::printable,
     },
     content::{IgnoreRules, WalkOptions},
     http::{
-        Client, client::{AddOptions, Added, ClientError, incremental::{Incremental, Uploaded}}, rest::uploads::UploadRequest,
+        Client,
+        client::{
+            AddOptions, Added, ClientError,
+            incremental::{Incremental, Uploaded},
+        },
         model::MetaRecord,
+        rest::uploads::UploadRequest,
     },
 };
 
@@ -253,18 +258,21 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     let incremental = &incremental(&args, context);
     let at_once = if incremental.is_some() && !are_small(&args.paths) { 1 } else { concurrency(&args.paths) };
     let (shown, sent, how) = (&progress, &client, &options);
-    let mut coming = stream::iter(groups.into_iter().enumerate())
-        .map(|(number, paths)| async move { (paths, add(sent, paths, how, incremental.as_ref(), shown.of(number)).await) })
-        .buffered(at_once);
+    let mut coming =
+        stream::iter(groups.into_iter().enumerate())
+            .map(|(number, paths)| async move {
+                (paths, add(sent, paths, how, incremental.as_ref(), shown.of(number)).await)
+            })
+            .buffered(at_once);
     let adding = async {
         while let Some((paths, added)) = coming.next().await {
             shown.item_done(added.is_ok());
             match added {
                 Ok(uploaded) => {
-streamed.extend(uploaded.lease_owner.map(|owner| (uploaded.added.cid.clone(), owner)));
-warnings.extend(uploaded.warnings);
-roots.push(uploaded.added);
-}
+                    streamed.extend(uploaded.lease_owner.map(|owner| (uploaded.added.cid.clone(), owner)));
+                    warnings.extend(uploaded.warnings);
+                    roots.push(uploaded.added);
+                }
                 Err(error) => errors.add(&paths[0].display().to_string(), error),
             }
         }

@@ -242,7 +242,12 @@ fn warn(context: &Context, warnings: &[String]) {
     }
 }
 
-async fn upload_files(kind: Collection, args: &PushArgs, client: &Client, context: &Context) -> Result<Uploaded, Failure> {
+async fn upload_files(
+    kind: Collection,
+    args: &PushArgs,
+    client: &Client,
+    context: &Context,
+) -> Result<Uploaded, Failure> {
     let is_stdin = args.path.as_os_str() == "-";
     let survey = if is_stdin { None } else { Some(Survey::of(&args.path, args.hidden).await?) };
     let left_out = survey.as_ref().and_then(Survey::warning);
@@ -257,7 +262,8 @@ async fn upload_files(kind: Collection, args: &PushArgs, client: &Client, contex
     let wrap = args.path.is_file();
     let options = AddOptions { walk: walk_options(args.hidden), wrap, pin: false, ..Default::default() };
     let version_of = Some(format!("{kind}:{}", args.name));
-    let how = upload::incremental(context, args.rehash, UploadRequest { version_of, cluster: true, ..Default::default() });
+    let how =
+        upload::incremental(context, args.rehash, UploadRequest { version_of, cluster: true, ..Default::default() });
 
     let client = client.clone().for_push();
     let paths = std::slice::from_ref(&args.path);

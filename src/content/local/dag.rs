@@ -21,7 +21,11 @@ enum Source {
     Memory(Bytes),
     /// The root of a file whose other blocks are not listed yet.
     File(usize),
-    Leaf { file: usize, offset: u64, size: u64 },
+    Leaf {
+        file: usize,
+        offset: u64,
+        size: u64,
+    },
 }
 
 #[derive(Default)]
@@ -89,7 +93,9 @@ impl LocalDag {
                 let block = file.leaf(&self.options, offset, size)?;
                 if block.cid() == cid { Ok(block.into_data()) } else { Err(file.changed()) }
             }
-            None => Err(ContentError::Internal { what: format!("the node asks for {cid}, which is not in the upload") }),
+            None => {
+                Err(ContentError::Internal { what: format!("the node asks for {cid}, which is not in the upload") })
+            }
         }
     }
 

@@ -108,8 +108,7 @@ impl Default for AddOptions {
 
 impl AddOptions {
     pub(super) fn request(&self) -> ApiRequest {
-        let mut request =
-            ApiRequest::post("/api/v0/add").with("pin", self.pin).with("progress", false);
+        let mut request = ApiRequest::post("/api/v0/add").with("pin", self.pin).with("progress", false);
         let flags = [
             ("only-hash", self.only_hash),
             ("wrap-with-directory", self.wrap),
@@ -341,8 +340,8 @@ async fn last_root(reply: Reply, mut on_added: OnAdded<'_>) -> Result<String, Cl
     let mut root = None;
     while let Some(event) = lines.next::<AddEvent>().await? {
         if let Some(on_added) = &mut on_added {
-on_added(&event);
-}
+            on_added(&event);
+        }
         if event.hash.is_some() {
             root = event.hash;
         }

@@ -167,8 +167,8 @@ async fn run(
         }
         if let Some(to) = to_files {
             for root in &roots {
-copy_to_files(&content, root.cid, &root.path, &to).await?;
-}
+                copy_to_files(&content, root.cid, &root.path, &to).await?;
+            }
         }
     }
     Ok(())

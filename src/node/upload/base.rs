@@ -6,7 +6,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use super::{Result, Upload};
 use crate::{
-    base::{Cid, Codec, PeerId},
+    base::{Cid, Codec, PeerId, cid},
     cluster::Cluster,
     content::Content,
     dag::{
@@ -53,7 +53,8 @@ impl Base {
         let Some(cluster) = node.as_member().filter(|_| self.cid.codec() == Codec::DagPb.code()) else {
             return Ok(Vec::new());
         };
-        let block = Box::pin(node.content().block_below(self.origin.hinted(node.content()), self.cid)).await?;
+        let origin = self.origin.hinted(node.content());
+        let block = Box::pin(node.content().block_below(origin, parts::block_alone(&self.cid))).await?;
         let old = PbNode::decode_shared(&block)?.links;
         let origins = self.origins_of_links(cluster, old.len()).await?;
 
@@ -104,9 +105,9 @@ pub(super) async fn of_upload(node: &Node, upload: &Upload) -> Option<Box<Base>>
         let (collection, name) = upload.version_of.as_ref()?;
         let reference = Reference::parse_in(*collection, name).ok()?;
         let latest = Box::pin(node.registry().get(*collection, &reference)).await.ok()?;
-        let content = crate::base::cid::parse(&latest.cid).ok()?;
+        let content = cid::parse(&latest.cid).ok()?;
         match kept_below(cluster, content, content).await {
-            None => kept_below(cluster, crate::base::cid::parse(&latest.id).ok()?, content).await,
+            None => kept_below(cluster, cid::parse(&latest.id).ok()?, content).await,
             found => found,
         }
     };

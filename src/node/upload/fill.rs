@@ -49,6 +49,13 @@ impl<'a> Filler<'a> {
             return Ok(());
         }
 
+        if root.base.as_ref().is_some_and(|base| base.has_all_of(&root.cid)) {
+            self.list(root.cid).await?;
+            if self.lacking(vec![root.clone()], &mut CidSet::default()).await?.is_empty() {
+                return self.list(root.cid).await;
+            }
+        }
+
         let block = self.block(root.cid).await?;
         let links = self.links(&root, &block.block).await?;
         self.fill_below(block, links).await
@@ -80,8 +87,12 @@ impl<'a> Filler<'a> {
         }
 
         repo.blocks().put(vec![root]).await?;
+        self.list(cid).await
+    }
+
+    async fn list(&self, root: Cid) -> Result<()> {
         let list = if self.is_reclaimed { RootList::Released } else { RootList::Own };
-        Ok(repo.pins().list_root(list, cid, RootState::Normal).await?)
+        Ok(self.node.repo().pins().list_root(list, root, RootState::Normal).await?)
     }
 
     /// Gets one block from the client, without storing it.

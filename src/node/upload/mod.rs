@@ -83,7 +83,8 @@ impl Node {
         }
         let Some(limits) = Box::pin(cluster.part_limits(pool)).await? else { return Ok(None) };
 
-        if (is_pinned || bytes <= limits.whole_pin()) && self.has_space_for(bytes).await {
+        let prefers_whole = is_pinned || bytes <= limits.whole_pin() || !limits.can_share;
+        if prefers_whole && self.has_space_for(bytes).await {
             return Ok(None);
         }
         let share = self.repo().blocks().capacity().unwrap_or(u64::MAX) / PARTS_PER_CAPACITY;

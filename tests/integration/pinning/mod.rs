@@ -13,6 +13,7 @@ mod rollout;
 mod service;
 mod space;
 mod spread;
+mod streaming;
 mod unfinished;
 
 use std::{io::Write, path::Path};

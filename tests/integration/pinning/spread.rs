@@ -20,7 +20,7 @@ fn cluster(folder: &Path, workers: usize) -> (Daemon, Vec<Daemon>) {
     (master, workers)
 }
 
-fn await_capacities(master: &Daemon) {
+pub fn await_capacities(master: &Daemon) {
     master.status_when("the cluster can keep parts", |status| status["feature_level"].as_u64() >= Some(6));
     until("all members have told their capacity", || {
         run(master, "cluster usage")["members"].as_array().unwrap().iter().all(|member| member["disk_total"].is_u64())

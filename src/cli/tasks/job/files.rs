@@ -14,7 +14,10 @@ use crate::{
         upload::{Survey, walk_options},
     },
     content::local::Scan,
-    http::{Client, client::{AddOptions, incremental::Incremental}},
+    http::{
+        Client,
+        client::{AddOptions, incremental::Incremental},
+    },
     jobs::{Job, is_reference},
     names::ContentPath,
 };
@@ -97,7 +100,13 @@ pub async fn survey(job: &mut Job, with_hidden: bool) -> Result<LocalInputs, Fai
 }
 
 /// Adds those inputs, and names them by their CIDs. They get no pin, which would outlast the job.
-pub async fn add(client: &Client, job: &mut Job, mut scans: HashMap<String, Scan>, with_hidden: bool, how: &Incremental) -> Result<(), Failure> {
+pub async fn add(
+    client: &Client,
+    job: &mut Job,
+    mut scans: HashMap<String, Scan>,
+    with_hidden: bool,
+    how: &Incremental,
+) -> Result<(), Failure> {
     let options = AddOptions { walk: walk_options(with_hidden), pin: false, ..AddOptions::default() };
     let client = client.clone().for_push();
 

@@ -17,8 +17,9 @@ use crate::{
     cli::{
         Context, Failure, Need, json_help,
         node::daemon::Stop,
-        reach, upload,
+        reach,
         tasks::task::{Line, need, pair, with_needs},
+        upload,
     },
     cluster::Cluster,
     http::{Client, access::owner::OwnerProof, model::JobEvent},

@@ -192,7 +192,12 @@ impl Run<'_> {
         .await
     }
 
-    async fn build(&self, scan: Scan, mut cache: FileCache, import: content::AddOptions) -> Result<LocalDag, ClientError> {
+    async fn build(
+        &self,
+        scan: Scan,
+        mut cache: FileCache,
+        import: content::AddOptions,
+    ) -> Result<LocalDag, ClientError> {
         let meter = self.meter.clone();
         let must_save = self.options.only_hash || self.how.rehash;
         blocking(move || {

@@ -1,0 +1,31 @@
+//! Versions whose content the cluster keeps or will spread. The pushing member does not fetch it.
+
+use super::{Registry, Result};
+use crate::{
+    base::Cid,
+    cluster::{Cluster, catalog::Entry, replication::Pool},
+};
+
+/// Smaller content is fetched without asking the leader.
+const SMALL_BYTES: u64 = 2 << 20;
+
+impl Registry {
+    /// Whether a version is to have `root` as a part. Only a push that waits learns whether new content can be found.
+    pub(super) async fn is_for_parts(&self, cluster: &Cluster, root: Cid, bytes: u64, wait: bool) -> Result<bool> {
+        if bytes <= SMALL_BYTES {
+            return Ok(false);
+        }
+        let Some(limits) = Box::pin(cluster.part_limits(Pool::default())).await? else { return Ok(false) };
+
+        let status = Box::pin(cluster.pin_status(root)).await?;
+        let is_kept = status.is_some_and(|status| status.complete() > 0 || status.is_being_copied());
+        let will_be_spread = limits.can_share && limits.whole_pin() < bytes && bytes <= limits.room;
+        Ok(is_kept || (wait && will_be_spread))
+    }
+
+    /// Adds the lease of a new version with its content as a part, so that the content is held from now on.
+    pub(super) async fn hold_in_parts(&self, cluster: &Cluster, lease: Entry) -> Result<()> {
+        let parts = Box::pin(self.content.cut(lease.cid, SMALL_BYTES)).await?;
+        Ok(Box::pin(cluster.hold_spread(lease, None, parts)).await?)
+    }
+}
