@@ -20,6 +20,7 @@ def master(tmp_path_factory):
     os.environ.update(
         IPFS_KIT_PATH=str(repo), IPFS_KIT_CONFIG=os.devnull, IPFS_KIT_SWARM_LISTEN="/ip4/127.0.0.1/tcp/0", IPFS_KIT_LOG="warn"
     )
+    os.environ["XDG_CACHE_HOME"] = str(tmp_path_factory.mktemp("cache"))
     # Plugins and examples run "python3".
     os.environ["PATH"] = os.path.dirname(sys.executable) + os.pathsep + os.environ["PATH"]
     with Daemon(repo) as daemon:

@@ -87,7 +87,7 @@ fn random_edits_give_the_cid_of_a_fresh_add() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn many_random_edits_give_the_cid_of_a_fresh_add() {
     check(160);
 }

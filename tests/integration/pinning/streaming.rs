@@ -101,7 +101,7 @@ impl Site {
 }
 
 #[test]
-#[ignore = "slow; .ci/run faults runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_large_folder_is_pushed_and_its_next_version_costs_one_file() {
     let site = Site::new(200, 300 << 10);
     site.upload("dataset push pets files").unwrap();
@@ -114,7 +114,7 @@ fn a_large_folder_is_pushed_and_its_next_version_costs_one_file() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run faults runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn the_next_version_of_a_small_folder_comes_from_its_holders() {
     let site = Site::new(12, 300 << 10);
     site.upload("dataset push pets files").unwrap();
@@ -122,7 +122,7 @@ fn the_next_version_of_a_small_folder_comes_from_its_holders() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run faults runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn one_large_file_continues_after_an_interruption() {
     let site = Site::new(1, 60 * MIB);
     let mut upload = site.proxy.pause_after(40 * MIB, site.command("cluster-add files/0"));
@@ -146,7 +146,7 @@ fn one_large_file_continues_after_an_interruption() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run faults runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_sharded_folder_passes_while_a_worker_is_down() {
     let mut site = Site::new(600, 64 << 10);
     site.workers.pop().unwrap().kill();
@@ -158,7 +158,7 @@ fn a_sharded_folder_passes_while_a_worker_is_down() {
 }
 
 #[test]
-#[ignore = "slow; .ci/run faults runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn what_the_cluster_cannot_keep_is_refused_and_its_parts_can_be_removed() {
     let mut site = Site::new(1, 40 * MIB);
     let said = site.upload("add --copies 6 files/0").unwrap_err();

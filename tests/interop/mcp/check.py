@@ -118,6 +118,7 @@ async def images(client: Client) -> None:
 
 
 async def versions(client: Client) -> None:
+    os.environ["XDG_CACHE_HOME"] = os.path.abspath("cache")
     subprocess.run([BIN, "--repo", "master", "dataset", "push", "acme/notes", "shared/notes", "--alias", "best"], check=True)
 
     for version in ("dataset:acme/notes", "dataset:acme/notes@1", "dataset://acme/notes@best"):

@@ -315,6 +315,8 @@ fn isolate(command: &mut Command) {
 async fn run(binary: &PathBuf, api: &str, args: &[&str]) -> Result<Vec<u8>, String> {
     let mut command = Command::new(binary);
     isolate(&mut command);
+    // Its pushes leave nothing in the user's cache.
+    command.env("XDG_CACHE_HOME", "/dev/null");
     command.args(["--api-url", api, "--timeout", COMMAND_TIMEOUT]).args(args).stdin(Stdio::null()).kill_on_drop(true);
     let shown = args.join(" ");
     let out = command.output().await.map_err(|e| format!("cannot run '{shown}': {e}"))?;
