@@ -3,7 +3,12 @@
 use futures::FutureExt;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{Error, Job, JobState, JobStatus, Jobs, from_json, reuse::Key, run::is_passing, to_json};
+use super::{
+    Error, Job, JobState, JobStatus, Jobs, from_json,
+    reuse::{Cached, Key},
+    run::is_passing,
+    to_json,
+};
 use crate::{
     base::{HasKind, Kind, random},
     cluster::TaskId,
@@ -69,6 +74,8 @@ pub(crate) enum Request {
     LookUp(Vec<Key>),
     /// Puts the results of completed tasks into it.
     Remember(Vec<TaskId>),
+    /// Puts the results of chunks that have shared a task into it. Only masters may, and not over pubsub.
+    RememberJoined(Vec<Cached>),
 }
 
 impl Request {

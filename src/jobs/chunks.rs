@@ -5,7 +5,7 @@ use std::{num::NonZeroUsize, ops::Range};
 use super::digest;
 
 /// How many tasks a stage has by default, if it has as many entries.
-const TASKS: usize = 100;
+pub const TASKS: usize = 100;
 /// By default a task gets at most this many times its share of the bytes, or one entry.
 const MOST_SHARES: u64 = 2;
 /// The most entries and bytes of a small chunk: what one changed entry causes to be processed again.

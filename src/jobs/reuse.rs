@@ -1,7 +1,8 @@
 //! The cache of results, by a hash of kind, parameters and input; the parameters name the handler's version.
 //!
-//! The cluster's cache is a table, which the leader fills from the records of completed tasks. Jobs without a cluster have one
-//! in the repo. Both name results and pin none: one that cannot be fetched is a miss.
+//! The cluster's cache is a table, which the leader fills from the records of completed tasks, and from what masters report
+//! of joint tasks. Jobs without a cluster have one in the repo.
+//! Both name results and pin none: one that cannot be fetched is a miss.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -114,6 +115,16 @@ pub async fn remember(leader: &JobLeader, from: PeerId, tasks: &[TaskId]) -> Res
         Some(Cached { key: Key::of(kind, params, input.as_ref()?), result: record.result, holders })
     };
     let new = tasks.iter().take(MAX_WRITES).filter_map(cached).collect();
+    write_rows(leader, new).await
+}
+
+/// Answers [`Request::RememberJoined`] of the master `from`.
+pub async fn remember_joined(leader: &JobLeader, from: PeerId, results: Vec<Cached>) -> Result<(), Error> {
+    let new = results.into_iter().take(MAX_WRITES).map(|cached| Cached { holders: vec![from], ..cached }).collect();
+    write_rows(leader, new).await
+}
+
+async fn write_rows(leader: &JobLeader, new: Vec<Cached>) -> Result<(), Error> {
     let changed = insert(new, &|bucket| leader.row::<Buckets>(bucket).ok()?);
     let writes = changed.iter().map(|(name, bucket)| Buckets::write(name, Some(bucket))).collect();
     Ok(leader.write(writes).await?)
@@ -160,6 +171,11 @@ impl Reuse {
         }
     }
 
+    /// Whether a lookup has found a result for this input.
+    pub fn has(&self, input: &Cid) -> bool {
+        lock(&self.found).contains_key(&self.key(input))
+    }
+
     /// The result for an input that was looked up, once the job holds all of it.
     pub async fn fetch(&self, input: &Cid, holds: &Holds<'_>) -> Option<Cached> {
         let cached = lock(&self.found).get(&self.key(input))?.clone();
@@ -181,6 +197,7 @@ impl Reuse {
         Some(cached)
     }
 
+    /// Caches a result. `task` is the task of the cluster that had just this input, if there was one.
     pub async fn remember(&self, task: Option<TaskId>, input: &Cid, result: Option<Cid>) {
         let _ = self.new.send((task, Cached { key: self.key(input), result, holders: Vec::new() })).await;
     }
@@ -195,19 +212,12 @@ impl Reuse {
 async fn write(jobs: Jobs, is_local: bool, mut queue: mpsc::Receiver<(Option<TaskId>, Cached)>) {
     let mut batch = Vec::new();
     while queue.recv_many(&mut batch, MAX_WRITES).await > 0 {
-        let (tasks, new): (Vec<_>, Vec<_>) = batch.drain(..).unzip();
-        let (_running, kv) = (jobs.stages.token(), jobs.content.repo().soft().clone());
-        let store = move || {
-            let mut changes = Batch::new();
-            for (name, bucket) in insert(new, &|bucket| read_local(&*kv, bucket)) {
-                changes.put(Buckets::NAME, name, cbor::to_vec(&bucket));
-            }
-            kv.commit(changes, Durability::Lazy).err().map(|error| error.to_string())
-        };
-        let request = Request::Remember(tasks.into_iter().flatten().collect());
+        let _running = jobs.stages.token();
+        let tasks = batch.iter().filter_map(|(task, _)| *task).collect();
+        let others = batch.drain(..).filter(|(task, _)| task.is_none()).map(|(_, cached)| cached).collect();
         let error = match is_local {
-            true => spawn_blocking(store).await.ok().flatten(),
-            false => jobs.call::<()>(request).await.err().map(|error| error.to_string()),
+            true => write_local(&jobs, others).await,
+            false => report(&jobs, tasks, others).await.err().map(|error| error.to_string()),
         };
         if let Some(error) = error {
             tracing::warn!(error, "some results of a job cannot be reused");
@@ -218,6 +228,30 @@ async fn write(jobs: Jobs, is_local: bool, mut queue: mpsc::Receiver<(Option<Tas
             tokio::time::sleep(LINGER).await;
         }
     }
+}
+
+/// Writes results to the repo's cache; returns the error, if any.
+async fn write_local(jobs: &Jobs, new: Vec<Cached>) -> Option<String> {
+    let kv = jobs.content.repo().soft().clone();
+    let store = move || {
+        let mut changes = Batch::new();
+        for (name, bucket) in insert(new, &|bucket| read_local(&*kv, bucket)) {
+            changes.put(Buckets::NAME, name, cbor::to_vec(&bucket));
+        }
+        kv.commit(changes, Durability::Lazy).err().map(|error| error.to_string())
+    };
+    spawn_blocking(store).await.ok().flatten()
+}
+
+/// Sends results to the cluster's cache.
+async fn report(jobs: &Jobs, tasks: Vec<TaskId>, joined: Vec<Cached>) -> Result<(), Error> {
+    if !tasks.is_empty() {
+        jobs.call::<()>(Request::Remember(tasks)).await?;
+    }
+    if !joined.is_empty() {
+        jobs.call::<()>(Request::RememberJoined(joined)).await?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! One stage of a job: gets a result for each chunk, a limited number at a time, splits failed chunks, and merges the results.
 
+mod joint;
+
 use std::{
     collections::{BTreeMap, HashSet},
     ops::Range,
@@ -12,6 +14,7 @@ use futures::{
     stream::{self, FuturesUnordered},
 };
 
+use self::joint::Joining;
 use super::{
     Error, FailedTask, JobState,
     executor::{Ended, Executor, MAX_AT_ONCE, Task},
@@ -68,6 +71,8 @@ enum Step {
     },
     Failed(String),
     Split,
+    /// It has shared a task in vain, and needs one of its own.
+    Alone,
 }
 
 /// The parts that have ended, by their first entries. They are merged in this order, so that the same task fails in every
@@ -86,6 +91,7 @@ struct Stage<'a> {
     taken: HashSet<&'a [u8]>,
     executor: Executor<'a>,
     reuse: Option<Reuse>,
+    joining: Option<Joining>,
     is_hopeless: AtomicBool,
 }
 
@@ -110,13 +116,15 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     }
     run.share_entries(&mut params, plan).boxed().await;
     let version = if is_reused { version(run, number, &mut notes).await? } else { None };
-    let reuse = version.map(|version| {
+    let joining = version.as_ref().and_then(|(_, slots)| Joining::new(run, plan, &input, *slots));
+    let reuse = version.map(|(version, _)| {
         handlers::require_version(&mut params, &version);
         Reuse::start(jobs, run.is_local(), &plan.kind, &params)
     });
     let taken = input.entries().iter().map(top_name).filter(|name| name.starts_with(b"result-")).collect();
     let (executor, is_hopeless) = (Executor::new(run, number, params), AtomicBool::new(false));
-    let stage = Stage { run, number, plan, input: &input, chunks, shared, taken, executor, reuse, is_hopeless };
+    let stage =
+        Stage { run, number, plan, input: &input, chunks, shared, taken, executor, reuse, joining, is_hopeless };
     let mut results = Results::default();
     let ends = stage.run_parts(&mut results).boxed().await?;
     let failed = stage.merge(ends, &mut results).boxed().await;
@@ -131,8 +139,8 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     Ok(Outcome { cid, failed, notes })
 }
 
-/// The version of the stage's handler whose results are reused; waits for a worker that has one.
-async fn version(run: &Run<'_>, number: usize, notes: &mut Vec<String>) -> Result<Option<String>, Error> {
+/// The version of the stage's handler whose results are reused, and its slots; waits for a worker that has one.
+async fn version(run: &Run<'_>, number: usize, notes: &mut Vec<String>) -> Result<Option<(String, u32)>, Error> {
     let kind = &run.plans[number].kind;
     let handlers = loop {
         match run.jobs.handlers(kind, run.author).await? {
@@ -141,7 +149,7 @@ async fn version(run: &Run<'_>, number: usize, notes: &mut Vec<String>) -> Resul
         }
         run.update(number, |now| now.waiting = Some(format!("no member that runs tasks of kind '{kind}' answers")));
     };
-    let version = handlers.iter().find_map(|handler| handler.version.clone());
+    let version = handlers.iter().find_map(|handler| Some((handler.version.clone()?, handler.slots)));
     if version.is_none() {
         notes.push("nothing is reused: its handler has no version, or members run an earlier release".into());
     } else if handlers.len() > 1 {
@@ -156,9 +164,14 @@ impl Stage<'_> {
         let (mut open, mut running, mut ends) = (self.parts().await?, FuturesUnordered::new(), Ends::new());
         open.reverse();
         let (began, mut ran, mut failed) = (time::now(), 0u32, 0);
+        // The parts of tasks that have ended, and how many parts have started and are not yet in `ends`.
+        let mut ended = Vec::new();
+        let mut started = 0;
+        let mut computed_entries = 0;
         loop {
-            let (per_second, left) =
-                (f64::from(ran) / began.elapsed().as_secs_f64().max(0.001), open.len() + running.len());
+            let seconds = began.elapsed().as_secs_f64().max(0.001);
+            let per_second = f64::from(ran) / seconds;
+            let left = open.len() + started;
             self.run.update(self.number, |now| {
                 (now.tasks, now.ended, now.failed) = (ends.len() + left, ends.len(), failed);
                 (now.seconds_left, now.waiting) = ((ran > 0).then(|| (left as f64 / per_second) as u64), None);
@@ -167,16 +180,27 @@ impl Stage<'_> {
             let at_once = self.run.job.parallel.filter(|most| *most > 0).unwrap_or(default).min(MAX_AT_ONCE);
             let is_probing = ran as usize >= PROBES && failed == ends.len() && failed < HOPELESS;
             let at_once = if is_probing { at_once.min(PROBES) } else { at_once };
+            let at_once = self.joining().map_or(at_once, |joining| at_once.min(joining.at_once(ends.len())));
             while running.len() < at_once
                 && let Some(part) = open.pop()
             {
-                running.push(async move { (self.step(&part).await, part) });
+                let parts = self.join(part, &mut open, computed_entries as f64 / seconds);
+                started += parts.len();
+                running.push(self.steps(parts));
             }
-            let next = alongside(running.next(), Some(self.executor.report_waiting())).await;
-            let Some((step, Part { chunk, range, .. })) = next else { return Ok(ends) };
-            let (id, step) = step?;
-            ran += u32::from(!matches!(step, Step::Done { is_reused: true, .. }));
+
+            if ended.is_empty() {
+                let next = alongside(running.next(), Some(self.executor.report_waiting())).await;
+                ended = next.transpose()?.unwrap_or_default();
+            }
+            let Some((Part { chunk, range, input }, id, step)) = ended.pop() else { return Ok(ends) };
+            started -= 1;
+            ran += u32::from(!matches!(step, Step::Done { is_reused: true, .. } | Step::Alone));
             let entries = match step {
+                Step::Alone => {
+                    open.push(Part { chunk, range, input });
+                    continue;
+                }
                 Step::Split => {
                     let middle = range.start.midpoint(range.end);
                     open.extend([middle..range.end, range.start..middle].map(|range| Part {
@@ -187,6 +211,7 @@ impl Stage<'_> {
                     continue;
                 }
                 Step::Done { entries, is_reused } => {
+                    computed_entries += if is_reused { 0 } else { range.len() };
                     self.run.update(self.number, |now| {
                         now.reused += if is_reused { range.len() } else { 0 };
                         now.empty += usize::from(entries.is_empty());
@@ -209,9 +234,11 @@ impl Stage<'_> {
     /// The chunks. For reuse they are all looked up now, which takes few calls.
     async fn parts(&self) -> Result<Vec<Part>, Error> {
         let mut inputs = Vec::new();
-        if let Some(reuse) = self.earlier_results() {
+        if self.earlier_results().is_some() || self.joining.is_some() {
             let stored = stream::iter(self.chunks.clone()).map(|range| self.store_input(range));
             inputs = stored.buffered(WRITES).map_ok(|task| task.input).try_collect().await?;
+        }
+        if let Some(reuse) = self.earlier_results() {
             reuse.look_up(&inputs).await;
         }
         let part = |(chunk, range): (usize, _)| Part { chunk, range, input: inputs.get(chunk).copied() };
@@ -267,6 +294,7 @@ impl Stage<'_> {
                     if let Some(reuse) = &self.reuse {
                         reuse.remember(id, &input, result).await;
                     }
+                    self.check_outputs(part.range.clone(), result).await;
                     self.done(part, key, result, false).boxed().await
                 }
                 Ended::Failed(error) if error.contains(handlers::OTHER_VERSION) => {

@@ -6,7 +6,7 @@
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
 
-use super::{Error, calls::Response, to_json};
+use super::{Error, Request, calls::Response, from_json, to_json};
 use crate::{
     base::{Kind, PeerId, Role, cbor, random, time},
     cluster::{Certificate, Cluster},
@@ -84,6 +84,10 @@ async fn answer(cluster: &Cluster, net: &Net, topic: &str, message: Incoming) ->
     let refusal = |why: &str| to_json(&Response::from(Error::refused(Kind::Invalid, why)));
     let mut response = match call.time_ms.abs_diff(time::unix_ms()) > MAX_AGE_MS {
         true => refusal("the call's time_ms is over a minute from the leader's clock"),
+        // Whoever may publish through a master's API can call in its name.
+        false if matches!(from_json(&call.request), Ok(Request::RememberJoined(_))) => {
+            refusal("results cannot be cached over pubsub without their tasks")
+        }
         // Without an answer the author calls again.
         false => cluster.answer_jobs(&call.certificate, call.request).await.ok()?,
     };

@@ -82,6 +82,13 @@ impl Leader {
                 json!({"id": id})
             }
             Request::LookUp(keys) => json!(reuse::look_up(&self.log, &keys)),
+            Request::RememberJoined(_) if from.role != Role::Master => {
+                return Err(Error::refused(Kind::Denied, "only masters may cache results without their tasks"));
+            }
+            Request::RememberJoined(results) => {
+                let _writing = self.writing.lock().await;
+                reuse::remember_joined(&self.log, from.peer, results).await.map(|()| Value::Null)?
+            }
             Request::Remember(tasks) => {
                 let _writing = self.writing.lock().await;
                 reuse::remember(&self.log, from.peer, &tasks).await.map(|()| Value::Null)?

@@ -7,6 +7,7 @@ mod chunks;
 mod detached;
 mod files;
 mod inputs;
+mod joint;
 mod pubsub;
 mod recovery;
 mod retention;

@@ -64,6 +64,8 @@ async fn a_member_runs_a_job_over_pubsub_and_old_or_forged_calls_do_nothing() {
     let (old, of_master) = call(120_000, submit("old")).await;
     assert_eq!(old["error"]["kind"], "invalid");
     assert!(publish(&of_master, 0, 0, &submit("forged")).await);
+    let (cached, _) = call(0, json!({"remember_joined": []})).await;
+    assert!(text(&cached["error"], "message").contains("cannot be cached over pubsub"), "{cached}");
     let id = text(&call(0, submit("new")).await.0["ok"], "id");
     crate::common::eventually("a line", || master.ok(&["job", "logs", &id]).pop());
     let logs = call(0, json!({"logs": {"id": id}})).await.0;
