@@ -59,6 +59,34 @@ fn a_handler_runs_no_more_tasks_than_it_has_slots() {
 }
 
 #[test]
+fn a_master_uses_all_its_slots_until_another_one_joins() {
+    let site = Site::master(&plain(4), WAITS);
+    let submit = || site.submit(json!({"kind": "script"}));
+    let tasks = [(); 4].map(|()| submit());
+    tasks.iter().for_each(|task| site.appears(task));
+
+    // The others lack the kind.
+    let _others = [(); 2].map(|()| site.admit("master", &json!({}), ""));
+    site.write("end", "");
+    tasks.iter().for_each(|task| assert_eq!(site.ended(task)["state"], "completed"));
+
+    eventually("a third task waits for two others", || {
+        fs::remove_file(site.path("end")).unwrap();
+        let running = [(); 2].map(|()| submit());
+        running.iter().for_each(|task| site.appears(task));
+        let third = submit();
+        let waits = eventually("it starts, or has a reason to wait", || {
+            let waits = text(&site.status(&third)["waiting"]).contains("busy");
+            (waits || site.path(&third).exists()).then_some(waits)
+        });
+
+        site.write("end", "");
+        running.iter().chain([&third]).for_each(|task| drop(site.ended(task)));
+        waits.then_some(())
+    });
+}
+
+#[test]
 fn a_small_input_moves_to_an_idle_worker_before_a_large_one() {
     let master = Site::master(&json!({"parallel": 1}), "");
     let [holder, idle] = [(); 2].map(|()| master.admit("worker", &plain(1), WAITS));

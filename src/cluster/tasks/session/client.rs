@@ -219,9 +219,13 @@ async fn pause(runner: &mut Runner, ends: &mut mpsc::Receiver<PendingOutcome>, w
     }
 }
 
-/// How many tasks this member runs at once. Half of a master's capacity is left to the cluster's log.
+/// How many tasks this member runs at once. One of several masters leaves half of its capacity to the cluster's log.
 fn capacity(worker: &Worker) -> u32 {
-    if worker.link.master.is_some() { worker.data.capacity().div_ceil(2) } else { worker.data.capacity() }
+    let has_other_masters =
+        worker.link.master.as_ref().is_some_and(|side| {
+            side.raft.watch().borrow().voters.iter().any(|(_, voter)| voter.peer != worker.link.peer)
+        });
+    if has_other_masters { worker.data.capacity().div_ceil(2) } else { worker.data.capacity() }
 }
 
 fn hello(worker: &Worker, mut kinds: Vec<String>, runner: &Runner) -> ToLeader {
@@ -233,7 +237,7 @@ fn hello(worker: &Worker, mut kinds: Vec<String>, runner: &Runner) -> ToLeader {
         certificate: Box::new(worker.link.certificate()),
         storage_id: worker.link.repo.storage_id(),
         kinds,
-        capacity: capacity(worker),
+        capacity: runner.capacity(),
         addrs: worker.link.own_addrs(),
         running: runner.list(),
     }
@@ -296,6 +300,7 @@ async fn attempt(
     runner: &mut Runner,
     ends: &mut mpsc::Receiver<PendingOutcome>,
 ) -> Result<SessionEnd, ClusterError> {
+    runner.resize(capacity(worker));
     let (up, ups) = mpsc::channel(QUEUE);
     let (downs_in, downs) = mpsc::channel(QUEUE);
     let (group, kinds) = (worker.link.tasks.child(), worker.data.offers());
@@ -388,7 +393,7 @@ async fn serve(
                 }
             }
             _ = beat.tick() => {
-                if worker.data.offers() != kinds {
+                if worker.data.offers() != kinds || capacity(worker) != runner.capacity() {
                     break;
                 }
                 seq += 1;

@@ -113,6 +113,27 @@ impl Runner {
         self.slots = Arc::new(Semaphore::new(self.capacity));
     }
 
+    /// How many attempts run at once.
+    pub(super) fn capacity(&self) -> u32 {
+        self.capacity as u32
+    }
+
+    /// Changes the capacity. Running attempts keep their slots until they end.
+    pub(super) fn resize(&mut self, capacity: u32) {
+        let before = self.capacity();
+        self.capacity = capacity as usize;
+        if capacity >= before {
+            return self.slots.add_permits((capacity - before) as usize);
+        }
+
+        let surplus = self.slots.clone().acquire_many_owned(before - capacity);
+        self.tasks.spawn("surplus slots", async move {
+            if let Ok(slots) = surplus.await {
+                slots.forget();
+            }
+        });
+    }
+
     /// Sets the source of the log's time; without one it is this machine's.
     pub(super) fn set_clock(&mut self, log_ms: impl Fn() -> u64 + Send + Sync + 'static) {
         self.log_ms = Box::new(log_ms);
