@@ -128,6 +128,11 @@ impl Programs {
         self.loaded().withheld.clone().filter(|_| kind == SENT_KIND)
     }
 
+    pub(super) fn end_idle_supervisors(&self) {
+        let loaded = self.loaded();
+        loaded.handlers.values().chain(&loaded.withheld).for_each(ProcessHandler::end_idle_supervisors);
+    }
+
     pub(super) fn kinds(&self) -> Vec<String> {
         self.loaded().handlers.keys().cloned().collect()
     }

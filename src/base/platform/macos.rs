@@ -120,12 +120,14 @@ pub(crate) fn check_broker() -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::Unsupported, NO_PROGRAMS))
 }
 
+pub(crate) enum Broker {}
+
 pub(crate) fn spawn_brokered(
-    _command: &mut Command,
+    _command: Command,
     _landlock: u8,
     _read: &[PathBuf],
     _write: &[PathBuf],
-) -> io::Result<Child> {
+) -> io::Result<(Child, Broker)> {
     Err(io::Error::new(io::ErrorKind::Unsupported, NO_PROGRAMS))
 }
 

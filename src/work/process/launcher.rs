@@ -31,6 +31,9 @@ pub const CRLF: &str = "it has Windows line ends; save it with LF";
 /// Stands for the file in an argument.
 const PLACEHOLDER: &str = "{}";
 
+/// Environment variables by name.
+pub type Environment = BTreeMap<String, String>;
+
 /// How the last run ended.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Report {
@@ -55,12 +58,13 @@ fn launch(job: &Job) -> Result<Report, Box<dyn std::error::Error>> {
     if let Some(sandbox) = &job.sandbox {
         sandbox.enter()?;
     }
+    let env: Environment = serde_json::from_str(&std::env::var(ENVIRONMENT)?)?;
     let Some(shared) = &job.each else {
-        return Ok(run(job, command(job, None).stdout(io::stderr())).into());
+        return Ok(run(job, command(job, None).envs(&env).stdout(io::stderr())).into());
     };
     for file in files(shared)? {
         let name = file.strip_prefix("input").ok().filter(|name| *name != Path::new("")).unwrap_or(&file);
-        let end = run_on(job, &file, &Path::new("output").join(name));
+        let end = run_on(job, &env, &file, &Path::new("output").join(name));
         let end = end.unwrap_or_else(|error| End::NoFile(error.to_string()));
         if end != End::Exited(0) {
             return Ok(Report { end, file: Some(name.to_string_lossy().into_owned()) });
@@ -82,13 +86,13 @@ fn files(shared: &[String]) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn run_on(job: &Job, file: &Path, result: &Path) -> io::Result<End> {
+fn run_on(job: &Job, env: &Environment, file: &Path, result: &Path) -> io::Result<End> {
     // A job replaces links by their targets. Here one could lead to any file of the worker.
     if file.is_symlink() {
         return Err(io::Error::other("it is a symbolic link"));
     }
     result.parent().map_or(Ok(()), fs::create_dir_all)?;
-    Ok(run(job, command(job, Some(file)).stdin(File::open(file)?).stdout(File::create(result)?)))
+    Ok(run(job, command(job, Some(file)).envs(env).stdin(File::open(file)?).stdout(File::create(result)?)))
 }
 
 fn run(job: &Job, command: &mut Command) -> End {
@@ -106,13 +110,11 @@ pub fn command(job: &Job, file: Option<&Path>) -> Command {
         (Some(file), Some(at)) => arguments[at] = file.into(),
         (file, _) => arguments.extend(file.map(Into::into)),
     }
-    let own = std::env::var(ENVIRONMENT).ok().and_then(|text| serde_json::from_str(&text).ok());
-    let own: BTreeMap<String, String> = own.unwrap_or_default();
     // The allocator has disabled them when this process started, and programs inherit that.
     platform::allow_huge_pages();
     let mut command = Command::new(&job.command[0]);
     // A process group of its own: scripts end their children by `kill 0`.
-    command.args(arguments).env_remove(ENVIRONMENT).envs(own).stdin(Stdio::null()).process_group(0);
+    command.args(arguments).env_remove(ENVIRONMENT).stdin(Stdio::null()).process_group(0);
     command
 }
 

@@ -2,7 +2,7 @@
 //!
 //! An attempt has a folder of its own among the repo's temporary files, in which the program starts: `input` (read-only),
 //! `params.json` (the parameters), `output` (becomes the result) and `tmp`. The program runs below a
-//! [supervisor], which ends when nothing of the attempt runs any more, and below a [launcher] if it has a [sandbox].
+//! [supervisor], which answers when nothing of the attempt runs any more, and below a [launcher] if it has a [sandbox].
 
 mod cache;
 mod denial;
@@ -10,6 +10,7 @@ mod descendants;
 mod folder;
 mod launcher;
 mod memory_guard;
+mod pool;
 mod prepare;
 mod printed;
 mod python;
@@ -22,17 +23,13 @@ mod version;
 use std::{
     os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
-    process::{ExitCode, Stdio},
+    process::ExitCode,
     sync::Arc,
     time::Duration,
 };
 
 use futures::FutureExt;
-use tokio::{
-    io::AsyncReadExt,
-    process::{Child, Command},
-    sync::{Semaphore, SemaphorePermit},
-};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 pub(super) use self::{
     cache::Cache,
@@ -42,9 +39,10 @@ pub(super) use self::{
 use self::{
     descendants::Roots,
     folder::Folder,
+    pool::Pool,
     prepare::Launch,
     sandbox::Sandbox,
-    supervisor::{Job, Verdict},
+    supervisor::{Job, Order, Verdict},
     version::Version,
 };
 use super::{TaskContext, TaskHandler, TaskResult, WorkError};
@@ -59,8 +57,6 @@ use crate::{
 const GRACE: Duration = Duration::from_secs(5);
 /// Where a program that was sent with its task is in the attempt's folder.
 pub(super) const SENT_PROGRAM: &str = "./program";
-/// Longest answer of a supervisor, in bytes.
-const MAX_VERDICT_BYTES: u64 = 64 * 1024;
 /// The environment variables that name the folder `tmp` of an attempt.
 const TMP_VARIABLES: [&str; 2] = ["HOME", "TMPDIR"];
 /// How often, and with which pause, the processes of a killed supervisor are killed until none is left.
@@ -91,6 +87,7 @@ pub struct ProcessHandler {
     python: Arc<python::Finder>,
     /// For tasks without a cluster; in one the leader counts them.
     slots: Arc<Semaphore>,
+    supervisors: Arc<Pool>,
 }
 
 // A panic returns the semaphore's permits.
@@ -112,6 +109,7 @@ impl ProcessHandler {
             version: Arc::default(),
             python: Arc::default(),
             slots,
+            supervisors: Arc::default(),
         }
     }
 
@@ -129,6 +127,10 @@ impl ProcessHandler {
 
     pub(super) async fn slot(&self) -> Option<SemaphorePermit<'_>> {
         self.slots.acquire().await.ok()
+    }
+
+    pub(super) fn end_idle_supervisors(&self) {
+        self.supervisors.trim();
     }
 
     /// Reads the program's files for [`TaskHandler::version`]. It blocks.
@@ -183,7 +185,7 @@ impl ProcessHandler {
         self.conclude(verdict, &launch.name, &folder, &context).await
     }
 
-    /// Starts the supervisor and awaits its verdict. When this future is dropped, the supervisor sees its standard input
+    /// Runs the program below a supervisor. When this future is dropped, the supervisor sees its standard input
     /// end, kills all processes and removes the folder.
     async fn supervise(&self, folder: &Folder, context: &TaskContext, launch: &Launch) -> Result<Verdict, WorkError> {
         let ProcessLimits { time, memory, processes, disk } = self.limits;
@@ -198,23 +200,28 @@ impl ProcessHandler {
         let (sandbox, grace_ms) = (sandbox.map_err(refused)?, self.table.grace.unwrap_or(GRACE).as_millis() as u64);
         let sandbox = sandbox.map(|sandbox| launch.widen(sandbox));
         let job = Job { command, sandbox, each, time_ms, grace_ms, memory, processes, disk, printed };
-        let job = serde_json::to_string(&job).map_err(|e| WorkError::failed(e.to_string()))?;
         let here = folder.path();
-        let mut supervisor = start(here, &job, launch, context).map_err(|e| internal("cannot be started", e))?;
-        let (mut answer, lifeline) = (String::new(), supervisor.stdin.take());
+        let order =
+            Order { job, folder: here.into(), task_env: task_env(here, context), handler_env: launch.env.clone() };
+
+        let mut supervisor = self.supervisors.assign(&order).await.map_err(|e| internal("cannot be started", e))?;
         folder.lend(true);
-        let read = match supervisor.stdout.take() {
-            Some(stdout) => stdout.take(MAX_VERDICT_BYTES).read_to_string(&mut answer).await,
-            None => Ok(0),
-        };
-        let status = supervisor.wait().await.map_err(|e| internal("does not end", e))?;
-        drop(lifeline);
+        let verdict = supervisor.verdict().await;
         folder.lend(false);
-        if !status.success() {
-            kill_orphans(here).await?;
+
+        match verdict {
+            Some(verdict) if verdict.leaves_nothing() => {
+                self.supervisors.keep(supervisor);
+                Ok(verdict)
+            }
+            verdict => {
+                let status = supervisor.stop().await.map_err(|e| internal("does not end", e))?;
+                if !status.success() {
+                    kill_orphans(here).await?;
+                }
+                verdict.ok_or_else(|| internal("was ended from outside, or failed", status))
+            }
         }
-        read.map_err(|e| internal("does not answer", e))?;
-        serde_json::from_str(&answer).map_err(|_| internal("was ended from outside, or failed", status))
     }
 }
 
@@ -237,19 +244,16 @@ pub fn run_supervisor() -> Option<ExitCode> {
     supervisor::run_if_asked()
 }
 
-fn start(here: &Path, job: &str, launch: &Launch, context: &TaskContext) -> std::io::Result<Child> {
-    // Not the binary's path, where an upgrade may have put another one or none.
-    let mut command = Command::new("/proc/self/exe");
-    command.arg0(supervisor::NAME).args([supervisor::ARGUMENT, job]).current_dir(here).env_clear();
-    // A process group of its own, so that Ctrl-C in the daemon's terminal does not reach it.
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit()).process_group(0);
-    if let Some(path) = std::env::var_os("PATH") {
-        command.env("PATH", path);
-    }
-    command.envs(TMP_VARIABLES.map(|name| (name, here.join("tmp"))));
-    command.envs([("LANG", "C.UTF-8"), ("IPFS_KIT_KIND", &context.kind)]);
-    command.env("IPFS_KIT_TASK", context.task.to_string()).env("IPFS_KIT_FENCE", context.fence.to_string());
-    command.env(launcher::ENVIRONMENT, serde_json::to_string(&launch.env)?).spawn()
+/// The variables that every program gets, besides `PATH`.
+fn task_env(here: &Path, context: &TaskContext) -> launcher::Environment {
+    let tmp = TMP_VARIABLES.map(|name| (name, here.join("tmp").display().to_string()));
+    let others = [
+        ("LANG", "C.UTF-8".into()),
+        ("IPFS_KIT_KIND", context.kind.clone()),
+        ("IPFS_KIT_TASK", context.task.to_string()),
+        ("IPFS_KIT_FENCE", context.fence.to_string()),
+    ];
+    tmp.into_iter().chain(others).map(|(name, value)| (name.into(), value)).collect()
 }
 
 /// Kills the processes of an attempt whose supervisor has died. Only their environment still tells them from others.

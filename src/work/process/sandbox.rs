@@ -72,7 +72,7 @@ impl Sandbox {
     }
 
     /// Starts the process that will [enter](Sandbox::enter) it.
-    pub fn spawn(&self, launcher: &mut Command) -> io::Result<Child> {
+    pub fn spawn(&self, launcher: Command) -> io::Result<(Child, platform::Broker)> {
         platform::spawn_brokered(launcher, self.landlock, &self.read, &self.write)
     }
 

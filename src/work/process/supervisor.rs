@@ -2,7 +2,7 @@
 //!
 //! It adopts orphans, so that no process leaves the attempt by losing its parent. It ends them all when the program has
 //! ended, when a limit is exceeded, and when its standard input ends: then the attempt was cancelled or the daemon died.
-//! Its answer on standard output is a [`Verdict`] in JSON.
+//! It runs one attempt at a time: it reads an [`Order`] and answers with a [`Verdict`], each a line of JSON.
 
 use std::{
     collections::VecDeque,
@@ -20,7 +20,7 @@ use rustix::{
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
-    io::AsyncReadExt,
+    io::{AsyncBufReadExt, AsyncReadExt, BufReader},
     net::unix::pipe,
     signal::unix::{Signal, SignalKind, signal},
     time::sleep,
@@ -29,15 +29,15 @@ use tokio::{
 use super::{
     descendants::{self, Roots},
     folder,
-    launcher::{self, Report},
+    launcher::{self, Environment, Report},
     memory_guard::MemoryGuard,
     printed::Writer,
     sandbox::Sandbox,
     usage,
 };
-use crate::base::platform;
+use crate::base::platform::{self, Broker};
 
-/// The first argument of a supervisor; the second is its [`Job`] in JSON.
+/// The argument of a supervisor.
 pub const ARGUMENT: &str = "supervise-task";
 /// The name of its process. Under the daemon's, `pkill -9 ipfs-kit` would kill both and leave the program running.
 pub const NAME: &str = "task-supervisor";
@@ -50,6 +50,16 @@ const TAIL_BYTES: usize = 4096;
 const NOT_FOUND: i32 = 127;
 /// How readily the kernel kills this process when memory runs out, up to 1000.
 const OOM_SCORE: &str = "/proc/self/oom_score_adj";
+
+/// One attempt.
+#[derive(Serialize, Deserialize)]
+pub struct Order {
+    pub job: Job,
+    pub folder: PathBuf,
+    pub task_env: Environment,
+    /// These apply to the program alone. `LD_PRELOAD` would run code in the launcher before it enters the sandbox.
+    pub handler_env: Environment,
+}
 
 /// The command to run, and its limits.
 #[derive(Debug, Serialize, Deserialize)]
@@ -105,6 +115,22 @@ pub struct Verdict {
     pub survivor: Option<i32>,
 }
 
+impl Verdict {
+    /// Whether the supervisor can take another attempt. After other ends it may have a child, or the memory guard's lock.
+    pub fn leaves_nothing(&self) -> bool {
+        matches!(self.end, End::Exited(_)) && self.survivor.is_none()
+    }
+}
+
+/// What a supervisor waits for.
+struct Events {
+    /// Its standard input.
+    lifeline: BufReader<pipe::Receiver>,
+    terminate: Signal,
+    interrupt: Signal,
+    child_ended: Signal,
+}
+
 /// Runs the supervisor if this process was started as one; returns the process's exit code.
 pub fn run_if_asked() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
@@ -113,43 +139,63 @@ pub fn run_if_asked() -> Option<ExitCode> {
     if let Some(job) = job.as_ref().filter(|_| role == launcher::ARGUMENT) {
         return Some(launcher::main(job));
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let (Some(job), Ok(runtime)) = (job, runtime) else {
+    if std::env::args_os().next()? != NAME {
         let _ = writeln!(std::io::stderr(), "error: '{ARGUMENT}' is not a command; the daemon runs tasks by it");
         return Some(ExitCode::from(2));
-    };
-    match runtime.block_on(supervise(&job)) {
-        Ok(Some(verdict)) => {
-            let answer = serde_json::to_string(&verdict).unwrap_or_default();
-            // Fails when the daemon has gone, which changes nothing.
-            let _ = std::io::stdout().write_all(answer.as_bytes());
-            Some(ExitCode::SUCCESS)
-        }
-        Ok(None) => {
-            if let Ok(here) = std::env::current_dir() {
-                folder::remove(&here);
-            }
-            Some(ExitCode::SUCCESS)
-        }
-        Err(error) => {
-            let _ = runtime.block_on(kill_all());
-            let _ = writeln!(std::io::stderr(), "error: the task's program could not be supervised: {error}");
-            Some(ExitCode::FAILURE)
-        }
     }
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let served =
+        runtime.and_then(|runtime| runtime.block_on(serve()).inspect_err(|_| drop(runtime.block_on(kill_all()))));
+    if let Err(error) = served {
+        let _ = writeln!(std::io::stderr(), "error: the task's program could not be supervised: {error}");
+        return Some(ExitCode::FAILURE);
+    }
+    Some(ExitCode::SUCCESS)
 }
 
-/// Runs the program; `None` when the attempt was cancelled. Afterwards none of its processes is left.
-async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
+/// Runs attempts until one is cancelled, or the daemon has no more.
+async fn serve() -> std::io::Result<()> {
     platform::adopt_orphans()?;
     // Programs can run without it.
     let _ = std::fs::write("/proc/self/comm", NAME);
     // A crash must not fill the disk.
     setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
-    let mut lifeline = pipe::Receiver::from_owned_fd(std::io::stdin().as_fd().try_clone_to_owned()?)?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut child_ended = signal(SignalKind::child())?;
+    let mut events = Events {
+        lifeline: BufReader::new(pipe::Receiver::from_owned_fd(std::io::stdin().as_fd().try_clone_to_owned()?)?),
+        terminate: signal(SignalKind::terminate())?,
+        interrupt: signal(SignalKind::interrupt())?,
+        child_ended: signal(SignalKind::child())?,
+    };
+
+    while let Some(order) = next_order(&mut events).await? {
+        std::env::set_current_dir(&order.folder)?;
+        let Some(verdict) = supervise(&order, &mut events).await? else {
+            folder::remove(&order.folder);
+            break;
+        };
+        std::env::set_current_dir("/")?;
+
+        // Fails when the daemon has gone, which changes nothing.
+        let _ = writeln!(std::io::stdout(), "{}", serde_json::to_string(&verdict)?);
+    }
+    Ok(())
+}
+
+async fn next_order(events: &mut Events) -> std::io::Result<Option<Order>> {
+    let mut line = Vec::new();
+    tokio::select! {
+        read = events.lifeline.read_until(b'\n', &mut line) => read?,
+        _ = events.terminate.recv() => return Ok(None),
+        _ = events.interrupt.recv() => return Ok(None),
+    };
+    Ok(line.strip_suffix(b"\n").map(serde_json::from_slice).transpose()?)
+}
+
+/// Runs the program; `None` when the attempt was cancelled. Afterwards none of its processes is left, nor its broker.
+async fn supervise(order: &Order, events: &mut Events) -> std::io::Result<Option<Verdict>> {
+    let Events { lifeline, terminate, interrupt, child_ended } = events;
+    let job = &order.job;
 
     // The input does not count.
     let here = std::env::current_dir()?;
@@ -163,8 +209,8 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
     let has_crlf = launcher::interpreter(job).is_some_and(|line| line.ends_with('\r'));
     let guard = MemoryGuard::start()?;
     let (printed, output) = std::io::pipe()?;
-    let mut child = match start(job, output) {
-        Ok(child) => child,
+    let (mut child, _broker) = match start(order, output) {
+        Ok(started) => started,
         Err(error) => {
             let end = launcher::not_started(job, &error);
             return Ok(Some(Verdict { end, tail: String::new(), file: None, survivor: None }));
@@ -173,7 +219,7 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
     let reader = save_output(printed, Writer::new(job.printed.clone()));
     let mut byte = [0];
     let end = tokio::select! {
-        end = reap_until(Pid::from_child(&child), &mut child_ended) => Some(end?),
+        end = reap_until(Pid::from_child(&child), child_ended) => Some(end?),
         exceeded = exceeded(job, is_full) => Some(exceeded?),
         () = sleep(Duration::from_millis(job.time_ms)) => Some(End::Time),
         _ = lifeline.read(&mut byte) => None,
@@ -184,7 +230,7 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
     if matches!(end, None | Some(End::Time)) {
         descendants::signal(rustix::process::Signal::TERM)?;
         tokio::select! {
-            () = reap_all(&mut child_ended) => {}
+            () = reap_all(child_ended) => {}
             _ = exceeded(job, is_full) => {}
             () = sleep(Duration::from_millis(job.grace_ms)) => {}
         }
@@ -214,22 +260,24 @@ async fn supervise(job: &Job) -> std::io::Result<Option<Verdict>> {
 }
 
 /// Starts the program, or its launcher.
-fn start(job: &Job, output: PipeWriter) -> std::io::Result<Child> {
+fn start(order: &Order, output: PipeWriter) -> std::io::Result<(Child, Option<Broker>)> {
+    let Order { job, task_env, handler_env, .. } = order;
     let mut command;
     if job.has_launcher() {
         command = Command::new("/proc/self/exe");
         command.arg0("task-launcher").args([launcher::ARGUMENT, &serde_json::to_string(job)?]);
+        command.envs(task_env).env(launcher::ENVIRONMENT, serde_json::to_string(handler_env)?);
         command.stdin(Stdio::null()).stdout(Stdio::piped());
     } else {
         command = launcher::command(job, None);
-        command.stdout(output.try_clone()?);
+        command.envs(task_env).envs(handler_env).stdout(output.try_clone()?);
     }
     // The child inherits the score, so that the kernel kills it before the daemon or the supervisor.
     let own = std::fs::read(OOM_SCORE).and_then(|own| std::fs::write(OOM_SCORE, "1000").map(|()| own));
     command.stderr(output);
     let started = match &job.sandbox {
-        Some(sandbox) => sandbox.spawn(&mut command),
-        None => command.process_group(0).spawn(),
+        Some(sandbox) => sandbox.spawn(command).map(|(child, broker)| (child, Some(broker))),
+        None => command.process_group(0).spawn().map(|child| (child, None)),
     };
     let _ = own.and_then(|own| std::fs::write(OOM_SCORE, own));
     started

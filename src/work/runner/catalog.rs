@@ -37,12 +37,13 @@ impl TaskRunner {
         }
     }
 
-    /// Adopts changes of the handlers in the settings, and trims their cache, until it is dropped.
+    /// Adopts changes of the handlers in the settings, and trims their cache and supervisors, until it is dropped.
     pub(crate) async fn follow_settings(self) {
         while let Some(programs) = self.registry.programs() {
             tokio::time::sleep(CHECK).await;
             self.reload().await;
             programs.cache.trim(self.content.repo().dir()).await;
+            programs.end_idle_supervisors();
         }
     }
 

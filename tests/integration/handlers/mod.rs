@@ -5,6 +5,7 @@ mod processes;
 mod programs;
 mod sandbox;
 mod scheduling;
+mod supervisors;
 mod tables;
 
 use std::{fs, path::PathBuf};

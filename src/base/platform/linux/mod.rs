@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use broker::{check_broker, spawn_brokered};
+pub(crate) use broker::{Broker, check_broker, spawn_brokered};
 use rustix::{
     fs::{Advice, fadvise},
     io::{ReadWriteFlags, preadv2},

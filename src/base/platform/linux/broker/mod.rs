@@ -16,8 +16,8 @@ use std::{
     os::fd::{AsRawFd, OwnedFd},
     path::PathBuf,
     process::{Child, Command},
-    sync::mpsc::sync_channel,
-    thread,
+    sync::{Arc, OnceLock, mpsc::sync_channel},
+    thread::{self, JoinHandle},
 };
 
 use rustix::{fs::OFlags, io::Errno, thread::set_no_new_privs};
@@ -99,31 +99,66 @@ impl Call<'_> {
     }
 }
 
+/// The broker of one attempt. Dropping it ends its threads, and frees the attempt's shared memory.
+#[derive(Default)]
+pub(crate) struct Broker {
+    stopped: Arc<OnceLock<()>>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Drop for Broker {
+    fn drop(&mut self) {
+        let _ = self.stopped.set(());
+        for thread in self.threads.drain(..) {
+            let _ = thread.join();
+        }
+    }
+}
+
 /// Starts the process that will enter a sandbox with these further paths, and its broker. All descendants of this process
 /// count as the attempt's, and so does its working folder. Where [`check_broker`] fails, the sandbox denies what the broker
 /// would permit.
 pub(crate) fn spawn_brokered(
-    command: &mut Command,
+    mut command: Command,
     landlock: u8,
     read: &[PathBuf],
     write: &[PathBuf],
-) -> io::Result<Child> {
+) -> io::Result<(Child, Broker)> {
     let files = Files::new(read, write);
     let guarded = guarded(landlock).map_err(io::Error::other)?;
     let mut all = assisted(landlock, &files).map_err(io::Error::other)?;
     all.extend(guarded.clone());
 
+    let mut broker = Broker::default();
     let (sender, receiver) = sync_channel(1);
-    thread::Builder::new().spawn(move || receiver.recv().map(|listener| serve(&listener, files)))?;
+    let stopped = broker.stopped.clone();
+    broker.threads.push(thread::Builder::new().spawn(move || {
+        if let Ok(listener) = receiver.recv() {
+            serve(&listener, files, &stopped);
+        }
+    })?);
 
-    on_own_thread(move || {
+    let start = move || {
         match listen(all) {
             Ok(listener) => sender.send(listener).map_err(io::Error::other)?,
             Err(_) => syscalls::fail(guarded, libc::EPERM)
                 .map_err(|error| io::Error::other(format!("the sandbox needs seccomp: {error}")))?,
         }
         command.spawn()
-    })
+    };
+
+    // This thread keeps the filter. Without a user of it, the broker would spin on newer kernels and hang on older ones.
+    let (report, started) = sync_channel(1);
+    let stopped = broker.stopped.clone();
+    broker.threads.push(thread::Builder::new().spawn(move || {
+        let _ = report.send(start());
+        stopped.wait();
+        // A call without effect, which wakes the broker.
+        let _ = std::fs::remove_file("");
+    })?);
+
+    let child = started.recv().map_err(io::Error::other)??;
+    Ok((child, broker))
 }
 
 /// The calls that nothing but the broker confines.
@@ -175,13 +210,11 @@ fn listen(rules: Rules) -> io::Result<OwnedFd> {
 }
 
 /// Answers calls. Once the listener is closed, they fail with `ENOSYS`.
-fn serve(listener: &OwnedFd, mut files: Files) {
-    loop {
+fn serve(listener: &OwnedFd, mut files: Files, stopped: &OnceLock<()>) {
+    while stopped.get().is_none() {
         let call = match receive_notification(listener.as_raw_fd()) {
             Ok(notification) => Call { listener, notification },
-            Err(ReceiveNotificationError::Unknown(libc::EINTR)) => continue,
-            // Newer kernels also answer so, and at once, when no process has the filter any more.
-            Err(ReceiveNotificationError::Interrupted) if processes::has_children() => continue,
+            Err(ReceiveNotificationError::Unknown(libc::EINTR) | ReceiveNotificationError::Interrupted) => continue,
             Err(_) => return,
         };
         let reply = match call.number() {

@@ -2,10 +2,7 @@
 
 use std::{fs, iter::successors};
 
-use rustix::{
-    io::Errno,
-    process::{WaitId, WaitIdOptions, waitid},
-};
+use rustix::io::Errno;
 use seccompiler::{BackendError, SeccompCmpOp::Ne};
 
 use super::{Call, Reply};
@@ -41,10 +38,6 @@ pub(super) fn answer(call: &Call<'_>) -> Result<Reply, Errno> {
         _ => Some(false),
     };
     if is_own.ok_or(Errno::SRCH)? { Ok(Reply::Continue) } else { Err(Errno::PERM) }
-}
-
-pub(super) fn has_children() -> bool {
-    waitid(WaitId::All, WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT).is_ok()
 }
 
 struct Stat {
