@@ -10,7 +10,6 @@ cd "$SCRATCH" || exit 1
 echo "{ for (i = 0; i < $ROUNDS; i++) sum += i % 7; print sum, \$0 }" >busy.awk
 cat >settings.yaml <<END
 tasks:
-  parallel: $((2 * CORES)) # a master uses half
   handlers:
     busy: {command: [awk, -f, $SCRATCH/busy.awk]}
     upper: {command: [sed, 'y/abcdefghi/ABCDEFGHI/']}

@@ -59,7 +59,7 @@ fn a_handler_runs_no_more_tasks_than_it_has_slots() {
 }
 
 #[test]
-fn a_master_uses_all_its_slots_until_another_one_joins() {
+fn a_master_uses_all_its_slots_until_others_vote() {
     let site = Site::master(&plain(4), WAITS);
     let submit = || site.submit(json!({"kind": "script"}));
     let tasks = [(); 4].map(|()| submit());
@@ -76,7 +76,7 @@ fn a_master_uses_all_its_slots_until_another_one_joins() {
         running.iter().for_each(|task| site.appears(task));
         let third = submit();
         let waits = eventually("it starts, or has a reason to wait", || {
-            let waits = text(&site.status(&third)["waiting"]).contains("busy");
+            let waits = text(&site.status(&third)["waiting"]).contains("no worker has a free slot");
             (waits || site.path(&third).exists()).then_some(waits)
         });
 

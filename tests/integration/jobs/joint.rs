@@ -27,7 +27,7 @@ fn chunks_share_tasks_and_another_member_reuses_each() {
     assert_eq!(first["cid"], world.add(&master));
 
     let chunks = first["tasks"].as_u64().unwrap();
-    let tasks = master.json(&["task", "list", "--limit", "1000"])["tasks"].as_array().unwrap().len() as u64;
+    let tasks = master.json(&["task", "list", "--state", "all"])["tasks"].as_array().unwrap().len() as u64;
     assert!((1..chunks / 2).contains(&tasks), "{tasks} tasks for {chunks} chunks");
 
     world.write("in/500", "changed\n");
@@ -37,7 +37,7 @@ fn chunks_share_tasks_and_another_member_reuses_each() {
 }
 
 #[test]
-#[ignore = "takes over 10 s"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_failure_or_a_further_output_ends_as_without_joint_tasks() {
     let world = world();
     world.write("in/300", "more\n");
