@@ -50,7 +50,7 @@ export IPFS_KIT_RELEASED
 tests=(a_cluster_of_two_builds)
 [ "$RELEASE" != $FIRST ] || tests+=(a_cluster_with_the_first_release)
 if "$IPFS_KIT_RELEASED" job retry --help >/dev/null 2>&1; then tests+=(jobs_of_a_released_build); fi
-if "$IPFS_KIT_RELEASED" model --help >/dev/null 2>&1; then tests+=(versions_of_a_released_build); fi
+if "$IPFS_KIT_RELEASED" model --help >/dev/null 2>&1; then tests+=(versions_of_a_released_build a_released_worker_passes); fi
 cargo test --locked --test integration -- --nocapture "${tests[@]}"
 if "$IPFS_KIT_RELEASED" tier recover --help >/dev/null 2>&1; then
   IPFS_KIT_BIN=$TARGET/debug/ipfs-kit tests/rigs/tier_losses.py --server garage released

@@ -36,18 +36,17 @@ fn change(applied: &State, event: Event) -> Option<Change> {
         Event::TaskRequeued { id, node, .. } => task(id, TaskState::Pending, Some(node)),
         Event::TaskEnded { id, state, attempt } => task(id, state, attempt.map(|(node, _)| node)),
         Event::PinChanged { id, cid } => pin(applied, id, cid),
-        Event::SettingChanged { key, revision } if key == JobRows::NAME => job(applied, revision),
-        Event::SettingChanged { .. } => None,
+        Event::SettingChanged { revision, .. } => job(applied, JobRows::changed(&event)?, revision),
         Event::Reloaded => Some(Change::Missed),
     }
 }
 
-/// The job that a log entry has changed, unless a later one has too.
-fn job(applied: &State, revision: u64) -> Option<Change> {
-    let mut rows = applied.rows(&JobRows::path(""), "", usize::MAX).ok()?;
-    rows.retain(|row| row.revision == Some(revision));
-    let (id, JobRow { state, cid, .. }) = JobRows::decode(&rows).ok()?.pop_first()?;
-    Some(Change::Job { id, state, cid })
+/// The state that a log entry has given a job. It is missed if a later entry has replaced it.
+fn job(applied: &State, id: &str, revision: u64) -> Option<Change> {
+    let rows = applied.rows(&JobRows::path(id), "", 1).ok()?;
+    let JobRow { state, cid, .. } = JobRows::decode(&rows).ok()?.remove(id)?;
+    let is_replaced = rows.first()?.revision != Some(revision);
+    Some(if is_replaced { Change::Missed } else { Change::Job { id: id.into(), state, cid } })
 }
 
 /// Neither the result of a task nor the end of a move between pools is a change to users.
@@ -97,6 +96,6 @@ impl Cluster {
 
     /// Whether this node is a master without other masters or workers.
     pub(crate) fn is_only_member(&self) -> bool {
-        self.raft().is_some_and(|raft| raft.state().members().is_ok_and(|members| members.len() == 1))
+        self.raft().is_some_and(|raft| raft.state().meta().is_ok_and(|meta| meta.members == 1))
     }
 }

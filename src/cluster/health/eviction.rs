@@ -69,7 +69,8 @@ impl Monitor {
 
     /// The holders of the groups of pins that no member is known to have completely.
     fn needed_holders(&self) -> BTreeSet<NodeId> {
-        let (complete, groups) = (self.pins.progress.complete(boot_ms()), self.pins.progress.groups.borrow());
+        let complete = self.pins.progress.complete(boot_ms());
+        let groups = &complete.groups;
         groups.all().filter(|group| complete.of(*group).is_empty()).flat_map(|group| groups.holders(group)).collect()
     }
 
@@ -186,7 +187,7 @@ mod tests {
         let value = group::to_text(&[(group, vec![nodes[0]])].into());
         propose(Command::SetSetting { key: group::key(0), value, expect: None }).await;
         let groups = master.services().pins.progress.groups();
-        poll("the holder is known", async || groups.borrow().holders(group).pop()).await;
+        poll("the holder is known", async || groups.borrow().holders_of(&PinId([0; 32])).first().copied()).await;
 
         let leader = master.services();
         until_idle(&master, nodes[1]).await;

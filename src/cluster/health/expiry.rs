@@ -92,7 +92,7 @@ impl Monitor {
         for group in groups.all() {
             let holders = groups.holders(group);
             if holders.iter().any(|node| nodes.contains(node)) {
-                let page = pins::server::pins(&self.pins, Some(group), u64::MAX, None)?;
+                let page = pins::server::pins_in(&self.pins, &[(group, u64::MAX)], None)?;
                 if page.scanned > 0 || page.next.is_some() {
                     nodes.retain(|node| !holders.contains(node));
                 }

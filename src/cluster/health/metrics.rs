@@ -34,6 +34,8 @@ impl Monitor {
         gauge("raft_lag_entries", "Committed entries that the slowest master lacks, on the leader", lag.unwrap_or(0));
         let meta = state.meta()?;
         gauge("pins", "Pins of the cluster, on the leader", meta.pins);
+        let subgroups = self.pins.progress.groups.borrow().all().count();
+        gauge("placement_groups", "Groups of pins with holders of their own, on the leader", subgroups as u64);
         gauge("tasks_open", "Tasks that wait or run, on the leader", meta.live_tasks);
         gauge("tasks_open_limit", "The most tasks that may be open, on the leader", MAX_LIVE_TASKS);
         let members = Family::<[(&str, String); 2], Gauge>::default();

@@ -67,7 +67,7 @@ impl Monitor {
         let outsiders = self.current_outsiders();
         let is_claimed = |place| outsiders.iter().any(|(_, outsider)| *outsider == Outsider::MasterAt(place));
 
-        let mut all = self.raft.state().facts().map_err(storage)?;
+        let mut all = std::sync::Arc::unwrap_or_clone(self.raft.state().facts().map_err(storage)?);
         all.retain(|_, facts| facts.role == Some(Role::Master) && facts.place.is_some_and(is_claimed));
         Ok(RpcResponse::Members(all))
     }

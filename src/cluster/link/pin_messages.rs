@@ -68,13 +68,6 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl ReplicaReport {
-    /// The version of a group of which the member has every pin.
-    pub(crate) fn complete_version(&self, group: Group) -> Option<u64> {
-        let mut open = self.missing.iter().chain(self.failed.iter().map(|(pin, _)| pin));
-        let is_open = self.unlisted_until(group).is_some() || open.any(|pin| Group::of(pin) == group);
-        self.groups.iter().find(|held| held.group == group && !is_open).map(|held| held.version)
-    }
-
     /// The highest log index that a pin of this group may have which is missing or failed, but not listed; `None` if all
     /// are listed.
     pub(crate) fn unlisted_until(&self, group: Group) -> Option<u64> {
@@ -210,6 +203,8 @@ pub enum CopiesRequest {
     Stored(Vec<Cid>),
     /// To a holder: the states of its copies, each with the version of the group that it must have read.
     States(Vec<(PinId, u64)>),
+    /// To the leader: which of these pins exist, and are not complete on their holders.
+    Needed(Vec<PinId>),
     /// To the leader, which answers `Done`: the caller's S3 tier fails.
     TierProblem(String),
     /// To the leader: a page of the pins in a state; with `leaving`, as they would be without that member.
@@ -223,6 +218,7 @@ pub enum CopiesRequest {
 #[doc(hidden)]
 pub enum CopiesResponse {
     Stored(Vec<bool>),
+    Needed(Vec<PinId>),
     /// States and reasons, as in [`ReplicaStatus`].
     States(Vec<(String, Option<String>)>),
     /// Each pin with its number of complete copies.

@@ -269,7 +269,7 @@ impl RpcRequest {
             RpcRequest::Jobs { .. } => &[PROTOCOL_1_3],
             RpcRequest::Submit(_) | RpcRequest::Task(_) | RpcRequest::Outcome { .. } => &[PROTOCOL],
             RpcRequest::Propose(_) | RpcRequest::Status => &[PROTOCOL],
-            RpcRequest::Holds(_) => &[PROTOCOL_1_4],
+            RpcRequest::Holds(_) | RpcRequest::Copies(CopiesRequest::Needed(_)) => &[PROTOCOL_1_4],
             RpcRequest::Catalog(request) if request.needs_holds() => &[PROTOCOL_1_4],
             RpcRequest::Catalog(_) => &[PROTOCOL_1_3],
             RpcRequest::Copies(_) | RpcRequest::Rows { .. } => &[PROTOCOL_1_3],

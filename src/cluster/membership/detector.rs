@@ -37,6 +37,16 @@ struct LastHeard {
     logged_lost: bool,
 }
 
+impl LastHeard {
+    fn health(&self, now_ms: u64) -> MemberHealth {
+        match now_ms.saturating_sub(self.last_ms) {
+            ..SUSPECT_MS => MemberHealth::Alive,
+            SUSPECT_MS..LOST_MS => MemberHealth::Suspect,
+            _ => MemberHealth::Lost,
+        }
+    }
+}
+
 /// The last heartbeat of each member.
 #[derive(Clone, Debug, Default)]
 pub struct FailureDetector {
@@ -73,6 +83,9 @@ impl FailureDetector {
     pub(crate) fn tick(&mut self, now_ms: u64) {
         let Some(before_ms) = self.ticked_ms.replace(now_ms) else { return };
         let paused_ms = now_ms.saturating_sub(before_ms).saturating_sub(MAX_GAP_MS);
+        if paused_ms == 0 {
+            return;
+        }
         for seen in self.seen.values_mut() {
             seen.last_ms = seen.last_ms.saturating_add(paused_ms).min(now_ms);
         }
@@ -91,11 +104,12 @@ impl FailureDetector {
 
     /// A member's health; one that is not watched is lost.
     pub fn status(&self, node: NodeId, now_ms: u64) -> MemberHealth {
-        match self.seen.get(&node).map(|s| now_ms.saturating_sub(s.last_ms)) {
-            Some(silent) if silent < SUSPECT_MS => MemberHealth::Alive,
-            Some(silent) if silent < LOST_MS => MemberHealth::Suspect,
-            _ => MemberHealth::Lost,
-        }
+        self.seen.get(&node).map_or(MemberHealth::Lost, |seen| seen.health(now_ms))
+    }
+
+    /// Whether a watched member was silent at the last tick, and has been since.
+    pub(crate) fn was_silent(&self, node: NodeId) -> bool {
+        self.seen.get(&node).zip(self.ticked_ms).is_some_and(|(seen, at_ms)| seen.health(at_ms) != MemberHealth::Alive)
     }
 
     /// The health of every watched member.
@@ -107,7 +121,7 @@ impl FailureDetector {
     pub fn changes(&self, now_ms: u64) -> Vec<HealthChange> {
         let mut out = Vec::new();
         for (&node, seen) in &self.seen {
-            match self.status(node, now_ms) {
+            match seen.health(now_ms) {
                 MemberHealth::Lost if !seen.logged_lost => out.push(HealthChange::Lost(node)),
                 MemberHealth::Alive if seen.logged_lost => out.push(HealthChange::Back(node)),
                 _ => {}

@@ -1,6 +1,10 @@
 //! Records the members' names, finds members by them, and removes the entry that a wiped member has left behind.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use super::{leechers, manage, readmission};
 use crate::base::{Kind, NodeId, PeerId, Role, cbor, id_text};
@@ -60,7 +64,8 @@ fn check_holders(state: &State, leaving: NodeId, target: usize) -> Result<(), Cl
 
 /// The facts of the current members, by this master's state.
 fn current(link: &Link, state: &State) -> Result<BTreeMap<PeerId, Facts>, ClusterError> {
-    let (mut all, now) = (state.facts().map_err(storage)?, link.clock.now_ms());
+    let mut all = Arc::unwrap_or_clone(state.facts().map_err(storage)?);
+    let now = link.clock.now_ms();
     all.retain(|peer, facts| match facts.expires_ms {
         Some(end) => now < end && matches!(leechers::removed_at(state, peer), Ok(None)),
         None => state.is_member(peer),
@@ -99,7 +104,8 @@ async fn record(link: &Arc<Link>, state: &State, from: &Certificate, facts: Fact
         }
         // Before the row is written, so that it is repeated after a crash.
         remove_predecessor(link, state, from, &facts, &all).await?;
-        let gone = all.iter().filter(|(peer, row)| row.expires_ms.is_none() && !state.is_member(peer));
+        let members: HashSet<PeerId> = state.members().map_err(storage)?.iter().map(|member| member.peer).collect();
+        let gone = all.iter().filter(|(peer, row)| row.expires_ms.is_none() && !members.contains(*peer));
         former.extend(gone.take(MAX_PRUNED).map(|(peer, _)| MemberFacts::write(&peer.to_string(), None)));
     }
     link.update::<MemberFacts, _>(&key, LOG_LIMIT, |row, writes| {

@@ -1,7 +1,7 @@
 //! The leader's view of the members, and its duties for them.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -37,8 +37,6 @@ pub struct Heard {
     /// The other masters' last heartbeats: their addresses, their highest feature level, and when.
     pub(super) masters: HashMap<NodeId, (MasterInfo, u32, u64)>,
     sessions: HashMap<NodeId, LastSession>,
-    /// The members' health at the last check.
-    health: BTreeMap<NodeId, MemberHealth>,
     /// Whether the log has this master as lost: it was elected right after its return.
     logged_self_lost: bool,
 }
@@ -66,7 +64,7 @@ impl Members {
 
     /// Whether the last check found a member silent; never on other masters than the leader.
     pub fn is_silent(&self, node: NodeId) -> bool {
-        self.heard().health.get(&node).is_some_and(|health| *health != MemberHealth::Alive)
+        self.heard().detector.was_silent(node)
     }
 
     /// Whether a member's last session was one of version 0.1.0, which never copies a pin.
@@ -119,11 +117,10 @@ impl Members {
         tokio::join!(self.follow_log(), logging, self.keep_voters(), self.raise_level());
     }
 
-    /// Updates the members' health; returns the time.
+    /// Notes that the leader runs; returns the time.
     fn check(&self) -> u64 {
         let (mut heard, now) = (self.heard(), boot_ms());
         heard.detector.tick(now);
-        heard.health = heard.detector.all(now);
         now
     }
 

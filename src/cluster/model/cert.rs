@@ -18,9 +18,12 @@ const TAG: &[u8] = b"ipfs-kit certificate v1\0";
 /// Lifetime of a worker's or leecher's certificate, in milliseconds (30 days); masters' do not expire.
 pub const CERTIFICATE_MS: u64 = 30 * 24 * 3600 * 1000;
 
+/// Room for the most members that a cluster can have, and for leechers.
+const MAX_VERIFIED: NonZeroUsize = NonZeroUsize::new(16_384).expect("it is not zero");
+
 /// Certificates with a valid signature, by their peers: every call, spec and receipt of a member shows the same one.
 static VERIFIED: LazyLock<Mutex<LruCache<PeerId, Certificate>>> =
-    LazyLock::new(|| Mutex::new(LruCache::new(NonZeroUsize::new(1_024).expect("it is not zero"))));
+    LazyLock::new(|| Mutex::new(LruCache::sparse(MAX_VERIFIED)));
 
 /// The signed bytes: the tag of the type, then the value in CBOR.
 pub(super) fn message<T: Serialize>(tag: &[u8], value: &T) -> Vec<u8> {

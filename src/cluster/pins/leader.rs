@@ -1,31 +1,120 @@
-//! Assigns the groups of pins to members ([`next_holders_with`]), and removes expired pins.
+//! The leader's duty for pins: logs what the [`Planner`] decides, and removes expired pins.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     PinTracker,
-    placement::{Fitness, next_holders_with},
+    counts::PinCounts,
+    groups::Groups,
+    placement::Fitness,
+    planner::{Change, Changes, Conditions, Held, Mode, Planner, Room},
+    reports::Reports,
     sites::{Sites, Topology},
 };
-use crate::base::{NodeId, Role, cbor};
+use crate::base::{NodeId, Role, cbor, spawn_blocking, time};
 use crate::cluster::local::boot_ms;
 use crate::cluster::membership::detector::MemberHealth;
-use crate::cluster::model::{Member, MemberState};
+use crate::cluster::model::{ClusterError, Member, MemberState, storage};
+use crate::cluster::raft::State;
 use crate::cluster::settings;
 use crate::cluster::state::{
-    Command, StateError,
-    command::MAX_ENTRY_BYTES,
-    group::{Copies, Group, Holders, key, to_text},
+    Command, SPLIT_LEVEL, StateError,
+    command::{MAX_ENTRY_BYTES, MAX_ENTRY_REQUESTS},
+    group::{Copies, Holders, key, to_text},
     rows::Table,
+    subgroup::{Subgroup, Subgroups},
 };
 
-/// The interval between checks.
-const CHECK: Duration = Duration::from_millis(500);
-/// So many times a group's target of holders get substitutes when they are full, since substitutes fill up too.
-const FULL_TARGETS: usize = 3;
+/// The pause between turns: this many times as long as the last one planned, within these bounds.
+const PAUSE_FACTOR: u32 = 10;
+const MIN_PAUSE: Duration = Duration::from_millis(500);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
+/// How often former members are forgotten and the placement is planned without news, in milliseconds.
+const REVIEW_MS: u64 = 10_000;
+/// The most sites of former members that one review deletes.
+const MAX_PRUNED: usize = 500;
+
+/// What one turn leaves for the next.
+#[derive(Default)]
+struct Turns {
+    planner: Planner,
+    counts: PinCounts,
+    /// The conditions under which the last turn found nothing to do.
+    settled: Option<Conditions>,
+    took: Duration,
+}
+
+impl Turns {
+    fn plan(
+        &mut self,
+        state: &State,
+        conditions: Conditions,
+        reports: &Reports,
+        now_ms: u64,
+    ) -> Result<Vec<Command>, StateError> {
+        let groups = &reports.groups;
+        self.counts.update(state, groups)?;
+        let mode = if self.counts.has_all(groups) { conditions.mode } else { conditions.mode.min(Mode::Repair) };
+        let conditions = Conditions { mode, ..conditions };
+
+        let held = |subgroup| Held { subgroup, holders: groups.holders(subgroup), pins: self.counts.of(subgroup) };
+        let needed: Vec<Held> = groups.all().filter(|subgroup| groups.is_needed(subgroup.group)).map(held).collect();
+        let changes = self.planner.plan(&conditions, &needed, reports);
+
+        self.settled = (changes.is_empty() && self.counts.is_current(groups)).then_some(conditions);
+        commands(state, groups, changes, now_ms)
+    }
+}
+
+/// The commands for these changes, and those that take the holders from groups without pins.
+fn commands(state: &State, groups: &Groups, mut changes: Changes, now_ms: u64) -> Result<Vec<Command>, StateError> {
+    let replace =
+        |subgroup, holders: Option<&Vec<NodeId>>| Subgroups::replace(subgroup, groups.row_revision(subgroup), holders);
+    let mut by_byte: BTreeMap<u8, Vec<Command>> = BTreeMap::new();
+
+    for group in groups.whole().filter(|group| !groups.is_needed(*group)) {
+        if groups.subgroups(group).all(Subgroup::is_whole) {
+            changes.insert(Subgroup::whole(group), Change::Holders(Vec::new()));
+        } else {
+            let writes = groups.subgroups(group).map(|subgroup| replace(subgroup, None)).collect();
+            by_byte.entry(group.byte).or_default().push(Command::Write { writes, now_ms });
+        }
+    }
+
+    let mut settings: BTreeMap<u8, Holders> = BTreeMap::new();
+    for (subgroup, change) in changes {
+        let byte = subgroup.group.byte;
+        let writes = match change {
+            Change::Holders(holders) if subgroup.is_whole() => {
+                settings.entry(byte).or_insert_with(|| groups.with(byte)).insert(subgroup.group, holders);
+                continue;
+            }
+            Change::Holders(holders) => vec![replace(subgroup, Some(&holders))],
+            Change::Split => {
+                // The lower half has the key of the whole.
+                let Some([_, upper]) = subgroup.halves() else { continue };
+                let holders = groups.holders(subgroup);
+                vec![replace(subgroup, Some(&holders)), Subgroups::replace(upper, 0, Some(&holders))]
+            }
+        };
+        by_byte.entry(byte).or_default().push(Command::Write { writes, now_ms });
+    }
+    for (byte, holders) in settings {
+        by_byte.entry(byte).or_default().push(Command::SetSetting {
+            key: key(byte),
+            value: to_text(&holders),
+            expect: None,
+        });
+    }
+
+    let mut commands = Vec::new();
+    for (byte, of_byte) in by_byte {
+        if groups.is_current(state, byte)? {
+            commands.extend(of_byte);
+        }
+    }
+    Ok(commands)
+}
 
 /// Whether a member can hold copies.
 fn fitness(member: &Member, health: MemberHealth, delay_ms: u64, now_ms: u64) -> Fitness {
@@ -41,29 +130,67 @@ impl PinTracker {
     /// Proposes new holders for groups whose copies are too few, too many or on the wrong members.
     pub async fn lead(&self) {
         let mut checked_settings = None;
+        let mut turns = Turns::default();
+        let mut groups = self.progress.groups();
+        let mut reviewed_ms = boot_ms();
         loop {
             if let Err(error) = self.follow_settings(&mut checked_settings).await {
                 tracing::debug!(%error, "the copies of pins follow the new settings later");
             }
 
-            let changes = self.placement_changes(boot_ms());
-            let changes = changes.inspect_err(|e| tracing::error!("the placement of pins cannot be read: {e}"));
-            // The rest follows with the next check.
-            let (mut commands, mut bytes) = (changes.unwrap_or_default(), 0);
-            commands.retain(|command| {
-                bytes += cbor::to_vec(command).len();
-                bytes <= MAX_ENTRY_BYTES / 2
+            let is_review = boot_ms() >= reviewed_ms + REVIEW_MS;
+            let has_changed = groups.borrow_and_update().has_changed();
+            if self.progress.take_news() || has_changed || is_review {
+                turns.settled = None;
+            }
+            let mut commands = self.placement_changes(&mut turns).await.unwrap_or_else(|e| {
+                tracing::error!("the placement of pins cannot be read: {e}");
+                Vec::new()
             });
             if !commands.is_empty() {
-                tracing::info!(groups = commands.len(), "groups of pins get other holders");
+                tracing::info!(groups = commands.len(), "groups of pins split or get other holders");
+            }
+
+            if is_review {
+                reviewed_ms = boot_ms();
+                commands.extend(self.forget_former_members());
             }
             let expiry = self.expiry().inspect_err(|e| tracing::error!("expired pins cannot be read: {e}"));
             commands.extend(expiry.unwrap_or_default());
-            if let Err(e) = self.raft.propose_all(commands).await {
-                tracing::debug!("the placement of pins was not changed: {e}");
-            }
-            self.raft.next_turn(CHECK).await;
+            self.propose_in_entries(commands).await;
+
+            let pause = std::mem::take(&mut turns.took) * PAUSE_FACTOR;
+            self.raft.next_turn(pause.clamp(MIN_PAUSE, MAX_PAUSE)).await;
         }
+    }
+
+    async fn propose_in_entries(&self, mut commands: Vec<Command>) {
+        while !commands.is_empty() {
+            let mut bytes = 0;
+            let fitting = commands.iter().take(MAX_ENTRY_REQUESTS / 2).take_while(|command| {
+                bytes += cbor::to_vec(command).len();
+                bytes <= MAX_ENTRY_BYTES / 2
+            });
+            let count = fitting.count().max(1);
+
+            let entry = commands.drain(..count).collect();
+            if let Err(e) = self.raft.propose_all(entry).await {
+                return tracing::debug!("the placement of pins was not changed: {e}");
+            }
+        }
+    }
+
+    /// Forgets their reports, and returns the command that deletes their sites.
+    fn forget_former_members(&self) -> Option<Command> {
+        // Before the members, or the site of a new one could be taken for that of a former one.
+        let with_sites: Vec<NodeId> = self.progress.sites().keys().copied().collect();
+        let members = self.raft.state().members().ok()?;
+        let is_member = |node| members.binary_search_by_key(&node, |member| member.node).is_ok();
+        self.progress.prune(is_member, boot_ms());
+
+        let former = with_sites.into_iter().filter(|node| !is_member(*node)).take(MAX_PRUNED);
+        let writes = Vec::from_iter(former.map(|node| Sites::write(&Sites::key(node), None)));
+        (!writes.is_empty()).then(|| Command::Write { writes, now_ms: self.raft.now_ms() })
     }
 
     /// How many copies are wanted, and which members can hold them.
@@ -80,60 +207,59 @@ impl PinTracker {
         Ok((copies, members.iter().map(of).collect()))
     }
 
-    fn topology(&self) -> Result<Topology, StateError> {
-        let (state, members) = (self.raft.state(), self.raft.state().members()?);
-        let mut sites = Sites::by_node(Sites::decode(&state.rows(&Sites::path(""), "", usize::MAX)?)?);
-        // The site of a removed member stays, as its tombstone does.
-        sites.retain(|node, _| members.binary_search_by_key(node, |member| member.node).is_ok());
-        let masters = members.iter().filter(|member| member.role == Role::Master);
-        Ok(Topology::new(masters.map(|master| master.node).collect(), &sites))
+    fn conditions(&self, now: u64) -> Result<Conditions, StateError> {
+        let state = self.raft.state();
+        let (copies, members) = self.fitness_of_members(now)?;
+        let has_splits = self.progress.groups.borrow().has_splits();
+
+        // An earlier release copies whole groups. The first split waits for its upgrade; later it holds as little as a master.
+        let is_earlier = |node| self.progress.level(node).map(|level| level < SPLIT_LEVEL);
+        let may_be_earlier =
+            |(node, fitness): (&NodeId, &Fitness)| *fitness == Fitness::Fit && is_earlier(*node) != Some(false);
+        let mode = if state.level()? < SPLIT_LEVEL {
+            Mode::Hash
+        } else if !has_splits && members.iter().any(may_be_earlier) {
+            Mode::Balance
+        } else {
+            Mode::Split
+        };
+
+        let mut masters = state.members()?;
+        masters.retain(|member| member.role == Role::Master || has_splits && is_earlier(member.node) == Some(true));
+        let mut sites = self.progress.sites().clone();
+        sites.retain(|node, _| members.contains_key(node));
+        let topology = Topology::new(masters.iter().map(|master| master.node).collect(), &sites);
+
+        // A member's release is known from its first report.
+        let mut rooms = self.progress.rooms(now);
+        let unknown = members.keys().filter(|node| has_splits && is_earlier(**node).is_none());
+        rooms.extend(unknown.map(|node| (*node, Room::Scarce)));
+        Ok(Conditions { mode, copies, members, topology, rooms })
     }
 
-    fn placement_changes(&self, now: u64) -> Result<Vec<Command>, StateError> {
-        let groups = self.progress.groups().borrow().clone();
-        if !groups.used {
+    async fn placement_changes(&self, turns: &mut Turns) -> Result<Vec<Command>, ClusterError> {
+        if !self.progress.groups.borrow().used {
             return Ok(Vec::new());
         }
-        let (copies, mut members) = self.fitness_of_members(now)?;
-        let topology = self.topology()?;
-        // No holder has these, so none can lose them; they must not keep the rest of their groups from moving.
-        let unavailable = self.progress.unavailable(&members, now);
-        let (complete, failing) =
-            (self.progress.complete_without(&unavailable, now), self.progress.failing(&unavailable, now));
-        let (full, all_failing) = (self.progress.full(now), self.progress.failing(&BTreeSet::new(), now));
-        let mut commands = Vec::new();
-        let mut step = |group: Group, holders: &[NodeId]| {
-            if !groups.is_needed(group) {
-                return Vec::new();
-            }
-            let (copies, complete) = (group.pool.copies(copies), complete.of(group));
-            let is_fit = |node: &NodeId| members.get(node) == Some(&Fitness::Fit);
-            let out_of_space = |node: &NodeId| full.contains(node) && all_failing.of(group).contains(node);
-            // Content that no holder has is no fault of theirs, unless they are full.
-            let fails = |node: &NodeId| out_of_space(node) || !complete.is_empty() && failing.of(group).contains(node);
-            let is_full = holders.iter().any(out_of_space);
-            let mut failing: Vec<NodeId> = holders.iter().copied().filter(|node| is_fit(node) && fails(node)).collect();
-            // The limits keep a group from spreading to all members; beyond them only masters substitute.
-            let exhausted = failing.len() > if is_full { FULL_TARGETS * copies.target } else { copies.target };
-            if exhausted || is_full {
-                let is_useless =
-                    |node: &NodeId| exhausted && !topology.is_master(node) || is_full && full.contains(node);
-                failing
-                    .extend(members.keys().filter(|node| is_useless(node) && is_fit(node) && !holders.contains(node)));
-            }
-            members.extend(failing.iter().map(|node| (*node, Fitness::Failing)));
-            let next =
-                next_holders_with(&topology, group.byte, holders, &members, |node| complete.contains(&node), copies);
-            members.extend(failing.iter().map(|node| (*node, Fitness::Fit)));
-            next
-        };
-        for byte in 0..=u8::MAX {
-            let holders = groups.with(byte);
-            let next: Holders = holders.iter().map(|(group, holders)| (*group, step(*group, holders))).collect();
-            if next != holders && groups.is_current(self.raft.state(), byte)? {
-                commands.push(Command::SetSetting { key: key(byte), value: to_text(&next), expect: None });
-            }
+        let now = boot_ms();
+        let conditions = self.conditions(now).map_err(storage)?;
+        if turns.settled.as_ref() == Some(&conditions) {
+            return Ok(Vec::new());
         }
-        Ok(commands)
+
+        // No holder has these, so none can lose them; they must not keep the rest of their groups from moving.
+        let ignored = self.progress.unavailable(&conditions.members, now);
+        let reports = Reports { ignored, ..self.progress.complete(now) };
+
+        let raft = self.raft.clone();
+        let mut moved = std::mem::take(turns);
+        let planning = spawn_blocking(move || {
+            let began = time::now();
+            let commands = moved.plan(raft.state(), conditions, &reports, raft.now_ms());
+            (Turns { took: began.elapsed(), ..moved }, commands)
+        });
+        let (returned, commands) = planning.await.map_err(|_| ClusterError::Stopped)?;
+        *turns = returned;
+        commands.map_err(storage)
     }
 }

@@ -4,6 +4,7 @@
 //! [`replicator`] runs on every member that can hold copies: it asks the leader for its groups, reads their pins, fetches
 //! the content in the order of its [`queue`] and reports what is missing. [`progress`] collects the reports, from which the
 //! [`leader`] decides the next holders of the [`groups`], and [`status`] and [`census`] tell which pins lack copies.
+//! The [`planner`] splits groups and evens the loads; members read their [`shares`] of split groups.
 //! [`superseded`] moves pins between pools, and [`server`] answers the calls of members. [`catalog`] and [`listing`] serve
 //! names, labels and owners; [`sites`] has the zones and capacities, and [`holds`] answers `why` and `cluster usage`.
 //! [`space`] tells what members may reclaim, [`buckets`] which copies share an S3 bucket, and [`rollout`] whether members
@@ -14,20 +15,24 @@ mod audit;
 pub mod buckets;
 pub mod catalog;
 pub mod census;
+mod counts;
 pub mod groups;
 pub mod holds;
 mod leader;
 mod listing;
 mod origins;
 pub mod placement;
+mod planner;
 pub mod probe;
 pub mod progress;
 mod queue;
 mod replicas;
 pub mod replicator;
+mod reports;
 mod roll_call;
 pub mod rollout;
 pub mod server;
+pub mod shares;
 pub mod shown;
 mod sites;
 pub mod space;

@@ -1,8 +1,8 @@
 //! Sans-IO: which members hold the copies of the cluster's pins.
 //!
 //! A pin belongs to one of the [`GROUPS`] groups of its pool by the first byte of its id, and the log maps groups to members: the loss of a
-//! member changes a few hundred rows, not one for each pin. Each group ranks the members in its own order (rendezvous
-//! hashing), which spreads the groups by capacity and moves few of them when members come and go.
+//! member changes a few hundred rows, not one for each pin. Each group ranks the members: by their loads, or below
+//! feature level 6 by rendezvous hashing.
 
 use std::collections::BTreeMap;
 
@@ -51,6 +51,18 @@ pub(super) fn next_holders_with(
     complete: impl Fn(NodeId) -> bool,
     copies: Copies,
 ) -> Vec<NodeId> {
+    next_holders_by(topology, &topology.hashed(group), holders, members, complete, copies)
+}
+
+/// As [`next_holders_with`], for a group that prefers the members that are lowest in `order`.
+pub(super) fn next_holders_by<K: Ord>(
+    topology: &Topology,
+    order: &impl Fn(NodeId) -> K,
+    holders: &[NodeId],
+    members: &BTreeMap<NodeId, Fitness>,
+    complete: impl Fn(NodeId) -> bool,
+    copies: Copies,
+) -> Vec<NodeId> {
     let is = |node: &NodeId, fitness| members.get(node) == Some(&fitness);
     // Removed members hold nothing any more.
     let mut next: Vec<NodeId> = holders.iter().copied().filter(|node| members.contains_key(node)).collect();
@@ -58,11 +70,11 @@ pub(super) fn next_holders_with(
     let has_min = next.iter().filter(|node| is(node, Fitness::Fit)).count() >= copies.min;
     let counts = |node: &NodeId| is(node, Fitness::Fit) || has_min && is(node, Fitness::Away);
     let (counted, target): (Vec<NodeId>, _) = (next.iter().copied().filter(counts).collect(), copies.target);
-    let spare = additions(topology, group, &counted, &fit, target);
+    let spare = additions(topology, order, &counted, &fit, target);
     let with = |fitness| next.iter().copied().find(|node| is(node, fitness));
     // A failing holder does not stand for its zone.
     let ranked = if topology.has_zones() { &counted } else { &next };
-    let lowest = topology.best(group, &[], ranked, ranked.len()).pop().filter(|_| counted.len() > target);
+    let lowest = topology.best(order, &[], ranked, ranked.len()).pop().filter(|_| counted.len() > target);
     if !spare.is_empty() {
         next.extend(spare);
     } else if let Some(dropped) = with(Fitness::Leaving).or(with(Fitness::Lost)).or(lowest) {
@@ -78,14 +90,20 @@ pub(super) fn next_holders_with(
         }
     } else if next.len() < copies.max && next.iter().all(|node| is(node, Fitness::Fit) && complete(*node)) {
         // A member that ranks higher takes a copy; the one that ranks lowest gives it up afterwards.
-        next.extend(topology.best(group, &[], &fit, target).into_iter().find(|node| !next.contains(node)));
+        next.extend(topology.best(order, &[], &fit, target).into_iter().find(|node| !next.contains(node)));
     }
     next.sort_unstable();
     next
 }
 
 /// The fit members that a group needs beside the holders that count.
-fn additions(topology: &Topology, group: u8, counted: &[NodeId], fit: &[NodeId], target: usize) -> Vec<NodeId> {
+fn additions<K: Ord>(
+    topology: &Topology,
+    order: &impl Fn(NodeId) -> K,
+    counted: &[NodeId],
+    fit: &[NodeId],
+    target: usize,
+) -> Vec<NodeId> {
     let (workers, masters): (Vec<NodeId>, Vec<NodeId>) = counted.iter().partition(|node| !topology.is_master(node));
     let mut zones = topology.spread(counted);
     if workers.len() >= target && (!topology.has_zones() || zones >= target) {
@@ -95,7 +113,7 @@ fn additions(topology: &Topology, group: u8, counted: &[NodeId], fit: &[NodeId],
     let replaceable = masters.len() - (zones - topology.spread(&workers));
     let candidates: Vec<NodeId> = fit.iter().copied().filter(|node| !counted.contains(node)).collect();
     let mut holders = counted.to_vec();
-    for node in topology.best(group, counted, &candidates, target) {
+    for node in topology.best(order, counted, &candidates, target) {
         let adds_zone = zones < target && topology.spread(holders.iter().chain([&node])) > zones;
         if !adds_zone && holders.len() >= target + if topology.is_master(&node) { 0 } else { replaceable } {
             break;

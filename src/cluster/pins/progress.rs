@@ -2,14 +2,28 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use tokio::sync::watch;
 
-use super::{buckets::MemberBuckets, census::Census, groups::Groups, origins::Origins, placement::Fitness};
+use super::{
+    buckets::MemberBuckets,
+    census::Census,
+    groups::{Affected, Groups},
+    origins::Origins,
+    placement::Fitness,
+    planner::Room,
+    reports::{Reports, complete_version},
+};
 use crate::base::NodeId;
-use crate::cluster::link::pin_messages::{GroupVersion, KEEPS_REST, MAX_FAILED, ReplicaReport};
+use crate::cluster::link::{
+    catalog_messages::Site,
+    pin_messages::{HeldGroups, KEEPS_REST, ReplicaReport},
+};
 use crate::cluster::local::lock;
 use crate::cluster::model::{
     Member,
@@ -18,22 +32,26 @@ use crate::cluster::model::{
 use crate::cluster::state::{
     PinId,
     group::{Copies, Group},
+    subgroup::Subgroup,
 };
 
 /// A report is valid this long, in milliseconds since boot: members repeat it every ten seconds.
 const VALID_MS: u64 = 30_000;
 /// How long a removal may take after its check, in milliseconds: a master first hands over its vote.
 const DEPARTURE_MS: u64 = 60_000;
+/// How long after it was full a member gets no groups for the sake of even loads, in milliseconds.
+const SCARCE_MS: u64 = 3_600_000;
 
-/// Some members for each group.
+/// What the leader remembers of a member beyond its last report.
 #[derive(Debug, Default)]
-pub struct MembersByGroup(BTreeMap<Group, Vec<NodeId>>);
-
-impl MembersByGroup {
-    /// Those of a group.
-    pub fn of(&self, group: Group) -> &[NodeId] {
-        self.0.get(&group).map_or(&[], Vec::as_slice)
-    }
+struct Reporter {
+    /// The feature level of its build.
+    level: u32,
+    /// When it last reported being full, in milliseconds since boot.
+    full_ms: Option<u64>,
+    disk: DiskHistory,
+    /// Wakes its waiting call.
+    changes: watch::Sender<()>,
 }
 
 /// See the module.
@@ -45,7 +63,11 @@ pub struct Progress {
     pub(super) shown: super::shown::ShownLinks,
     /// Each member's last report, with its time since boot.
     reports: Mutex<HashMap<NodeId, (u64, Arc<ReplicaReport>)>>,
-    disks: Mutex<HashMap<NodeId, DiskHistory>>,
+    reporters: Mutex<HashMap<NodeId, Reporter>>,
+    /// Whether a report has told of other copies than the one before it.
+    has_news: AtomicBool,
+    /// The table of sites.
+    sites: Mutex<BTreeMap<NodeId, Site>>,
     origins: Mutex<Origins>,
     departures: Mutex<HashMap<NodeId, u64>>,
 }
@@ -70,6 +92,48 @@ impl Progress {
     /// Has all members try failed copies again.
     pub fn retry(&self) {
         self.groups.send_modify(|groups| groups.retries += 1);
+        lock(&self.reporters).values().for_each(|reporter| reporter.changes.send_replace(()));
+    }
+
+    pub(super) fn sites(&self) -> MutexGuard<'_, BTreeMap<NodeId, Site>> {
+        lock(&self.sites)
+    }
+
+    /// Waits until a member's groups are as `wanted`. Changes of other members' groups cost it nothing.
+    pub(super) async fn wait_for(&self, node: NodeId, wanted: impl Fn(HeldGroups) -> bool) {
+        let mut changes = lock(&self.reporters).entry(node).or_default().changes.subscribe();
+        loop {
+            let held = self.groups.borrow().of(node);
+            if wanted(held) || changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    pub(super) fn wake(&self, affected: &Affected) {
+        let reporters = lock(&self.reporters);
+        affected.iter().filter_map(|node| reporters.get(node)).for_each(|reporter| reporter.changes.send_replace(()));
+    }
+
+    /// Notes the feature level of a member's build.
+    pub(super) fn note_level(&self, node: NodeId, level: u32) {
+        lock(&self.reporters).entry(node).or_default().level = level;
+    }
+
+    /// `None` until the member has reported to this master.
+    pub(super) fn level(&self, node: NodeId) -> Option<u32> {
+        lock(&self.reporters).get(&node).map(|reporter| reporter.level)
+    }
+
+    /// Whether the reports have changed since the last call.
+    pub(super) fn take_news(&self) -> bool {
+        self.has_news.swap(false, Ordering::SeqCst)
+    }
+
+    /// Forgets old reports, and all about former members.
+    pub(super) fn prune(&self, is_member: impl Fn(NodeId) -> bool, now_ms: u64) {
+        lock(&self.reports).retain(|_, (at, _)| now_ms.saturating_sub(*at) < VALID_MS);
+        lock(&self.reporters).retain(|node, _| is_member(*node));
     }
 
     /// Takes a member's report.
@@ -78,12 +142,21 @@ impl Progress {
         report.missing.sort_unstable();
         report.failed.sort_unstable();
         report.groups.sort_unstable_by_key(|held| held.group);
-        let mut disks = lock(&self.disks);
-        disks.entry(node).or_default().add(report.resources.disk_free, now_ms);
-        drop(disks);
-        let mut reports = lock(&self.reports);
-        reports.retain(|_, (at, _)| now_ms.saturating_sub(*at) < VALID_MS);
-        reports.insert(node, (now_ms, Arc::new(report)));
+
+        let mut reporters = lock(&self.reporters);
+        let reporter = reporters.entry(node).or_default();
+        reporter.disk.add(report.resources.disk_free, now_ms);
+        if report.full {
+            reporter.full_ms = Some(now_ms);
+        }
+        drop(reporters);
+
+        let is_repeated = report.open == 0
+            && self
+                .reported(node, now_ms)
+                .is_some_and(|last| last.open == 0 && last.groups == report.groups && last.unlisted == report.unlisted);
+        lock(&self.reports).insert(node, (now_ms, Arc::new(report)));
+        self.has_news.fetch_or(!is_repeated, Ordering::SeqCst);
     }
 
     /// A member's last report, if it is recent.
@@ -94,11 +167,9 @@ impl Progress {
 
     /// The resources of these members, by their last reports.
     pub fn resources(&self, members: &[Member], now_ms: u64) -> Vec<MemberResources> {
-        let mut disks = lock(&self.disks);
-        disks.retain(|node, _| members.iter().any(|member| member.node == *node));
         let of = |Member { peer, node, role, .. }: &Member| {
             let resources = self.reported(*node, now_ms)?.resources;
-            let disk_trend = disks.get(node).and_then(DiskHistory::per_hour);
+            let disk_trend = lock(&self.reporters).get(node).and_then(|reporter| reporter.disk.per_hour());
             Some(MemberResources { peer: *peer, node: *node, role: *role, resources, disk_trend })
         };
         members.iter().filter_map(of).collect()
@@ -117,36 +188,20 @@ impl Progress {
         }
         let is = |node, fitness| members.get(node) == Some(&fitness);
         failed.retain(|pin, nodes| {
-            let holders = groups.holders_since(Group::of(pin));
+            let holders = groups.holders_of(pin);
             let leaving = holders.iter().any(|(node, _)| is(node, Fitness::Leaving));
             holders.iter().all(|(node, _)| nodes.contains(node) || (leaving && is(node, Fitness::Lost)))
         });
         failed.into_keys().collect()
     }
 
-    /// For each group the members that have every pin of it.
-    pub fn complete(&self, now_ms: u64) -> MembersByGroup {
-        self.complete_without(&BTreeSet::new(), now_ms)
-    }
-
-    /// As [`Progress::complete`], but for the failed pins that are `ignored`.
-    pub fn complete_without(&self, ignored: &BTreeSet<PinId>, now_ms: u64) -> MembersByGroup {
-        let groups = self.groups.borrow();
-        let reports = lock(&self.reports);
-        let mut out = MembersByGroup::default();
-        for (node, (at, report)) in reports.iter() {
-            if now_ms.saturating_sub(*at) >= VALID_MS {
-                continue;
-            }
-            let open: BTreeSet<Group> = report.missing.iter().chain(failed(report, ignored)).map(Group::of).collect();
-            for GroupVersion { group, version } in &report.groups {
-                let is_open = open.contains(group) || report.unlisted_until(*group).is_some();
-                if groups.version(*group) == Some(*version) && !is_open {
-                    out.0.entry(*group).or_default().push(*node);
-                }
-            }
-        }
-        out
+    /// Tells for each subgroup which members have every pin of it.
+    pub fn complete(&self, now_ms: u64) -> Reports {
+        let groups = self.groups.borrow().clone();
+        let all = lock(&self.reports);
+        let recent = all.iter().filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS);
+        let reports = recent.map(|(node, (_, report))| (*node, report.clone())).collect();
+        Reports { groups, reports, ignored: BTreeSet::new() }
     }
 
     /// Those of these groups that have their target of complete holders whose report `counts`.
@@ -157,31 +212,31 @@ impl Progress {
         counts: impl Fn(NodeId) -> bool,
         now_ms: u64,
     ) -> BTreeSet<Group> {
-        if !of.is_empty() {
-            let (complete, groups) = (self.complete(now_ms), self.groups.borrow());
-            of.retain(|group| {
-                let (holders, complete) = (groups.holders(*group), complete.of(*group));
-                holders.iter().filter(|node| complete.contains(node) && counts(**node)).count()
-                    >= group.pool.copies(copies).target
-            });
-        }
+        let groups = self.groups.borrow();
+        of.retain(|group| {
+            let mut subgroups = groups.subgroups(*group).peekable();
+            subgroups.peek().is_some()
+                && subgroups.all(|subgroup| self.is_covered(&groups, subgroup, copies, &counts, now_ms))
+        });
         of
     }
 
-    /// For each group the members that could not copy a pin of it that is not `ignored`.
-    pub fn failing(&self, ignored: &BTreeSet<PinId>, now_ms: u64) -> MembersByGroup {
-        let reports = lock(&self.reports);
-        let mut out = MembersByGroup::default();
-        for (node, (_, report)) in reports.iter().filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS) {
-            let mut failed: BTreeSet<Group> = failed(report, ignored).map(Group::of).collect();
-            // The list is cut off.
-            if report.failed.len() == MAX_FAILED {
-                let groups = report.groups.iter().map(|held| held.group);
-                failed.extend(groups.filter(|group| report.unlisted_until(*group).is_some()));
-            }
-            failed.into_iter().for_each(|group| out.0.entry(group).or_default().push(*node));
-        }
-        out
+    /// As [`Progress::covered`], for one subgroup.
+    pub(super) fn is_covered(
+        &self,
+        groups: &Groups,
+        subgroup: Subgroup,
+        copies: Copies,
+        counts: impl Fn(NodeId) -> bool,
+        now_ms: u64,
+    ) -> bool {
+        let mut holders = groups.holders(subgroup);
+        holders.retain(|node| {
+            let report = self.reported(*node, now_ms);
+            let version = report.and_then(|report| complete_version(&report, subgroup, &BTreeSet::new()));
+            version.is_some_and(|version| groups.is_newest(subgroup, *node, version)) && counts(*node)
+        });
+        holders.len() >= subgroup.group.pool.copies(copies).target
     }
 
     /// The pins that some member lists as missing or failed.
@@ -194,16 +249,15 @@ impl Progress {
         open
     }
 
-    /// The members that have no space for a copy.
-    pub fn full(&self, now_ms: u64) -> BTreeSet<NodeId> {
-        let reports = lock(&self.reports);
-        let full = reports.iter().filter(|(_, (at, report))| report.full && now_ms.saturating_sub(*at) < VALID_MS);
-        full.map(|(node, _)| *node).collect()
-    }
-}
+    /// The members that have no space for a copy, or had none lately.
+    pub(super) fn rooms(&self, now_ms: u64) -> BTreeMap<NodeId, Room> {
+        let was_full = |reporter: &Reporter| reporter.full_ms.is_some_and(|at| now_ms.saturating_sub(at) < SCARCE_MS);
+        let scarce: Vec<NodeId> =
+            lock(&self.reporters).iter().filter(|(_, reporter)| was_full(reporter)).map(|(node, _)| *node).collect();
 
-fn failed<'a>(report: &'a ReplicaReport, ignored: &'a BTreeSet<PinId>) -> impl Iterator<Item = &'a PinId> {
-    report.failed.iter().map(|(pin, _)| pin).filter(|pin| !ignored.contains(pin))
+        let is_full = |node| self.reported(node, now_ms).is_some_and(|report| report.full);
+        scarce.into_iter().map(|node| (node, if is_full(node) { Room::Full } else { Room::Scarce })).collect()
+    }
 }
 
 #[cfg(test)]

@@ -284,6 +284,11 @@ fn shortened(reason: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::{pins::reports, state::subgroup::Subgroup};
+
+    fn complete_version(report: &ReplicaReport, group: Group) -> Option<u64> {
+        reports::complete_version(report, Subgroup::whole(group), &BTreeSet::new())
+    }
 
     fn root() -> Root {
         Root { cid: Cid::new_v1(0x55, crate::base::cid::Hash::Sha2_256.digest(b"x").unwrap()), source: None }
@@ -317,12 +322,12 @@ mod tests {
         replicas.mark_read(group, 6, &[]);
 
         let report = replicas.report();
-        assert_eq!((report.complete_version(group), report.unlisted_until(group)), (None, Some(5)));
+        assert_eq!((complete_version(&report, group), report.unlisted_until(group)), (None, Some(5)));
         let states = replicas.states(&[(pin, 5), (pin, 6)]);
         assert_eq!([&states[0].0, &states[1].0], ["queued", "pinned"]);
 
         assert!(replicas.end_doubt());
-        assert_eq!(replicas.report().complete_version(group), Some(6));
+        assert_eq!(complete_version(&replicas.report(), group), Some(6));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use futures::{
     stream::FuturesUnordered,
 };
 
-use super::{Replicator, audit, probe, replicas::Root, space};
+use super::{Replicator, audit, probe, replicas::Root, shares, space};
 use crate::base::{Cid, alongside, random, time};
 use crate::cluster::link::{
     RpcRequest, RpcResponse,
@@ -287,6 +287,9 @@ async fn follow(member: &Arc<Replicator>, copies: &mut Copies, held: HeldGroups)
     let mut unwanted = Vec::new();
     for group in had.difference(&wanted) {
         replicas().release(*group);
+        if replicas().orphans.contains(group) && !held.covered.contains(group) {
+            continue;
+        }
         replicas().orphans.remove(group);
         unwanted.extend(kept(member, *group).await);
         if unwanted.len() >= PARALLEL_DROPS {
@@ -294,7 +297,10 @@ async fn follow(member: &Arc<Replicator>, copies: &mut Copies, held: HeldGroups)
         }
     }
     drop_copies(member, &mut unwanted).await;
-    let changed = |held: &GroupVersion| replicas().groups.get(&held.group) != Some(&held.version);
+    let changed = |held: &GroupVersion| {
+        let replicas = replicas();
+        replicas.groups.get(&held.group) != Some(&held.version) || replicas.orphans.contains(&held.group)
+    };
     let (mut unread, mut at_once) = (held.groups.into_iter().filter(changed).collect::<Vec<_>>().into_iter(), 1);
     while unread.len() > 0 {
         let began = time::now();
@@ -305,12 +311,13 @@ async fn follow(member: &Arc<Replicator>, copies: &mut Copies, held: HeldGroups)
         let read = copies.during(join_all(reads)).await;
         at_once = if began.elapsed() < QUICK { MAX_READS.min(2 * at_once) } else { at_once.div_ceil(2) };
         let applied = read.into_iter().try_for_each(|read| {
-            let (group, version, GroupChanges { added, changed, removed }) = read?;
+            let (group, version, GroupChanges { added, changed, removed, has_orphans }) = read?;
             let mut replicas = replicas();
             removed.iter().for_each(|pin| replicas.remove(pin));
             unwanted.extend(removed);
             added.into_iter().for_each(|(pin, root)| replicas.add(pin, root));
             replicas.mark_read(group, version, &changed);
+            replicas.orphans.extend(has_orphans.then_some(group));
             Ok::<_, ClusterError>(())
         });
         drop_copies(member, &mut unwanted).await;
@@ -334,6 +341,8 @@ struct GroupChanges {
     /// The pins that were logged since the last read, known ones too.
     changed: Vec<PinId>,
     removed: Vec<PinId>,
+    /// Whether it keeps copies from other members' shares of the group, until those are complete.
+    has_orphans: bool,
 }
 
 /// Compares a group's pins at `version` or later with this member's copies. Only pins that changed since the last time are
@@ -352,7 +361,11 @@ async fn read_group(member: &Arc<Replicator>, of: Group, version: u64) -> Result
         removed.extend(known.iter().filter(|pin| !pins.contains_key(pin)));
     }
     pins.retain(|pin, _| !known.contains(pin));
-    Ok(GroupChanges { added: pins, changed, removed })
+
+    let may_have_orphans = lock(&member.replicas).orphans.contains(&of);
+    let needed = if may_have_orphans { shares::needed(&member.link, &removed).await? } else { BTreeSet::new() };
+    removed.retain(|pin| !needed.contains(pin) || !kept.contains(pin));
+    Ok(GroupChanges { added: pins, changed, removed, has_orphans: !needed.is_empty() })
 }
 
 /// The pins of a group that changed after `since`, and the number of all, from a master that has applied `version`.

@@ -14,7 +14,7 @@ use crate::cluster::link::{
 use crate::cluster::local::boot_ms;
 use crate::cluster::model::{ClusterError, Member, MemberState, storage};
 use crate::cluster::settings;
-use crate::cluster::state::group::Group;
+use crate::cluster::state::subgroup::Subgroup;
 
 const CONCURRENT_CALLS: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -72,7 +72,7 @@ impl<'a> RollCall<'a> {
     }
 
     /// The groups that are complete on fewer of these members than their target, and than `enough`.
-    pub fn short_groups(&self, enough: usize) -> Result<Vec<Group>, ClusterError> {
+    pub fn short_groups(&self, enough: usize) -> Result<Vec<Subgroup>, ClusterError> {
         let state = self.tracker.raft.state();
         let (copies, _) = settings::placement(state).map_err(storage)?;
         let groups = self.tracker.progress.groups.borrow().clone();
@@ -85,9 +85,9 @@ impl<'a> RollCall<'a> {
         }
 
         let complete = self.tracker.progress.complete(boot_ms());
-        let is_short = |group: &Group| {
-            let holders = complete.of(*group).iter().filter(|node| self.has(**node)).count();
-            holders < group.pool.copies(copies).target.min(enough)
+        let is_short = |subgroup: &Subgroup| {
+            let holders = complete.of(*subgroup).iter().filter(|node| self.has(**node)).count();
+            holders < subgroup.group.pool.copies(copies).target.min(enough)
         };
         Ok(groups.all().filter(is_short).collect())
     }

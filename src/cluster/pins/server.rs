@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{PinTracker, groups, placement::GROUPS, status::state_of};
+use super::{PinTracker, groups, placement::GROUPS, reports::complete_version, status::state_of};
 use crate::base::{Cid, Kind, NodeId, PeerId, Role, time};
 use crate::cluster::link::{
     LOG_LIMIT, Response, RpcResponse,
@@ -17,6 +17,7 @@ use crate::cluster::state::{
     catalog::{Change, USER},
     command::MAX_PIN_CHANGES,
     group::{Group, MAX_POOLS, Pool},
+    subgroup::Subgroup,
 };
 use crate::net::PeerInfo;
 
@@ -121,32 +122,52 @@ pub(super) fn check_capacity(tracker: &PinTracker, pool: Pool) -> Result<(), Clu
     Err(ClusterError::Refused { kind: Kind::Conflict, message })
 }
 
-/// A page of the pins of a group, with the results of tasks if they are copied; or of all pins, each CID once.
-pub fn pins(
-    tracker: &PinTracker,
-    of: Option<Group>,
-    since: u64,
-    after: Option<PinId>,
-) -> Result<PinsPage, ClusterError> {
-    let (state, applied) = (tracker.raft.state(), tracker.raft.applied());
-    let rows = match of.map(Group::bounds) {
-        Some((before, last)) => state.pins_between(&after.unwrap_or(before), &last, PAGE),
-        None => state.pins(after.as_ref(), PAGE),
-    };
-    let rows = rows.map_err(storage)?;
-    let more = rows.len() == PAGE;
-    let mut page = PinsPage { next: rows.last().map(|(id, _)| *id).filter(|_| more), applied, ..PinsPage::default() };
-    let results = of.is_some() && settings::copy_results(state).map_err(storage)?;
-    let newest_only = of.is_none() && !tracker.progress.groups.borrow().pools().is_empty();
-    let holders = of.map(|group| complete_holders(tracker, group)).transpose()?.unwrap_or_default();
-    for (id, pin) in rows.into_iter().filter(|(_, pin)| pin.task.is_none() || results) {
-        if newest_only && state.records_of(&pin.cid).map_err(storage)?.last().is_some_and(|(newest, _)| *newest != id) {
+/// A page of all pins but the results of tasks, each CID once.
+pub fn all_pins(tracker: &PinTracker, since: u64, after: Option<PinId>) -> Result<PinsPage, ClusterError> {
+    let state = tracker.raft.state();
+    let mut page = PinsPage { applied: tracker.raft.applied(), ..PinsPage::default() };
+    let rows = state.pins(after.as_ref(), PAGE).map_err(storage)?;
+    page.next = rows.get(PAGE - 1).map(|(id, _)| *id);
+
+    let has_pools = !tracker.progress.groups.borrow().pools().is_empty();
+    for (id, pin) in rows.into_iter().filter(|(_, pin)| pin.task.is_none()) {
+        if has_pools && state.records_of(&pin.cid).map_err(storage)?.last().is_some_and(|(newest, _)| *newest != id) {
             continue;
         }
         page.scanned += 1;
         if pin.index > since {
             page.pins.push((id, pin.cid));
-            if of.is_some() {
+        }
+    }
+    Ok(page)
+}
+
+/// A page of the pins of ascending subgroups, with the results of tasks if they are copied. Each subgroup comes with the
+/// log index after which a pin must have changed to be listed.
+pub fn pins_in(
+    tracker: &PinTracker,
+    ranges: &[(Subgroup, u64)],
+    after: Option<PinId>,
+) -> Result<PinsPage, ClusterError> {
+    let state = tracker.raft.state();
+    let mut page = PinsPage { applied: tracker.raft.applied(), ..PinsPage::default() };
+    let results = settings::copy_results(state).map_err(storage)?;
+
+    let mut left = PAGE;
+    for &(subgroup, since) in ranges {
+        let (before, last) = subgroup.bounds();
+        if left == 0 || after >= Some(last) {
+            continue;
+        }
+        let rows = state.pins_between(&before.max(after.unwrap_or(before)), &last, left).map_err(storage)?;
+        left -= rows.len();
+        page.next = rows.last().map(|(id, _)| *id).filter(|_| left == 0);
+
+        let holders = complete_holders(tracker, subgroup)?;
+        for (id, pin) in rows.into_iter().filter(|(_, pin)| pin.task.is_none() || results) {
+            page.scanned += 1;
+            if pin.index > since {
+                page.pins.push((id, pin.cid));
                 page.sources.extend(source(tracker, &holders, &id, &pin)?.map(|peer| (id, peer)));
             }
         }
@@ -163,10 +184,11 @@ pub(super) fn is_away(tracker: &PinTracker, member: &Member) -> bool {
 }
 
 /// The running holders of a group, each with the log index up to which it has all pins.
-fn complete_holders(tracker: &PinTracker, group: Group) -> Result<Vec<(PeerId, u64)>, ClusterError> {
+fn complete_holders(tracker: &PinTracker, group: Subgroup) -> Result<Vec<(PeerId, u64)>, ClusterError> {
     let (holders, mut out) = (tracker.progress.groups.borrow().holders_since(group).to_vec(), Vec::new());
     for (node, since) in holders {
-        let version = tracker.progress.reported(node, boot_ms()).and_then(|report| report.complete_version(group));
+        let report = tracker.progress.reported(node, boot_ms());
+        let version = report.and_then(|report| complete_version(&report, group, &BTreeSet::new()));
         let Some(version) = version.filter(|version| *version >= since) else { continue };
         let member = tracker.raft.state().member(node).map_err(storage)?;
         out.extend(
@@ -197,7 +219,13 @@ fn source(
 }
 
 /// Takes a member's report and answers with its groups, as soon as they differ from those it has read.
-pub async fn replicas(tracker: &PinTracker, from: &Certificate, report: ReplicaReport, wait_ms: u32) -> Response {
+pub async fn replicas(
+    tracker: &PinTracker,
+    from: &Certificate,
+    level: u32,
+    report: ReplicaReport,
+    wait_ms: u32,
+) -> Response {
     let Some(node) = from.node else {
         return Err(refused(Kind::Denied, "leechers hold no copies"));
     };
@@ -215,24 +243,22 @@ pub async fn replicas(tracker: &PinTracker, from: &Certificate, report: ReplicaR
         return Ok(RpcResponse::Replicas(HeldGroups { copy_rate, log, ..tracker.progress.groups.borrow().of(node) }));
     }
     let (known, orphans, retries) = (report.groups.clone(), report.orphans.clone(), report.retries);
+    tracker.progress.note_level(node, level);
     tracker.progress.report(node, report, boot_ms());
-    let mut groups = tracker.progress.groups();
-    let changed = groups.wait_for(|groups| {
-        let held = groups.of(node);
-        held.groups != known || held.retries != retries
-    });
+    let groups = &tracker.progress.groups;
+    let changed = tracker.progress.wait_for(node, |held| held.groups != known || held.retries != retries);
     let limit = Duration::from_millis(u64::from(wait_ms.min(MAX_WAIT_MS)));
     let mut leads = tracker.raft.watch_leads();
     tokio::select! {
-        changed = changed => drop(changed.map_err(|_| ClusterError::Stopped)?),
+        () = changed => {}
         lost = leads.wait_for(|leads| !leads) => drop(lost.map_err(|_| ClusterError::Stopped)?),
         () = tokio::time::sleep(limit) => {}
     }
     let copy_rate = settings::copy_rate(tracker.raft.state()).map_err(storage)?;
     let held = tracker.progress.groups().borrow().of(node);
     let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
-    let mut covered = tracker.progress.covered(orphans.clone(), copies, |node| is_present(tracker, node), boot_ms());
     let holds: BTreeSet<Group> = held.groups.iter().map(|held| held.group).collect();
+    let mut covered = tracker.progress.covered(&orphans - &holds, copies, |node| is_present(tracker, node), boot_ms());
     let released: Vec<Group> = known.iter().map(|held| held.group).filter(|group| !holds.contains(group)).collect();
     let emptied: Vec<Group> = orphans.into_iter().filter(|group| !groups.borrow().is_needed(*group)).collect();
     confirm_release(tracker, node, &released, &emptied).await?;
@@ -241,7 +267,7 @@ pub async fn replicas(tracker: &PinTracker, from: &Certificate, report: ReplicaR
 }
 
 /// Whether a holder's report counts. That of a removed or lost one is still recent, and the placement follows later.
-fn is_present(tracker: &PinTracker, node: NodeId) -> bool {
+pub(super) fn is_present(tracker: &PinTracker, node: NodeId) -> bool {
     let member = tracker.raft.state().member(node).ok().flatten();
     member.is_some_and(|member| matches!(member.state, MemberState::Alive | MemberState::Draining))
 }
@@ -260,8 +286,8 @@ async fn confirm_release(
     tracker.raft.read_barrier().await.map_err(|e| ClusterError::NoLeader { reason: e.to_string() })?;
     let behind = || Err(ClusterError::Busy { what: "a leader that has yet to read the placement of pins" });
     for group in released {
-        let holders = groups::read_holders(tracker.raft.state(), group.byte).map_err(storage)?;
-        if holders.get(group).is_some_and(|holders| holders.contains(&node)) {
+        let placed = tracker.raft.state().placement_of(*group).map_err(storage)?;
+        if placed.iter().any(|subgroup| subgroup.holders.contains(&node)) {
             return behind();
         }
     }
@@ -298,7 +324,7 @@ pub fn check_copies_elsewhere(tracker: &PinTracker, node: NodeId) -> Response {
         return Err(ClusterError::Refused { kind: Kind::Offline, message });
     }
     let own = own.unwrap_or_default();
-    for of in groups.all().filter(|of| groups.holders(*of).contains(&node) || own.orphans.contains(of)) {
+    for of in groups.all().filter(|of| groups.holders(*of).contains(&node) || own.orphans.contains(&of.group)) {
         let is_other = |(holder, _): &(NodeId, u64)| {
             *holder != node && !departures.contains_key(holder) && is_present(tracker, *holder)
         };
@@ -316,7 +342,7 @@ pub fn check_copies_elsewhere(tracker: &PinTracker, node: NodeId) -> Response {
         };
         let mut after = None;
         loop {
-            let page = pins(tracker, Some(of), 0, after)?;
+            let page = pins_in(tracker, &[(of, 0)], after)?;
             if let Some((_, cid)) = page.pins.iter().find(|(id, _)| !is_safe(id)) {
                 let leaves =
                     |other: &NodeId| *other != node && departures.contains_key(other) && is_present(tracker, *other);

@@ -22,8 +22,12 @@ impl Sites {
         node.0.to_string()
     }
 
+    pub fn node_of(key: &str) -> Option<NodeId> {
+        key.parse().ok().map(NodeId)
+    }
+
     pub fn by_node(rows: BTreeMap<String, Site>) -> BTreeMap<NodeId, Site> {
-        rows.into_iter().filter_map(|(key, site)| Some((NodeId(key.parse().ok()?), site))).collect()
+        rows.into_iter().filter_map(|(key, site)| Some((Sites::node_of(&key)?, site))).collect()
     }
 }
 
@@ -34,13 +38,11 @@ impl Site {
     }
 }
 
-/// Lower is preferred: workers, then the higher score.
-type Preference = (bool, Reverse<u64>);
-
 /// What tells members apart for placement.
-#[derive(Default)]
+#[derive(Clone, Default, PartialEq)]
 pub struct Topology {
-    masters: Vec<NodeId>,
+    /// With the workers that hold copies only as masters do.
+    masters: BTreeSet<NodeId>,
     /// The number of each member's zone; empty with fewer than two zones.
     zones: BTreeMap<NodeId, usize>,
     /// Capacities as multiples of the median, which a member without a site has too.
@@ -49,6 +51,7 @@ pub struct Topology {
 
 impl Topology {
     pub fn new(masters: Vec<NodeId>, sites: &BTreeMap<NodeId, Site>) -> Topology {
+        let masters = BTreeSet::from_iter(masters);
         let names = Vec::from_iter(sites.values().filter_map(|site| site.zone.as_ref()).collect::<BTreeSet<_>>());
         let number = |site: &Site| names.binary_search(&site.zone.as_ref()?).ok().filter(|_| names.len() > 1);
         let zones = sites.iter().filter_map(|(node, site)| Some((*node, number(site)?))).collect();
@@ -68,6 +71,14 @@ impl Topology {
         self.masters.contains(node)
     }
 
+    pub fn zone(&self, node: NodeId) -> Option<usize> {
+        self.zones.get(&node).copied()
+    }
+
+    pub fn weight(&self, node: NodeId) -> f64 {
+        self.weights.get(&node).copied().unwrap_or(1.0)
+    }
+
     pub fn has_zones(&self) -> bool {
         !self.zones.is_empty()
     }
@@ -78,11 +89,17 @@ impl Topology {
     }
 
     /// The `count` candidates that a group prefers beside the holders `given`, the best first: one of each further zone,
-    /// then workers before masters, of the zones with the fewest copies first.
-    pub fn best(&self, group: u8, given: &[NodeId], candidates: &[NodeId], count: usize) -> Vec<NodeId> {
-        let mut zones: BTreeMap<Option<&usize>, Vec<(Preference, NodeId)>> = BTreeMap::new();
+    /// then workers before masters, of the zones with the fewest copies first, then the lowest in `order`.
+    pub fn best<K: Ord>(
+        &self,
+        order: &impl Fn(NodeId) -> K,
+        given: &[NodeId],
+        candidates: &[NodeId],
+        count: usize,
+    ) -> Vec<NodeId> {
+        let mut zones: BTreeMap<Option<&usize>, Vec<_>> = BTreeMap::new();
         for node in candidates {
-            zones.entry(self.zones.get(node)).or_default().push((self.preference(group, *node), *node));
+            zones.entry(self.zones.get(node)).or_default().push(((self.is_master(node), order(*node)), *node));
         }
         let mut ranked = Vec::new();
         for (zone, mut members) in zones {
@@ -103,17 +120,18 @@ impl Topology {
     }
 
     /// Weighted rendezvous hashing. With equal weights the order is that of the ranks.
-    fn preference(&self, group: u8, node: NodeId) -> Preference {
-        let uniform = ((rank(group, node) >> 12) as f64 + 0.5) / (1u64 << 52) as f64;
-        let score = self.weights.get(&node).unwrap_or(&1.0) / -uniform.ln();
-        // The bits of positive numbers sort as the numbers do.
-        (self.is_master(&node), Reverse(score.to_bits()))
+    pub fn hashed(&self, group: u8) -> impl Fn(NodeId) -> Reverse<u64> {
+        move |node| {
+            let uniform = ((rank(group.into(), node) >> 12) as f64 + 0.5) / (1u64 << 52) as f64;
+            // The bits of positive numbers sort as the numbers do.
+            Reverse((self.weight(node) / -uniform.ln()).to_bits())
+        }
     }
 }
 
 /// The member's rank in the group. All masters have to compute the same one, so it is fixed: SplitMix64's mixing function.
-fn rank(group: u8, node: NodeId) -> u64 {
-    let mut x = node.0 ^ (u64::from(group) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+pub fn rank(group: u64, node: NodeId) -> u64 {
+    let mut x = node.0 ^ (group + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     x ^ (x >> 31)
@@ -137,8 +155,8 @@ mod tests {
     fn equal_members_are_ordered_by_rank_as_in_earlier_releases() {
         let (topology, mut nodes) = topology(2, &[(0, 100); 9]);
         for group in 0..=255 {
-            nodes.sort_by_key(|node| (node.0 <= 2, Reverse(rank(group, *node))));
-            assert_eq!(topology.best(group, &[], &nodes, 9), nodes);
+            nodes.sort_by_key(|node| (node.0 <= 2, Reverse(rank(u64::from(group), *node))));
+            assert_eq!(topology.best(&topology.hashed(group), &[], &nodes, 9), nodes);
         }
     }
 
@@ -146,7 +164,8 @@ mod tests {
     fn shares_follow_capacity() {
         let (topology, nodes) = topology(0, &[(0, 100), (0, 100), (0, 200), (0, 400)]);
         for (node, expected) in nodes.iter().zip([32, 32, 64, 128]) {
-            let held = (0..=255).filter(|group| topology.best(*group, &[], &nodes, 1) == [*node]).count();
+            let held =
+                (0..=255).filter(|group| topology.best(&topology.hashed(*group), &[], &nodes, 1) == [*node]).count();
             assert!(held.abs_diff(expected) <= 16, "{node:?} holds {held} groups");
         }
     }

@@ -20,6 +20,7 @@ use crate::cluster::settings;
 use crate::cluster::state::{
     PinId,
     group::{Copies, Group},
+    subgroup::Subgroup,
 };
 
 /// How many holders are asked at once, and the timeout after which a holder's report has to do.
@@ -38,8 +39,8 @@ struct Holder {
     report: Option<Arc<ReplicaReport>>,
 }
 
-fn holders_of(tracker: &PinTracker, group: Group) -> Result<Vec<Holder>, ClusterError> {
-    let (holders, mut out) = (tracker.progress.groups.borrow().holders_since(group).to_vec(), Vec::new());
+fn holders_of(tracker: &PinTracker, id: &PinId) -> Result<Vec<Holder>, ClusterError> {
+    let (holders, mut out) = (tracker.progress.groups.borrow().holders_of(id).to_vec(), Vec::new());
     for (node, since) in holders {
         let member = tracker.raft.state().member(node).map_err(storage)?;
         let Some(member) = member.filter(|member| member.state != MemberState::Removed) else { continue };
@@ -71,7 +72,7 @@ fn by_reports(holders: &[Holder], of_cluster: Copies, id: &PinId, pin: &PinRecor
 /// Where the copies of one record of a pin are, by the reports alone.
 pub(super) fn status_of(tracker: &PinTracker, id: &PinId, pin: &PinRecord) -> Result<PinStatus, ClusterError> {
     let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
-    Ok(by_reports(&holders_of(tracker, Group::of(id))?, copies, id, pin))
+    Ok(by_reports(&holders_of(tracker, id)?, copies, id, pin))
 }
 
 /// The state of the pin logged at `index`, by the report of a member that is its holder `since` another index.
@@ -102,9 +103,10 @@ pub(super) async fn statuses(
         if former.pop().is_some_and(|(newest, _)| newest != id) {
             continue;
         }
-        let holders = match groups.entry(Group::of(&id)) {
+        let subgroup = tracker.progress.groups.borrow().subgroup_of(&id);
+        let holders = match groups.entry(subgroup) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => new.insert(holders_of(tracker, Group::of(&id))?),
+            Entry::Vacant(new) => new.insert(holders_of(tracker, &id)?),
         };
         let mut status = by_reports(holders, copies, &id, &pin);
         for (id, former) in &former {
@@ -167,15 +169,16 @@ pub async fn pin_status(tracker: &PinTracker, cid: Cid) -> Response {
 }
 
 /// The groups with fewer complete holders than their target. With `leaving`: those of its groups that would be without it.
-pub(super) fn short_groups(tracker: &PinTracker, leaving: Option<NodeId>) -> Result<Vec<Group>, ClusterError> {
+pub(super) fn short_groups(tracker: &PinTracker, leaving: Option<NodeId>) -> Result<Vec<Subgroup>, ClusterError> {
     let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
     let members = tracker.raft.state().members().map_err(storage)?.into_iter();
     let present: Vec<NodeId> = members.filter(|member| !is_away(tracker, member)).map(|member| member.node).collect();
-    let (complete, groups) = (tracker.progress.complete(boot_ms()), tracker.progress.groups.borrow());
-    let is_short = |group: &Group| {
+    let complete = tracker.progress.complete(boot_ms());
+    let groups = &complete.groups;
+    let is_short = |subgroup: &Subgroup| {
         let counts = |node: &&NodeId| Some(**node) != leaving && present.binary_search(node).is_ok();
-        leaving.is_none_or(|node| groups.holders(*group).contains(&node))
-            && complete.of(*group).iter().filter(counts).count() < group.pool.copies(copies).target
+        leaving.is_none_or(|node| groups.holders(*subgroup).contains(&node))
+            && complete.of(*subgroup).iter().filter(counts).count() < subgroup.group.pool.copies(copies).target
     };
     Ok(groups.all().filter(is_short).collect())
 }
@@ -185,17 +188,17 @@ pub(super) fn groups_for(
     tracker: &PinTracker,
     state: Option<PinState>,
     leaving: Option<NodeId>,
-) -> Result<Vec<Group>, ClusterError> {
+) -> Result<Vec<Subgroup>, ClusterError> {
     match state {
         Some(PinState::UnderReplicated | PinState::Unavailable) => short_groups(tracker, leaving),
-        _ => Ok(tracker.progress.groups.borrow().all().collect()),
+        _ => Ok(tracker.progress.groups.borrow().whole().map(Subgroup::whole).collect()),
     }
 }
 
 /// A page of the records in these groups, and its end if more may follow.
 pub(super) fn page(
     tracker: &PinTracker,
-    groups: &[Group],
+    groups: &[Subgroup],
     after: Option<PinId>,
 ) -> Result<(Vec<Row>, Option<PinId>), ClusterError> {
     let (mut ranges, mut rows) = (Vec::from_iter(groups.iter().map(|group| group.bounds())), Vec::new());

@@ -30,7 +30,7 @@ pub(in crate::cluster) fn end_of_move(
     let Some((id, newest)) = old.pop().filter(|_| !old.is_empty()) else { return Ok(None) };
     let status = status_of(tracker, &id, &newest)?;
     let groups = tracker.progress.groups();
-    let holders = old.iter().map(|(id, _)| groups.borrow().holders_since(Group::of(id)).len());
+    let holders = old.iter().map(|(id, _)| groups.borrow().holders_of(id).len());
     // A cluster may have fewer members than the target. Former workers may have copies without being holders, and drop
     // them with the old pin, so the minimum holds in any case.
     let possible = holders.fold(status.replicas.len(), usize::max);

@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::sync::watch;
 
-use self::roster::Roster;
+use self::roster::{Roster, Step};
 use super::{
     link::{Link, RpcRequest, member_messages::MembersRequest},
     local::{boot_ms, privacy_marks},
@@ -35,6 +35,8 @@ const MAX_FRAME_BYTES: usize = 4 << 20;
 #[derive(Clone)]
 struct Confirmed {
     roster: Arc<Roster>,
+    /// On masters: from the roster before it.
+    step: Option<Step>,
     at_ms: u64,
 }
 
@@ -89,7 +91,8 @@ impl RosterFeed {
             let _ = privacy_marks::apply(net, repo.dir(), privacy);
         });
 
-        self.latest.send_replace(Some(Confirmed { roster, at_ms: boot_ms() }));
+        let step = before.filter(|_| self.link.master.is_some()).map(|before| roster.step_from(&before));
+        self.latest.send_replace(Some(Confirmed { roster, step, at_ms: boot_ms() }));
         self.is_answered.send_replace(true);
     }
 

@@ -1,6 +1,6 @@
 //! Sans-IO: the list of members, and the frames that carry it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -38,7 +38,18 @@ pub struct Update {
     removed: Vec<PeerId>,
 }
 
+/// The update from one roster to the next. It is computed once, for all members that have the first.
+#[derive(Clone)]
+pub struct Step {
+    pub from_digest: [u8; 32],
+    pub update: Arc<Update>,
+}
+
 impl Roster {
+    pub fn step_from(&self, before: &Roster) -> Step {
+        Step { from_digest: before.digest, update: Arc::new(self.since(Some(before))) }
+    }
+
     pub fn new(policy: Policy, members: Members) -> Self {
         Roster { digest: Sha256::digest(cbor::to_vec(&members)).into(), policy, members }
     }

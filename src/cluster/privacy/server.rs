@@ -57,7 +57,7 @@ async fn serve(feed: Arc<RosterFeed>, inbound: Inbound, permit: Permit, follower
 
 /// Ends when the member or the leader has been missing for a while.
 async fn send_updates(feed: &RosterFeed, opening: &Opening, mut writer: impl AsyncWrite + Unpin) -> Option<()> {
-    let may_be_sent = |Confirmed { roster, at_ms }: &Confirmed| {
+    let may_be_sent = |Confirmed { roster, at_ms, .. }: &Confirmed| {
         boot_ms() <= at_ms + HEARTBEAT.as_millis() as u64 && roster.members.contains_key(&opening.certificate.peer)
     };
     let mut latest = feed.latest.subscribe();
@@ -65,11 +65,12 @@ async fn send_updates(feed: &RosterFeed, opening: &Opening, mut writer: impl Asy
 
     loop {
         let waiting = latest.wait_for(|latest| latest.as_ref().is_some_and(may_be_sent));
-        let roster = timeout(SILENCE, waiting).await.ok()?.ok()?.clone()?.roster;
+        let Confirmed { roster, step, .. } = timeout(SILENCE, waiting).await.ok()?.ok()?.clone()?;
 
         let known = sent.as_deref().or((roster.digest == opening.digest).then_some(&*roster));
-        let update = roster.since(known);
-        timeout(frame::transfer_time(MAX_FRAME_BYTES), frame::write(&mut writer, &update)).await.ok()?.ok()?;
+        let step = step.filter(|step| known.is_some_and(|known| known.digest == step.from_digest));
+        let update = step.map_or_else(|| Arc::new(roster.since(known)), |step| step.update);
+        timeout(frame::transfer_time(MAX_FRAME_BYTES), frame::write(&mut writer, &*update)).await.ok()?.ok()?;
         sent = Some(roster);
 
         timeout(SILENCE, latest.changed()).await.ok()?.ok()?;

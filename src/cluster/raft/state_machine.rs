@@ -15,7 +15,7 @@ use tokio::sync::broadcast;
 
 use crate::{
     base::{cbor, spawn_blocking},
-    cluster::state::{self, Entry, Event, KvTables, Overlay, StateReader, TaskCache, apply, tables},
+    cluster::state::{self, Entry, Event, KvTables, MemberCache, Overlay, StateReader, TaskCache, apply, tables},
     store::{Batch, Durability, Kv},
 };
 
@@ -97,6 +97,7 @@ pub(crate) struct StateMachine {
     kv: Arc<dyn Kv>,
     tasks: TaskCache,
     applied: Arc<Mutex<Applied>>,
+    members: Arc<MemberCache>,
     sizes: Arc<Mutex<LogSizes>>,
     events: broadcast::Sender<(u64, Event)>,
     snapshots: Arc<SnapshotStore>,
@@ -108,12 +109,20 @@ impl StateMachine {
     pub fn open(kv: Arc<dyn Kv>, folder: &Path, events: broadcast::Sender<(u64, Event)>) -> io::Result<Self> {
         let snapshots = Arc::new(SnapshotStore::open(kv.clone(), folder, read_applied(&*kv)?.last)?);
         let applied = Arc::new(Mutex::new(read_applied(&*kv)?));
-        Ok(StateMachine { kv, tasks: TaskCache::enabled(), applied, sizes: Arc::default(), events, snapshots })
+        Ok(StateMachine {
+            kv,
+            tasks: TaskCache::enabled(),
+            applied,
+            members: Arc::default(),
+            sizes: Arc::default(),
+            events,
+            snapshots,
+        })
     }
 
     /// Typed reads of the state.
     pub fn reader(&self) -> StateReader<KvTables> {
-        StateReader::with_cache(KvTables(self.kv.clone()), self.tasks.clone())
+        StateReader::with_cache(KvTables(self.kv.clone()), self.tasks.clone()).with_member_cache(self.members.clone())
     }
 
     /// Errors when the snapshot is damaged but needed, because the log (after `purged`, up to `last`) misses entries.
@@ -216,7 +225,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             };
             let (kv, large) = (self.kv.clone(), batch.len() > INLINE_ROWS);
             let commit = move || kv.commit(batch, Durability::Lazy).map_err(io::Error::other);
+            events.iter().for_each(|(_, event)| self.members.prepare(event));
             if large { blocking(commit).await } else { commit() }?;
+            self.members.committed();
             if let Some(last) = applied.last {
                 self.sizes().add(last.index, bytes as u64);
             }
@@ -242,6 +253,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf, snapshot: SnapshotFile) -> io::Result<()> {
         let (kv, snapshots, covered) = (self.kv.clone(), self.snapshots.clone(), meta.clone());
+        self.members.prepare(&Event::Reloaded);
         blocking(move || {
             // A received snapshot has been checked before, because an error here stops Raft.
             let (path, batch) = match snapshot.received {
@@ -256,6 +268,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             kv.commit(batch, Durability::Immediate).map_err(io::Error::other)
         })
         .await?;
+        self.members.committed();
         tracing::debug!(snapshot_step = "the state is replaced");
         self.set_applied(Applied { last: meta.last_log_id, membership: meta.last_membership.clone() });
         let _ = self.events.send((meta.last_log_id.map_or(0, |id| id.index), Event::Reloaded));

@@ -179,8 +179,11 @@ impl Services {
                 None => Ok(RpcResponse::Done),
             },
             RpcRequest::Introduce { peer, addrs } => introduction::introduce(link, from, peer, addrs).await,
-            RpcRequest::Pins { group, since, after } => {
-                pins::server::pins(pins, group, since, after).map(RpcResponse::Pins)
+            RpcRequest::Pins { group: Some(group), since, after } => {
+                pins::shares::page(pins, from, level, group, since, after).await
+            }
+            RpcRequest::Pins { group: None, since, after } => {
+                pins::server::all_pins(pins, since, after).map(RpcResponse::Pins)
             }
 
             // The rest is for the leader.
@@ -194,7 +197,7 @@ impl Services {
             RpcRequest::Explain(task) => tasks::explain(tasks, task).await,
             RpcRequest::Stopping => tasks::stopping(tasks, from).await,
             RpcRequest::Copies(CopiesRequest::TierProblem(problem)) => Ok(master.tiers.record(from, &problem)),
-            RpcRequest::Replicas { report, .. } => pins::server::replicas(pins, from, *report, wait_ms).await,
+            RpcRequest::Replicas { report, .. } => pins::server::replicas(pins, from, level, *report, wait_ms).await,
             RpcRequest::RetryPins => {
                 pins.progress.retry();
                 Ok(RpcResponse::Done)
@@ -210,6 +213,7 @@ impl Services {
                 }
                 registry::answer(link, raft, from, request).boxed().await
             }
+            RpcRequest::Copies(CopiesRequest::Needed(ids)) => pins::shares::answer_needed(pins, &ids),
             RpcRequest::PinStatus(cid) => pins::status::pin_status(pins, cid).await,
             RpcRequest::Rollout(request) => pins::rollout::answer(pins, from, request).boxed().await,
             RpcRequest::CopiesElsewhere(node) => {

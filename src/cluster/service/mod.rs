@@ -142,7 +142,7 @@ pub(crate) async fn start(parts: &Dependencies, file: MemberFile) -> Result<Arc<
         tasks.spawn("roster server", privacy::server::run(roster.clone()));
         tasks.spawn("durations of tasks", master.clone().time_tasks());
         tasks.spawn("settings of members", members::follow_log(values.clone()));
-        tasks.spawn("placement of pins", pins::groups::follow_log(master.pins.clone()));
+        tasks.spawn("placement of pins", pins::groups::follower::follow_log(master.pins.clone()));
         tasks.spawn("census of pins", pins::census::run(master.pins.clone()));
         tasks.spawn("moves of pins", pins::superseded::run(master.pins.clone()));
         tasks.spawn("changes of tasks", super::tasks::server::follow_log(master.tasks.clone()));

@@ -1,6 +1,6 @@
 //! Sans-IO: what members say about themselves: their names and labels.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -67,7 +67,14 @@ impl Table for MemberFacts {
 
 impl<R: StateRead> StateReader<R> {
     /// All rows; those of former members may be among them.
-    pub(crate) fn facts(&self) -> Result<BTreeMap<PeerId, Facts>, StateError> {
+    pub(crate) fn facts(&self) -> Result<Arc<BTreeMap<PeerId, Facts>>, StateError> {
+        match &self.member_cache {
+            Some(cache) => cache.facts.read(|| self.read_facts(), |peer| self.row::<MemberFacts>(&peer.to_string())),
+            None => self.read_facts().map(Arc::new),
+        }
+    }
+
+    fn read_facts(&self) -> Result<BTreeMap<PeerId, Facts>, StateError> {
         let rows = MemberFacts::decode(&self.rows(&MemberFacts::path(""), "", 2 * super::MAX_MEMBERS as usize)?)?;
         Ok(rows.into_iter().filter_map(|(peer, facts)| Some((id_text::decode(&peer).ok()?, facts))).collect())
     }

@@ -100,7 +100,7 @@ impl fmt::Display for Pool {
     }
 }
 
-/// A placement group: the pins of a pool whose ids have the same first byte. They have the same holders.
+/// A placement group: the pins of a pool whose ids have the same first byte. They have the same holders until it splits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "u32", into = "u32")]
 pub struct Group {
@@ -161,6 +161,18 @@ impl Group {
             false => padded(&self.prefix(), 0),
         };
         (before, padded(&self.prefix(), u8::MAX))
+    }
+
+    /// The byte of an id after its group's prefix. It chooses the subgroup.
+    pub(crate) fn position(id: &PinId) -> u8 {
+        id.0[if Group::of(id).pool.is_default() { 1 } else { POOL_END }]
+    }
+
+    /// Its last id with this position.
+    pub(crate) fn last_id_at(self, position: u8) -> PinId {
+        let mut prefix = self.prefix();
+        prefix.push(position);
+        padded(&prefix, u8::MAX)
     }
 
     /// As [`Group::bounds`], of all groups with this first byte but the default pool's.

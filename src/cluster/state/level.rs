@@ -23,6 +23,8 @@ pub(super) const PRUNE_LEVEL: u32 = 4;
 pub(crate) const ROWS_LEVEL: u32 = 5;
 /// The level from which every master keeps outsiders out when the settings say so.
 pub(crate) const PRIVACY_LEVEL: u32 = 6;
+/// From this level on placement groups split, and are placed by the members' loads.
+pub(crate) const SPLIT_LEVEL: u32 = 6;
 /// From this level on each hold has its own numbers of copies, and the registry is in the log.
 pub(crate) const HOLDS_LEVEL: u32 = 6;
 

@@ -1,5 +1,7 @@
 //! Sans-IO: typed reads of the replicated state: [`StateReader`].
 
+use std::{collections::BTreeMap, sync::Arc};
+
 use sha2::{Digest, Sha256};
 
 use crate::{
@@ -8,7 +10,7 @@ use crate::{
 };
 
 use super::{
-    TASK_KEPT_MS,
+    MemberCache, TASK_KEPT_MS,
     command::Command,
     error::StateError,
     records::{
@@ -31,6 +33,7 @@ const PAGE: usize = 1_000;
 pub struct StateReader<R> {
     pub(super) tables: R,
     tasks: TaskCache,
+    pub(super) member_cache: Option<Arc<MemberCache>>,
 }
 
 impl<R: StateRead> StateReader<R> {
@@ -40,7 +43,11 @@ impl<R: StateRead> StateReader<R> {
     }
 
     pub(crate) fn with_cache(tables: R, tasks: TaskCache) -> Self {
-        StateReader { tables, tasks }
+        StateReader { tables, tasks, member_cache: None }
+    }
+
+    pub(crate) fn with_member_cache(self, cache: Arc<MemberCache>) -> Self {
+        StateReader { member_cache: Some(cache), ..self }
     }
 
     /// Counts, epoch and time.
@@ -60,11 +67,17 @@ impl<R: StateRead> StateReader<R> {
 
     /// The current members by number.
     pub fn members(&self) -> Result<Vec<Member>, StateError> {
-        let mut out = Vec::new();
+        let Some(cache) = &self.member_cache else { return Ok(self.read_members()?.into_values().collect()) };
+        let read_one = |node| Ok(self.member(node)?.filter(|member| member.state != MemberState::Removed));
+        Ok(cache.members.read(|| self.read_members(), read_one)?.values().cloned().collect())
+    }
+
+    fn read_members(&self) -> Result<BTreeMap<NodeId, Member>, StateError> {
+        let mut out = BTreeMap::new();
         walk(&self.tables, MEMBERS, &[], |_, value| {
             let row: MemberRow = records::decode(MEMBERS, value)?;
             if row.member.state != MemberState::Removed {
-                out.push(row.member);
+                out.insert(row.member.node, row.member);
             }
             Ok(true)
         })?;

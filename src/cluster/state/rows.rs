@@ -28,7 +28,7 @@ const EXPIRIES: &[u8] = b"expiry/";
 
 /// A table of the replicated state, with strings as keys.
 pub trait Table: Sized {
-    /// Unique, and without a slash. A change of the table is an [`Event::SettingChanged`] with this key.
+    /// Unique, and without a slash.
     const NAME: &str;
     type Row: Serialize + DeserializeOwned + Clone + PartialEq;
 
@@ -40,6 +40,17 @@ pub trait Table: Sized {
     /// The name of a row among those of all tables.
     fn path(key: &str) -> String {
         format!("{}/{key}", Self::NAME)
+    }
+
+    /// The reverse of [`Table::path`].
+    fn key_of(path: &str) -> Option<&str> {
+        path.strip_prefix(Self::NAME)?.strip_prefix('/')
+    }
+
+    /// The key of the row of this table that an event is about. The row was written, deleted or has expired.
+    fn changed(event: &Event) -> Option<&str> {
+        let Event::SettingChanged { key, .. } = event else { return None };
+        if key == Self::NAME { Some("") } else { Self::key_of(key) }
     }
 
     /// The write that sets a row, or deletes it.
@@ -111,14 +122,24 @@ impl EntryContext<'_, '_> {
         let due = expiry_key(now_ms.min(self.meta.time_ms), "");
         for (key, _) in self.view.range(META, EXPIRIES, Some(&due), MAX_EXPIRED)? {
             self.view.delete(META, [ROWS.as_bytes(), &key[due.len()..]].concat());
+            self.row_changed(&String::from_utf8_lossy(&key[due.len()..]));
             self.view.delete(META, key);
         }
         for write in writes {
             self.put_row(write)?;
-            let table = write.path.split('/').next().unwrap_or_default();
-            self.events.push(Event::SettingChanged { key: table.into(), revision: self.index });
+            self.row_changed(&write.path);
         }
         Ok(self.done())
+    }
+
+    /// [`Event`] is public and cannot get a variant for rows. See [`Table::changed`].
+    fn row_changed(&mut self, path: &str) {
+        // A row without a key has the name of its table, as the setting that it once was.
+        let key = match path.split_once('/') {
+            Some((table, "")) => table,
+            _ => path,
+        };
+        self.events.push(Event::SettingChanged { key: key.into(), revision: self.index });
     }
 
     pub(super) fn put_row(&mut self, write: &Write) -> Result<(), StateError> {

@@ -4,6 +4,7 @@ mod backup;
 mod buckets;
 mod catalog;
 mod copies;
+mod groups;
 mod holds;
 mod import;
 mod lists;

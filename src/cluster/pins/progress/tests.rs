@@ -5,13 +5,20 @@ use std::collections::BTreeMap;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
-use crate::cluster::link::pin_messages::HeldGroups;
+use crate::cluster::link::pin_messages::GroupVersion;
 use crate::cluster::pins::{
-    groups::batch,
+    groups::follower::batch,
     placement::{Fitness, next_holders_with},
     sites::Topology,
 };
-use crate::cluster::state::Event;
+use crate::cluster::state::{Event, subgroup::Placed};
+
+impl Groups {
+    fn set_holders(&mut self, byte: u8, revision: u64, holders: BTreeMap<Group, Vec<NodeId>>) {
+        let whole = |(group, holders)| (group, vec![Placed { subgroup: Subgroup::whole(group), holders, revision }]);
+        self.place(byte, revision, holders.into_iter().map(whole).collect());
+    }
+}
 
 #[test]
 fn missed_events_are_noticed_within_a_batch() {
@@ -41,7 +48,7 @@ fn a_holder_that_was_taken_back_is_not_shown_as_pinned_by_its_old_report() {
         let report =
             ReplicaReport { groups: vec![GroupVersion { group: group(), version }], ..ReplicaReport::default() };
         let state = |(_, since)| crate::cluster::pins::status::state_of(&report, &PIN, 0, since).0;
-        groups.holders_since(group()).iter().copied().map(state).collect::<Vec<_>>()
+        groups.holders_of(&PIN).iter().copied().map(state).collect::<Vec<_>>()
     };
     assert_eq!([states(5), states(7)], [["pinned", "copying"], ["pinned", "pinned"]]);
 }
@@ -158,8 +165,9 @@ fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_coul
                 }
                 6..14 => worker.has_copy |= !worker.groups.is_empty() && members[node] == Fit,
                 14..24 => {
-                    let (holders, complete) = (leader.groups.borrow().holders(group()), leader.complete(0));
-                    let is_complete = |node| complete.of(group()).contains(&node);
+                    let (holders, complete) =
+                        (leader.groups.borrow().holders(Subgroup::whole(group())), leader.complete(0));
+                    let is_complete = |node| complete.of(Subgroup::whole(group())).contains(&node);
                     let topology = Topology::new(masters.to_vec(), &Default::default());
                     let next = next_holders_with(&topology, 0, &holders, &members, is_complete, copies);
                     if holders.iter().any(|node| members.get(node) == Some(&Leaving) && !next.contains(node)) {
@@ -184,4 +192,100 @@ fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_coul
         assert!(count(&nodes) >= target.min(nodes.len()), "seed {seed}: workers do not go first");
     }
     assert!(given_up > 200, "only {given_up} copies were given up");
+}
+
+/// One group, with pins added, subgroups split and holders changed while members read, copy and report at any time.
+#[test]
+fn a_report_of_a_split_group_never_counts_for_a_pin_that_the_member_lacks() {
+    use crate::cluster::pins::status::state_of;
+
+    let id = |position| group().last_id_at(position);
+    let nodes = [0, 1, 2].map(NodeId);
+    let mut shown = 0;
+    for seed in 0..30 {
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let leader = Progress::default();
+        let mut placed = vec![Placed::nowhere(group())];
+        let mut pins: BTreeMap<u8, u64> = BTreeMap::new();
+        let mut stored = nodes.map(|_| BTreeSet::<u8>::new());
+
+        let shown_as_pinned = |pins: &BTreeMap<u8, u64>| {
+            let mut copies = Vec::new();
+            for (position, index) in pins {
+                for (node, since) in leader.groups.borrow().holders_of(&id(*position)) {
+                    let report = leader.reported(*node, 0).unwrap_or_default();
+                    if state_of(&report, &id(*position), *index, *since).0 == "pinned" {
+                        copies.push((*position, *node));
+                    }
+                }
+            }
+            copies
+        };
+
+        for revision in 1..150 {
+            let before = shown_as_pinned(&pins);
+            let at = rng.random_range(0..placed.len());
+            let node = nodes[rng.random_range(0..nodes.len())];
+            let event = rng.random_range(0..8);
+            match (event, placed[at].subgroup.halves()) {
+                (0, Some(halves)) => {
+                    let halves = halves.map(|subgroup| Placed { subgroup, revision, ..placed[at].clone() });
+                    placed.splice(at..=at, halves);
+                }
+                (1 | 2, _) => {
+                    placed[at].holders = nodes.into_iter().filter(|_| rng.random_bool(0.6)).collect();
+                    placed[at].revision = revision;
+                }
+                (3, _) => {
+                    let position = rng.random();
+                    pins.insert(position, revision);
+                    leader.groups.send_modify(|groups| groups.touch(&id(position), revision, &mut Affected::new()));
+                }
+                _ => {
+                    let held = placed.iter().filter(|placed| placed.holders.contains(&node));
+                    let listed = held.flat_map(|placed| pins.range(placed.subgroup.first..=placed.subgroup.last));
+                    let share: BTreeSet<u8> = listed.map(|(position, _)| *position).collect();
+                    let own = &mut stored[node.0 as usize];
+                    *own = share.iter().copied().filter(|pin| own.contains(pin) || rng.random_bool(0.5)).collect();
+
+                    // Half of the reports are lost.
+                    if event > 5 {
+                        let missing = Vec::from_iter(share.difference(own).copied().map(id));
+                        let groups = leader.groups.borrow().of(node).groups;
+                        let report =
+                            ReplicaReport { groups, open: missing.len() as u64, missing, ..Default::default() };
+                        leader.report(node, report, 0);
+                    }
+                }
+            }
+            leader.groups.send_modify(|groups| drop(groups.place(0, revision, [(group(), placed.clone())].into())));
+
+            let mut counted = shown_as_pinned(&pins);
+            assert!(event != 0 || counted == before, "seed {seed}: a split has changed the status");
+            let complete = leader.complete(0);
+            for position in pins.keys() {
+                let holders = complete.of(complete.groups.subgroup_of(&id(*position)));
+                counted.extend(holders.into_iter().map(|node| (*position, node)));
+            }
+            assert!(counted.iter().all(|(pin, node)| stored[node.0 as usize].contains(pin)), "seed {seed}, {revision}");
+            shown += counted.len();
+        }
+    }
+    assert!(shown > 10_000, "only {shown} copies were counted");
+}
+
+#[test]
+fn a_new_pin_wakes_only_the_holders_of_its_subgroup() {
+    let single = |at: u8| Placed {
+        subgroup: Subgroup { group: group(), first: at, last: at },
+        holders: vec![NodeId(at.into())],
+        revision: 1,
+    };
+    let mut groups = Groups::default();
+    groups.place(0, 1, [(group(), (0..=u8::MAX).map(single).collect())].into());
+
+    let mut affected = Affected::new();
+    groups.touch(&group().last_id_at(7), 2, &mut affected);
+    assert_eq!(affected, [NodeId(7)].into());
+    assert_eq!([7, 8].map(|node| groups.of(NodeId(node)).groups[0].version), [2, 1]);
 }

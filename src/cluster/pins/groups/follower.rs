@@ -1,0 +1,227 @@
+//! Keeps a master's view of the groups up to date with the log.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use tokio::sync::broadcast::{
+    Receiver,
+    error::{RecvError, TryRecvError},
+};
+
+use super::{Affected, is_needed};
+use crate::base::Cid;
+use crate::cluster::pins::{PinTracker, progress::Progress, sites::Sites};
+use crate::cluster::raft::{Raft, State};
+use crate::cluster::settings;
+use crate::cluster::state::{
+    Event, PinId, StateError,
+    group::{self, Group},
+    rows::Table,
+    subgroup::Subgroups,
+};
+
+/// Pins read at once.
+const PAGE: usize = 1_000;
+
+/// Whether there is a pin to copy; `results` of tasks count if they are copied.
+fn has_pins(state: &State, results: bool) -> Result<bool, StateError> {
+    let mut after = None;
+    loop {
+        let page = state.pins(after.as_ref(), PAGE)?;
+        if page.iter().any(|(_, pin)| pin.task.is_none() || results) {
+            return Ok(true);
+        }
+        match page.last() {
+            Some((id, _)) if page.len() == PAGE => after = Some(*id),
+            _ => return Ok(false),
+        }
+    }
+}
+
+/// The groups outside the default pool that have pins.
+fn groups_of_pools(state: &State) -> Result<BTreeSet<Group>, StateError> {
+    let mut out = BTreeSet::new();
+    for byte in 0..=u8::MAX {
+        let (mut after, last) = Group::bounds_of_pools(byte);
+        while let Some((id, _)) = state.pins_between(&after, &last, 1)?.pop() {
+            out.insert(Group::of(&id));
+            after = Group::of(&id).bounds().1;
+        }
+    }
+    Ok(out)
+}
+
+fn reload(progress: &Progress, raft: &Raft) -> Result<(), StateError> {
+    let state = raft.state();
+    let applied = raft.applied();
+    *progress.sites() = Sites::by_node(Sites::decode(&state.rows(&Sites::path(""), "", usize::MAX)?)?);
+
+    let results = settings::copy_results(state)?;
+    let used = has_pins(state, results)?;
+    let of_pools = groups_of_pools(state)?;
+    let placements = (0..=u8::MAX).map(|byte| state.placement_with(byte)).collect::<Result<Vec<_>, _>>()?;
+
+    let mut affected = Affected::new();
+    progress.groups.send_modify(|groups| {
+        groups.used |= used;
+        groups.results = results;
+        for (byte, placed) in (0..=u8::MAX).zip(placements) {
+            affected.extend(groups.place(byte, 0, placed));
+        }
+
+        // Changes may have been missed: the holders compare their copies with the pins.
+        for group in BTreeSet::from_iter(groups.whole().chain(of_pools.iter().copied())) {
+            let state = groups.state_mut(group);
+            state.needed = group.pool.is_default() || of_pools.contains(&group);
+            (0..state.subgroups.len()).for_each(|at| state.touch(at, applied, &mut affected));
+        }
+        groups.forget_unused();
+    });
+    progress.wake(&affected);
+    Ok(())
+}
+
+/// Whether a pin, which may be removed by now, is that of a task's result. The ids of other pins follow from their CIDs.
+fn is_result(state: &State, id: &PinId, cid: &Cid) -> Result<bool, StateError> {
+    let pool = Group::of(id).pool;
+    Ok(pool.is_default() && pool.pin_id(cid) != *id && state.pin(id)?.is_none_or(|pin| pin.task.is_some()))
+}
+
+/// Takes events that belong together; returns whether one of them needs the whole state to be read again.
+fn follow(progress: &Progress, state: &State, events: Vec<(u64, Event)>) -> Result<bool, StateError> {
+    let (mut used, results) = {
+        let groups = progress.groups.borrow();
+        (groups.used, groups.results)
+    };
+
+    let mut pins = Vec::new();
+    let mut bytes = BTreeMap::new();
+    for (index, event) in events {
+        if let Some((group, _)) = Subgroups::changed(&event).and_then(Subgroups::parse) {
+            bytes.insert(group.byte, index);
+        }
+        if let Some(node) = Sites::changed(&event).and_then(Sites::node_of) {
+            match state.row::<Sites>(&Sites::key(node))? {
+                Some(site) => progress.sites().insert(node, site),
+                None => progress.sites().remove(&node),
+            };
+        }
+
+        match event {
+            // Uncopied results are skipped: a new version makes every holder read the whole group again.
+            Event::PinChanged { id, cid } if !results && is_result(state, &id, &cid)? => {}
+            Event::PinChanged { id, .. } => {
+                used = used || state.pin(&id)?.is_some_and(|pin| pin.task.is_none() || results);
+                pins.push((id, index));
+            }
+            // The holders have to read pins again that have not changed.
+            Event::SettingChanged { key, .. } if key == settings::KEY && settings::copy_results(state)? != results => {
+                return Ok(true);
+            }
+            Event::SettingChanged { key, .. } => {
+                if let Some(byte) = group::byte_of_key(&key) {
+                    bytes.insert(byte, index);
+                }
+            }
+            Event::Reloaded => return Ok(true),
+            _ => {}
+        }
+    }
+    if pins.is_empty() && bytes.is_empty() {
+        return Ok(false);
+    }
+
+    let changed: BTreeSet<Group> = pins.iter().map(|(id, _)| Group::of(id)).collect();
+    let needed = changed.iter().map(|group| is_needed(state, *group)).collect::<Result<Vec<_>, _>>()?;
+    let placements = bytes.keys().map(|byte| state.placement_with(*byte)).collect::<Result<Vec<_>, _>>()?;
+    let may_be_unused = needed.contains(&false) || !bytes.is_empty();
+
+    let mut affected = Affected::new();
+    progress.groups.send_modify(|groups| {
+        groups.used = used;
+        for (id, index) in pins {
+            groups.touch(&id, index, &mut affected);
+        }
+        for (group, needed) in changed.into_iter().zip(needed) {
+            groups.state_mut(group).needed = needed;
+        }
+        for ((byte, index), placed) in bytes.into_iter().zip(placements) {
+            affected.extend(groups.place(byte, index, placed));
+        }
+        if may_be_unused {
+            groups.forget_unused();
+        }
+    });
+    progress.wake(&affected);
+    Ok(false)
+}
+
+/// The first event with all that have arrived since; `None` when some were missed.
+pub fn batch(first: (u64, Event), events: &mut Receiver<(u64, Event)>) -> Option<Vec<(u64, Event)>> {
+    let mut batch = vec![first];
+    loop {
+        match events.try_recv() {
+            Ok(event) => batch.push(event),
+            Err(TryRecvError::Lagged(_)) => return None,
+            Err(TryRecvError::Empty | TryRecvError::Closed) => return Some(batch),
+        }
+    }
+}
+
+/// Follows the log on a master.
+pub async fn follow_log(tracker: Arc<PinTracker>) {
+    let mut events = tracker.raft.events();
+    let mut stale = true;
+    loop {
+        if stale {
+            let (progress, raft) = (tracker.progress.clone(), tracker.raft.clone());
+            match crate::base::spawn_blocking(move || reload(&progress, &raft)).await {
+                Ok(Ok(())) => {}
+                Ok(Err(e)) => return tracing::error!("the placement of pins cannot be read: {e}"),
+                // The node is stopping.
+                Err(_) => return,
+            }
+        }
+        let batch = match events.recv().await {
+            Ok(event) => batch(event, &mut events),
+            Err(RecvError::Lagged(_)) => None,
+            Err(RecvError::Closed) => return,
+        };
+        let Some(batch) = batch else {
+            stale = true;
+            continue;
+        };
+        match follow(&tracker.progress, tracker.raft.state(), batch) {
+            Ok(reload) => stale = reload,
+            Err(e) => return tracing::error!("the placement of pins cannot be read: {e}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::cluster::{state::group::Pool, tests::Node};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn results_change_their_group_only_if_they_are_copied() {
+        let (master, limit) = (Node::with_kinds(&["echo"]).await, Duration::from_secs(60));
+        master.cluster.init().await.unwrap();
+        let (raft, cid) = (master.cluster.raft().unwrap(), Cid::try_from("bafkqaaa").unwrap());
+        let task = master.cluster.submit_and_wait(0, "echo", Some(cid), [].into(), limit, limit).await.unwrap();
+        let changes = |id, results| {
+            let progress = Progress::default();
+            progress.groups.send_modify(|groups| groups.results = results);
+            follow(&progress, raft.state(), vec![(7, Event::PinChanged { id, cid })]).unwrap();
+            progress.groups.borrow().pins_version(Group::of(&id)) == 7
+        };
+        let (result, deleted_result, removed_pin) = (PinId(task.id.0), PinId([9; 32]), Pool::default().pin_id(&cid));
+        assert_eq!([result, deleted_result, removed_pin].map(|id| changes(id, false)), [false, false, true]);
+        assert_eq!([result, deleted_result, removed_pin].map(|id| changes(id, true)), [true; 3]);
+        master.stop().await;
+    }
+}

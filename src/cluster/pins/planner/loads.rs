@@ -1,0 +1,94 @@
+//! Sans-IO: how much of a pool each member holds, and which members hold least for their capacity.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::{Conditions, Room};
+use crate::base::NodeId;
+use crate::cluster::pins::{placement::Fitness, sites::rank};
+
+/// Orders members by their need for more: room, load for the capacity, and a hash that varies the pairs of holders.
+pub type Need = (Room, u64, u64);
+
+/// Members that can stand in for each other: whether they are masters, and their zone.
+type Class = (bool, Option<usize>);
+
+/// The members' loads by one measure.
+pub struct Loads<'a> {
+    conditions: &'a Conditions,
+    loads: HashMap<NodeId, u64>,
+    /// The size of a typical subgroup. Members are ordered as if they had taken one, so small ones come later.
+    unit: u64,
+    /// The fit members.
+    by_need: BTreeMap<Class, BTreeSet<(Need, NodeId)>>,
+    /// The mean [`Loads::fill`] of each class, or that of all zones if it is lower.
+    means: BTreeMap<Class, f64>,
+}
+
+impl<'a> Loads<'a> {
+    pub fn new(conditions: &'a Conditions, loads: HashMap<NodeId, u64>, unit: u64) -> Self {
+        let mut new = Loads { conditions, loads, unit, by_need: BTreeMap::new(), means: BTreeMap::new() };
+
+        let mut of_classes: BTreeMap<Class, (f64, f64)> = BTreeMap::new();
+        let mut of_roles = [(0.0, 0.0); 2];
+        for node in conditions.members_that_are(Fitness::Fit) {
+            let class = new.class(node);
+            let need = new.need(node);
+            new.by_need.entry(class).or_default().insert((need, node));
+
+            for (load, weight) in [of_classes.entry(class).or_default(), &mut of_roles[usize::from(class.0)]] {
+                *load += new.load(node) as f64;
+                *weight += conditions.topology.weight(node);
+            }
+        }
+
+        for (class, (load, weight)) in of_classes {
+            let (total_load, total_weight) = of_roles[usize::from(class.0)];
+            new.means.insert(class, f64::min(load / weight, total_load / total_weight));
+        }
+        new
+    }
+
+    fn class(&self, node: NodeId) -> Class {
+        let topology = &self.conditions.topology;
+        (topology.is_master(&node), topology.zone(node))
+    }
+
+    fn load(&self, node: NodeId) -> u64 {
+        self.loads.get(&node).copied().unwrap_or(0)
+    }
+
+    /// A member's load for its capacity, if it had `more`.
+    pub fn fill(&self, node: NodeId, more: f64) -> f64 {
+        (self.load(node) as f64 + more) / self.conditions.topology.weight(node)
+    }
+
+    pub fn is_below_mean(&self, node: NodeId) -> bool {
+        // Half a pin, against rounding.
+        self.means.get(&self.class(node)).is_none_or(|mean| self.fill(node, 0.5) < *mean)
+    }
+
+    pub fn need(&self, node: NodeId) -> Need {
+        // The bits of positive numbers sort as the numbers do.
+        (self.conditions.room(node), self.fill(node, self.unit as f64).to_bits(), rank(self.load(node), node))
+    }
+
+    /// The first `count` members of each class, beside the holders.
+    pub fn neediest(&self, holders: &[NodeId], count: usize) -> impl Iterator<Item = NodeId> {
+        self.by_need.values().flat_map(move |class| {
+            class.iter().map(|(_, node)| *node).filter(move |node| !holders.contains(node)).take(count)
+        })
+    }
+
+    pub fn add(&mut self, node: NodeId, amount: i64) {
+        let before = self.need(node);
+        self.loads.insert(node, self.load(node).saturating_add_signed(amount));
+        let after = self.need(node);
+
+        let class = self.class(node);
+        if let Some(members) = self.by_need.get_mut(&class)
+            && members.remove(&(before, node))
+        {
+            members.insert((after, node));
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Sans-IO: the next holders of the subgroups of one pool.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::{Conditions, Held, Mode, Reported, Room, loads::Loads};
+use crate::base::NodeId;
+use crate::cluster::pins::placement::{Copies, Fitness, next_holders_by, next_holders_with};
+use crate::cluster::state::subgroup::Subgroup;
+
+/// So many times a group's target of holders get substitutes when they are full, since substitutes fill up too.
+const FULL_TARGETS: usize = 3;
+/// A subgroup moves only from a member that holds this many times as much as the other,
+const TOLERANCE: f64 = 1.04;
+/// and still would after passing on this many pins.
+const SLACK_PINS: u64 = 3;
+
+/// The order in which a subgroup prefers members, where zones and roles leave a choice.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Claim {
+    Complete,
+    Copying,
+    Candidate,
+    Donor,
+}
+
+/// One pool during one turn. Loads are as they will be when the running moves have ended.
+pub struct PoolPlan<'a> {
+    conditions: &'a Conditions,
+    reported: &'a dyn Reported,
+    copies: Copies,
+    pins: Loads<'a>,
+    /// The shares of all ids, and so of future pins. They decide where empty subgroups go.
+    widths: Loads<'a>,
+    /// Some silent members: a drain waits for them.
+    away: Vec<NodeId>,
+    pub donors: HashMap<Subgroup, NodeId>,
+}
+
+impl<'a> PoolPlan<'a> {
+    pub fn new(
+        conditions: &'a Conditions,
+        reported: &'a dyn Reported,
+        copies: Copies,
+        all: &[&Held],
+        former_donors: &HashMap<Subgroup, NodeId>,
+    ) -> Self {
+        let mut donors = HashMap::new();
+        let mut pins = HashMap::new();
+        let mut widths = HashMap::new();
+        for held in all {
+            for node in &held.holders {
+                if held.holders.len() > copies.target && former_donors.get(&held.subgroup) == Some(node) {
+                    donors.insert(held.subgroup, *node);
+                } else {
+                    *pins.entry(*node).or_default() += held.pins;
+                    *widths.entry(*node).or_default() += held.subgroup.width();
+                }
+            }
+        }
+
+        let mean = |size: fn(&Held) -> u64| all.iter().map(|held| size(held)).sum::<u64>() / all.len().max(1) as u64;
+        PoolPlan {
+            conditions,
+            reported,
+            copies,
+            pins: Loads::new(conditions, pins, mean(|held| held.pins).max(SLACK_PINS)),
+            widths: Loads::new(conditions, widths, mean(|held| held.subgroup.width())),
+            away: conditions.members_that_are(Fitness::Away).take(copies.target).collect(),
+            donors,
+        }
+    }
+
+    pub fn is_moving(&self, held: &Held) -> bool {
+        self.donors.contains_key(&held.subgroup)
+    }
+
+    /// Adds the holders that a subgroup lacks, or drops one that it can spare.
+    pub fn repair(&mut self, held: &Held) -> Option<Vec<NodeId>> {
+        if self.conditions.mode != Mode::Hash && self.is_well_placed(held) {
+            return None;
+        }
+
+        let donor = self.donors.get(&held.subgroup).copied();
+        let mut next = self.step(held, &self.members_for(held), donor);
+        if next == held.holders {
+            next = self.without_full_holder(held)?;
+        }
+
+        for node in next.iter().filter(|node| !held.holders.contains(node)) {
+            self.count(held, *node, 1);
+        }
+        for node in held.holders.iter().filter(|node| !next.contains(node) && Some(**node) != donor) {
+            self.count(held, *node, -1);
+        }
+        Some(next)
+    }
+
+    /// Begins a move, if a holder has much more than a member that can replace it.
+    pub fn balance(&mut self, held: &Held) -> Option<Vec<NodeId>> {
+        if held.holders.len() != self.copies.target {
+            return None;
+        }
+
+        let loads = self.loads_for(held);
+        let mut donors = Vec::from_iter(held.holders.iter().copied().filter(|node| !loads.is_below_mean(*node)));
+        donors.retain(|donor| loads.neediest(&held.holders, 1).any(|node| self.is_worth_moving(held, *donor, node)));
+        donors.sort_by_key(|donor| loads.need(*donor));
+
+        let (donor, recipient, next) = donors.into_iter().rev().find_map(|donor| {
+            let next = self.step(held, &self.members_for(held), Some(donor));
+            let recipient = next.iter().copied().find(|node| !held.holders.contains(node))?;
+            self.is_worth_moving(held, donor, recipient).then_some((donor, recipient, next))
+        })?;
+
+        self.count(held, donor, -1);
+        self.count(held, recipient, 1);
+        self.donors.insert(held.subgroup, donor);
+        Some(next)
+    }
+
+    fn loads_for(&self, held: &Held) -> &Loads<'a> {
+        if held.pins > 0 { &self.pins } else { &self.widths }
+    }
+
+    fn count(&mut self, held: &Held, node: NodeId, sign: i64) {
+        self.pins.add(node, sign * held.pins as i64);
+        self.widths.add(node, sign * held.subgroup.width() as i64);
+    }
+
+    /// The common case, which needs no look at other members.
+    fn is_well_placed(&self, &Held { subgroup, ref holders, .. }: &Held) -> bool {
+        let Conditions { members, topology, .. } = self.conditions;
+        let is_sound = |node: &NodeId| {
+            members.get(node) == Some(&Fitness::Fit)
+                && !topology.is_master(node)
+                && !self.reported.has_failed(subgroup, *node)
+                && !self.reported.lacks_space(subgroup, *node)
+        };
+        holders.len() == self.copies.target
+            && holders.iter().all(is_sound)
+            && (!topology.has_zones() || topology.spread(holders) == holders.len())
+    }
+
+    /// Each move lowers the higher of the two loads, so moves come to an end.
+    fn is_worth_moving(&self, held: &Held, donor: NodeId, recipient: NodeId) -> bool {
+        let topology = &self.conditions.topology;
+        if self.conditions.room(recipient) != Room::Enough
+            || topology.is_master(&donor) != topology.is_master(&recipient)
+        {
+            return false;
+        }
+
+        let (size, slack) = if held.pins > 0 { (held.pins, SLACK_PINS as f64) } else { (held.subgroup.width(), 0.0) };
+        let loads = self.loads_for(held);
+        let is_uneven = || loads.fill(donor, -slack) > TOLERANCE * loads.fill(recipient, slack);
+        // A new member takes its share even of a few pins, which may be large.
+        let is_new = || self.widths.fill(donor, 0.0) > 2.0 * self.widths.fill(recipient, 0.0);
+        loads.fill(recipient, size as f64) < loads.fill(donor, 0.0) && (is_uneven() || is_new())
+    }
+
+    /// The holders of a subgroup and the candidates for it, with their fitness for it.
+    fn members_for(&self, held: &Held) -> BTreeMap<NodeId, Fitness> {
+        let &Held { subgroup, ref holders, .. } = held;
+        let Conditions { mode, members: all, topology, .. } = self.conditions;
+        let target = self.copies.target;
+
+        let mut members = if *mode == Mode::Hash {
+            all.clone()
+        } else {
+            let nodes = holders.iter().chain(&self.away).copied().chain(self.loads_for(held).neediest(holders, target));
+            nodes.filter_map(|node| Some((node, *all.get(&node)?))).collect()
+        };
+
+        // Content that no holder has is no fault of theirs, unless they are full.
+        let is_available = holders.iter().any(|node| self.reported.is_complete(subgroup, *node));
+        let lacks_space = |node: &NodeId| self.reported.lacks_space(subgroup, *node);
+        let fails = |node: &NodeId| lacks_space(node) || is_available && self.reported.has_failed(subgroup, *node);
+
+        // The limits keep a group from spreading to all members; beyond them only masters substitute.
+        let is_full = holders.iter().any(lacks_space);
+        let failing = holders.iter().filter(|node| all.get(node) == Some(&Fitness::Fit) && fails(node)).count();
+        let is_exhausted = failing > if is_full { FULL_TARGETS * target } else { target };
+        let is_useless = |node: &NodeId| {
+            is_exhausted && !topology.is_master(node) || is_full && self.conditions.room(*node) == Room::Full
+        };
+
+        for (node, fitness) in members.iter_mut().filter(|(_, fitness)| **fitness == Fitness::Fit) {
+            let is_failing = if holders.contains(node) { fails(node) } else { is_useless(node) };
+            if is_failing {
+                *fitness = Fitness::Failing;
+            }
+        }
+        members
+    }
+
+    fn step(&self, held: &Held, members: &BTreeMap<NodeId, Fitness>, donor: Option<NodeId>) -> Vec<NodeId> {
+        let &Held { subgroup, ref holders, .. } = held;
+        let topology = &self.conditions.topology;
+        let is_complete = |node| self.reported.is_complete(subgroup, node);
+        if self.conditions.mode == Mode::Hash {
+            return next_holders_with(topology, subgroup.group.byte, holders, members, is_complete, self.copies);
+        }
+
+        let claim = |node| match holders.contains(&node) {
+            false => Claim::Candidate,
+            true if Some(node) == donor => Claim::Donor,
+            true if is_complete(node) => Claim::Complete,
+            true => Claim::Copying,
+        };
+        let order = |node| (claim(node), self.loads_for(held).need(node));
+        next_holders_by(topology, &order, holders, members, is_complete, self.copies)
+    }
+
+    /// Releases a holder that has no space for a subgroup, once the target is complete on others.
+    fn without_full_holder(&self, held: &Held) -> Option<Vec<NodeId>> {
+        let mut full = held.holders.iter().filter(|node| self.reported.lacks_space(held.subgroup, **node));
+        full.find_map(|node| {
+            let mut members = self.members_for(held);
+            members.insert(*node, Fitness::Lost);
+            let rest = Held { holders: self.step(held, &members, None), ..*held };
+
+            // It stays if it would be chosen again, as the only member of a zone or in place of a master.
+            members.insert(*node, Fitness::Fit);
+            let stays = rest.holders.contains(node) || self.step(&rest, &members, None).contains(node);
+            (!stays).then_some(rest.holders)
+        })
+    }
+}
