@@ -2,8 +2,13 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{PinTracker, groups, placement::GROUPS, reports::complete_version, status::state_of};
-use crate::base::{Cid, Kind, NodeId, PeerId, Role, time};
+use super::{
+    PinTracker, groups,
+    placement::GROUPS,
+    reports::complete_version,
+    status::{only_pins, pin_with, state_of},
+};
+use crate::base::{Cid, Kind, NodeId, PeerId, Role};
 use crate::cluster::link::{
     LOG_LIMIT, Response, RpcResponse,
     pin_messages::{HeldGroups, MAX_LISTED, PAGE, PinsPage, ReplicaReport},
@@ -130,7 +135,7 @@ pub fn all_pins(tracker: &PinTracker, since: u64, after: Option<PinId>) -> Resul
     page.next = rows.get(PAGE - 1).map(|(id, _)| *id);
 
     let has_pools = !tracker.progress.groups.borrow().pools().is_empty();
-    for (id, pin) in rows.into_iter().filter(|(_, pin)| pin.task.is_none()) {
+    for (id, pin) in only_pins(tracker, rows)? {
         if has_pools && state.records_of(&pin.cid).map_err(storage)?.last().is_some_and(|(newest, _)| *newest != id) {
             continue;
         }
@@ -152,6 +157,7 @@ pub fn pins_in(
     let state = tracker.raft.state();
     let mut page = PinsPage { applied: tracker.raft.applied(), ..PinsPage::default() };
     let results = settings::copy_results(state).map_err(storage)?;
+    let has_spreads = state.catalog().has_spreads().map_err(storage)?;
 
     let mut left = PAGE;
     for &(subgroup, since) in ranges {
@@ -165,6 +171,9 @@ pub fn pins_in(
 
         let holders = complete_holders(tracker, subgroup)?;
         for (id, pin) in rows.into_iter().filter(|(_, pin)| pin.task.is_none() || results) {
+            if has_spreads && state.catalog().is_only_in_parts(&pin).map_err(storage)? {
+                continue;
+            }
             page.scanned += 1;
             if pin.index > since {
                 page.pins.push((id, pin.cid));
@@ -213,7 +222,7 @@ fn source(
     }
     let peer = match pin.holders.first() {
         Some(node) => tracker.raft.state().member(*node).map_err(storage)?.map(|member| member.peer),
-        None => tracker.progress.origins().of(pin, time::unix_ms()),
+        None => tracker.origin_of(pin).map_err(storage)?,
     };
     Ok(peer.filter(|peer| is_up(tracker, peer)))
 }
@@ -344,6 +353,7 @@ pub fn check_copies_elsewhere(tracker: &PinTracker, node: NodeId) -> Response {
         loop {
             let page = pins_in(tracker, &[(of, 0)], after)?;
             if let Some((_, cid)) = page.pins.iter().find(|(id, _)| !is_safe(id)) {
+                let cid = pin_with(tracker, *cid)?;
                 let leaves =
                     |other: &NodeId| *other != node && departures.contains_key(other) && is_present(tracker, *other);
                 if groups.holders(of).iter().any(leaves) {

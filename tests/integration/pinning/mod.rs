@@ -13,6 +13,7 @@ mod remote;
 mod rollout;
 mod service;
 mod space;
+mod spread;
 mod unfinished;
 
 use std::{io::Write, path::Path};
