@@ -166,7 +166,7 @@ impl Peers {
         self.dialer.state.speaking(protocol)
     }
 
-    /// Whether a peer is connected, and has announced a protocol.
+    /// Whether a peer is connected and has announced a protocol.
     pub(crate) fn speaks(&self, peer: &PeerId, protocol: &str) -> bool {
         self.dialer.state.speaks(peer, protocol)
     }
