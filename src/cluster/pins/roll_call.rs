@@ -15,7 +15,6 @@ use crate::cluster::local::boot_ms;
 use crate::cluster::model::{ClusterError, Member, MemberState, storage};
 use crate::cluster::settings;
 use crate::cluster::state::subgroup::Subgroup;
-use crate::dag::parts::is_manifest;
 
 const CONCURRENT_CALLS: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -100,7 +99,7 @@ impl<'a> RollCall<'a> {
             return stored;
         }
 
-        let blocks: Vec<Cid> = roots.iter().map(|root| self.telling_block(*root)).collect();
+        let blocks: Vec<Cid> = roots.iter().map(|root| self.tracker.telling_block(*root)).collect();
         for answer in self.ask(&blocks).await {
             match answer {
                 Ok(RpcResponse::Copies(CopiesResponse::Stored(has))) => {
@@ -110,15 +109,6 @@ impl<'a> RollCall<'a> {
             }
         }
         stored
-    }
-
-    /// The block that shows whether a member has content of a root. The source of a part lacks its manifest.
-    fn telling_block(&self, root: Cid) -> Cid {
-        if !is_manifest(&root) {
-            return root;
-        }
-        let above = self.tracker.roots_above(root).unwrap_or_default();
-        above.into_iter().find(|whole| !is_manifest(whole)).unwrap_or(root)
     }
 
     /// Asks each member which of these roots it stores.

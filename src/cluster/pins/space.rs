@@ -1,6 +1,6 @@
 //! Which blocks the cluster can do without: the leader's verdicts, and a member's questions. Start with [`verdicts`].
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{PinTracker, Replicator, parts::survey::survey, status::status_of};
 use crate::base::{Cid, Kind, PeerId, Role};
@@ -57,15 +57,15 @@ impl PinTracker {
             each.push(self.verdict(caller, root).await?);
         }
 
-        let mut uncopied = Vec::new();
+        let mut uncopied = BTreeSet::new();
         for id in self.progress.open_pins(boot_ms()).into_iter().take(MAX_ROOTS) {
             if let Some(pin) = state.pin(&id).map_err(storage)?
                 && status_of(self, &id, &pin)?.complete() == 0
             {
-                uncopied.push(pin.cid);
+                uncopied.extend([pin.cid, self.telling_block(pin.cid)]);
             }
         }
-        Ok(Verdicts { log: state.log_id().map_err(storage)?, each, uncopied })
+        Ok(Verdicts { log: state.log_id().map_err(storage)?, each, uncopied: uncopied.into_iter().collect() })
     }
 
     async fn verdict(&self, caller: PeerId, root: &Cid) -> Result<Verdict, ClusterError> {

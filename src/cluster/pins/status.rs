@@ -83,15 +83,15 @@ pub(super) fn status_of(tracker: &PinTracker, id: &PinId, pin: &PinRecord) -> Re
 }
 
 /// Reads the copies of many roots, by the reports alone.
-pub(super) struct Reports<'a> {
+pub(super) struct RootCopies<'a> {
     tracker: &'a PinTracker,
     settings: Copies,
 }
 
-impl<'a> Reports<'a> {
+impl<'a> RootCopies<'a> {
     pub fn new(tracker: &'a PinTracker) -> Result<Self, ClusterError> {
         let (settings, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
-        Ok(Reports { tracker, settings })
+        Ok(RootCopies { tracker, settings })
     }
 
     /// The copies of all records of a root. One without a record has none.
@@ -107,9 +107,18 @@ impl<'a> Reports<'a> {
         Ok(newest.unwrap_or(PinStatus { cid: root, time_ms: 0, min: 1, target: 1, replicas: Vec::new() }))
     }
 
-    /// Whether every holder of a root has said that it has no copy.
+    /// Whether every holder of a root has said that it has no copy, and no other member may have one from before.
     pub fn all_lack(&self, root: Cid) -> Result<bool, ClusterError> {
         for (id, _) in self.tracker.raft.state().records_of(&root).map_err(storage)? {
+            let has_orphans = |node| match self.tracker.progress.reported(node, boot_ms()) {
+                Some(report) => report.orphans.contains(&Group::of(&id)),
+                None => true,
+            };
+            let members = self.tracker.raft.state().members().map_err(storage)?;
+            if members.iter().any(|member| member.state != MemberState::Lost && has_orphans(member.node)) {
+                return Ok(false);
+            }
+
             let lacks = |report: &ReplicaReport| {
                 report.missing.contains(&id)
                     || report.failed.iter().any(|(pin, reason)| *pin == id && !reason.ends_with(KEEPS_REST))

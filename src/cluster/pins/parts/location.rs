@@ -6,8 +6,9 @@ use super::{MAX_DEPTH, survey::parts_in_place_of};
 use crate::base::{Cid, Multiaddr, PeerId, time};
 use crate::cluster::link::part_messages::{LocatedPart, Location};
 use crate::cluster::model::{ClusterError, PinRecord, storage};
-use crate::cluster::pins::{PinTracker, holds::result_holders, status::Reports};
+use crate::cluster::pins::{PinTracker, holds::result_holders, status::RootCopies};
 use crate::cluster::state::StateError;
+use crate::dag::parts::is_manifest;
 
 const ADDRESSES_PER_MEMBER: usize = 4;
 /// The most records of one CID among which results of tasks are looked for.
@@ -15,7 +16,7 @@ const MAX_RESULTS: usize = 4;
 
 impl PinTracker {
     pub(super) fn locate(&self, cid: Cid) -> Result<Location, ClusterError> {
-        let reports = Reports::new(self)?;
+        let reports = RootCopies::new(self)?;
         let cid = self.held_version(cid).map_err(storage)?;
         let (peers, _) = self.members_with(&reports, cid)?;
         let mut location = Location { peers, above: self.roots_above(cid).map_err(storage)?, parts: Vec::new() };
@@ -47,7 +48,7 @@ impl PinTracker {
     }
 
     /// The members to ask for the block of a root, and whether they have only that block because the root is spread.
-    fn members_with(&self, reports: &Reports<'_>, root: Cid) -> Result<(Vec<PeerId>, bool), ClusterError> {
+    fn members_with(&self, reports: &RootCopies<'_>, root: Cid) -> Result<(Vec<PeerId>, bool), ClusterError> {
         let mut statuses = vec![reports.status(root)?];
         let spread = parts_in_place_of(self, &statuses[0])?;
         if let Some(spread) = &spread {
@@ -86,7 +87,7 @@ impl PinTracker {
     }
 
     /// One chain of spread roots above a part, the nearest first.
-    pub(in crate::cluster::pins) fn roots_above(&self, part: Cid) -> Result<Vec<Cid>, StateError> {
+    pub(super) fn roots_above(&self, part: Cid) -> Result<Vec<Cid>, StateError> {
         let catalog = self.raft.state().catalog();
         let mut above = Vec::new();
 
@@ -96,6 +97,15 @@ impl PinTracker {
             above.push(*whole);
         }
         Ok(above)
+    }
+
+    /// The block that shows whether a member has content of a root. The source of a part lacks its manifest.
+    pub(in crate::cluster::pins) fn telling_block(&self, root: Cid) -> Cid {
+        if !is_manifest(&root) {
+            return root;
+        }
+        let above = self.roots_above(root).unwrap_or_default();
+        above.into_iter().find(|whole| !is_manifest(whole)).unwrap_or(root)
     }
 
     pub(super) fn addresses_in(&self, location: &Location) -> BTreeMap<PeerId, Vec<Multiaddr>> {

@@ -3,7 +3,7 @@
 use super::MAX_DEPTH;
 use crate::cluster::link::part_messages::{CopyPlan, CutPlan};
 use crate::cluster::model::{ClusterError, storage};
-use crate::cluster::pins::{PinTracker, status::Reports};
+use crate::cluster::pins::{PinTracker, status::RootCopies};
 use crate::cluster::state::{PinId, group::Group};
 
 impl PinTracker {
@@ -25,7 +25,7 @@ impl PinTracker {
         if above.len() < MAX_DEPTH
             && let Some(limits) = self.part_limits(Group::of(id).pool).map_err(storage)?
         {
-            let has_whole_copy = Reports::new(self)?.status(pin.cid)?.complete() > 0;
+            let has_whole_copy = RootCopies::new(self)?.status(pin.cid)?.complete() > 0;
             plan.cut = Some(CutPlan {
                 above: if above.is_empty() { limits.whole_pin() } else { limits.whole_part() },
                 prefers_whole: has_whole_copy || (above.is_empty() && !limits.can_share),

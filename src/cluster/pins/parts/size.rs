@@ -12,7 +12,7 @@ use crate::cluster::model::ClusterError;
 use crate::cluster::pins::{
     PinTracker,
     holds::{MEMBERS_TIMEOUT, PAGE, ask_members},
-    status::Reports,
+    status::RootCopies,
 };
 
 /// The most holders in [`SpreadSize::waiting`].
@@ -20,7 +20,7 @@ const MAX_WAITING: usize = 64;
 
 /// `None` if the root is not spread.
 pub(super) async fn measure(leader: &PinTracker, root: Cid) -> Result<Option<SpreadSize>, ClusterError> {
-    let status = Reports::new(leader)?.status(root)?;
+    let status = RootCopies::new(leader)?.status(root)?;
     let Some(spread) = parts_in_place_of(leader, &status)? else { return Ok(None) };
 
     let mut by_holder: BTreeMap<PeerId, Vec<Cid>> = BTreeMap::new();

@@ -8,7 +8,7 @@ use crate::cluster::link::{
     pin_messages::PinStatus,
 };
 use crate::cluster::model::{ClusterError, storage};
-use crate::cluster::pins::{PinTracker, status::Reports};
+use crate::cluster::pins::{PinTracker, status::RootCopies};
 use crate::cluster::state::catalog::Spread;
 use crate::dag::parts::Part;
 
@@ -18,7 +18,7 @@ const MAX_AT_RISK: usize = 32;
 /// Visits once each part that members copy, at any depth below a root.
 pub(super) struct PartWalk<'a> {
     tracker: &'a PinTracker,
-    reports: Reports<'a>,
+    reports: RootCopies<'a>,
     /// Each with the number of parts above it.
     pending: Vec<(usize, Part)>,
     seen: HashSet<Cid>,
@@ -29,7 +29,7 @@ pub(super) struct PartWalk<'a> {
 impl<'a> PartWalk<'a> {
     pub fn new(tracker: &'a PinTracker, spread: Spread) -> Result<Self, ClusterError> {
         let pending = spread.parts.into_iter().map(|part| (0, part)).collect();
-        Ok(PartWalk { tracker, reports: Reports::new(tracker)?, pending, seen: HashSet::new(), route: Vec::new() })
+        Ok(PartWalk { tracker, reports: RootCopies::new(tracker)?, pending, seen: HashSet::new(), route: Vec::new() })
     }
 
     pub async fn next(&mut self) -> Result<Option<PinStatus>, ClusterError> {

@@ -6,7 +6,7 @@ use super::survey::PartWalk;
 use crate::base::{Cid, time};
 use crate::cluster::link::LOG_LIMIT;
 use crate::cluster::model::{ClusterError, storage};
-use crate::cluster::pins::{PinTracker, status::Reports};
+use crate::cluster::pins::{PinTracker, status::RootCopies};
 use crate::cluster::state::{Command, catalog::Change};
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -33,7 +33,7 @@ impl PinTracker {
         let mut ended = Vec::new();
         for root in kept_whole {
             let Some((_, newest)) = state.records_of(&root).map_err(storage)?.pop() else { continue };
-            if Reports::new(self)?.all_lack(root)? || self.are_parts_copied(root).await? {
+            if RootCopies::new(self)?.all_lack(root)? || self.are_parts_copied(root).await? {
                 ended.push((root, newest.index));
             }
             if ended.len() == ROOTS_PER_CHANGE {
