@@ -3,7 +3,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use super::Monitor;
@@ -67,7 +67,7 @@ impl Monitor {
         let outsiders = self.current_outsiders();
         let is_claimed = |place| outsiders.iter().any(|(_, outsider)| *outsider == Outsider::MasterAt(place));
 
-        let mut all = std::sync::Arc::unwrap_or_clone(self.raft.state().facts().map_err(storage)?);
+        let mut all = Arc::unwrap_or_clone(self.raft.state().facts().map_err(storage)?);
         all.retain(|_, facts| facts.role == Some(Role::Master) && facts.place.is_some_and(is_claimed));
         Ok(RpcResponse::Members(all))
     }

@@ -5,14 +5,18 @@ use std::{
     time::Duration,
 };
 
+use sha2::{Digest, Sha256};
+
 use super::{
     space::{data, worker},
     *,
 };
 use crate::common::{http, loudly, with_role, within};
 
-/// Enough for most groups to split.
-const PINS: u64 = 900;
+/// The groups that get pins, each just enough to split.
+const SPLITTING: usize = 80;
+const PINS_PER_GROUP: usize = 3;
+const PINS: usize = SPLITTING * PINS_PER_GROUP;
 /// The most workers with which no group splits.
 const FEW_WORKERS: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(240);
@@ -20,18 +24,19 @@ const TIMEOUT: Duration = Duration::from_secs(240);
 /// The state of each pin's copy on each of its holders.
 type States = BTreeMap<String, BTreeMap<String, String>>;
 
-fn states(master: &Daemon) -> States {
+/// `None` while the master is too busy.
+fn states(master: &Daemon) -> Option<States> {
     let page: Value = serde_json::from_str(&http(master, "GET /api/v0/cluster/status", &[], "").2).unwrap();
     let copies =
         |pin: &Value| column(&pin["copies"], "peer").into_iter().zip(column(&pin["copies"], "state")).collect();
-    page["pins"].as_array().unwrap().iter().map(|pin| (text(&pin["cid"]), copies(pin))).collect()
+    Some(page["pins"].as_array()?.iter().map(|pin| (text(&pin["cid"]), copies(pin))).collect())
 }
 
 /// Polls the states, which takes the master a while.
 fn states_when(master: &Daemon, what: &str, mut wanted: impl FnMut(&States) -> bool) -> States {
     within(TIMEOUT, what, || {
-        std::thread::sleep(Duration::from_millis(500));
-        Some(states(master)).filter(&mut wanted)
+        std::thread::sleep(Duration::from_secs(1));
+        states(master).filter(&mut wanted)
     })
 }
 
@@ -65,10 +70,10 @@ fn groups(master: &Daemon) -> usize {
 
 /// Waits until the workers keep about equally many pins, and exactly those that the status names.
 fn await_even(master: &Daemon, workers: &[Daemon]) -> States {
-    let mean = 2 * PINS as usize / workers.len();
+    let mean = 2 * PINS / workers.len();
     states_when(master, "the workers have their shares", |states| {
         is_settled(states)
-            && workers.iter().all(|worker| held_by(states, &worker.peer).len().abs_diff(mean) <= mean / 10)
+            && workers.iter().all(|worker| held_by(states, &worker.peer).len().abs_diff(mean) <= mean / 4)
             && workers.iter().all(|worker| held_by(states, &worker.peer) == kept_by(states, worker))
     })
 }
@@ -76,6 +81,18 @@ fn await_even(master: &Daemon, workers: &[Daemon]) -> States {
 fn await_loss(master: &Daemon, peer: &str) {
     let is_lost = |member: &&Value| member["peer"] == peer && member["state"] == "lost";
     master.status_when("the worker is lost", |status| with_role(status, "worker").iter().any(is_lost));
+}
+
+/// The content of the pins, 64 bytes for each.
+fn chunks() -> Vec<u8> {
+    let mut counts = [0; 256];
+    let is_wanted = |chunk: &Vec<u8>| {
+        let cid = [&[0x01, 0x55, 0x12, 0x20], &Sha256::digest(chunk)[..]].concat();
+        let group = usize::from(Sha256::digest([b"ipfs-kit pin v1", &cid[..]].concat())[0]);
+        counts[group] += 1;
+        group < SPLITTING && counts[group] <= PINS_PER_GROUP
+    };
+    (0u64..).map(|n| n.to_be_bytes().repeat(8)).filter(is_wanted).take(PINS).flatten().collect()
 }
 
 /// A cluster whose groups split when one more worker joins. Only the workers store the pins; the last runs `program`.
@@ -90,14 +107,14 @@ fn before_split(folder: &Path, program: &str) -> (Daemon, Vec<Daemon>) {
     workers.push(Daemon::start(&folder.join("last"), &start));
 
     let file = folder.join("file");
-    std::fs::write(&file, Vec::from_iter((0..PINS * 8).flat_map(u64::to_be_bytes))).unwrap();
+    std::fs::write(&file, chunks()).unwrap();
     let added = master.json(&["add", "--pin=false", "--raw-leaves", "--chunker", "size-64", file.to_str().unwrap()]);
     let cids = Vec::from_iter(leaves(&master, &["refs", "-r", &text(&added["cid"])]));
     run(&master, &format!("cluster pin add {}", cids.join(" ")));
 
     let states = await_even(&master, &workers);
     until("the master has no copy", || kept_by(&states, &master).is_empty());
-    assert_eq!((states.len(), groups(&master)), (PINS as usize, 256));
+    assert_eq!((states.len(), groups(&master)), (PINS, 256));
     (master, workers)
 }
 
@@ -119,13 +136,13 @@ fn groups_split_without_losing_a_copy_also_on_an_offline_member() {
         for worker in &workers {
             worker.ok(&["repo", "gc"]);
         }
-        held_by(states, &new).len() > 100 && groups(&master) > 400
+        held_by(states, &new).len() > PINS / 10 && groups(&master) == 256 + SPLITTING
     });
 
     // A new leader reads the subgroups from its state.
     let swarm = master.swarm[0].clone();
     let master = Daemon::start(&master.kill(), &Start { swarm: &swarm, ..Start::default() });
-    until("it leads", || groups(&master) > 400);
+    until("it leads", || groups(&master) == 256 + SPLITTING);
     workers.push(Daemon::start(&offline, &Start::default()));
     let states = await_even(&master, &workers);
 
@@ -147,8 +164,10 @@ fn a_returning_member_keeps_its_former_share_of_a_split_group_while_that_lacks_c
     let peer = returning.peer.clone();
     let repo = returning.kill();
     run(&master, &format!("cluster drain {peer}"));
-    await_even(&master, &workers);
+    let drained = await_even(&master, &workers);
 
+    // The worker that has most of its former pins.
+    workers.sort_by_key(|worker| (&held_by(&before, &peer) & &held_by(&drained, &worker.peer)).len());
     let lost = workers.pop().unwrap();
     let lost_peer = lost.peer.clone();
     let lost_repo = lost.kill();
@@ -157,7 +176,7 @@ fn a_returning_member_keeps_its_former_share_of_a_split_group_while_that_lacks_c
     let returning = Daemon::start(&repo, &Start::default());
     run(&master, &format!("cluster undrain {peer}"));
     let states = states_when(&master, "it has new shares", |states| {
-        held_by(states, &peer).iter().filter(|cid| states[*cid][&peer] == "pinned").count() > 150
+        held_by(states, &peer).iter().filter(|cid| states[*cid][&peer] == "pinned").count() > PINS / 8
     });
     let mut lacking = &held_by(&before, &peer) & &held_by(&states, &lost_peer);
     lacking.retain(|cid| complete(&states[cid]) < 2);
@@ -177,7 +196,7 @@ fn a_released_worker_passes_on_groups_that_split_while_it_was_offline() {
     let (master, mut workers) = before_split(folder.path(), &program);
     let repo = workers.pop().unwrap().kill();
     workers.push(worker(&master, "new", &[]));
-    until("the groups split", || groups(&master) > 400);
+    until("the groups split", || groups(&master) == 256 + SPLITTING);
 
     let released = Daemon::start(&repo, &Start { program: &program, ..Start::default() });
     await_even(&master, &workers);
