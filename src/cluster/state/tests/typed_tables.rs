@@ -57,3 +57,18 @@ fn a_transaction_is_conditional_and_atomic_and_deletes_what_has_expired() {
     assert_eq!(write(vec![row("b", START_MS + 1, None)], 5), (None, 2));
     assert_eq!(write(Vec::new(), u64::MAX), (None, 1), "by the log's time one has not expired");
 }
+
+#[test]
+fn events_name_the_rows_that_are_written_deleted_or_expired() {
+    let mut world = TestMachine::founded();
+    world.raise_level();
+    let mut changed = |writes, now_ms| {
+        let events = world.entry(vec![Request::once(Command::Write { writes, now_ms })]).events;
+        assert!(events.iter().all(|event| Tokens::changed(event).is_none()));
+        Vec::from_iter(events.iter().filter_map(RemovedLeechers::changed).map(String::from))
+    };
+
+    let row = |key, expires_ms| Write { expires_ms, ..RemovedLeechers::write(key, Some(&0)) };
+    assert_eq!(changed(vec![row("a", Some(5)), row("b/", None), row("", None)], 0), ["a", "b/", ""]);
+    assert_eq!(changed(vec![RemovedLeechers::write("b/", None)], 9), ["a", "b/"]);
+}
