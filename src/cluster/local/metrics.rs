@@ -62,6 +62,7 @@ pub struct ClusterMetrics {
     messages: Family<[Pair; 2], Counter>,
     calls: Family<[Pair; 1], Counter>,
     outcomes: Family<[Pair; 1], Counter>,
+    scheduler_rows: Family<[Pair; 1], Counter>,
     running: Gauge,
     tasks: Durations,
     relayed: Gauge,
@@ -79,6 +80,8 @@ impl ClusterMetrics {
         registry.register("cluster_calls", "Calls of other nodes by kind", counts.calls.clone());
         let outcomes = counts.outcomes.clone();
         registry.register("cluster_outcomes", "Outcomes that workers reported to this leader, by verdict", outcomes);
+        let rows = counts.scheduler_rows.clone();
+        registry.register("cluster_scheduler_rows", "Rows of the state that the scheduler has read, by cause", rows);
         registry.register("cluster_attempts", "Attempts at tasks that run here now", counts.running.clone());
         let tasks = counts.tasks.0.clone();
         registry.register("cluster_task_duration_seconds", "From acceptance to the final state, on the leader", tasks);
@@ -104,6 +107,13 @@ impl ClusterMetrics {
     /// Counts an outcome from a worker: `accepted` or `stale`.
     pub fn decided(&self, verdict: &'static str) {
         self.outcomes.get_or_create(&[("verdict", verdict)]).inc();
+    }
+
+    /// Counts rows that the scheduler has read for an `event` or a `timer`.
+    pub(crate) fn scheduler_read(&self, cause: &'static str, rows: u64) {
+        if rows > 0 {
+            self.scheduler_rows.get_or_create(&[("cause", cause)]).inc_by(rows);
+        }
     }
 
     /// Records a task that has ended.

@@ -260,11 +260,9 @@ impl<R: StateRead> StateReader<R> {
     /// At most `limit` pins of `cid`.
     pub fn pins_of(&self, cid: &Cid, limit: usize) -> Result<Vec<(PinId, PinRecord)>, StateError> {
         let prefix = super::pins::cid_prefix(cid);
+        let end = next_key(&[&prefix[..], &[u8::MAX; 32]].concat());
         let mut out = Vec::new();
-        walk(&self.tables, PIN_CIDS, &prefix, |key, _| {
-            if !key.starts_with(&prefix) || out.len() >= limit {
-                return Ok(false);
-            }
+        for (key, _) in &self.tables.range(PIN_CIDS, &prefix, Some(&end), limit)? {
             let id = PinId(id_of(PIN_CIDS, &key[prefix.len()..])?);
             match self.pin(&id)? {
                 Some(pin) => out.push((id, pin)),
@@ -272,8 +270,7 @@ impl<R: StateRead> StateReader<R> {
                 None if self.tables.get(PIN_CIDS, key)?.is_none() => {}
                 None => return Err(damaged(PIN_CIDS, "names a pin that is not there")),
             }
-            Ok(true)
-        })?;
+        }
         Ok(out)
     }
 

@@ -1,6 +1,6 @@
 //! Sans-IO: the state's tables in a key-value store.
 
-use std::{fmt, ops::Bound, sync::Arc};
+use std::{cell::Cell, fmt, ops::Bound, sync::Arc};
 
 use crate::store::{Batch, Kv};
 
@@ -8,6 +8,19 @@ use super::{
     error::StateError,
     view::{Change, Row, StateRead},
 };
+
+thread_local! {
+    static ROWS_READ: Cell<u64> = const { Cell::new(0) };
+}
+
+/// How many rows this thread has read since the last call. A read that finds nothing counts as one.
+pub(in crate::cluster) fn take_rows_read() -> u64 {
+    ROWS_READ.take()
+}
+
+fn count_rows(rows: usize) {
+    ROWS_READ.set(ROWS_READ.get() + rows.max(1) as u64);
+}
 
 /// [`StateRead`] over a key-value store. Cheap to clone.
 #[derive(Clone)]
@@ -21,12 +34,14 @@ impl fmt::Debug for KvTables {
 
 impl StateRead for KvTables {
     fn get(&self, table: &'static str, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
+        count_rows(1);
         self.0.get(table, key).map_err(|e| StateError::Storage(e.to_string()))
     }
 
     fn range(&self, table: &'static str, from: &[u8], to: Option<&[u8]>, limit: usize) -> Result<Vec<Row>, StateError> {
         let end = to.map_or(Bound::Unbounded, Bound::Excluded);
-        self.0.scan(table, Bound::Included(from), end, limit).map_err(|e| StateError::Storage(e.to_string()))
+        let rows = self.0.scan(table, Bound::Included(from), end, limit);
+        rows.inspect(|rows| count_rows(rows.len())).map_err(|e| StateError::Storage(e.to_string()))
     }
 }
 

@@ -14,7 +14,7 @@ const MAX_MEMBERS: usize = 1_000;
 
 impl Leader {
     /// Why a task runs where it does, or why nowhere; `None` when there is no such task.
-    pub(super) fn explain(&self, task: &TaskId) -> Result<Option<TaskExplanation>, StateError> {
+    pub(super) fn explain(&mut self, task: &TaskId) -> Result<Option<TaskExplanation>, StateError> {
         let Some(record) = self.raft.state().task(task)? else { return Ok(None) };
         let mut members = Vec::new();
         let reason = match (record.state, record.worker) {
@@ -25,7 +25,7 @@ impl Leader {
             (TaskState::Assigned | TaskState::Running, Some(worker)) => {
                 let (attempt, choice) = (record.attempts, self.choice(&record));
                 let slots =
-                    record.node.and_then(|node| Some((self.leases.load(node), self.sessions.get(&node)?.capacity)));
+                    record.node.and_then(|node| Some((self.leases().load(node), self.sessions.get(&node)?.capacity)));
                 match slots.filter(|(load, slots)| load > slots) {
                     Some((load, slots)) => format!(
                         "{worker} has attempt {attempt}, which may wait for a slot ({load} tasks, {slots} at a time): {choice}"
@@ -58,18 +58,14 @@ impl Leader {
     /// The reasons for and against each member.
     fn fits(&self, record: &TaskRecord) -> Result<Vec<MemberFit>, StateError> {
         let (kind, now) = (&record.spec.kind, boot_ms());
-        let (open, loads) = (self.accepting(now), self.loads());
         let needs = Needs::of(&record.spec.params).unwrap_or_default();
         let tried = self.raft.state().task_tried(&record.id)?;
-        let worker_can = self
-            .sessions
-            .iter()
-            .any(|(node, session)| session.role == Role::Worker && session.runs(kind) && !self.draining.contains(node));
+        let worker_can = self.runs_on_workers(kind);
         let note = |member: &Member| {
             let Some(session) = self.sessions.get(&member.node) else {
                 return "is away: it has no session with the leader".into();
             };
-            let (load, capacity) = (loads.get(&member.node).copied().unwrap_or_default(), session.capacity);
+            let (load, capacity) = (self.reservations.load(member.node), session.capacity);
             if session.suspends(kind) {
                 return "has suspended this kind, because its last attempts failed there".into();
             }
@@ -79,7 +75,7 @@ impl Leader {
             if self.draining.contains(&member.node) {
                 return "is drained".into();
             }
-            if !open.contains(&member.node) {
+            if !self.is_open(member.node, now) {
                 return "is silent".into();
             }
             if session.role == Role::Master && worker_can {

@@ -1,7 +1,7 @@
 //! What the leader knows of members' handlers: which would run a task, which version is gone, which kind is suspended.
 
 use super::{
-    candidates::{AbsentWorkers, Candidates},
+    candidates::AbsentWorkers,
     leader_core::{Leader, MemberSession},
 };
 use crate::base::{Kind, PeerId, Role};
@@ -10,6 +10,7 @@ use crate::cluster::model::{
     ClusterError, TaskRecord,
     alerts::{self, Alert},
     handlers::{self, OTHER_VERSION, SENT_KIND},
+    needs::FEATURE,
     refused,
 };
 
@@ -24,32 +25,30 @@ impl Leader {
         if let Some(why) = self.refusal(kind).filter(|_| !is_sent) {
             return Err(refused(Kind::Invalid, why));
         }
-        let mut candidates =
-            Candidates::new(&self.sessions, &self.loads(), &self.accepting(now), &self.draining, missing);
         let is_allowed = |kinds: &[String]| !is_sent || handlers::allows(kinds, author);
         if self.ready
             && missing != AbsentWorkers::Returning
             && !is_allowed(&self.data.offers())
-            && !self.kinds.values().any(|kinds| is_allowed(kinds))
+            && !self.view.reported.values().any(|kinds| is_allowed(kinds))
         {
             return Err(refused(Kind::Denied, handlers::not_allowed(author)));
         }
-        let open = candidates.of(kind).iter().filter(|view| view.open).filter_map(|view| self.sessions.get(&view.node));
-        let able = open.filter(|session| session.runs(kind) && is_allowed(&session.kinds));
+        let open = self.view.offering(self.role_for(kind, now), kind).filter(|node| self.is_open(*node, now));
+        let able = open.filter_map(|node| self.sessions.get(&node)).filter(|session| is_allowed(&session.kinds));
         Ok(able.map(|session| (session.peer, session.capacity)).collect())
     }
 
     /// The error of a task that would wait in vain for a version of its handler.
     pub(super) fn version_gone(&self, record: &TaskRecord) -> Option<String> {
         let feature = handlers::version_feature(handlers::required_version(&record.spec.params)?);
+        let offer = format!("{FEATURE}{feature}");
         // Masters run tasks only while no worker can.
-        let takes_it = |(node, session): (_, &MemberSession)| {
-            session.role == Role::Worker && session.runs(&record.spec.kind) && !self.draining.contains(node)
+        let is_offered = match self.runs_on_workers(&record.spec.kind) {
+            true => self.view.is_offered_by(Role::Worker, &offer),
+            false => self.view.is_offered(&offer),
         };
-        let on_workers = self.sessions.iter().any(takes_it);
-        let mut members = self.sessions.values().filter(|session| !on_workers || session.role == Role::Worker);
-        let is_gone = self.raft.now_ms().saturating_sub(record.accepted_ms) >= ANNOUNCE_MS
-            && !members.any(|session| handlers::has(&session.kinds, &feature))
+        let is_gone = !is_offered
+            && self.raft.now_ms().saturating_sub(record.accepted_ms) >= ANNOUNCE_MS
             && self.runs(&record.spec.kind)
             && self.absent_workers(boot_ms()) != AbsentWorkers::Returning;
         is_gone.then(|| format!("{OTHER_VERSION}: no connected member has that version of '{}'", record.spec.kind))

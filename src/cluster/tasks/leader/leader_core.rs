@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     num::NonZeroUsize,
-    sync::Arc,
+    sync::{Arc, MutexGuard},
 };
 
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
@@ -11,10 +11,18 @@ use lru::LruCache;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    LeaderMsg, NewSession, queue::PendingTasks, quota::Quota, receipts::Notice, reservations::Reservations,
+    LeaderMsg, NewSession,
+    heartbeats::{Heartbeats, RESEND_MS},
+    holders::{MAX_ASKED, RecentHolders},
+    member_view::MemberView,
+    queue::PendingTasks,
+    quota::Quota,
+    receipts::Notice,
+    reservations::Reservations,
     retention::Retention,
+    slots::Slots,
 };
-use crate::base::{HasKind, Kind, NodeId, PeerId, Role};
+use crate::base::{Cid, HasKind, Kind, NodeId, PeerId, Role};
 use crate::cluster::link::{Link, session::ToWorker};
 use crate::cluster::local::{
     boot_ms,
@@ -44,16 +52,11 @@ use crate::cluster::tasks::{
 pub(super) const MAX_WORK: usize = 2_048;
 /// Most refused specs whose reasons are remembered.
 const MAX_REFUSED_SPECS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero");
-/// An assignment sent this long ago that the worker does not list as running is sent again, in milliseconds.
-const RESEND_MS: u64 = 3_000;
-/// Heartbeats are acknowledged this long after a majority confirmed the leader, in milliseconds. With the worker's 7.5
-/// s it stays below the lease, so a replaced leader cannot renew a worker's leases.
-const CONFIRMED_MS: u64 = 2_000;
 
 /// The result of background work that [`Leader::start`] began.
 pub(super) enum Completion {
-    /// Whether a majority confirmed the leadership as of this time.
-    Confirmed(u64, bool),
+    /// Whether a majority confirmed the leadership.
+    Confirmed(bool),
     /// A spec was proposed.
     Submitted(Submission, Result<Vec<Reply>, ProposeError>),
     /// Assignments were proposed.
@@ -96,8 +99,8 @@ pub(super) struct MemberSession {
     pub kinds: Vec<String>,
     pub capacity: u32,
     pub down: mpsc::Sender<ToWorker>,
-    /// A heartbeat that is acknowledged once the leadership is confirmed.
-    pub unconfirmed: Option<(u64, Vec<(TaskId, Fence)>)>,
+    /// When it got the first holder query after its last answer.
+    pub unanswered_since_ms: Option<u64>,
 }
 
 impl MemberSession {
@@ -120,9 +123,15 @@ pub(super) struct Leader {
     pub members: Arc<Members>,
     pub bodies: mpsc::Sender<Notice>,
     pub sessions: BTreeMap<NodeId, MemberSession>,
-    /// The task kinds of every member that had a session with this leader, until its removal.
-    pub kinds: BTreeMap<NodeId, Vec<String>>,
-    pub leases: Leases,
+    /// The members that have opened a session since the queued tasks' holders were asked.
+    pub new_sessions: BTreeSet<NodeId>,
+    pub view: MemberView,
+    pub slots: Slots,
+    pub input_holders: RecentHolders<Cid>,
+    pub author_holders: RecentHolders<PeerId>,
+    /// The next member to ask for an input whose holders the log does not name.
+    pub next_guess: NodeId,
+    pub heartbeats: Arc<Heartbeats>,
     pub reservations: Reservations,
     pub pending: PendingTasks,
     /// Deadlines of tasks that have not ended: (milliseconds since 1970, task).
@@ -142,7 +151,7 @@ pub(super) struct Leader {
     pub retention: Retention,
     pub reliability: Reliability,
     pub prefetch: Prefetch,
-    pub confirmed_ms: Option<u64>,
+    pub ticks: u64,
     pub confirming: bool,
     pub ready: bool,
     pub expiring: bool,
@@ -161,8 +170,13 @@ impl Leader {
             members: server.members.clone(),
             bodies,
             sessions: BTreeMap::new(),
-            kinds: BTreeMap::new(),
-            leases: Leases::default(),
+            new_sessions: BTreeSet::new(),
+            view: MemberView::default(),
+            slots: Slots::default(),
+            input_holders: RecentHolders::new(),
+            author_holders: RecentHolders::new(),
+            next_guess: NodeId(0),
+            heartbeats: Arc::default(),
             pending: PendingTasks::default(),
             deadlines: BTreeSet::new(),
             submitted_via: HashMap::new(),
@@ -176,7 +190,7 @@ impl Leader {
             retention: Retention::default(),
             reliability: Reliability::default(),
             prefetch: Prefetch::default(),
-            confirmed_ms: None,
+            ticks: 0,
             confirming: false,
             ready: false,
             expiring: false,
@@ -221,12 +235,12 @@ impl Leader {
             return;
         }
         self.confirming = true;
-        let (raft, asked_ms) = (self.raft.clone(), boot_ms());
-        self.start(async move { Completion::Confirmed(asked_ms, raft.read_barrier().await.is_ok()) });
+        let raft = self.raft.clone();
+        self.start(async move { Completion::Confirmed(raft.read_barrier().await.is_ok()) });
     }
 
-    fn is_confirmed(&self) -> bool {
-        self.confirmed_ms.is_some_and(|at| boot_ms().saturating_sub(at) < CONFIRMED_MS)
+    pub fn leases(&self) -> MutexGuard<'_, Leases> {
+        self.heartbeats.leases()
     }
 
     /// Rebuilds everything from the replicated state, at the start and after missed events. Leases start anew. After an
@@ -235,21 +249,28 @@ impl Leader {
         if let Err(e) = self.read_state() {
             tracing::error!("the cluster's state cannot be read and is read again later: {e}");
             self.ready = false;
+            self.heartbeats.set_ready(false);
         }
     }
 
     fn read_state(&mut self) -> Result<(), StateError> {
-        let now = boot_ms();
         let state = self.raft.state().clone();
         self.submitted_via.retain(|task, _| state.task(task).is_ok_and(|r| r.is_none_or(|r| !r.state.is_final())));
         self.audiences.retain(|task, _| self.submitted_via.contains_key(task));
         self.deadlines.clear();
         // Attempts whose end was missed must not count as load for ever.
-        self.leases = Leases::extended(lease::extension_ms(self.raft.timing().election_max_ms));
         self.pending.settle(|task| state.task(task).is_ok_and(|r| r.is_none_or(|r| r.state == TaskState::Pending)));
         self.reservations.retain(|task| self.pending.in_flight.contains_key(task));
         self.pending.cursor = None;
-        state.members()?.into_iter().for_each(|m| self.watch(&m));
+
+        let members = state.members()?;
+        let current = BTreeSet::from_iter(members.iter().map(|member| member.node));
+        for removed in Vec::from_iter(self.view.workers.keys().copied().filter(|node| !current.contains(node))) {
+            self.forget_member(removed);
+        }
+        members.iter().for_each(|member| self.watch(member));
+
+        let mut attempts = Vec::new();
         let mut after = None;
         loop {
             let page = state.tasks(Some(TaskState::Assigned), after.as_ref(), 1_000)?;
@@ -257,12 +278,20 @@ impl Leader {
             after = Some(last.id);
             for record in page {
                 if let (Some(fence), Some(node)) = (record.fence, record.node) {
-                    self.leases.grant(record.id, fence, node, now);
+                    attempts.push((record.id, fence, node));
                     self.reserve(record.id, node, &record.spec);
                     self.deadlines.insert((record.spec.not_after_ms, record.id));
                 }
             }
         }
+
+        // Sessions renew leases meanwhile, so the new ones begin under the lock.
+        let mut leases = self.leases();
+        *leases = Leases::extended(lease::extension_ms(self.raft.timing().election_max_ms));
+        attempts.into_iter().for_each(|(task, fence, node)| leases.grant(task, fence, node, boot_ms()));
+        drop(leases);
+        self.heartbeats.set_ready(true);
+
         self.refill();
         Ok(())
     }
@@ -270,6 +299,8 @@ impl Leader {
     fn watch(&mut self, member: &Member) {
         // The next assignment may come before the failure detector has read the log itself.
         self.members.watch(member);
+        self.view.update(member, self.sessions.contains_key(&member.node));
+        self.reservations.changed.insert(member.node);
         if member.state == MemberState::Draining {
             self.draining.insert(member.node);
         } else {
@@ -279,17 +310,11 @@ impl Leader {
 
     pub fn handle_completion(&mut self, done: Completion) {
         match done {
-            Completion::Confirmed(asked_ms, sure) => {
+            Completion::Confirmed(sure) => {
                 self.confirming = false;
-                if sure {
-                    self.confirmed_ms = Some(asked_ms);
-                    if !self.ready {
-                        self.ready = true;
-                        self.reload();
-                    }
-                    if self.ready {
-                        self.acknowledge_unconfirmed();
-                    }
+                if sure && !self.ready {
+                    self.ready = true;
+                    self.reload();
                 }
             }
             Completion::Submitted(submission, replies) => self.submitted(submission, replies),
@@ -345,19 +370,20 @@ impl Leader {
             LeaderMsg::Session(session) => self.open_session(*session),
             LeaderMsg::SessionEnded { node, id } => {
                 if self.sessions.get(&node).is_some_and(|s| s.id == id) {
-                    self.sessions.remove(&node);
+                    self.close_session(node);
                 }
             }
             LeaderMsg::Stopping { node, answer } => self.member_stops(node, answer),
-            LeaderMsg::Heartbeat { node, id, seq, running } => {
+            LeaderMsg::Heartbeats(answer) => drop(answer.send(self.heartbeats.clone())),
+            LeaderMsg::Resend { node, id, attempts } => {
                 if self.sessions.get(&node).is_some_and(|s| s.id == id) {
-                    self.heartbeat(node, seq, running);
+                    attempts.into_iter().for_each(|(task, fence)| self.send_assignment(node, task, fence));
                 }
             }
-            LeaderMsg::Holds { node, query, held } => self.pending.answer(query, node, held),
+            LeaderMsg::Holds { node, query, held } => self.answered(node, query, held),
             LeaderMsg::Problem(answer) => drop(answer.send(self.problems())),
             LeaderMsg::Idle(mut nodes, answer) => {
-                nodes.retain(|node| self.ready && !self.sessions.contains_key(node) && self.leases.load(*node) == 0);
+                nodes.retain(|node| self.ready && !self.sessions.contains_key(node) && self.leases().load(*node) == 0);
                 let _ = answer.send(nodes);
             }
         }
@@ -367,56 +393,58 @@ impl Leader {
         let NewSession { id, node, peer, role, kinds, capacity, running, down } = new;
         self.prefetch.forget(node);
         if !self.stopped.remove(&node) {
-            self.leases.expire_lost(node, &running);
+            self.leases().expire_lost(node, &running);
         }
-        self.kinds.insert(node, kinds.clone());
         self.reservations.offer(node, &kinds);
         let outdated = !kinds.iter().any(|kind| kind.starts_with(FEATURE));
         self.members.session_opened(node, self.sessions.contains_key(&node), outdated);
         if self.members.takeovers(node) <= Some(1) {
             tracing::info!(%node, %peer, %role, capacity, "a member opened a session");
         }
-        self.sessions.insert(node, MemberSession { id, peer, role, kinds, capacity, down, unconfirmed: None });
-        self.heard(node);
-        self.pending.query_holders_again();
+
+        self.close_session(node);
+        self.view.connected(node, role, &kinds);
+        self.slots.add(node, role, &kinds);
+        self.reservations.changed.insert(node);
+        self.sessions.insert(node, MemberSession { id, peer, role, kinds, capacity, down, unanswered_since_ms: None });
+
+        // In a large cluster the next tick asks all new sessions together.
+        let is_small = self.view.workers.len() <= MAX_ASKED;
+        self.new_sessions.insert(node);
+        if is_small {
+            self.ask_new_sessions();
+        }
         // Tasks skipped because no member ran their kind are read again.
-        (self.pending.cursor, self.last_refill_ms) = (None, 0);
+        if std::mem::take(&mut self.pending.has_skipped) || is_small {
+            self.pending.cursor = None;
+            self.last_refill_ms = 0;
+        }
         if self.ready {
-            self.reconcile(node, &running, false);
+            self.reconcile(node, &running);
         }
     }
 
-    /// A heartbeat by session. Only workers count: masters send `Hello` as long as their Raft runs.
-    fn heard(&mut self, node: NodeId) {
-        if self.sessions.get(&node).is_some_and(|session| session.role == Role::Worker) {
-            self.members.heard().detector.heard(node, boot_ms());
+    pub fn close_session(&mut self, node: NodeId) {
+        if let Some(session) = self.sessions.remove(&node) {
+            self.view.disconnected(node, session.role, &session.kinds);
+            self.slots.remove(node);
+            self.pending.lanes.wake(node);
         }
     }
 
-    fn heartbeat(&mut self, node: NodeId, seq: u64, running: Vec<(TaskId, Fence)>) {
-        self.heard(node);
-        if self.ready && self.is_confirmed() {
-            self.reconcile(node, &running, true);
-            self.send(node, ToWorker::BeatAck { seq });
-        } else {
-            if let Some(session) = self.sessions.get_mut(&node) {
-                session.unconfirmed = Some((seq, running));
-            }
-            self.confirm();
-        }
+    fn forget_member(&mut self, node: NodeId) {
+        self.close_session(node);
+        self.view.remove(node);
+        self.prefetch.forget(node);
+        self.reliability.succeeded(node);
+        self.reservations.forget(node);
+        self.draining.remove(&node);
+        self.stopped.remove(&node);
     }
 
-    fn acknowledge_unconfirmed(&mut self) {
-        let waiting: Vec<_> =
-            self.sessions.iter_mut().filter_map(|(node, s)| Some((*node, s.unconfirmed.take()?))).collect();
-        for (node, (seq, running)) in waiting {
-            self.reconcile(node, &running, true);
-            self.send(node, ToWorker::BeatAck { seq });
-        }
-    }
-
-    fn reconcile(&mut self, node: NodeId, running: &[(TaskId, Fence)], renew: bool) {
-        let due = self.leases.reconcile(node, running, RESEND_MS, renew, boot_ms());
+    /// Compares the attempts of a new session with the member's leases.
+    fn reconcile(&mut self, node: NodeId, running: &[(TaskId, Fence)]) {
+        let due = self.leases().reconcile(node, running, RESEND_MS, false, boot_ms());
         for (task, fence) in due.cancel {
             self.send(node, ToWorker::Cancel { task, fence });
         }
@@ -448,7 +476,7 @@ impl Leader {
         if let Some(session) = self.sessions.get(&node)
             && session.down.try_send(down).is_err()
         {
-            self.sessions.remove(&node);
+            self.close_session(node);
         }
     }
 
@@ -467,7 +495,7 @@ impl Leader {
                 {
                     self.reserve(id, node, &record.spec);
                 }
-                self.leases.grant(id, fence, node, boot_ms());
+                self.leases().grant(id, fence, node, boot_ms());
                 self.send_assignment(node, id, fence);
             }
             Event::TaskRequeued { id, node, fence } => {
@@ -476,13 +504,13 @@ impl Leader {
                 if !returned && !self.stopped.contains(&node) {
                     self.reliability.failed(node, boot_ms());
                 }
-                self.leases.end(&id);
+                self.leases().end(&id);
                 self.reservations.release(&id);
                 self.send(node, ToWorker::Cancel { task: id, fence });
                 self.enqueue(id);
             }
             Event::TaskEnded { id, state, attempt } => {
-                self.leases.end(&id);
+                self.leases().end(&id);
                 self.pending.ended(&id);
                 self.reservations.release(&id);
                 let audience = self.audiences.remove(&id).unwrap_or_default();
@@ -497,6 +525,9 @@ impl Leader {
                         if let (TaskState::Completed, Some((node, _))) = (state, attempt) {
                             let prefetches = self.sessions.get(&node).is_some_and(|session| session.runs(PREFETCHES));
                             self.prefetch.completed(node, &record.spec.kind, prefetches, boot_ms());
+                            if let Some(input) = record.spec.near() {
+                                self.input_holders.note(input, node);
+                            }
                         }
                         // Submitters by RPC ask for the outcome by RPC. Of an earlier leader's tasks only jobs are known to.
                         let in_job = record.spec.params.contains_key(IN_JOB);
@@ -513,14 +544,7 @@ impl Leader {
                 Ok(None) => {}
                 Err(e) => tracing::error!("a member cannot be read: {e}"),
             },
-            Event::MemberRemoved { node, .. } => {
-                self.sessions.remove(&node);
-                self.prefetch.forget(node);
-                self.kinds.remove(&node);
-                self.reservations.forget(node);
-                self.draining.remove(&node);
-                self.stopped.remove(&node);
-            }
+            Event::MemberRemoved { node, .. } => self.forget_member(node),
             Event::Reloaded => self.reload(),
             Event::PinChanged { .. } | Event::SettingChanged { .. } => {}
         }

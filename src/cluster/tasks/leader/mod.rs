@@ -1,14 +1,19 @@
 //! The leader task, which schedules tasks. Runs on every master, acts on the leader only.
 //!
 //! Sessions, leases and input holders live in memory only: a new leader gathers them anew and first renews every lease.
-//! Start with [`leader_core`]. [`quota`], [`turns`], [`queue`], [`candidates`], [`round`] and [`assignment`] schedule, [`periodic`]
+//! Start with [`leader_core`]. [`member_view`], [`slots`], [`holders`] and [`lanes`] are the views that spare it all scans.
+//! [`quota`], [`turns`], [`queue`], [`candidates`], [`round`] and [`assignment`] schedule, [`periodic`]
 //! and [`retention`] are timed work, [`receipts`], [`pending_reason`] and [`explanation`] answer submitters.
 
 mod assignment;
 mod candidates;
 mod explanation;
 mod handlers;
+mod heartbeats;
+mod holders;
+mod lanes;
 mod leader_core;
+mod member_view;
 mod pending_reason;
 mod periodic;
 mod published;
@@ -18,10 +23,11 @@ mod receipts;
 mod reservations;
 mod retention;
 mod round;
+mod slots;
 mod transfers;
 mod turns;
 
-use std::sync::Arc;
+use std::{future::poll_fn, pin::pin, sync::Arc};
 
 use futures::FutureExt;
 use tokio::sync::{
@@ -37,7 +43,9 @@ use crate::cluster::model::{
     ClusterError, Fence, SignedSpec, TaskId, TaskSpec, alerts::Alert, refusal::RefusalBody, reports::TaskExplanation,
 };
 use crate::cluster::raft::ProposeError;
-use crate::cluster::state::Reply;
+use crate::cluster::state::{Reply, tables::take_rows_read};
+
+pub use heartbeats::Heartbeats;
 
 /// Capacity of the leader task's queue of [`LeaderMsg`].
 pub const INBOX_SIZE: usize = 4_096;
@@ -82,16 +90,16 @@ pub enum LeaderMsg {
         /// Receives when the end of its attempts is in the log.
         answer: oneshot::Sender<()>,
     },
-    /// A worker's heartbeat.
-    Heartbeat {
+    /// Asks for the leases, with which a session answers heartbeats.
+    Heartbeats(oneshot::Sender<Arc<Heartbeats>>),
+    /// A worker's heartbeat lacks attempts that were assigned to it.
+    Resend {
         /// The worker.
         node: NodeId,
         /// The session.
         id: u64,
-        /// The heartbeat's sequence number.
-        seq: u64,
-        /// Attempts that it runs or whose outcome it still has to report.
-        running: Vec<(TaskId, Fence)>,
+        /// The attempts.
+        attempts: Vec<(TaskId, Fence)>,
     },
     /// A worker's answer whether it holds an input.
     Holds {
@@ -163,10 +171,29 @@ pub async fn run(server: Arc<TaskServer>, submitter: Arc<Submitter>, mut inbox: 
             }
         }
         let mut leader = leader_core::Leader::new(&server, bodies.clone());
-        if run_as_leader(&server, &mut leader, &mut inbox, &mut leads, &mut unaccepted).await {
+        let group = server.link.tasks.child();
+        group.spawn("confirmation of the leader", leader.heartbeats.clone().keep_confirmed(server.raft.clone()));
+
+        let leading = run_as_leader(&server, &mut leader, &mut inbox, &mut leads, &mut unaccepted);
+        let has_stopped = count_reads(&server, leading).await;
+        group.stop();
+        if has_stopped {
             return;
         }
     }
+}
+
+/// Adds the rows that `work` reads to the scheduler's metric.
+async fn count_reads<T>(server: &TaskServer, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    poll_fn(|context| {
+        // Other tasks have used this thread.
+        take_rows_read();
+        let polled = work.as_mut().poll(context);
+        server.link.metrics.scheduler_read("event", take_rows_read());
+        polled
+    })
+    .await
 }
 
 /// Acts as the leader until leadership is lost (false) or the node stops (true).
@@ -192,6 +219,7 @@ async fn run_as_leader(
                 leader.submit_gossiped(task, signed, Audience::Everyone);
             }
         }
+        let mut first = None;
         tokio::select! {
             changed = leads.changed() => {
                 if changed.is_err() {
@@ -202,7 +230,7 @@ async fn run_as_leader(
                 }
             }
             msg = inbox.recv() => match msg {
-                Some(msg) => leader.handle_message(msg),
+                Some(msg) => first = Some(msg),
                 None => return true,
             },
             event = events.recv() => match event {
@@ -211,9 +239,15 @@ async fn run_as_leader(
                 Err(RecvError::Closed) => return true,
             },
             done = leader.next_completion() => leader.handle_completion(done),
-            _ = tick.tick() => leader.tick(),
+            _ = tick.tick() => {
+                server.link.metrics.scheduler_read("event", take_rows_read());
+                leader.tick();
+                server.link.metrics.scheduler_read("timer", take_rows_read());
+            }
         }
-        // A round of the scheduler reads the whole queue, so it follows all that has arrived.
+
+        // Events come first, so that the views have every change that the sender of a message has seen.
+        let messages = inbox.len();
         for _ in 0..events.len() {
             match events.try_recv() {
                 Ok((_, event)) => leader.handle_event(event),
@@ -221,7 +255,10 @@ async fn run_as_leader(
                 Err(_) => break,
             }
         }
-        for _ in 0..inbox.len() {
+        if let Some(msg) = first {
+            leader.handle_message(msg);
+        }
+        for _ in 0..messages {
             let Ok(msg) = inbox.try_recv() else { break };
             leader.handle_message(msg);
         }

@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 use super::{
     leader_core::{Completion, Leader},
     queue::REFILL,
+    slots::Slots,
 };
 use crate::base::NodeId;
 use crate::cluster::local::boot_ms;
@@ -18,6 +19,10 @@ use crate::cluster::state::{Command, MAX_ATTEMPTS, Request};
 pub(super) const TICK: Duration = Duration::from_millis(100);
 /// The interval between removals of old records, in milliseconds.
 const FORGET_MS: u64 = 60_000;
+/// The ticks between checks whether the holders that tasks wait for have fallen silent.
+const HOLDER_TICKS: u64 = 10;
+/// The ticks after which the indexes of free slots are dropped: their classes may be unused, and failures forgotten.
+const INDEX_TICKS: u64 = 100;
 /// Most tasks or leases expired by one command.
 const MAX_EXPIRE: usize = 500;
 
@@ -33,9 +38,25 @@ impl Leader {
             self.propose_due(now);
         }
         self.count_tasks(now);
+        self.update_views(now);
         self.ask_sizes();
         if self.pending.runs_dry() || now.saturating_sub(self.last_refill_ms) >= REFILL.as_millis() as u64 {
             self.refill();
+        }
+    }
+
+    /// Takes in the changes that no event announces.
+    fn update_views(&mut self, now: u64) {
+        self.check_returning(now);
+        self.check_silent(now);
+        self.ask_new_sessions();
+
+        self.ticks += 1;
+        if self.ticks.is_multiple_of(HOLDER_TICKS) {
+            self.pending.lanes.wake_all();
+        }
+        if self.ticks.is_multiple_of(INDEX_TICKS) {
+            self.slots = Slots::default();
         }
     }
 
@@ -50,7 +71,7 @@ impl Leader {
 
     /// Ends the attempts of a member that stops, without waiting for their leases.
     pub(super) fn member_stops(&mut self, node: NodeId, answer: oneshot::Sender<()>) {
-        self.sessions.remove(&node);
+        self.close_session(node);
         self.stopped.insert(node);
         let leases = self.returnable(node);
         tracing::info!(%node, attempts = leases.len(), "a member stops; its tasks are assigned again");
@@ -67,7 +88,7 @@ impl Leader {
 
     /// The attempts of a member that another can repeat. A task's last attempt waits for the member, or for its lease.
     fn returnable(&self, node: NodeId) -> Vec<(TaskId, Fence)> {
-        let mut leases = self.leases.of(node);
+        let mut leases = self.leases().of(node);
         leases
             .retain(|(task, _)| matches!(self.raft.state().task(task), Ok(Some(task)) if task.attempts < MAX_ATTEMPTS));
         leases
@@ -86,13 +107,14 @@ impl Leader {
         if self.expiring {
             return;
         }
-        let mut leases = self.leases.expired(now);
+        let mut leases = self.leases().expired(now);
         leases.truncate(MAX_EXPIRE);
         // Assignments that were being proposed when a member stopped.
         let returned: Vec<_> = self.stopped.iter().flat_map(|node| self.returnable(*node)).take(MAX_EXPIRE).collect();
         // The log's time, which the entry will carry: by a clock ahead of it, tasks would expire too early.
         let overdue = self.deadlines.range(..=(self.raft.now_ms(), TaskId([0xff; 32])));
-        let tasks: Vec<TaskId> = overdue.map(|(_, task)| *task).take(MAX_EXPIRE).collect();
+        let overdue = Vec::from_iter(overdue.copied().take(MAX_EXPIRE));
+        let tasks = Vec::from_iter(overdue.iter().map(|(_, task)| *task));
         if leases.is_empty() && returned.is_empty() && tasks.is_empty() {
             return;
         }
@@ -103,8 +125,9 @@ impl Leader {
         // Tasks that the state has ended or removed already cause no event.
         let gone =
             |task: &TaskId| !matches!(self.raft.state().task(task), Ok(Some(record)) if !record.state.is_final());
-        let ended: Vec<TaskId> = tasks.iter().copied().filter(gone).collect();
-        self.deadlines.retain(|(_, task)| !ended.contains(task));
+        for ended in overdue.iter().filter(|(_, task)| gone(task)) {
+            self.deadlines.remove(ended);
+        }
         let mut commands: Vec<_> = (!returned.is_empty()).then(|| self.return_command(&returned)).into_iter().collect();
         commands.push(Command::Expire { leases, tasks });
         let proposal = self.propose(commands);
@@ -183,7 +206,7 @@ mod tests {
         leader.reload();
         leader.tick();
         leader.assign_pending();
-        assert_eq!(leader.pending.in_flight().count(), 0);
+        assert_eq!(leader.pending.in_flight.len(), 0);
         assert!(tokio::time::timeout(TICK, raft.next_turn(TICK / 10)).await.is_err(), "the other duties wait too");
         drop(leader);
         master.stop().await;

@@ -3,17 +3,21 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
     time::Duration,
 };
 
 use super::{
+    holders::Query,
+    lanes::{Lanes, Wait},
     leader_core::Leader,
+    slots::Demand,
     transfers::InputSize,
     turns::{TaskClass, Turn, Turns},
 };
-use crate::base::{Cid, NodeId};
+use crate::base::{Cid, NodeId, PeerId, Role};
 use crate::cluster::local::boot_ms;
-use crate::cluster::model::{Needs, TaskId, TaskRecord, TaskState, handlers::BYTES};
+use crate::cluster::model::{TaskId, TaskRecord, TaskState, handlers::BYTES};
 use crate::cluster::state::StateError;
 use crate::cluster::tasks::plan::prefetch::RETURNED;
 
@@ -27,38 +31,27 @@ const CLASS_SHARE: usize = 256;
 /// The interval between refills of the queue from the replicated state.
 pub(super) const REFILL: Duration = Duration::from_secs(5);
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum InputHolders {
-    Unasked,
-    Asked { query: u64, until_ms: u64, missing: BTreeSet<NodeId> },
-    Known,
-}
-
 #[derive(Clone, Debug)]
 pub(super) struct PendingTask {
     turn: Turn,
-    pub kind: String,
-    pub needs: Needs,
+    wait: Wait,
+    pub author: PeerId,
+    pub demand: Arc<Demand>,
     pub input: Option<Cid>,
     pub size: InputSize,
     pub attempts: u32,
     pub avoid: Option<NodeId>,
     pub not_before_ms: u64,
     pub since_ms: u64,
-    pub asked: InputHolders,
+    pub query: Option<Query>,
     pub holders: BTreeSet<NodeId>,
-}
-
-/// A spec of the first release may have another use for the parameter.
-fn needs_of(record: &TaskRecord) -> Needs {
-    Needs::of(&record.spec.params).unwrap_or_default()
 }
 
 /// The position after a pending task, by its log index and id; `None` is before the first.
 type Cursor = Option<(u64, TaskId)>;
 
 /// By turn, then in the order of acceptance.
-type QueueKey = (i64, u64, TaskId);
+pub(super) type QueueKey = (i64, u64, TaskId);
 
 /// The queue of pending tasks, and the assignments being proposed.
 #[derive(Debug, Default)]
@@ -68,7 +61,10 @@ pub(super) struct PendingTasks {
     /// How many classes have more than their share of the queue.
     large_classes: usize,
     pub keys: HashMap<TaskId, QueueKey>,
-    pub queries: HashMap<u64, TaskId>,
+    pub lanes: Lanes,
+    /// The tasks that wait for a holder, which has not been asked for the size of their input.
+    pub unsized_inputs: BTreeSet<QueueKey>,
+    pub queries: HashMap<u64, QueueKey>,
     pub next_query: u64,
     /// Assignments being proposed, by task.
     pub in_flight: HashMap<TaskId, NodeId>,
@@ -76,6 +72,8 @@ pub(super) struct PendingTasks {
     pub held: HashMap<TaskId, bool>,
     /// Whether tasks that could run were left in the replicated state because the queue was full.
     overflowed: bool,
+    /// Whether tasks were left there because no connected member could run them.
+    pub has_skipped: bool,
     /// Where the next refill starts.
     pub cursor: Cursor,
     /// While the queue is full: where the search for tasks that get in all the same continues.
@@ -93,19 +91,21 @@ impl PendingTasks {
         let bytes = record.spec.params.get(BYTES).and_then(|bytes| bytes.parse().ok());
         let waiting = PendingTask {
             turn,
-            kind: record.spec.kind.clone(),
-            needs: needs_of(record),
+            wait: Wait::default(),
+            author: record.spec.author,
+            demand: Demand::of(&record.spec),
             input,
             size: bytes.map_or(InputSize::Unasked, InputSize::Bytes),
             attempts: record.attempts,
             avoid: tried.filter(|_| record.error.as_deref() != Some(RETURNED)),
             not_before_ms: record.not_before_ms,
             since_ms: boot_ms(),
-            asked: if input.is_some() { InputHolders::Unasked } else { InputHolders::Known },
+            query: None,
             holders: BTreeSet::new(),
         };
         self.keys.insert(record.id, key);
         self.queue.insert(key, waiting);
+        self.review_now(key);
         self.large_classes += usize::from(self.turns.waiting(turn.class) == CLASS_SHARE + 1);
         if self.queue.len() > 2 * MAX_QUEUE
             && let Some((&(_, index, last), &PendingTask { turn, .. })) = self.next_to_displace()
@@ -152,11 +152,6 @@ impl PendingTasks {
         self.in_flight.insert(task, node);
     }
 
-    /// The nodes of the assignments being proposed, once for each task.
-    pub fn in_flight(&self) -> impl Iterator<Item = NodeId> {
-        self.in_flight.values().copied()
-    }
-
     /// Whether an assignment of the task is being proposed.
     fn is_in_flight(&self, task: &TaskId) -> bool {
         self.in_flight.contains_key(task)
@@ -180,33 +175,39 @@ impl PendingTasks {
     }
 
     fn unqueue(&mut self, task: &TaskId) {
-        let Some(waiting) = self.keys.remove(task).and_then(|key| self.queue.remove(&key)) else { return };
+        let Some(key) = self.keys.remove(task) else { return };
+        let Some(waiting) = self.queue.remove(&key) else { return };
         self.turns.end(*task, waiting.turn);
         self.large_classes -= usize::from(self.turns.waiting(waiting.turn.class) == CLASS_SHARE);
-        if let InputHolders::Asked { query, .. } = waiting.asked {
-            self.queries.remove(&query);
+
+        self.lanes.remove(key, waiting.turn.class, &waiting.wait);
+        self.unsized_inputs.remove(&key);
+        if let Some(query) = waiting.query {
+            self.queries.remove(&query.id);
         }
     }
 
-    /// Records a worker's answer to a query.
-    pub fn answer(&mut self, query: u64, node: NodeId, held: bool) {
-        let Some(key) = self.queries.get(&query).and_then(|task| self.keys.get(task)) else { return };
-        let Some(waiting) = self.queue.get_mut(key) else { return };
-        if let InputHolders::Asked { query: asked, missing, .. } = &mut waiting.asked
-            && *asked == query
-            && missing.remove(&node)
-            && held
-        {
-            waiting.holders.insert(node);
-        }
+    /// Moves a task to other lanes.
+    pub fn set_wait(&mut self, key: QueueKey, wait: Wait) {
+        let Some(waiting) = self.queue.get_mut(&key) else { return };
+        self.lanes.remove(key, waiting.turn.class, &waiting.wait);
+        self.lanes.insert(key, waiting.turn.class, &wait);
+        waiting.wait = wait;
     }
 
-    /// Repeats the holder queries, because a member connected.
-    pub fn query_holders_again(&mut self) {
-        for waiting in self.queue.values_mut().filter(|w| w.input.is_some()) {
-            waiting.asked = InputHolders::Unasked;
+    /// Lets the next round decide what a task waits for.
+    pub fn review_now(&mut self, key: QueueKey) {
+        self.set_wait(key, Wait::until(0));
+    }
+
+    /// Replaces a task's query, and forgets the answers to the earlier one.
+    pub fn set_query(&mut self, key: QueueKey, query: Option<Query>) {
+        let Some(waiting) = self.queue.get_mut(&key) else { return };
+        waiting.holders.clear();
+        self.queries.extend(query.as_ref().map(|query| (query.id, key)));
+        if let Some(earlier) = std::mem::replace(&mut waiting.query, query) {
+            self.queries.remove(&earlier.id);
         }
-        self.queries.clear();
     }
 
     /// Whether the queue should be refilled before the regular time.
@@ -232,11 +233,12 @@ impl Leader {
                 {
                     return;
                 }
-                let runs = self.can_run(&record.spec.kind, &needs_of(&record));
+                let runs = self.can_run(&Demand::of(&record.spec));
                 let fits = record.attempts > 0
                     || self.has_capacity(runs, MAX_QUEUE)
                     || runs && self.pending.displaces(&record);
                 self.pending.overflowed |= !fits && runs;
+                self.pending.has_skipped |= !fits && !runs;
                 if record.state == TaskState::Pending && fits {
                     self.pending.add(&record, self.last_tried(&record));
                 }
@@ -252,8 +254,12 @@ impl Leader {
     }
 
     /// Whether a connected member runs this kind on a machine that meets the needs.
-    fn can_run(&self, kind: &str, needs: &Needs) -> bool {
-        self.sessions.values().any(|session| session.runs(kind) && needs.are_met_by(&session.kinds))
+    pub(super) fn can_run(&mut self, demand: &Arc<Demand>) -> bool {
+        self.runs(&demand.kind)
+            && (demand.needs.is_empty()
+                || [Role::Worker, Role::Master]
+                    .into_iter()
+                    .any(|role| !self.index(demand, role, boot_ms()).able.is_empty()))
     }
 
     /// Whether the queue has capacity for a task that a connected member `runs`, or not.
@@ -265,12 +271,15 @@ impl Leader {
     pub fn refill(&mut self) {
         self.last_refill_ms = boot_ms();
         self.pending.turns.tidy();
-        let mut runs = HashMap::new();
-        let idle = self.pending.queue.iter().filter(|(_, waiting)| {
-            !*runs.entry(waiting.turn.class).or_insert_with(|| self.can_run(&waiting.kind, &waiting.needs))
-        });
+        let demands: HashMap<_, _> =
+            self.pending.queue.values().map(|waiting| (waiting.turn.class, waiting.demand.clone())).collect();
+        let mut runs: HashMap<_, _> = demands.iter().map(|(class, demand)| (*class, self.can_run(demand))).collect();
+
+        let idle = self.pending.queue.iter().filter(|(_, waiting)| !runs[&waiting.turn.class]);
         let idle: Vec<TaskId> = idle.skip(MAX_IDLE).map(|((.., task), _)| *task).collect();
         idle.iter().for_each(|task| self.pending.unqueue(task));
+        self.pending.has_skipped |= !idle.is_empty();
+
         let filled = match self.fill_in_order(&mut runs) {
             Ok(true) => self.search_backlog(&mut runs),
             filled => filled.map(|_| self.pending.search_cursor = None),
@@ -281,8 +290,8 @@ impl Leader {
     }
 
     /// [`Leader::can_run`], asked once for each class.
-    fn runs_class(&self, known: &mut HashMap<TaskClass, bool>, record: &TaskRecord) -> bool {
-        *known.entry(TaskClass::of(record)).or_insert_with(|| self.can_run(&record.spec.kind, &needs_of(record)))
+    fn runs_class(&mut self, known: &mut HashMap<TaskClass, bool>, record: &TaskRecord) -> bool {
+        *known.entry(TaskClass::of(&record.spec)).or_insert_with(|| self.can_run(&Demand::of(&record.spec)))
     }
 
     /// Adds the next page of pending tasks; returns whether the queue got full before its end.
@@ -301,6 +310,7 @@ impl Leader {
             let runs = self.runs_class(classes, &record);
             let fits = self.has_capacity(runs, 2 * MAX_QUEUE) || self.pending.keys.contains_key(&record.id);
             full |= !fits && runs;
+            self.pending.has_skipped |= !fits && !runs;
             if full {
                 continue;
             }
@@ -336,7 +346,7 @@ impl Leader {
 mod tests {
     use super::*;
     use crate::{
-        base::{PeerId, Role, random},
+        base::random,
         cluster::{
             model::{MemberInfo, TaskSpec, needs::NEEDS},
             state::Command,

@@ -1,13 +1,9 @@
 //! Sans-IO: what assigned tasks have reserved on each member: the numbers of their needs, and a slot of their handler.
 
-use std::{
-    borrow::Cow,
-    collections::{BTreeMap, HashMap},
-};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::base::NodeId;
 use crate::cluster::model::{Needs, TaskId, handlers, needs::FEATURE};
-use crate::cluster::tasks::plan::scheduler::WorkerView;
 
 const CORES: &str = "cores";
 
@@ -68,6 +64,10 @@ fn names_cores(needs: &Needs) -> bool {
 pub(super) struct Reservations {
     members: BTreeMap<NodeId, Account>,
     tasks: HashMap<TaskId, (NodeId, String, Needs)>,
+    /// The members whose free slots may have changed since they were ranked.
+    pub changed: BTreeSet<NodeId>,
+    /// The members on which this round has earmarked something.
+    earmarked: Vec<NodeId>,
 }
 
 impl Reservations {
@@ -91,6 +91,11 @@ impl Reservations {
         self.members.remove(&node);
     }
 
+    /// How many attempts a member has, proposed assignments included.
+    pub fn load(&self, node: NodeId) -> u32 {
+        self.members.get(&node).map_or(0, |account| account.tasks.values().sum::<u64>() as u32)
+    }
+
     pub fn member_of(&self, task: &TaskId) -> Option<NodeId> {
         self.tasks.get(task).map(|(node, ..)| *node)
     }
@@ -99,6 +104,7 @@ impl Reservations {
         self.release(&task);
         self.members.entry(node).or_default().count(kind, &needs, u64::saturating_add);
         self.tasks.insert(task, (node, kind.into(), needs));
+        self.changed.insert(node);
     }
 
     pub fn release(&mut self, task: &TaskId) {
@@ -106,6 +112,7 @@ impl Reservations {
             && let Some(account) = self.members.get_mut(&node)
         {
             account.count(&kind, &needs, u64::saturating_sub);
+            self.changed.insert(node);
         }
     }
 
@@ -120,31 +127,26 @@ impl Reservations {
         if account.has_slot(kind) { account.lacking(needs).next() } else { Some("slots for this kind") }
     }
 
-    /// Shows the workers with an [obstacle](Self::obstacle) as full.
-    pub fn mask(&self, workers: &mut Cow<'_, [WorkerView<'_>]>, kind: &str, needs: &Needs) {
-        for index in 0..workers.len() {
-            if self.obstacle(workers[index].node, kind, needs).is_some() {
-                workers.to_mut()[index].load = u32::MAX;
-            }
+    /// Keeps what a task lacks on a member for it until [`Reservations::end_round`], so that it does not starve. Returns
+    /// false if it lacks nothing there, or if the member is kept for another task.
+    pub fn earmark(&mut self, node: NodeId, needs: &Needs) -> bool {
+        let Some(account) = self.members.get_mut(&node) else { return false };
+        if needs.amounts().next().is_none() || !account.earmarked.is_empty() || account.lacking(needs).next().is_none()
+        {
+            return false;
         }
+
+        account.earmarked = account.lacking(needs).map(str::to_owned).collect();
+        self.earmarked.push(node);
+        true
     }
 
-    /// Keeps what a task lacks on one of `workers` for it until [`Reservations::end_round`], so that it does not starve.
-    pub fn wait(&mut self, workers: &[WorkerView<'_>], needs: &Needs) {
-        if needs.amounts().next().is_none() {
-            return;
+    /// Removes the earmarks, and returns the members that had some.
+    pub fn end_round(&mut self) -> Vec<NodeId> {
+        for node in &self.earmarked {
+            self.members.entry(*node).and_modify(|account| account.earmarked.clear());
         }
-        for worker in workers.iter().filter(|worker| worker.open) {
-            let Some(account) = self.members.get_mut(&worker.node) else { continue };
-            if account.earmarked.is_empty() && account.lacking(needs).next().is_some() {
-                account.earmarked = account.lacking(needs).map(str::to_owned).collect();
-                return;
-            }
-        }
-    }
-
-    pub fn end_round(&mut self) {
-        self.members.values_mut().for_each(|account| account.earmarked.clear());
+        std::mem::take(&mut self.earmarked)
     }
 }
 
@@ -186,10 +188,9 @@ mod tests {
 
     #[test]
     fn later_tasks_do_not_take_what_an_earlier_one_waits_for() {
-        let workers = [WorkerView { node: NODE, kinds: &[], capacity: 4, load: 1, open: true }];
         for (earlier, obstacle) in [("cores=4", Some("cores")), ("cores=1 gpus=2", None)] {
             let mut all = member_with(&["gpus=1"]);
-            all.wait(&workers, &needs(earlier));
+            all.earmark(NODE, &needs(earlier));
             assert_eq!(all.obstacle(NODE, "a", &needs("")), obstacle);
             all.end_round();
             assert_eq!(all.obstacle(NODE, "a", &needs("")), None);

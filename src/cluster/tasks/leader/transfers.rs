@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::leader_core::{Completion, Leader};
+use super::leader_core::{Completion, Leader, MAX_WORK};
 use crate::base::{Cid, NodeId};
 use crate::cluster::link::worker_messages::{MAX_SIZES, WorkerRequest, WorkerResponse};
 use crate::cluster::model::TaskId;
@@ -37,18 +37,27 @@ impl Leader {
     /// Asks holders for the sizes of the inputs whose tasks wait for them.
     pub(super) fn ask_sizes(&mut self) {
         let mut wanted: BTreeMap<NodeId, (Vec<TaskId>, Vec<Cid>)> = BTreeMap::new();
-        for ((.., task), waiting) in &mut self.pending.queue {
+        let mut postponed = Vec::new();
+        // Most of the background work is left to submissions.
+        while self.work() + wanted.len() < MAX_WORK / 2
+            && let Some(key @ (.., task)) = self.pending.unsized_inputs.pop_first()
+        {
+            let Some(waiting) = self.pending.queue.get_mut(&key) else { continue };
             if let (InputSize::Unasked, Some(input), Some(holder)) =
                 (waiting.size, waiting.input, waiting.holders.first())
             {
                 let (tasks, inputs) = wanted.entry(*holder).or_default();
                 if tasks.len() < MAX_SIZES {
                     waiting.size = InputSize::Unknown;
-                    tasks.push(*task);
+                    tasks.push(task);
                     inputs.push(input);
+                } else {
+                    postponed.push(key);
                 }
             }
         }
+        self.pending.unsized_inputs.extend(postponed);
+
         for (holder, (tasks, inputs)) in wanted {
             let Some(peer) = self.sessions.get(&holder).map(|session| session.peer) else { continue };
             let (link, data) = (self.link.clone(), self.data.clone());
@@ -63,8 +72,11 @@ impl Leader {
 
     pub(super) fn sized(&mut self, tasks: Vec<TaskId>, sizes: Vec<Option<u64>>) {
         for (task, size) in tasks.iter().zip(sizes) {
-            if let Some(waiting) = self.pending.keys.get(task).and_then(|key| self.pending.queue.get_mut(key)) {
+            if let Some(key) = self.pending.keys.get(task).copied()
+                && let Some(waiting) = self.pending.queue.get_mut(&key)
+            {
                 waiting.size = size.map_or(InputSize::Unknown, InputSize::Bytes);
+                self.pending.review_now(key);
             }
         }
     }

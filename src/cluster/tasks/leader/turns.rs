@@ -11,22 +11,22 @@ use std::{
 };
 
 use crate::base::PeerId;
-use crate::cluster::model::{TaskId, TaskRecord, needs::NEEDS};
+use crate::cluster::model::{TaskId, TaskRecord, TaskSpec, needs::NEEDS};
 
 /// How many turns earlier a task comes for each step of its priority.
 const TURNS_PER_STEP: i64 = 10;
 
 /// Tasks that the same workers can run: hashes of their kind and needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TaskClass {
     kind: u64,
     needs: u64,
 }
 
 impl TaskClass {
-    pub fn of(task: &TaskRecord) -> Self {
+    pub fn of(spec: &TaskSpec) -> Self {
         let hasher = BuildHasherDefault::<DefaultHasher>::new();
-        TaskClass { kind: hasher.hash_one(&task.spec.kind), needs: hasher.hash_one(task.spec.params.get(NEEDS)) }
+        TaskClass { kind: hasher.hash_one(&spec.kind), needs: hasher.hash_one(spec.params.get(NEEDS)) }
     }
 }
 
@@ -67,7 +67,7 @@ impl Turns {
 
     /// The turn that a task would get. One whose attempt failed does not wait again.
     pub fn next(&self, task: &TaskRecord) -> Turn {
-        let (class, author) = (TaskClass::of(task), task.spec.author);
+        let (class, author) = (TaskClass::of(&task.spec), task.spec.author);
         let current = self.current(class);
         let number = match task.attempts {
             0 => self.after(class, self.last.get(&(author, class.kind)).map_or(current, |last| current.max(*last))),

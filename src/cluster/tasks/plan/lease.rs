@@ -4,7 +4,7 @@
 //! worker counts from when it *sent* the acknowledged heartbeat, the leader from when it received it, and the worker
 //! stops 2.5 seconds before the lease ends: always before the leader assigns the task again.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::base::NodeId;
 use crate::cluster::model::{Fence, TaskId};
@@ -32,11 +32,11 @@ struct Lease {
     started: bool,
 }
 
-/// The leases that the leader granted, and each node's load.
+/// The leases that the leader granted, and each node's tasks.
 #[derive(Clone, Debug, Default)]
 pub struct Leases {
     leases: BTreeMap<TaskId, Lease>,
-    loads: BTreeMap<NodeId, u32>,
+    tasks: BTreeMap<NodeId, BTreeSet<TaskId>>,
     extension_ms: u64,
 }
 
@@ -65,7 +65,7 @@ impl Leases {
         }
         self.end(&task);
         self.leases.insert(task, lease);
-        *self.loads.entry(node).or_default() += 1;
+        self.tasks.entry(node).or_default().insert(task);
     }
 
     /// Renews the leases that a heartbeat of `node` lists as running. An assignment sent less than `grace_ms` ago may
@@ -90,9 +90,11 @@ impl Leases {
                 _ => out.cancel.push((task, fence)),
             }
         }
-        for (task, lease) in &mut self.leases {
-            let runs = running.iter().any(|(t, f)| t == task && *f == lease.fence);
-            if lease.node == node && !runs && lease.ends_ms > 0 && now_ms.saturating_sub(lease.sent_ms) >= grace_ms {
+        let running = BTreeSet::from_iter(running.iter().copied());
+        for task in self.tasks.get(&node).into_iter().flatten() {
+            let Some(lease) = self.leases.get_mut(task) else { continue };
+            let runs = running.contains(&(*task, lease.fence));
+            if !runs && lease.ends_ms > 0 && now_ms.saturating_sub(lease.sent_ms) >= grace_ms {
                 lease.sent_ms = now_ms;
                 out.tell.push((*task, lease.fence));
             }
@@ -103,8 +105,10 @@ impl Leases {
     /// Lets the leases of attempts expire that `node` has started and no longer runs: it has crashed. Assigned again with
     /// the same fence they would not be counted, and a task that kills its worker would never end.
     pub(crate) fn expire_lost(&mut self, node: NodeId, running: &[(TaskId, Fence)]) {
-        for (task, lease) in &mut self.leases {
-            if lease.node == node && lease.started && !running.contains(&(*task, lease.fence)) {
+        let running = BTreeSet::from_iter(running.iter().copied());
+        for task in self.tasks.get(&node).into_iter().flatten() {
+            let Some(lease) = self.leases.get_mut(task) else { continue };
+            if lease.started && !running.contains(&(*task, lease.fence)) {
                 lease.ends_ms = 0;
             }
         }
@@ -113,11 +117,8 @@ impl Leases {
     /// The attempt ended.
     pub fn end(&mut self, task: &TaskId) {
         let Some(lease) = self.leases.remove(task) else { return };
-        if let Some(load) = self.loads.get_mut(&lease.node) {
-            *load -= 1;
-            if *load == 0 {
-                self.loads.remove(&lease.node);
-            }
+        if self.tasks.get_mut(&lease.node).is_some_and(|tasks| tasks.remove(task) && tasks.is_empty()) {
+            self.tasks.remove(&lease.node);
         }
     }
 
@@ -128,13 +129,13 @@ impl Leases {
 
     /// The attempts of `node`.
     pub(crate) fn of(&self, node: NodeId) -> Vec<(TaskId, Fence)> {
-        let own = self.leases.iter().filter(|(_, lease)| lease.node == node);
-        own.map(|(task, lease)| (*task, lease.fence)).take(self.load(node) as usize).collect()
+        let own = self.tasks.get(&node).into_iter().flatten();
+        own.filter_map(|task| Some((*task, self.leases.get(task)?.fence))).collect()
     }
 
     /// How many attempts `node` has.
     pub fn load(&self, node: NodeId) -> u32 {
-        self.loads.get(&node).copied().unwrap_or_default()
+        self.tasks.get(&node).map_or(0, |tasks| tasks.len() as u32)
     }
 
     /// The attempt that is current for a task.

@@ -34,6 +34,8 @@ const LINGER_PER_TASK: Duration = Duration::from_micros(200);
 pub struct Prefetch {
     /// Their times by kind, the oldest first.
     recent: BTreeMap<NodeId, BTreeMap<String, VecDeque<u64>>>,
+    /// The length of the longest of these lists.
+    widest: usize,
     last_ms: BTreeMap<NodeId, u64>,
     /// The times of recent submissions of bulk tasks.
     bulk: VecDeque<u64>,
@@ -56,7 +58,9 @@ impl Prefetch {
     pub fn completed(&mut self, node: NodeId, kind: &str, prefetches: bool, now_ms: u64) {
         self.last_ms.insert(node, now_ms);
         if prefetches {
-            note(self.recent.entry(node).or_default().entry(kind.into()).or_default(), now_ms);
+            let times = self.recent.entry(node).or_default().entry(kind.into()).or_default();
+            note(times, now_ms);
+            self.widest = self.widest.max(times.len());
         }
     }
 
@@ -71,6 +75,7 @@ impl Prefetch {
             });
             !kinds.is_empty()
         });
+        self.widest = self.recent.values().flat_map(BTreeMap::values).map(VecDeque::len).max().unwrap_or(0);
     }
 
     /// Forgets a member whose session has ended.
@@ -98,8 +103,7 @@ impl Prefetch {
         if live <= UNDELAYED {
             return Duration::ZERO;
         }
-        let widest = self.recent.values().flat_map(BTreeMap::values).map(VecDeque::len).max().unwrap_or(0);
-        LINGER_PER_TASK * live.min(widest).saturating_sub(UNDELAYED) as u32
+        LINGER_PER_TASK * live.min(self.widest).saturating_sub(UNDELAYED) as u32
     }
 }
 

@@ -20,9 +20,9 @@ pub struct Reliability {
 impl Reliability {
     /// An attempt of the member failed, or was lost with it.
     pub fn failed(&mut self, node: NodeId, now_ms: u64) {
-        self.failed.retain(|_, (_, at)| now_ms.saturating_sub(*at) < MEMORY_MS);
         let (count, at) = self.failed.entry(node).or_default();
-        (*count, *at) = (*count + 1, now_ms);
+        *count = if now_ms.saturating_sub(*at) < MEMORY_MS { *count + 1 } else { 1 };
+        *at = now_ms;
     }
 
     /// An attempt of the member succeeded.

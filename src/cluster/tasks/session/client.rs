@@ -39,6 +39,10 @@ const OPEN_LIMIT: Duration = Duration::from_secs(3);
 const ACK_TIMEOUT_MS: u64 = 2 * BEAT_MS + 500;
 /// Between attempts on all masters. Short: a hand-over takes milliseconds, and tasks wait for the session.
 const RETRY: Backoff = Backoff { base: Duration::from_millis(40), max: Duration::from_millis(500) };
+/// The same while a connected master keeps failing to answer: it may be overloaded, and new sessions add to that.
+const OVERLOAD_RETRY: Backoff = Backoff { base: Duration::from_millis(250), max: Duration::from_secs(4) };
+/// Such failures count as repeated when they are less than this apart, in milliseconds.
+const OVERLOAD_MEMORY_MS: u64 = 15_000;
 const CHECK: Duration = Duration::from_millis(250);
 const QUEUE: usize = 64;
 /// Between attempts to read the outbox of an earlier run.
@@ -74,6 +78,22 @@ impl Churn {
 
     fn recent(&self) -> u32 {
         if boot_ms().saturating_sub(self.opened_ms) < SHORT_SESSION_MS { self.sessions } else { 0 }
+    }
+}
+
+/// Counts the recent attempts that a connected master has not answered in time.
+#[derive(Default)]
+struct Overload {
+    repeats: u32,
+    last_ms: Option<u64>,
+}
+
+impl Overload {
+    /// The pause after another one. The first has none, since the master may have vanished.
+    fn next_pause(&mut self, now_ms: u64, jitter: f64) -> Duration {
+        let is_repeated = self.last_ms.replace(now_ms).is_some_and(|last_ms| now_ms < last_ms + OVERLOAD_MEMORY_MS);
+        self.repeats = if is_repeated { self.repeats.saturating_add(1) } else { 0 };
+        OVERLOAD_RETRY.wait(self.repeats, jitter)
     }
 }
 
@@ -125,16 +145,21 @@ async fn keep_session(worker: &Arc<Worker>, runner: &mut Runner, ends: &mut mpsc
     // majority still opens sessions, and followers on its side still name it.
     let mut silent = Vec::new();
     let mut churn = Churn::default();
+    let mut overload = Overload::default();
     while !worker.stopping.is_cancelled() {
         if runner.disk_hangs() {
             worker.stopping.run_until_cancelled(pause(runner, ends, CHECK)).await;
             continue;
         }
         let (mut progress, mut refused, mut tried) = (false, false, silent.clone());
+        let mut is_unanswered = false;
+        let Elections(mut elected) = worker.link.elections();
         for peer in leaders(&worker.link, hint.take(), &silent) {
             tried.push(peer);
             match attempt(worker, peer, &mut elections, &mut churn, runner, ends).await {
-                Ok(SessionEnd::Lost | SessionEnd::Silent) if worker.stopping.is_cancelled() => return,
+                Ok(SessionEnd::Lost | SessionEnd::Stalled | SessionEnd::Silent) if worker.stopping.is_cancelled() => {
+                    return;
+                }
                 Ok(SessionEnd::Redirect(leader)) => {
                     tracing::trace!(%peer, ?leader, "redirected");
                     if leader.is_some_and(|leader| !tried.contains(&leader)) {
@@ -142,7 +167,8 @@ async fn keep_session(worker: &Arc<Worker>, runner: &mut Runner, ends: &mut mpsc
                         break;
                     }
                 }
-                Ok(SessionEnd::Lost) => {
+                Ok(end @ (SessionEnd::Lost | SessionEnd::Stalled)) => {
+                    is_unanswered = matches!(end, SessionEnd::Stalled);
                     silent.clear();
                     progress = true;
                     break;
@@ -150,17 +176,27 @@ async fn keep_session(worker: &Arc<Worker>, runner: &mut Runner, ends: &mut mpsc
                 Ok(SessionEnd::Silent) => {
                     silent.retain(|other| *other != peer);
                     silent.push(peer);
+                    is_unanswered = true;
                     break;
                 }
                 Err(e) => {
                     tracing::debug!(%peer, "no session: {e}");
                     refused = worker.link.master.is_some() && e.kind() == Kind::Denied;
+                    is_unanswered |= e.kind() != Kind::Denied && worker.link.net.peers().is_connected(&peer);
                 }
             }
         }
         failures = if progress { churn.recent().saturating_sub(MAX_SHORT_SESSIONS) } else { failures + 1 };
         let wait = if refused { REFUSED_PAUSE } else { RETRY.wait(failures.max(1), random::fraction()) };
         worker.stopping.run_until_cancelled(pause(runner, ends, wait)).await;
+
+        if is_unanswered && hint.is_none() {
+            let wait = overload.next_pause(boot_ms(), random::fraction());
+            tokio::select! {
+                _ = worker.stopping.run_until_cancelled(pause(runner, ends, wait)) => {}
+                Ok(()) = elected.changed() => overload = Overload::default(),
+            }
+        }
     }
 }
 
@@ -201,6 +237,8 @@ enum SessionEnd {
     Redirect(Option<PeerId>),
     /// The master opened the session, but acknowledged no heartbeat in time.
     Silent,
+    /// The master stopped acknowledging heartbeats.
+    Stalled,
     Lost,
 }
 
@@ -384,7 +422,7 @@ async fn serve(
                 }
                 if boot_ms().saturating_sub(last_ack) > ACK_TIMEOUT_MS {
                     tracing::info!("the master does not respond; connecting to another one");
-                    return if acknowledged { SessionEnd::Lost } else { SessionEnd::Silent };
+                    return if acknowledged { SessionEnd::Stalled } else { SessionEnd::Silent };
                 }
             }
             _ = beat.tick() => {
@@ -449,6 +487,13 @@ async fn serve(
 mod tests {
     use super::*;
     use crate::{base::Role, cluster::tests::Node};
+
+    #[test]
+    fn reconnects_back_off_while_a_master_keeps_failing_to_answer() {
+        let mut overload = Overload::default();
+        let pauses = [0, 3, 6, 10, 14, 19, 26, 60].map(|second| overload.next_pause(second * 1_000, 0.0).as_millis());
+        assert_eq!(pauses, [0, 250, 500, 1_000, 2_000, 4_000, 4_000, 0]);
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn an_election_ends_the_wait_for_a_welcome() {

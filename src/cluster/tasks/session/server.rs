@@ -1,7 +1,8 @@
-//! The leader's side of sessions: authenticates workers and masters, passes their heartbeats to the leader's task and
-//! commits outcomes. The leader has a session with itself too, without a stream.
+//! The leader's side of sessions: authenticates workers and masters, answers their heartbeats and commits outcomes.
+//! The leader has a session with itself too, without a stream.
 
 use std::{
+    collections::VecDeque,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -9,7 +10,11 @@ use std::{
     time::Duration,
 };
 
-use futures::{AsyncReadExt, AsyncWriteExt, FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures::{
+    AsyncReadExt, AsyncWriteExt, FutureExt, StreamExt,
+    future::{BoxFuture, Fuse},
+    stream::FuturesUnordered,
+};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -17,21 +22,24 @@ use crate::base::{Kind, NodeId, PeerId, Role, frame, time};
 use crate::cluster::link::session::{
     HelloResponse, MAX_FRAME_BYTES, MAX_RUNNING, PROTOCOL, ToLeader, ToWorker, Verdict,
 };
-use crate::cluster::local::peer_limits::{PeerLimits, Permit};
+use crate::cluster::local::{
+    boot_ms,
+    peer_limits::{PeerLimits, Permit},
+};
 use crate::cluster::membership::admission::OUTDATED;
 use crate::cluster::model::{ClusterError, Fence, Outcome, TaskId, storage};
 use crate::cluster::raft::{ProposeError, Raft};
-use crate::cluster::state::{Command, Reply, Request};
+use crate::cluster::state::{Command, MAX_MEMBERS, Reply, Request};
 use crate::cluster::tasks::{
     TaskServer,
-    leader::{LeaderMsg, NewSession},
+    leader::{Heartbeats, LeaderMsg, NewSession},
     plan::{lease, prefetch::MAX_WINDOW},
 };
 use crate::net::{Class, Inbound, Stream};
 
 const BOUND: usize = 256;
-/// The most sessions of one master; more are refused.
-const MAX_SESSIONS: usize = 4_096;
+/// The most sessions of one master: one for each member, and some that are being replaced.
+const MAX_SESSIONS: usize = MAX_MEMBERS as usize + BOUND;
 /// Frames queued between a session and its stream.
 const FRAMES: usize = 256;
 /// Messages queued for a worker; a worker that does not keep up loses its session.
@@ -150,9 +158,19 @@ async fn serve_session(
     out: mpsc::Sender<ToWorker>,
     downs: mpsc::Receiver<ToWorker>,
 ) -> Result<(), ClusterError> {
-    let (node, id) = (session.node, session.id);
+    let NewSession { node, id, role, .. } = session;
+    heard(server, node, role);
     server.leader_task.send(LeaderMsg::Session(Box::new(session))).await.map_err(|_| ClusterError::Stopped)?;
-    let ended = forward(server, (node, id), ups, out, downs).await;
+
+    let ended = match server.ask(LeaderMsg::Heartbeats).await {
+        Ok(heartbeats) => forward(server, &heartbeats, (node, id, role), ups, &out, downs).await,
+        Err(e) => Err(e),
+    };
+    if !server.raft.watch().borrow().is_leader {
+        let _ = out.try_send(ToWorker::Redirect { leader: server.link.leader(), masters: server.link.masters() });
+    }
+    drop(out);
+
     let _ = server.leader_task.send(LeaderMsg::SessionEnded { node, id }).await;
     ended
 }
@@ -189,17 +207,25 @@ type Commit = BoxFuture<'static, Result<(u64, Verdict), ClusterError>>;
 
 async fn forward(
     server: &TaskServer,
-    (node, id): (NodeId, u64),
+    heartbeats: &Heartbeats,
+    (node, id, role): (NodeId, u64, Role),
     mut ups: mpsc::Receiver<ToLeader>,
-    out: mpsc::Sender<ToWorker>,
+    out: &mpsc::Sender<ToWorker>,
     mut downs: mpsc::Receiver<ToWorker>,
 ) -> Result<(), ClusterError> {
     let mut leads = server.raft.watch_leads();
     let mut masters = server.link.watch_masters();
     let mut commits: FuturesUnordered<Commit> = FuturesUnordered::new();
     let silence = tokio::time::sleep(HEARTBEAT_TIMEOUT);
-    tokio::pin!(silence);
-    let ended = loop {
+    // The latest heartbeat, until it is acknowledged.
+    let renew = |seq: u64, running: Vec<(TaskId, Fence)>| async move { (seq, heartbeats.renew(node, &running).await) };
+    let renewal = Fuse::terminated();
+    tokio::pin!(silence, renewal);
+    // Messages wait here while the leader task is busy, so that heartbeats pass them. It copes with the loss of any.
+    let mut for_scheduler = VecDeque::new();
+
+    loop {
+        for_scheduler.truncate(QUEUE);
         let down = tokio::select! {
             up = ups.recv(), if commits.len() < MAX_COMMITS => match up {
                 None => break Ok(()),
@@ -207,22 +233,33 @@ async fn forward(
                     commits.push(commit(server.raft.clone(), node, seq, task, fence, outcome));
                     continue;
                 }
-                Some(up) => {
-                    let msg = match up {
-                        ToLeader::Beat { seq, mut running } => {
-                            running.truncate(MAX_RUNNING);
-                            silence.as_mut().reset(deadline());
-                            LeaderMsg::Heartbeat { node, id, seq, running }
-                        }
-                        ToLeader::Holds { query, held } => LeaderMsg::Holds { node, query, held },
-                        ToLeader::Hello { .. } | ToLeader::Complete { .. } => continue,
-                    };
-                    if server.leader_task.send(msg).await.is_err() {
-                        break Ok(());
-                    }
+                Some(ToLeader::Beat { seq, mut running }) => {
+                    running.truncate(MAX_RUNNING);
+                    silence.as_mut().reset(deadline());
+                    heard(server, node, role);
+                    renewal.set(renew(seq, running).fuse());
                     continue;
                 }
+                Some(ToLeader::Holds { query, held }) => {
+                    for_scheduler.push_back(LeaderMsg::Holds { node, query, held });
+                    continue;
+                }
+                Some(ToLeader::Hello { .. }) => continue,
             },
+            (seq, due) = &mut renewal => {
+                for (task, fence) in due.cancel {
+                    write(out, ToWorker::Cancel { task, fence }).await?;
+                }
+                if !due.tell.is_empty() {
+                    for_scheduler.push_back(LeaderMsg::Resend { node, id, attempts: due.tell });
+                }
+                ToWorker::BeatAck { seq }
+            }
+            permit = server.leader_task.reserve(), if !for_scheduler.is_empty() => {
+                let (Ok(permit), Some(message)) = (permit, for_scheduler.pop_front()) else { break Ok(()) };
+                permit.send(message);
+                continue;
+            }
             Some(done) = commits.next(), if !commits.is_empty() => match done {
                 Ok((seq, verdict)) => {
                     server.link.metrics.decided(verdict.as_str());
@@ -242,14 +279,20 @@ async fn forward(
             () = leads.wait_for(|leads| !leads).map(drop) => break Ok(()),
             () = &mut silence => break Ok(()),
         };
-        if out.send_timeout(down, WRITE_LIMIT).await.is_err() {
-            break Err(ClusterError::Timeout { what: "a frame to a worker".into(), limit: WRITE_LIMIT });
-        }
-    };
-    if !server.raft.watch().borrow().is_leader {
-        let _ = out.try_send(ToWorker::Redirect { leader: server.link.leader(), masters: server.link.masters() });
+        write(out, down).await?;
     }
-    ended
+}
+
+async fn write(out: &mpsc::Sender<ToWorker>, down: ToWorker) -> Result<(), ClusterError> {
+    let sent = out.send_timeout(down, WRITE_LIMIT).await;
+    sent.map_err(|_| ClusterError::Timeout { what: "a frame to a worker".into(), limit: WRITE_LIMIT })
+}
+
+/// Tells the failure detector of a heartbeat. Only workers count: masters send `Hello` as long as their Raft runs.
+fn heard(server: &TaskServer, node: NodeId, role: Role) {
+    if role == Role::Worker {
+        server.members.heard().detector.heard(node, boot_ms());
+    }
 }
 
 fn deadline() -> tokio::time::Instant {
