@@ -6,6 +6,7 @@
 mod add_latency;
 #[path = "../../tests/rigs/crash_writer.rs"]
 mod crash_writer;
+mod fleet;
 mod idle_peers;
 mod limit;
 mod load;

@@ -50,6 +50,7 @@ mod retrieval;
 mod rolling;
 mod rpc;
 mod s3_server;
+mod scheduling;
 mod service;
 mod serving;
 mod several;

@@ -21,7 +21,6 @@ pub mod tables;
 pub mod worker_messages;
 
 use std::{
-    collections::BTreeSet,
     sync::{Arc, Mutex, OnceLock, Weak},
     time::Duration,
 };
@@ -188,8 +187,17 @@ impl Link {
 
     /// The connected daemons, of any cluster, whose release knows no privacy. Sorted.
     pub fn outdated_peers(&self) -> Vec<PeerId> {
-        let speaking = |protocol| BTreeSet::from_iter(self.net.peers().speaking(protocol));
-        speaking(rpc::PROTOCOL).difference(&speaking(rpc::PROTOCOL_1_4)).copied().collect()
+        let mut peers = self.net.peers().speaking(rpc::PROTOCOL);
+        peers.retain(|peer| self.is_outdated(peer));
+        peers.sort_unstable();
+        peers
+    }
+
+    /// Whether a peer is one of [`Link::outdated_peers`].
+    pub fn is_outdated(&self, peer: &PeerId) -> bool {
+        // Twice, since the peer may connect or disconnect between two questions.
+        let lacks_privacy = || !self.net.peers().speaks(peer, rpc::PROTOCOL_1_4);
+        lacks_privacy() && self.net.peers().speaks(peer, rpc::PROTOCOL) && lacks_privacy()
     }
 
     /// The log's time, which decides whether tasks have expired.

@@ -166,6 +166,11 @@ impl Peers {
         self.dialer.state.speaking(protocol)
     }
 
+    /// Whether a peer is connected, and has announced a protocol.
+    pub(crate) fn speaks(&self, peer: &PeerId, protocol: &str) -> bool {
+        self.dialer.state.speaks(peer, protocol)
+    }
+
     /// The round trip of the last ping to a connected peer.
     pub(crate) fn latency(&self, peer: &PeerId) -> Option<Duration> {
         self.dialer.state.latency(peer)

@@ -114,7 +114,7 @@ async fn serve(
     group.spawn("session reader", async move {
         while let Ok(Some(up)) = frame::read(&mut reader, MAX_FRAME_BYTES).await {
             // Its release may have been unknown when the session began.
-            let is_outdated = !link.net.filter().admitted().to_content(&peer) && link.outdated_peers().contains(&peer);
+            let is_outdated = !link.net.filter().admitted().to_content(&peer) && link.is_outdated(&peer);
             if is_outdated || read.send(up).await.is_err() {
                 return;
             }
@@ -192,7 +192,7 @@ fn authenticate(
     if server.raft.state().was_removed(&peer, node).map_err(storage)? {
         return Err(refused(format!("member {node} was removed from the cluster")));
     }
-    if server.link.net.filter().is_private() && server.link.outdated_peers().contains(&peer) {
+    if server.link.net.filter().is_private() && server.link.is_outdated(&peer) {
         return Err(refused(OUTDATED.into()));
     }
     // This master may not have applied the admission yet; the certificate suffices.

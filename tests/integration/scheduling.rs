@@ -1,0 +1,249 @@
+//! The scheduler of real masters with many simulated workers: what a task costs, where it runs, and a change of leader.
+
+#[path = "../../benches/tools/fleet/mod.rs"]
+mod fleet;
+
+use std::{sync::Arc, thread, time::Duration};
+
+use fleet::{Fleet, Options};
+use ipfs_kit::base::{Block, Cid, Codec, Hash, random};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use crate::common::{Cluster, Daemon, Start, eventually, http, within};
+
+/// The limit of a wait for a thousand workers, or for thousands of tasks.
+const LONG_WAIT: Duration = Duration::from_secs(600);
+/// Most workers that are asked for one input.
+const MAX_ASKED: usize = 8;
+
+/// Simulated workers, which end when this is dropped.
+struct Workers {
+    runtime: Runtime,
+    fleet: Arc<Fleet>,
+}
+
+impl Workers {
+    fn join(master: &Daemon, count: usize, options: Options) -> Self {
+        let workers = Workers { runtime: Runtime::new().unwrap(), fleet: Fleet::new(options) };
+        workers.grow(master, count);
+        workers
+    }
+
+    fn grow(&self, master: &Daemon, count: usize) {
+        let token = master.json(&["cluster", "token", "create", "--role", "worker"]);
+        self.runtime.block_on(self.fleet.grow(&master.address(), token["token"].as_str().unwrap(), count)).unwrap();
+        within(LONG_WAIT, "all sessions", || (self.fleet.counts().open == count).then_some(()));
+    }
+
+    fn messages_about(&self, input: &Cid) -> usize {
+        self.fleet.counts().by_input[input]
+    }
+}
+
+fn sessions_only() -> Options {
+    Options { sessions_only: true, ..Options::default() }
+}
+
+fn lone_master() -> (TempDir, Daemon) {
+    let folder = tempfile::tempdir().unwrap();
+    let namespace = format!("scheduling-{}", random::u64());
+    let env = vec![("IPFS_KIT_SWARM_CONNECTIONS", "2048")];
+
+    let master =
+        Daemon::start(&folder.path().join("master"), &Start { namespace: &namespace, env, ..Start::default() });
+    master.json(&["cluster", "init"]);
+    (folder, master)
+}
+
+fn new_cid() -> Cid {
+    *Block::new(Codec::Raw, Hash::Sha2_256, bytes::Bytes::copy_from_slice(&random::bytes::<16>())).unwrap().cid()
+}
+
+fn call(node: &Daemon, request: &str, body: &str) -> Value {
+    let (status, _, reply) = http(node, request, &[("Content-Type", "application/json")], body);
+    assert_eq!(status, 200, "{request}: {reply}");
+    serde_json::from_str(&reply).unwrap()
+}
+
+fn submit(node: &Daemon, kind: &str, input: Option<Cid>, params: Value) -> String {
+    let input = input.map(|cid| cid.to_string());
+    let order = json!({ "kind": kind, "input": input, "params": params, "direct": true, "timeout_ms": 3_600_000 });
+    call(node, "POST /api/v2/tasks", &order.to_string())["id"].as_str().unwrap().into()
+}
+
+fn status(node: &Daemon, task: &str) -> Value {
+    call(node, &format!("GET /api/v2/tasks/status?id={task}"), "")
+}
+
+fn completed(node: &Daemon, task: &str) -> Value {
+    assert_eq!(call(node, &format!("GET /api/v2/tasks/wait?id={task}"), "")["state"], "completed");
+    status(node, task)
+}
+
+fn run(node: &Daemon, input: Option<Cid>, params: Value) -> Value {
+    completed(node, &submit(node, "simulated", input, params))
+}
+
+/// The result of a new task, and its worker.
+fn new_result(node: &Daemon) -> (Cid, Value) {
+    let result = new_cid();
+    (result, run(node, None, json!({ "result": result.to_string() }))["worker"].clone())
+}
+
+fn metric(node: &Daemon, series: &str) -> Option<usize> {
+    let (_, _, text) = http(node, "GET /metrics", &[], "");
+    text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
+}
+
+/// The leader's messages and row reads for a task. Medians leave out the tasks during which a session was lost.
+fn cost(master: &Daemon, workers: &Workers, new_input: impl Fn() -> Cid) -> [usize; 2] {
+    let rows_read = || {
+        // The scheduler answers this after it has handled all earlier events.
+        http(master, &format!("GET /api/v2/tasks/explain?id={}", ipfs_kit::cluster::TaskId([0; 32])), &[], "");
+        metric(master, r#"cluster_scheduler_rows_total{cause="event"}"#).unwrap_or(0)
+    };
+
+    let inputs = Vec::from_iter((0..21).map(|_| new_input()));
+    let mut rows = Vec::new();
+    for input in &inputs {
+        let before = rows_read();
+        run(master, Some(*input), json!({}));
+        rows.push(rows_read() - before);
+    }
+
+    let messages = Vec::from_iter(inputs.iter().map(|input| workers.messages_about(input)));
+    println!("messages {messages:?}, rows {rows:?}");
+    [messages, rows].map(|mut counts| *counts.select_nth_unstable(inputs.len() / 2).1)
+}
+
+#[test]
+#[ignore = "slow, and needs 1,100 open files; .ci/run daemons runs it"]
+fn a_task_costs_the_same_messages_and_rows_at_10_and_1000_workers() {
+    let (_folder, master) = lone_master();
+    let workers = Workers::join(&master, 10, sessions_only());
+    eventually("the feature level", || {
+        let level = &master.json(&["cluster", "status"])["feature_level"];
+        (*level == ipfs_kit::cluster::state::FEATURE_LEVEL).then_some(())
+    });
+    let costs = || [cost(&master, &workers, || new_result(&master).0), cost(&master, &workers, new_cid)];
+
+    let of_few = costs();
+    assert_eq!(of_few.map(|[messages, _]| messages), [2, MAX_ASKED + 1], "queries and one assignment");
+    assert!(of_few.iter().all(|[_, rows]| *rows > 0));
+
+    workers.grow(&master, 1_000);
+    assert_eq!(costs(), of_few);
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn among_many_workers_a_few_queries_find_the_holders() {
+    let (_folder, master) = lone_master();
+    let workers = Workers::join(&master, 3 * MAX_ASKED, Options::default());
+
+    let pins = [(); 5].map(|()| new_cid());
+    for pin in pins {
+        master.ok(&["cluster", "pin", "add", "--wait", &pin.to_string()]);
+        run(&master, Some(pin), json!({}));
+        assert!(workers.messages_about(&pin) <= MAX_ASKED + 1);
+    }
+    assert_eq!(workers.fleet.counts().local, pins.len());
+
+    // The worker that an idle cluster chooses is busy while another gets a result and fetches an input.
+    let long = submit(&master, "simulated", None, json!({ "ms": "3600000" }));
+    let fetched = new_cid();
+    let stored = [new_result(&master), (fetched, run(&master, Some(fetched), json!({}))["worker"].clone())];
+    master.ok(&["task", "cancel", &long]);
+
+    for (input, holder) in stored {
+        assert_ne!(run(&master, None, json!({}))["worker"], holder);
+        assert_eq!(run(&master, Some(input), json!({}))["worker"], holder);
+    }
+}
+
+#[test]
+fn a_task_whose_holder_has_answered_waits_for_no_silent_worker() {
+    let (_folder, master) = lone_master();
+    let workers = Workers::join(&master, 2, Options { only_holders_answer: true, ..sessions_only() });
+    // This occupies the silent worker, so the holder gets all other tasks.
+    submit(&master, "simulated", None, json!({ "ms": "3600000" }));
+    let (input, holder) = new_result(&master);
+
+    let task = submit(&master, "simulated", Some(input), json!({}));
+    eventually("the holder's answer", || (workers.fleet.counts().held > 0).then_some(()));
+    // The outcome of the first follows the answer, and the second follows what the leader has made of that.
+    for _ in 0..2 {
+        run(&master, None, json!({}));
+    }
+    assert_eq!(status(&master, &task)["worker"], holder);
+}
+
+#[test]
+fn prefetched_tasks_do_not_starve_an_earlier_one_of_another_kind() {
+    // It waits for any worker, or for a holder.
+    for has_input in [false, true] {
+        let (_folder, master) = lone_master();
+        let workers = Workers::join(&master, 1, sessions_only());
+        let input = has_input.then(|| new_result(&master).0);
+
+        // The priority puts these first, and their ends open the window.
+        workers.fleet.is_paused.send_replace(true);
+        let earlier = json!({ "kind": "simulated", "params": { "ms": "10" }, "direct": true, "priority": 1 });
+        for _ in 0..8 {
+            call(&master, "POST /api/v2/tasks", &earlier.to_string());
+        }
+        let other = submit(&master, "noop", input, json!({}));
+        let later = [(); 20].map(|()| submit(&master, "simulated", None, json!({ "ms": "10" })));
+        workers.fleet.is_paused.send_replace(false);
+
+        let ended = |task: &str| completed(&master, task)["changed_index"].as_u64().unwrap();
+        assert!(ended(&other) <= ended(&later[15]));
+    }
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn all_workers_reconnect_after_a_change_of_leader_with_a_full_queue() {
+    const SIMULATED: usize = 100;
+    const CLIENTS: usize = 32;
+    /// More than the queue's 4,000 and the workers' slots.
+    const TASKS: usize = 4_480;
+
+    let mut cluster = Cluster::start(3, 2);
+    let workers = Workers::join(&cluster.masters[0], SIMULATED, Options::default());
+    workers.fleet.is_paused.send_replace(true);
+    let tasks: Vec<String> = thread::scope(|scope| {
+        let node = &cluster.masters[0];
+        let one = move |_| submit(node, "simulated", Some(new_cid()), json!({}));
+        let clients = [(); CLIENTS].map(|()| scope.spawn(move || Vec::from_iter((0..TASKS / CLIENTS).map(one))));
+        clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
+    });
+    let last = submit(&cluster.masters[0], "simulated", None, json!({ "ipfs-kit.needs": "gpu" }));
+    eventually("full workers", || (workers.fleet.counts().attempts >= 2 * SIMULATED).then_some(()));
+
+    let leads = |master: &Daemon| metric(master, "cluster_raft_is_leader") == Some(1);
+    let leader = eventually("a leader", || cluster.masters.iter().position(leads));
+    cluster.masters.remove(leader).kill();
+    workers.fleet.restart(SIMULATED / 10);
+
+    within(LONG_WAIT, "a session of every worker, the real ones too", || {
+        let (_, _, reply) = http(&cluster.masters[0], &format!("GET /api/v2/tasks/explain?id={last}"), &[], "");
+        let explanation: Value = serde_json::from_str(&reply).ok()?;
+        let is_back = |member: &&Value| member["role"] == "worker" && !member["note"].to_string().contains("is away");
+        let back = explanation["members"].as_array()?.iter().filter(is_back).count();
+        (back == SIMULATED + cluster.workers.len() && workers.fleet.counts().open == SIMULATED).then_some(())
+    });
+
+    workers.fleet.is_paused.send_replace(false);
+    let leader = within(LONG_WAIT, "the end of the backlog", || {
+        cluster.masters.iter().find(|master| metric(master, "cluster_tasks_open") == Some(1))
+    });
+    for task in &tasks {
+        assert_eq!(status(leader, task)["state"], "completed");
+    }
+    // Each leader asks once for each task, and again for the few that are retried or displaced.
+    let queries = workers.fleet.counts().queries;
+    assert!(queries < 4 * MAX_ASKED * TASKS, "{queries}");
+}
