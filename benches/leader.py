@@ -1,14 +1,17 @@
 #!/usr/bin/env python3
-"""Measures what workers cost a real leader: first real daemons, then as many simulated ones, then more of those.
+"""Measures what workers cost a real leader: first real daemons, then simulated ones. Each size has a new cluster.
 
-    leader.py [WORKERS...]     default 30 100 1000 4095
+    leader.py [WORKERS...]     default 10 1000 4000
 
-IPFS_KIT_BIN names the binary, IPFS_KIT_TOOLS the example `tools`. The cluster has one master and a thousand pins. WINDOW is
-the seconds of each idle measurement; a worker's polls repeat every 10 and 20.
+IPFS_KIT_BIN names the binary, IPFS_KIT_TOOLS the example `tools`. The cluster has one master and a thousand pins, which are the
+inputs of all tasks. It idles, runs TASKS for 8 clients, and works off a backlog while one in twenty workers crashes and returns.
+WINDOW is the seconds of the idle measurement; a worker's polls repeat every 10 and 20. The last row extrapolates to 10,000 workers.
 """
 
 import concurrent.futures
 import contextlib
+import http.client
+import json
 import os
 import re
 import resource
@@ -24,8 +27,30 @@ from scale import memory
 
 TOOLS = os.environ.get("IPFS_KIT_TOOLS", str(Path(BIN).parent / "examples/tools"))
 WINDOW = float(os.environ.get("WINDOW", 10))
-TASKS, PINS, CLIENTS = int(os.environ.get("TASKS", 1_000)), 1_000, 8
-COLUMNS = ["workers", "idle: % of a core", "memory, MiB", "kB/s", "CPU for a task, ms", "tasks/s", "messages/s", "sessions lost; open"]
+TASKS = int(os.environ.get("TASKS", 2_000))
+PINS = 1_000
+CLIENTS = 8
+BACKLOG_CLIENTS = 32
+SLOTS = 2
+COLUMNS = {
+    "idle": "idle: % of a core",
+    "memory": "memory, MiB",
+    "traffic": "kB/s",
+    "task": "CPU for a task, ms",
+    "rate": "tasks/s",
+    "messages": "messages/s",
+    "lost": "sessions lost",
+    "open": "sessions open",
+    "files": "open files",
+    "queries": "queries for a task",
+    "local": "% on a holder",
+    "backlog": "backlog: CPU for a task, ms",
+    "unfinished": "backlog: not completed",
+    "busy_memory": "backlog: memory, MiB",
+}
+COMPLETED = 'cluster_task_duration_seconds_count{state="completed"}'
+
+Figures = dict[str, float]
 
 
 def total(node: Node, series: str) -> float:
@@ -39,12 +64,20 @@ def cpu_seconds(node: Node) -> float:
     return float(node.get("/performance")["cpu_seconds"])
 
 
+def wait_until(is_done: Callable[[], bool], seconds: float) -> None:
+    """Gives up after `seconds`; the figures then show what is missing."""
+    end = time.monotonic() + seconds
+    while not is_done() and time.monotonic() < end:
+        time.sleep(0.5)
+
+
 class Cluster:
     def __init__(self, running: contextlib.ExitStack):
         self.running, self.folder = running, Path(running.enter_context(tempfile.TemporaryDirectory()))
         self.leader = self.start()
         self.leader.kit("cluster", "init")
         self.token = self.leader.kit("cluster", "token", "create", "--role", "worker")["token"]
+        self.inputs: list[str] = []
 
     def start(self, *args: str) -> Node:
         node = Node(Path(tempfile.mkdtemp(dir=self.folder)), *args)
@@ -57,77 +90,171 @@ class Cluster:
         file.write_bytes(os.urandom(PINS * 64))
         root = self.leader.kit("add", "--raw-leaves", "--chunker", "size-64", file)["cid"]
         blocks = subprocess.check_output([BIN, "--repo", self.leader.repo, "refs", "-r", root], text=True).split()
-        self.leader.kit("cluster", "pin", "add", "--wait", *(cid for cid in blocks if cid.startswith("bafk")))
+        self.inputs = [cid for cid in blocks if cid.startswith("bafk")]
 
-    def run_tasks(self, count: int) -> int:
-        """Returns how many were completed: an overloaded leader gets one window for them."""
-        connection, end, completed = self.leader.connection(), time.monotonic() + WINDOW, 0
-        while completed < count and time.monotonic() < end:
-            task = post(connection, "/api/v1/tasks", {"kind": "noop", "direct": True, "wait_ms": 20_000})
-            completed += task["state"] == "completed"
-        return completed
+        # An overloaded leader never finds all copies complete, which shows in the share of tasks on a holder.
+        command = [BIN, "--repo", self.leader.repo, "cluster", "pin", "add", "--wait", *self.inputs]
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            subprocess.run(command, stdout=subprocess.DEVNULL, timeout=max(10, 2 * WINDOW), check=False)
 
-    def measure(self, count: int, messages: Callable[[], float] = float) -> list[str]:
-        """The columns from the CPU to the messages."""
-        leader = self.leader
-        assert total(leader, r'cluster_members{role="worker",\S+') == count
-        # Groups of pins move to the new workers.
-        time.sleep(WINDOW / 2)
-        traffic, sent = total(leader, r"ipfs_kit_network_\w+"), messages()
-        before = cpu_seconds(leader)
+    def submit(self, count: int, clients: int, seconds: float, **order: object) -> list[str]:
+        """The states of the tasks that were accepted in time."""
+        end = time.monotonic() + seconds
+
+        def client(first: int) -> list[str]:
+            connection = self.leader.connection()
+            states = []
+            for number in range(first, count, clients):
+                if time.monotonic() > end:
+                    break
+                task = {"kind": "noop", "input": self.inputs[number % len(self.inputs)], "direct": True, **order}
+                try:
+                    states.append(post(connection, "/api/v1/tasks", task)["state"])
+                except (OSError, RuntimeError, http.client.HTTPException) as error:
+                    print(f"a submission failed: {error}", file=sys.stderr)
+                    connection = self.leader.connection()
+            return states
+
+        with concurrent.futures.ThreadPoolExecutor(clients) as pool:
+            return [state for states in pool.map(client, range(clients)) for state in states]
+
+    def measure_idle(self) -> Figures:
+        traffic = total(self.leader, r"ipfs_kit_network_\w+")
+        before = cpu_seconds(self.leader)
+        began = time.monotonic()
         time.sleep(WINDOW)
-        idle, resident = (cpu_seconds(leader) - before) / WINDOW, memory(leader)
-        traffic, sent = total(leader, r"ipfs_kit_network_\w+") - traffic, messages() - sent
-        before, began = cpu_seconds(leader), time.monotonic()
-        with concurrent.futures.ThreadPoolExecutor(CLIENTS) as pool:
-            done = sum(pool.map(self.run_tasks, [TASKS // CLIENTS] * CLIENTS))
+
+        return {
+            "idle": (cpu_seconds(self.leader) - before) / (time.monotonic() - began) * 100,
+            "traffic": (total(self.leader, r"ipfs_kit_network_\w+") - traffic) / WINDOW / 1e3,
+            "memory": memory(self.leader) / 2**20,
+            "files": len(os.listdir(f"/proc/{self.leader.process.pid}/fd")),
+        }
+
+    def cost(self, idle: float, work: Callable[[], float]) -> tuple[float, float]:
+        """The milliseconds of CPU beyond `idle` for each task that `work` completes, and their number in a second."""
+        before = cpu_seconds(self.leader)
+        began = time.monotonic()
+        done = work()
+
         seconds = time.monotonic() - began
-        for_tasks = cpu_seconds(leader) - before - idle * seconds
-        figures = [idle * 100, resident / 2**20, traffic / WINDOW / 1e3, for_tasks / done * 1e3, done / seconds, sent / WINDOW]
-        return [f"{figure:.{0 if figure >= 100 else 2}f}" for figure in figures]
+        for_tasks = cpu_seconds(self.leader) - before - idle / 100 * seconds
+        return for_tasks / done * 1e3 if done else float("nan"), done / seconds
+
+    def measure_tasks(self, idle: float) -> Figures:
+        task, rate = self.cost(idle, lambda: self.submit(TASKS, CLIENTS, WINDOW, wait_ms=20_000).count("completed"))
+        return {"task": task, "rate": rate}
+
+
+class Fleet:
+    """The simulated workers."""
+
+    def __init__(self, cluster: Cluster):
+        command = [TOOLS, "workers", cluster.leader.address, cluster.token]
+        self.tool = cluster.running.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+        cluster.running.callback(self.tool.kill)
+
+    def ask(self, command: str = "count") -> dict[str, int]:
+        assert self.tool.stdin and self.tool.stdout
+        print(command, file=self.tool.stdin, flush=True)
+        return dict(json.loads(self.tool.stdout.readline()))
+
+
+def real(cluster: Cluster, count: int) -> Figures:
+    for _ in range(count):
+        cluster.start("--join", cluster.leader.address, "--token", cluster.token)
+    cluster.pin()
+
+    figures = cluster.measure_idle()
+    return figures | cluster.measure_tasks(figures["idle"])
+
+
+def backlog(cluster: Cluster, fleet: Fleet, count: int, idle: float) -> Figures:
+    """Fills every slot and the queue, restarts workers, and then lets the tasks end."""
+    wanted = SLOTS * count + TASKS
+    earlier = total(cluster.leader, COMPLETED)
+    figures: Figures = {}
+
+    def work() -> float:
+        fleet.ask("pause")
+        cluster.submit(wanted, BACKLOG_CLIENTS, 3 * WINDOW, params={"ms": "20"}, timeout_ms=600_000)
+        figures["busy_memory"] = memory(cluster.leader) / 2**20
+
+        fleet.ask(f"restart {max(1, count // 20)}")
+        fleet.ask("resume")
+        wait_until(lambda: total(cluster.leader, "cluster_tasks_open") == 0, 15 + WINDOW)
+        done = total(cluster.leader, COMPLETED) - earlier
+        figures["unfinished"] = wanted - done
+        return done
+
+    figures["backlog"], _ = cluster.cost(idle, work)
+    return figures
+
+
+def simulated(cluster: Cluster, count: int) -> Figures:
+    fleet = Fleet(cluster)
+    fleet.ask(f"grow {count}")
+    wait_until(lambda: fleet.ask()["open"] == count, WINDOW)
+    cluster.pin()
+
+    before = fleet.ask()
+    figures = cluster.measure_idle()
+    figures["messages"] = (fleet.ask()["messages"] - before["messages"]) / WINDOW
+
+    figures |= cluster.measure_tasks(figures["idle"])
+    counts = fleet.ask()
+    figures["queries"] = counts["queries"] / max(1, counts["attempts"])
+    figures["local"] = counts["local"] / max(1, counts["attempts"]) * 100
+
+    figures |= backlog(cluster, fleet, count, figures["idle"])
+    wait_until(lambda: fleet.ask()["open"] == count, WINDOW)
+    after = fleet.ask()
+    print(f"{count} workers: {before['lost']} sessions were lost while they joined and got their pins", file=sys.stderr)
+    return figures | {"lost": after["lost"] - before["lost"], "open": after["open"]}
 
 
 def row(*cells: object) -> None:
     print("|", " | ".join(map(str, cells)), "|", flush=True)
 
 
-def real(cluster: Cluster, count: int) -> None:
-    for _ in range(count):
-        cluster.start("--join", cluster.leader.address, "--token", cluster.token)
-    cluster.pin()
-    row(f"{count} real", *cluster.measure(count)[:-1], "", "")
+def report(name: str, figures: Figures) -> None:
+    def cell(figure: float | None) -> str:
+        return "" if figure is None else f"{figure:.{0 if figure >= 100 or figure % 1 == 0 else 2}f}"
+
+    row(name, *(cell(figures.get(column)) for column in COLUMNS))
 
 
-def simulated(cluster: Cluster, counts: list[int]) -> None:
-    command = [TOOLS, "workers", cluster.leader.address, cluster.token]
-    tool = cluster.running.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
-    cluster.running.callback(tool.kill)
+def compare(results: dict[int, Figures]) -> None:
+    """Each size beside the smallest, and the line through the two largest."""
+    sizes = sorted(results)
+    for size in sizes[1:]:
+        report(f"{size} beside {sizes[0]}, times", {key: results[size][key] / results[sizes[0]][key] for key in ["task", "backlog"]})
 
-    def ask(workers: int = 0) -> dict[str, int]:
-        assert tool.stdin and tool.stdout
-        print(workers, file=tool.stdin, flush=True)
-        return dict(zip(["open", "ended", "messages"], map(int, tool.stdout.readline().split()), strict=True))
-
-    for count in counts:
-        ask(count)
-        if count == counts[0]:
-            cluster.pin()
-        ended = ask()["ended"]
-        figures, after = cluster.measure(count, lambda: ask()["messages"]), ask()
-        row(f"{count} simulated", *figures, f"{after['ended'] - ended}; {after['open']}")
+    low, high = sizes[-2:]
+    steps = (10_000 - high) / (high - low)
+    keys = ["idle", "memory", "traffic", "messages", "files", "busy_memory"]
+    report("10000 extrapolated", {key: results[high][key] + (results[high][key] - results[low][key]) * steps for key in keys})
 
 
 def main() -> None:
-    counts = [int(count) for count in sys.argv[1:]] or [30, 100, 1_000, 4_095]
+    counts = sorted({int(count) for count in sys.argv[1:]}) or [10, 1_000, 4_000]
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     os.environ.update(IPFS_KIT_SWARM_CONNECTIONS=str(max(1_024, 2 * counts[-1])), IPFS_KIT_GATEWAY_ADDRESS="off")
-    row(*COLUMNS)
-    row(*["---"] * len(COLUMNS))
+
+    row("workers", *COLUMNS.values())
+    row(*["---"] * (1 + len(COLUMNS)))
+    daemons = min(counts[0], 30)
     with contextlib.ExitStack() as running:
-        real(Cluster(running), counts[0])
-    with contextlib.ExitStack() as running:
-        simulated(Cluster(running), counts)
+        report(f"{daemons} real", real(Cluster(running), daemons))
+
+    results = {}
+    for count in counts:
+        with contextlib.ExitStack() as running:
+            results[count] = simulated(Cluster(running), count)
+        report(f"{count} simulated", results[count])
+    if len(results) > 1:
+        compare(results)
 
 
 if __name__ == "__main__":
