@@ -11,7 +11,7 @@ use super::{queue::QueueKey, turns::TaskClass};
 use crate::base::NodeId;
 
 /// The slots that a task may take.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Target {
     /// Those of any member.
     Any,
