@@ -28,7 +28,7 @@ use super::{
     privacy::{self, RosterFeed},
     raft::{self, CertifiedMasters, NetLink, Raft, RaftOptions, SnapshotPolicy, Timing},
     settings::{feed::ValueFeed, members, privacy::adopt_founders},
-    state::{Command, FIRST_EPOCH, FOUNDER},
+    state::{Command, FIRST_EPOCH, FOUNDER, PinId},
     tasks::{
         Submitter, TaskServer, Worker, intake,
         leader::{self, LeaderMsg},
@@ -65,8 +65,20 @@ impl Services {
             let (members, (progress, task_changes, task_ends, alerts)) =
                 (Arc::new(Members::new(link(), raft())), Default::default());
             let pins = Arc::new(PinTracker { link: link(), raft: raft(), members: members.clone(), progress });
-            let tasks =
-                TaskServer { link: link(), raft: raft(), data: data(), members, leader_task, task_changes, task_ends };
+            let groups = pins.progress.groups();
+            let placed_on = Arc::new(move |pin: &PinId| {
+                Vec::from_iter(groups.borrow().holders_of(pin).iter().map(|(node, _)| *node))
+            });
+            let tasks = TaskServer {
+                link: link(),
+                raft: raft(),
+                data: data(),
+                members,
+                placed_on,
+                leader_task,
+                task_changes,
+                task_ends,
+            };
             Arc::new(Monitor {
                 outsiders: Default::default(),
                 tiers: Default::default(),

@@ -13,12 +13,13 @@ use super::{
     receipt_waiters::ReceiptWaiters,
     signals::TaskSignals,
 };
+use crate::base::NodeId;
 use crate::cluster::link::Link;
 use crate::cluster::local::options::DataPlane;
 use crate::cluster::membership::Members;
 use crate::cluster::model::ClusterError;
 use crate::cluster::raft::{ProposeError, Raft};
-use crate::cluster::state::{Command, Reply, Request};
+use crate::cluster::state::{Command, PinId, Reply, Request};
 
 /// Concurrent questions about single tasks of a batch; each takes a stream.
 const MAX_INQUIRIES: usize = 16;
@@ -71,12 +72,16 @@ pub struct Worker {
     pub tasks_returned: CancellationToken,
 }
 
+/// Tells on which members a pin is placed, from memory.
+pub type PinPlacement = Arc<dyn Fn(&PinId) -> Vec<NodeId> + Send + Sync>;
+
 /// Accepts tasks and serves sessions, on a master.
 pub struct TaskServer {
     pub link: Arc<Link>,
     pub raft: Raft,
     pub data: Arc<dyn DataPlane>,
     pub members: Arc<Members>,
+    pub placed_on: PinPlacement,
     /// The queue of the leader's task, which runs on every master and is active on the leader.
     pub leader_task: mpsc::Sender<LeaderMsg>,
     /// Signals when the log has changed a task.

@@ -13,9 +13,8 @@ use super::{
 };
 use crate::base::{Cid, NodeId, PeerId};
 use crate::cluster::link::session::ToWorker;
-use crate::cluster::raft::State;
 use crate::cluster::settings;
-use crate::cluster::state::{PinId, StateError, group};
+use crate::cluster::state::StateError;
 use crate::cluster::tasks::plan::{prefetch::MAX_WINDOW, scheduler::PATIENCE_MS};
 
 /// Most members that are asked for one input. If no more can run the task, all are.
@@ -72,25 +71,6 @@ impl Query {
     fn is_likely(&self, node: NodeId) -> bool {
         self.likely.as_ref().is_none_or(|likely| likely.contains(&node))
     }
-}
-
-/// The members on which a pin is placed.
-fn placed_on(state: &State, pin: &PinId) -> Result<Vec<NodeId>, StateError> {
-    let group = group::Group::of(pin);
-    let record = state.setting(&group::key(group.byte))?;
-    Ok(record.and_then(|record| group::from_text(group.byte, &record.value).remove(&group)).unwrap_or_default())
-}
-
-/// The members that have `cid` according to the log, as a pin or as the result of a task.
-fn recorded_holders(state: &State, cid: &Cid) -> Result<Vec<NodeId>, StateError> {
-    let mut holders = Vec::new();
-    for (id, pin) in state.pins_of(cid, MAX_PINS)? {
-        if pin.task.is_none() || settings::copy_results(state)? {
-            holders.extend(placed_on(state, &id)?);
-        }
-        holders.extend(pin.holders);
-    }
-    Ok(holders)
 }
 
 impl Leader {
@@ -205,7 +185,7 @@ impl Leader {
             return query;
         }
 
-        let recorded = recorded_holders(self.raft.state(), cid);
+        let recorded = self.recorded_holders(cid);
         let mut likely = recorded.inspect_err(|e| tracing::error!("the pins cannot be read: {e}")).unwrap_or_default();
         let is_recorded = !likely.is_empty();
         if is_recorded {
@@ -238,6 +218,19 @@ impl Leader {
 
         query.returning.extend(likely.iter().filter(|node| self.is_returning(**node, now)));
         Query { likely: Some(likely), ..query }
+    }
+
+    /// The members that have `cid` according to the log, as a pin or as the result of a task.
+    fn recorded_holders(&self, cid: &Cid) -> Result<Vec<NodeId>, StateError> {
+        let state = self.raft.state();
+        let mut holders = Vec::new();
+        for (id, pin) in state.pins_of(cid, MAX_PINS)? {
+            if pin.task.is_none() || settings::copy_results(state)? {
+                holders.extend((self.placed_on)(&id));
+            }
+            holders.extend(pin.holders);
+        }
+        Ok(holders)
     }
 
     /// Records a member's answer to a query.

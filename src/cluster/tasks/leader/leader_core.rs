@@ -40,6 +40,7 @@ use crate::cluster::state::{Command, Event, Reply, StateError};
 use crate::cluster::tasks::{
     TaskServer,
     bucket::Buckets,
+    handles::PinPlacement,
     plan::{
         lease::{self, Leases},
         prefetch::{PREFETCHES, Prefetch, RETURNED},
@@ -121,6 +122,7 @@ pub(super) struct Leader {
     pub raft: Raft,
     pub data: Arc<dyn DataPlane>,
     pub members: Arc<Members>,
+    pub placed_on: PinPlacement,
     pub bodies: mpsc::Sender<Notice>,
     pub sessions: BTreeMap<NodeId, MemberSession>,
     /// The members that have opened a session since the queued tasks' holders were asked.
@@ -168,6 +170,7 @@ impl Leader {
             raft: server.raft.clone(),
             data: server.data.clone(),
             members: server.members.clone(),
+            placed_on: server.placed_on.clone(),
             bodies,
             sessions: BTreeMap::new(),
             new_sessions: BTreeSet::new(),
