@@ -138,7 +138,7 @@ impl TreeSender {
 }
 
 /// A node's mode and time. An invalid node has none here; reading it reports the error.
-fn attributes(cid: &Cid, bytes: &Bytes) -> Attributes {
+pub(super) fn attributes(cid: &Cid, bytes: &Bytes) -> Attributes {
     let data = (Codec::from(cid.codec()) == Codec::DagPb).then(|| pb::data(bytes).ok().flatten()).flatten();
     data.and_then(|data| UnixFs::decode(&data).ok()).map(|node| node.attributes()).unwrap_or_default()
 }

@@ -8,7 +8,7 @@
 //! without them get the system's defaults.
 
 use std::{
-    fs::File,
+    fs::{File, Metadata},
     io::Write,
     os::{
         fd::{AsFd, OwnedFd},
@@ -28,13 +28,19 @@ use tokio::sync::mpsc;
 
 use super::{ContentError, TreeEvent, Written, tar::TarReader, tree::MAX_DEPTH};
 use crate::{
-    base::random,
+    base::{platform, random},
     dag::{DagError, dir::check_name, unixfs::Attributes},
     store::DropBehind,
 };
 
 /// Queue length to the writing thread.
 const QUEUE: usize = 16;
+/// Space for a large file is allocated in steps of this size, as its declared size may be wrong.
+const ALLOCATION_BYTES: u64 = 32 << 20;
+const MIN_ALLOCATION_BYTES: u64 = 1 << 20;
+
+/// Is called with the path of each complete file.
+pub(crate) type FileObserver = Box<dyn FnMut(&[Vec<u8>], Attributes, &Metadata) + Send>;
 
 /// Writes a tree. A root that is a file goes to `out`, or to `name` in it when `out` is a folder; a root that is a
 /// directory becomes `out`, or is merged into it. A new `out` appears complete or not at all. Recorded modes and times
@@ -55,13 +61,24 @@ pub async fn extract_tar(
     out: &Path,
     name: PathBuf,
 ) -> Result<Written, ContentError> {
+    extract_tar_observed(pieces, out, name, None).await
+}
+
+pub(crate) async fn extract_tar_observed(
+    pieces: impl Stream<Item = std::io::Result<Bytes>> + Send,
+    out: &Path,
+    name: PathBuf,
+    observer: Option<FileObserver>,
+) -> Result<Written, ContentError> {
     let mut tar = TarReader::new();
     let parts = pieces.map(Some).chain(stream::iter([None])).map(move |piece| {
         let Some(piece) = piece else { return tar.check_end().map(|()| Vec::new()) };
-        tar.push(&piece.map_err(ContentError::Input)?);
-        std::iter::from_fn(|| tar.next_event().transpose()).collect()
+        tar.events_of(piece.map_err(ContentError::Input)?)
     });
-    write_all(parts, TreeWriter::new(out.to_owned(), name)).await
+
+    let mut writer = TreeWriter::new(out.to_owned(), name);
+    writer.observer = observer;
+    write_all(parts, writer).await
 }
 
 /// Writes the events of a tree on a blocking thread.
@@ -115,6 +132,7 @@ struct OpenFile {
     attributes: Attributes,
     size: u64,
     left: u64,
+    allocated: u64,
     download: DropBehind,
 }
 
@@ -141,6 +159,7 @@ struct TreeWriter {
     open_folders: Vec<(Vec<Vec<u8>>, Attributes)>,
     done: Written,
     started: bool,
+    observer: Option<FileObserver>,
 }
 
 const DIR: OFlags = OFlags::DIRECTORY.union(OFlags::RDONLY).union(OFlags::CLOEXEC);
@@ -149,7 +168,19 @@ impl TreeWriter {
     fn new(out: PathBuf, name: PathBuf) -> Self {
         let (attributes, done) = (Attributes::default(), Written::default());
         let (base, new_root, last, open, open_folders) = (None, None, None, None, Vec::new());
-        TreeWriter { out, name, base, new_root, last, open, attributes, open_folders, done, started: false }
+        TreeWriter {
+            out,
+            name,
+            base,
+            new_root,
+            last,
+            open,
+            attributes,
+            open_folders,
+            done,
+            started: false,
+            observer: None,
+        }
     }
 
     /// The path of an item for error messages.
@@ -378,6 +409,7 @@ impl TreeWriter {
                     attributes,
                     size,
                     left: size,
+                    allocated: 0,
                     download: DropBehind::default(),
                 });
                 Ok(())
@@ -389,6 +421,14 @@ impl TreeWriter {
     fn data(&mut self, bytes: &[u8]) -> Result<(), ContentError> {
         let stray = || ContentError::Tar { reason: "data that belongs to no file".into() };
         let open = self.open.as_mut().ok_or_else(stray)?;
+
+        // Not for a file that replaces another: ext4 flushes that at its rename only if it has no space yet.
+        let offset = open.size - open.left;
+        if open.temp.is_none() && offset >= open.allocated && open.left >= MIN_ALLOCATION_BYTES {
+            open.allocated = offset + open.left.min(ALLOCATION_BYTES);
+            platform::allocate_ahead(&open.file, offset, open.allocated - offset);
+        }
+
         open.left = open.left.checked_sub(bytes.len() as u64).ok_or_else(stray)?;
         if let Err(error) = open.file.write_all(bytes) {
             let path = open.path.clone();
@@ -409,6 +449,11 @@ impl TreeWriter {
             let name = open.path.last().map(Vec::as_slice).unwrap_or_default();
             self.check_replaceable(&open.dir, &open.path)?;
             rfs::renameat(&open.dir, temp.as_str(), &open.dir, name).map_err(self.fail(&open.path))?;
+        }
+        if let Some(observer) = &mut self.observer
+            && let Ok(metadata) = open.file.metadata()
+        {
+            observer(&open.path, open.attributes, &metadata);
         }
         self.open = None;
         self.done.files += 1;
@@ -470,7 +515,7 @@ impl Drop for TreeWriter {
 }
 
 /// Sets the recorded mode and time. Drops setuid and setgid, which would let untrusted content choose a program's user.
-fn set_attributes(file: impl AsFd, attributes: &Attributes) -> Result<(), Errno> {
+pub(crate) fn set_attributes(file: impl AsFd, attributes: &Attributes) -> Result<(), Errno> {
     if let Some(mode) = attributes.mode.filter(|mode| mode & 0o7777 != 0) {
         rfs::fchmod(&file, Mode::from_raw_mode((mode & 0o777) as rfs::RawMode))?;
     }
@@ -478,7 +523,7 @@ fn set_attributes(file: impl AsFd, attributes: &Attributes) -> Result<(), Errno>
 }
 
 /// Sets access and modification time to the recorded one, as Kubo does.
-fn timestamps((seconds, nanos): (i64, u32)) -> Timestamps {
+pub(crate) fn timestamps((seconds, nanos): (i64, u32)) -> Timestamps {
     let time = Timespec { tv_sec: seconds, tv_nsec: nanos.into() };
     Timestamps { last_access: time, last_modification: time }
 }

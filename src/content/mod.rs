@@ -20,6 +20,7 @@ mod copier;
 mod dag_walk;
 mod dagnode;
 mod directory;
+mod entries;
 mod entry_sorter;
 mod error;
 mod estimate;
@@ -73,9 +74,13 @@ pub use car::{CarImport, ExportOptions, ImportStats};
 pub(crate) use cid_set::CidSet;
 pub(crate) use copier::{Copier, CopyFailure};
 pub use dagnode::{DagStat, DagStats, Resolved};
+pub(crate) use entries::{Selection, TreeEntry};
 pub use error::ContentError;
 pub(crate) use estimate::Counted;
+pub(crate) use extract::{FileObserver, extract_tar_observed};
 pub use extract::{extract, extract_tar};
+#[cfg(not(fuzzing))]
+pub(crate) use extract::{set_attributes, timestamps};
 pub use fs_walk::{WalkEvent, WalkOptions, Walker, root_of};
 pub(crate) use gc::PinnedBlocks;
 pub use ignore_rules::IgnoreRules;
@@ -93,6 +98,8 @@ pub use refs::{Reference, RefsOptions};
 pub use stat::NodeStat;
 pub use tar::TarMetadata;
 pub(crate) use throttle::Throttle;
+#[cfg(not(fuzzing))]
+pub(crate) use tree::MAX_DEPTH;
 pub use tree::TreeAdder;
 pub use verify::{Repair, VerifyEvent};
 

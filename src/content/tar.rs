@@ -279,6 +279,24 @@ impl TarReader {
         self.input.extend_from_slice(bytes);
     }
 
+    /// The events of the next bytes. Those that continue a file are not copied.
+    pub(super) fn events_of(&mut self, mut bytes: Bytes) -> Result<Vec<TreeEvent>, ContentError> {
+        let mut events = Vec::new();
+        if let State::Data(left, _) = &mut self.state
+            && self.input.is_empty()
+        {
+            let length = (*left).min(bytes.len() as u64);
+            *left -= length;
+            events.push(TreeEvent::Data(bytes.split_to(length as usize)));
+        }
+
+        self.push(&bytes);
+        while let Some(event) = self.next_event()? {
+            events.push(event);
+        }
+        Ok(events)
+    }
+
     /// The next event; `None` when more bytes are needed.
     pub fn next_event(&mut self) -> Result<Option<TreeEvent>, ContentError> {
         if let Some(event) = self.next.take() {

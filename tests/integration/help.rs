@@ -19,6 +19,7 @@ const ELSEWHERE: &[&str] = &[
     "swarm disconnect",
     "log tail",
     "top",
+    "mount",
     "shutdown",
     "routing get",
     "routing put",

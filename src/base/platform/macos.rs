@@ -33,6 +33,8 @@ const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// macOS has no `fadvise`, so the pages stay until the kernel evicts them.
 pub(crate) fn drop_cached(_file: &File, _from: u64, _length: Option<NonZeroU64>) {}
 
+pub(crate) fn allocate_ahead(_file: &File, _from: u64, _length: u64) {}
+
 pub(crate) fn read_cached(_file: &File, _buffer: &mut [u8], _at: u64) -> rustix::io::Result<usize> {
     Err(Errno::NOSYS)
 }

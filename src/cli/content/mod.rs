@@ -11,8 +11,10 @@ pub mod ipfs;
 pub mod list_pins;
 pub mod ls;
 pub mod meta;
+pub mod mount;
 pub mod pin;
 mod pin_remote;
+mod pull;
 pub mod refs;
 pub mod registry;
 pub mod resolve;
@@ -38,6 +40,8 @@ pub enum Command {
     Stat(stat::StatArgs),
     /// Write files and folders to disk
     Get(get::GetArgs),
+    /// Show a CID, a name or a dataset as a read-only folder
+    Mount(mount::MountArgs),
     /// Print a link to content at the gateway
     Share(share::ShareArgs),
     /// Add, list and check pins
@@ -77,6 +81,7 @@ pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
         Command::Ls(args) => ls::run(args, context).await,
         Command::Stat(args) => stat::run(args, context).await,
         Command::Get(args) => get::run(args, context).await,
+        Command::Mount(args) => mount::run(args, context).await,
         Command::Share(args) => share::run(args, context).await,
         Command::Pin(args) => pin::run(args, context).await,
         Command::Unpin(args) => unpin::run(args, context).await,

@@ -1,19 +1,14 @@
 //! `dataset` and `model`: the same commands for two collections of named versions.
 
-use std::{
-    fmt::Display,
-    path::{Path, PathBuf},
-};
+use std::{fmt::Display, path::PathBuf};
 
 use clap::{Args, Subcommand};
-use schemars::JsonSchema;
-use serde::Serialize;
 
+use super::pull::{self, PullArgs};
 use crate::{
     base::time,
     cli::{
         Context, Failure, Need, json_help,
-        node::daemon::Stop,
         output::{
             bytes,
             printable::printable,
@@ -47,19 +42,7 @@ enum Command {
     /// Store a folder or a file as the next version of a name
     Push(Box<PushArgs>),
     /// Write the files of a version to disk
-    #[command(after_help = json_help::<Pulled>("Examples:
-  ipfs-kit dataset pull pets@1
-  ipfs-kit model pull classifier@production -o serving"))]
-    Pull {
-        /// The version
-        #[arg(value_name = "NAME[@VERSION]")]
-        reference: String,
-        /// A new or empty folder; by default NAME@NUMBER
-        #[arg(short, long, value_name = "PATH")]
-        output: Option<PathBuf>,
-        #[command(flatten)]
-        progress: ProgressArg,
-    },
+    Pull(PullArgs),
     /// List the latest version of each name
     #[command(alias = "list", after_help = json_help::<List>("Examples:
   ipfs-kit dataset ls
@@ -154,20 +137,6 @@ struct PushArgs {
     progress: ProgressArg,
 }
 
-#[derive(Serialize, JsonSchema)]
-struct Pulled {
-    /// The version, as `model:NAME@3`
-    reference: String,
-    /// CID of its files
-    cid: String,
-    /// Where they were written
-    path: String,
-    /// Their size in bytes
-    size: u64,
-    /// Whether the leader could not be asked, so that the reference may mean another version by now
-    stale: bool,
-}
-
 fn pair(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("write it as NAME=VALUE")?;
     Ok((name.into(), value.into()))
@@ -192,13 +161,7 @@ async fn call(kind: Collection, command: Command, client: &Client, context: &Con
             warn(context, &version.warnings);
             context.show(&version, || line(&version))
         }
-        Command::Pull { reference, output, progress } => {
-            let query = [("kind", kind.name()), ("arg", reference.as_str())];
-            let version: Version = client.get_json("/api/v1/registry/version", &query).await?;
-            warn(context, &version.warnings);
-            let pulled = pull(version, output, Progress::new(context, progress, "written", 1), client).await?;
-            context.show(&pulled, || format!("{}: {}, {}", pulled.path, pulled.reference, bytes(pulled.size)))
-        }
+        Command::Pull(args) => pull::run(kind, args, client, context).await,
         Command::Ls => {
             let list: List = client.get_json("/api/v1/registry", &[("kind", kind.name())]).await?;
             warn(context, &list.warnings);
@@ -232,7 +195,7 @@ async fn call(kind: Collection, command: Command, client: &Client, context: &Con
     }
 }
 
-fn warn(context: &Context, warnings: &[String]) {
+pub(super) fn warn(context: &Context, warnings: &[String]) {
     for warning in warnings {
         context.note(&format!("warning: {}", printable(warning)));
     }
@@ -272,33 +235,6 @@ async fn push(kind: Collection, args: PushArgs, client: &Client, context: &Conte
     let mut version: Version = client.post_json("/api/v1/registry/push", &request).await?;
     version.warnings.extend(left_out);
     Ok(version)
-}
-
-async fn pull(
-    version: Version,
-    output: Option<PathBuf>,
-    progress: Progress,
-    client: &Client,
-) -> Result<Pulled, Failure> {
-    let name = version.name.rsplit('/').next().unwrap_or_default();
-    let out = output.unwrap_or_else(|| format!("{name}@{}", version.version).into());
-    let path = out.display().to_string();
-    if !is_free(&out) {
-        return Err(Failure::new(format!(
-            "{path} exists, and versions must not mix; remove it, or choose another with -o"
-        )));
-    }
-    let mut stop = Stop::listen()?;
-    let getting = client.get(&version.cid, &out, progress.of(0));
-    let written = tokio::select! {
-        written = progress.while_counting(getting, std::future::ready(version.size)) => written?,
-        () = stop.wait() => return Err(Failure::Stopped),
-    };
-    Ok(Pulled { reference: version.reference, cid: version.cid, path, size: written.bytes, stale: version.stale })
-}
-
-fn is_free(path: &Path) -> bool {
-    !path.exists() || path.read_dir().is_ok_and(|mut entries| entries.next().is_none())
 }
 
 fn line(found: &Version) -> String {

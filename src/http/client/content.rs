@@ -288,6 +288,16 @@ impl Client {
     /// Writes a file or directory to `out` with its stored modes and times; when `out` is a directory, a file goes into
     /// it. Never writes outside it.
     pub async fn get(&self, path: &str, out: &Path, progress: impl FnMut(u64) + Send) -> Result<Written, ClientError> {
+        self.get_observed(path, out, progress, None).await
+    }
+
+    pub(crate) async fn get_observed(
+        &self,
+        path: &str,
+        out: &Path,
+        progress: impl FnMut(u64) + Send,
+        observer: Option<content::FileObserver>,
+    ) -> Result<Written, ClientError> {
         let reply =
             self.send(ApiRequest::post("/api/v0/get").arg(path).with("archive", true).with("recorded", true)).await?;
         // Keeps the original connection error, which the tar reader would only wrap.
@@ -309,7 +319,7 @@ impl Client {
             }
         });
         let name = path.trim_end_matches('/').rsplit('/').next().unwrap_or(path);
-        let written = content::extract_tar(pieces, out, PathBuf::from(name)).await;
+        let written = content::extract_tar_observed(pieces, out, PathBuf::from(name), observer).await;
         match failure.lock().unwrap_or_else(|e| e.into_inner()).take() {
             Some(error) => Err(error),
             None => Ok(written?),

@@ -5,6 +5,8 @@
 
 mod content;
 mod dag;
+#[cfg(not(fuzzing))]
+mod entries;
 mod error;
 mod files;
 mod form;

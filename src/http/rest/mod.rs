@@ -11,6 +11,7 @@ pub mod cluster_pins;
 pub mod content;
 pub(crate) mod diagnostics;
 pub mod doctor;
+pub(crate) mod entries;
 mod events;
 pub mod jobs;
 mod local_pins;

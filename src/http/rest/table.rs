@@ -15,6 +15,7 @@ use crate::{
 pub(in crate::http) const GROUPS: &[Group] = &[
     ("Node", node),
     ("Node", super::local_pins::rows),
+    ("Node", super::entries::rows),
     ("Node", super::why::rows),
     ("Node", super::share::rows),
     ("Node", super::settings::rows),

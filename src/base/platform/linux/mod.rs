@@ -16,7 +16,7 @@ use std::{
 
 pub(crate) use broker::{check_broker, spawn_brokered};
 use rustix::{
-    fs::{Advice, fadvise},
+    fs::{Advice, FallocateFlags, fadvise, fallocate, fstatfs},
     io::{ReadWriteFlags, preadv2},
     process::{Signal, getpid, set_child_subreaper, set_parent_process_death_signal},
     time::ClockId,
@@ -34,6 +34,14 @@ pub(crate) const MAX_OPEN_FILES: Option<u64> = None;
 /// Drops a file's clean pages from the page cache; without `length`, up to its end.
 pub(crate) fn drop_cached(file: &File, from: u64, length: Option<NonZeroU64>) {
     let _ = fadvise(file, from, length, Advice::DontNeed);
+}
+
+/// Allocates a range that is about to be written, where that speeds up the writes. On btrfs it would end compression.
+pub(crate) fn allocate_ahead(file: &File, from: u64, length: u64) {
+    const EXT4: rustix::fs::FsWord = 0xef53;
+    if fstatfs(file).is_ok_and(|system| system.f_type == EXT4) {
+        let _ = fallocate(file, FallocateFlags::KEEP_SIZE, from, length);
+    }
 }
 
 /// Reads from the page cache only. Fails with `AGAIN` where it would wait for the disk.
@@ -99,6 +107,18 @@ pub(crate) fn ignores_hangup() -> bool {
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
     ignored & 1 << (Signal::HUP.as_raw() - 1) != 0
+}
+
+/// Whether SIGINT, SIGTERM, SIGQUIT or a fatal signal is pending for a thread. Only `mount` asks, so macOS lacks it.
+#[cfg(not(fuzzing))]
+pub(crate) fn is_told_to_end(thread: u32) -> bool {
+    let status = fs::read_to_string(format!("/proc/{thread}/status")).unwrap_or_default();
+    let masks = status.lines().filter_map(|line| line.strip_prefix("SigPnd:").or(line.strip_prefix("ShdPnd:")));
+    let pending = masks.filter_map(|mask| u64::from_str_radix(mask.trim(), 16).ok()).fold(0, |all, mask| all | mask);
+
+    // The kernel adds SIGKILL to a fatal signal.
+    let ending = [Signal::INT, Signal::TERM, Signal::QUIT, Signal::KILL];
+    ending.iter().any(|signal| pending & (1u64 << (signal.as_raw() - 1)) != 0)
 }
 
 /// Asks for SIGTERM when the present parent of this process dies.

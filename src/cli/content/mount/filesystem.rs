@@ -1,0 +1,281 @@
+//! Answers the kernel. A request that waits for the node becomes a task, so that it delays no other.
+
+use std::{
+    collections::HashMap,
+    ffi::OsStr,
+    io::{self, IoSlice},
+    os::unix::ffi::OsStrExt,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use fuser::{
+    Errno, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, KernelConfig, LockOwner, OpenFlags,
+    ReplyAttr, ReplyData, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, Request, RequestId,
+};
+use futures::FutureExt;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    inodes::{Inode, Inodes},
+    reader::Reader,
+    remote::Remote,
+};
+use crate::{
+    base::{Tasks, platform},
+    http::rest::entries::{EntryReply, EntrySelection, escape, unescape},
+};
+
+/// How long the kernel may keep an answer. None ever changes.
+const TTL: Duration = Duration::from_secs(365 * 24 * 3600);
+/// Most reads of the kernel's own read-ahead at a time. Those that wait for a missing block must not take all.
+const MAX_BACKGROUND: u16 = 128;
+/// Most pieces of a reply that are written without joining them.
+const MAX_PIECES: usize = 64;
+const BLOCK_BYTES: u32 = 4096;
+const MAX_NAME_BYTES: u32 = 255;
+
+type Listing = Arc<Vec<EntryReply>>;
+
+pub struct Mounted {
+    shared: Arc<Shared>,
+    runtime: Handle,
+    tasks: Tasks,
+    next_handle: AtomicU64,
+    /// The size that the root declares.
+    bytes: u64,
+}
+
+struct Shared {
+    remote: Remote,
+    reader: Reader,
+    inodes: Mutex<Inodes>,
+    /// By the handles of open folders.
+    listings: Mutex<HashMap<u64, Listing>>,
+    /// The requests that wait, each with the thread that made it.
+    waiting: Mutex<HashMap<RequestId, (u32, CancellationToken)>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Shared {
+    fn inode(&self, number: INodeNo) -> Result<Arc<Inode>, Errno> {
+        lock(&self.inodes).get(number)
+    }
+
+    async fn find(self: Arc<Self>, parent: INodeNo, name: String) -> Result<(Arc<Inode>, Option<EntryReply>), Errno> {
+        let parent = self.inode(parent)?;
+        let entry = match parent.only_entry.as_deref() {
+            Some(entry) => (entry.name == name).then(|| entry.clone()),
+            None => self.remote.entries(&parent.address, EntrySelection::Name(name)).await?.pop(),
+        };
+        Ok((parent, entry))
+    }
+
+    async fn list(self: Arc<Self>, folder: INodeNo, handle: u64) -> Result<(Arc<Inode>, Listing), Errno> {
+        let folder = self.inode(folder)?;
+        let known = lock(&self.listings).get(&handle).cloned();
+        let listing = match (known, folder.only_entry.as_deref()) {
+            (Some(listing), _) => listing,
+            (None, Some(entry)) => Arc::new(vec![entry.clone()]),
+            (None, None) => Arc::new(self.remote.entries(&folder.address, EntrySelection::All).await?),
+        };
+
+        lock(&self.listings).insert(handle, listing.clone());
+        Ok((folder, listing))
+    }
+
+    async fn read(self: Arc<Self>, file: INodeNo, handle: u64, offset: u64, size: u32) -> Result<Vec<Bytes>, Errno> {
+        let file = self.inode(file)?;
+        let end = offset.saturating_add(size.into()).min(file.node.size);
+        self.reader.read(handle, &file, offset..end).await
+    }
+
+    /// Replies with the entries from `offset` on, as many as fit. `.` and `..` come first.
+    fn fill(&self, mut reply: ReplyDirectoryPlus, folder: &Inode, listing: &[EntryReply], offset: u64) {
+        let mut inodes = lock(&self.inodes);
+        for position in offset..listing.len() as u64 + 2 {
+            let entry = position.checked_sub(2).map(|at| &listing[at as usize]);
+            let (name, attributes) = match entry {
+                Some(entry) => (unescape(&entry.name), inodes.remember(folder, entry)),
+                None if position == 0 => (b".".to_vec(), inodes.attributes(folder.number, &folder.node)),
+                None => (b"..".to_vec(), inodes.attributes(folder.parent, &folder.node)),
+            };
+
+            let is_full =
+                reply.add(attributes.ino, position + 1, OsStr::from_bytes(&name), &TTL, &attributes, Generation(0));
+            if is_full {
+                inodes.forget(attributes.ino, entry.is_some().into());
+                // An empty reply would end the listing.
+                if position == offset {
+                    return reply.error(Errno::ENAMETOOLONG);
+                }
+                break;
+            }
+        }
+        reply.ok();
+    }
+}
+
+impl Mounted {
+    pub fn new(remote: Remote, inodes: Inodes, bytes: u64) -> Mounted {
+        let tasks = Tasks::new();
+        let shared = Shared {
+            reader: Reader::new(remote.clone(), tasks.clone()),
+            remote,
+            inodes: Mutex::new(inodes),
+            listings: Mutex::default(),
+            waiting: Mutex::default(),
+        };
+        Mounted { shared: Arc::new(shared), runtime: Handle::current(), tasks, next_handle: AtomicU64::new(1), bytes }
+    }
+
+    fn new_handle(&self) -> FileHandle {
+        FileHandle(self.next_handle.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Calls `reply` with the result of `work`. It begins on this thread, so the reader sees reads in their order.
+    fn answer<T: Send + 'static>(
+        &self,
+        request: &Request,
+        work: impl Future<Output = Result<T, Errno>> + Send + 'static,
+        reply: impl FnOnce(&Shared, Result<T, Errno>) + Send + 'static,
+    ) {
+        let _runtime = self.runtime.enter();
+        let mut work = work.boxed();
+        if let Some(result) = work.as_mut().now_or_never() {
+            return reply(&self.shared, result);
+        }
+
+        let id = request.request_id();
+        let interrupt = CancellationToken::new();
+        let shared = self.shared.clone();
+        lock(&shared.waiting).insert(id, (request.pid(), interrupt.clone()));
+
+        self.tasks.spawn("request", async move {
+            let result = interrupt.run_until_cancelled(work).await.unwrap_or(Err(Errno::EINTR));
+            lock(&shared.waiting).remove(&id);
+            reply(&shared, result);
+        });
+    }
+}
+
+impl Filesystem for Mounted {
+    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        // It works without these two.
+        let _ = config.add_capabilities(InitFlags::FUSE_PARALLEL_DIROPS);
+        let _ = config.set_max_background(MAX_BACKGROUND);
+
+        let added = config.add_capabilities(InitFlags::FUSE_DO_READDIRPLUS);
+        added.map_err(|_| io::Error::other("the kernel's FUSE lacks READDIRPLUS"))
+    }
+
+    /// Programs do not expect a timer or a child to interrupt a file operation, so only a signal to end does.
+    fn interrupt(&self, _: &Request, id: RequestId) -> Result<(), Errno> {
+        let waiting = lock(&self.shared.waiting).get(&id).cloned();
+        // After `EAGAIN`, fuser asks again.
+        let (_, interrupt) = waiting.filter(|(thread, _)| platform::is_told_to_end(*thread)).ok_or(Errno::EAGAIN)?;
+        interrupt.cancel();
+        Ok(())
+    }
+
+    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        self.answer(request, self.shared.clone().find(parent, escape(name.as_bytes())), move |shared, found| {
+            let attributes = match found {
+                Ok((parent, Some(entry))) => lock(&shared.inodes).remember(&parent, &entry),
+                // With the number 0, the kernel remembers that the name is absent.
+                Ok((parent, None)) => lock(&shared.inodes).attributes(0, &parent.node),
+                Err(error) => return reply.error(error),
+            };
+            reply.entry(&TTL, &attributes, Generation(0));
+        });
+    }
+
+    fn forget(&self, _: &Request, number: INodeNo, count: u64) {
+        lock(&self.shared.inodes).forget(number, count);
+    }
+
+    fn getattr(&self, _: &Request, number: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        match self.shared.inode(number) {
+            Ok(inode) => reply.attr(&TTL, &lock(&self.shared.inodes).attributes(inode.number, &inode.node)),
+            Err(error) => reply.error(error),
+        }
+    }
+
+    fn readlink(&self, _: &Request, number: INodeNo, reply: ReplyData) {
+        match self.shared.inode(number) {
+            Ok(inode) => reply.data(&unescape(&inode.node.target)),
+            Err(error) => reply.error(error),
+        }
+    }
+
+    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
+        reply.opened(self.new_handle(), FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_NOFLUSH);
+    }
+
+    fn read(
+        &self,
+        request: &Request,
+        file: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        size: u32,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        self.answer(request, self.shared.clone().read(file, handle.0, offset, size), move |_, read| match read {
+            Ok(pieces) if pieces.len() > MAX_PIECES => reply.data(&pieces.concat()),
+            Ok(pieces) => reply.data_vectored(&Vec::from_iter(pieces.iter().map(|piece| IoSlice::new(piece)))),
+            Err(error) => reply.error(error),
+        });
+    }
+
+    fn release(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
+        self.shared.reader.close(handle.0);
+        reply.ok();
+    }
+
+    fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        reply.opened(self.new_handle(), FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_CACHE_DIR);
+    }
+
+    fn readdirplus(
+        &self,
+        request: &Request,
+        folder: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        reply: ReplyDirectoryPlus,
+    ) {
+        self.answer(request, self.shared.clone().list(folder, handle.0), move |shared, listed| match listed {
+            Ok((folder, listing)) => shared.fill(reply, &folder, &listing, offset),
+            Err(error) => reply.error(error),
+        });
+    }
+
+    fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
+        lock(&self.shared.listings).remove(&handle.0);
+        reply.ok();
+    }
+
+    fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
+        reply.statfs(self.bytes.div_ceil(BLOCK_BYTES.into()), 0, 0, 0, 0, BLOCK_BYTES, MAX_NAME_BYTES, BLOCK_BYTES);
+    }
+}

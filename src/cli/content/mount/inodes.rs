@@ -1,0 +1,131 @@
+//! The nodes that the kernel knows, until it forgets them.
+
+use std::{
+    collections::HashMap,
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use fuser::{Errno, FileAttr, FileType, INodeNo};
+use rustix::process::{getegid, geteuid};
+
+use crate::{
+    base::time,
+    http::rest::entries::{EntryReply, EntryType, escape, unescape},
+};
+
+const ROOT: u64 = 1;
+/// The size of reads that programs are advised to make.
+const READ_BYTES: u32 = 128 * 1024;
+
+pub struct Inode {
+    pub number: u64,
+    pub parent: u64,
+    /// Its name in requests to the API.
+    pub address: String,
+    pub node: EntryReply,
+    /// Set for the folder that is made up around a mounted file, whose address it has.
+    pub only_entry: Option<Box<EntryReply>>,
+}
+
+pub struct Inodes {
+    /// Each with the number of the kernel's references.
+    known: HashMap<u64, (Arc<Inode>, u64)>,
+    /// For nodes without a time. With a constant, rsync and caches would take two versions of a file for one.
+    mounted_at: SystemTime,
+    user: u32,
+    group: u32,
+}
+
+impl Inodes {
+    pub fn new(address: String, mut node: EntryReply) -> Inodes {
+        let mut only_entry = None;
+        if node.kind != EntryType::Directory {
+            let name = escape(address.rsplit('/').next().unwrap_or_default().as_bytes());
+            only_entry = Some(Box::new(EntryReply { name, ..node.clone() }));
+            node = EntryReply { kind: EntryType::Directory, size: 0, mode: None, ..node };
+        }
+
+        let root = Inode { number: ROOT, parent: ROOT, address, node, only_entry };
+        Inodes {
+            known: HashMap::from([(ROOT, (Arc::new(root), u64::MAX))]),
+            mounted_at: UNIX_EPOCH + Duration::from_millis(time::unix_ms()),
+            user: geteuid().as_raw(),
+            group: getegid().as_raw(),
+        }
+    }
+
+    pub fn get(&self, number: INodeNo) -> Result<Arc<Inode>, Errno> {
+        self.known.get(&number.0).map(|(inode, _)| inode.clone()).ok_or(Errno::ESTALE)
+    }
+
+    /// Counts a reference to an entry. Its number is a hash of its path, so it is the same after it was forgotten.
+    pub fn remember(&mut self, parent: &Inode, node: &EntryReply) -> FileAttr {
+        let mut hasher = DefaultHasher::new();
+        (parent.number, &node.name).hash(&mut hasher);
+
+        let mut number = (hasher.finish() >> 1).max(ROOT + 1);
+        while self
+            .known
+            .get(&number)
+            .is_some_and(|(other, _)| other.parent != parent.number || other.node.name != node.name)
+        {
+            number += 1;
+        }
+
+        let (_, references) = self.known.entry(number).or_insert_with(|| {
+            let address = match parent.only_entry {
+                Some(_) => parent.address.clone(),
+                None => node.address(&parent.address, &unescape(&node.name)),
+            };
+            (Arc::new(Inode { number, parent: parent.number, address, node: node.clone(), only_entry: None }), 0)
+        });
+        *references += 1;
+        self.attributes(number, node)
+    }
+
+    pub fn forget(&mut self, number: INodeNo, count: u64) {
+        let Some((_, references)) = self.known.get_mut(&number.0) else { return };
+        *references = references.saturating_sub(count);
+        if *references == 0 {
+            self.known.remove(&number.0);
+        }
+    }
+
+    /// With the modes that `get` would write.
+    pub fn attributes(&self, number: u64, node: &EntryReply) -> FileAttr {
+        let recorded = node.mode.filter(|mode| mode & 0o7777 != 0).map(|mode| (mode & 0o777) as u16);
+        let (kind, perm) = match node.kind {
+            EntryType::Directory => (FileType::Directory, recorded.unwrap_or(0o755)),
+            EntryType::Symlink => (FileType::Symlink, 0o777),
+            EntryType::File | EntryType::Unknown => (FileType::RegularFile, recorded.unwrap_or(0o644)),
+        };
+        let time = node.mtime.and_then(system_time).unwrap_or(self.mounted_at);
+
+        FileAttr {
+            ino: INodeNo(number),
+            size: node.size,
+            blocks: node.size.div_ceil(512),
+            atime: time,
+            mtime: time,
+            ctime: self.mounted_at,
+            crtime: time,
+            kind,
+            perm,
+            // For a folder this tells `find` that the number of subfolders is unknown.
+            nlink: 1,
+            uid: self.user,
+            gid: self.group,
+            rdev: 0,
+            blksize: READ_BYTES,
+            flags: 0,
+        }
+    }
+}
+
+fn system_time((seconds, nanos): (i64, u32)) -> Option<SystemTime> {
+    let distance = Duration::from_secs(seconds.unsigned_abs());
+    let whole = if seconds < 0 { UNIX_EPOCH.checked_sub(distance) } else { UNIX_EPOCH.checked_add(distance) };
+    whole?.checked_add(Duration::from_nanos(nanos.into()))
+}

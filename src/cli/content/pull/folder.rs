@@ -1,0 +1,200 @@
+//! The folder of an update. Changes are made relative to descriptors opened with `O_NOFOLLOW`, so that none goes
+//! through a symbolic link.
+
+use std::{
+    collections::BTreeMap,
+    ffi::OsStr,
+    fs::{self, File, TryLockError},
+    io,
+    os::unix::ffi::{OsStrExt, OsStringExt},
+    path::{Path, PathBuf},
+};
+
+use bytes::Bytes;
+use rustix::{
+    fs::{self as rfs, AtFlags, Mode, OFlags},
+    io::Errno,
+};
+
+use super::record::{Item, Stamp, join, split};
+use crate::{
+    cli::{Failure, upload::failure},
+    content::{set_attributes, timestamps},
+    http::rest::entries::unescape,
+    store::remove_tree,
+};
+
+/// Has the new files until all are complete. It is inside the folder, which may be a file system of its own.
+pub const STAGING: &[u8] = b".ipfs-kit-update.part";
+const NO_LINK: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK);
+
+/// What is at a path.
+#[derive(PartialEq, Eq)]
+pub enum Found {
+    File(Stamp),
+    Folder,
+    Link(Vec<u8>),
+    Other,
+}
+
+pub type Scan = BTreeMap<Bytes, Found>;
+
+/// Locked against other updates. Dropping it removes the staging folder.
+pub struct Folder {
+    path: PathBuf,
+    root: File,
+    is_staging: bool,
+}
+
+impl Folder {
+    pub fn lock(path: &Path) -> Result<Folder, Failure> {
+        let root = rfs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
+        let root = File::from(root.map_err(|error| failure(path, error))?);
+
+        // NFS cannot lock folders.
+        if let Err(TryLockError::WouldBlock) = root.try_lock() {
+            return Err(failure(path, "another pull is updating this folder"));
+        }
+        Ok(Folder { path: path.to_owned(), root, is_staging: false })
+    }
+
+    pub fn whole(&self, path: &[u8]) -> PathBuf {
+        self.path.join(OsStr::from_bytes(path))
+    }
+
+    /// The entries of the folder, and of the subfolders that `enters` accepts.
+    pub fn scan(&self, enters: &dyn Fn(&Bytes) -> bool) -> Result<Scan, Failure> {
+        let mut scan = Scan::from([(Bytes::new(), Found::Folder)]);
+        let mut folders = vec![Bytes::new()];
+
+        while let Some(folder) = folders.pop() {
+            let whole = self.whole(&folder);
+            for entry in fs::read_dir(&whole).map_err(|error| failure(&whole, error))? {
+                let entry = entry.map_err(|error| failure(&whole, error))?;
+                let path = join(&folder, entry.file_name().as_bytes());
+                let found = match look_at(&entry) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                    found => found.map_err(|error| failure(&entry.path(), error))?,
+                };
+
+                if found == Found::Folder && enters(&path) {
+                    folders.push(path.clone());
+                }
+                scan.insert(path, found);
+            }
+        }
+
+        scan.remove(STAGING);
+        Ok(scan)
+    }
+
+    /// Removes what a killed update left, and makes a new staging folder if one is needed.
+    pub fn begin_staging(&mut self, is_needed: bool) -> Result<(), Failure> {
+        self.remove_staging()?;
+        self.is_staging = is_needed;
+        if is_needed { self.make_folder(STAGING) } else { Ok(()) }
+    }
+
+    pub fn remove_staging(&self) -> Result<(), Failure> {
+        let whole = self.whole(STAGING);
+        if whole.symlink_metadata().is_err() {
+            return Ok(());
+        }
+        self.at(STAGING, |_, _| remove_tree(&whole).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO)))
+    }
+
+    pub fn open(&self, path: &[u8]) -> Result<File, Failure> {
+        self.descend(path).map_err(|error| failure(&self.whole(path), error))
+    }
+
+    pub fn create(&self, path: &[u8]) -> Result<File, Failure> {
+        let flags = NO_LINK | OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY;
+        self.at(path, |parent, name| rfs::openat(parent, name, flags, Mode::from_raw_mode(0o666))).map(File::from)
+    }
+
+    pub fn make_folder(&self, path: &[u8]) -> Result<(), Failure> {
+        self.at(path, |parent, name| rfs::mkdirat(parent, name, Mode::from_raw_mode(0o777)))
+    }
+
+    pub fn make_link(&self, path: &[u8], item: &Item) -> Result<(), Failure> {
+        self.at(path, |parent, name| {
+            rfs::symlinkat(unescape(&item.node.target), parent, name)?;
+            let Some(mtime) = item.node.mtime else { return Ok(()) };
+            rfs::utimensat(parent, name, &timestamps(mtime), AtFlags::SYMLINK_NOFOLLOW)
+        })
+    }
+
+    /// Removes a file, a link or an empty folder.
+    pub fn remove(&self, path: &[u8], found: &Found) -> Result<(), Failure> {
+        let flags = if *found == Found::Folder { AtFlags::REMOVEDIR } else { AtFlags::empty() };
+        self.at(path, |parent, name| rfs::unlinkat(parent, name, flags))
+    }
+
+    /// Moves a staged file or link to its path, and returns its stamp there.
+    pub fn place(&self, staged: &[u8], path: &[u8], replaces: bool) -> Result<Stamp, Failure> {
+        let staging = self.open(STAGING)?;
+        self.at(path, |parent, name| {
+            // A file system that ignores case may have it under another spelling.
+            if !replaces && rfs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).is_ok() {
+                return Err(Errno::EXIST);
+            }
+            rfs::renameat(&staging, split(staged).1, parent, name)
+        })?;
+        self.stamp(path)
+    }
+
+    pub fn stamp(&self, path: &[u8]) -> Result<Stamp, Failure> {
+        let whole = self.whole(path);
+        Ok(Stamp::of(&whole.symlink_metadata().map_err(|error| failure(&whole, error))?))
+    }
+
+    /// Gives a folder its recorded mode and time, and makes its entries durable.
+    pub fn complete(&self, path: &[u8], item: &Item) -> Result<(), Failure> {
+        let folder = self.open(path)?;
+        set_attributes(&folder, &item.attributes()).map_err(|error| failure(&self.whole(path), error))?;
+        folder.sync_all().map_err(|error| failure(&self.whole(path), error))
+    }
+
+    fn descend(&self, path: &[u8]) -> io::Result<File> {
+        let mut at = self.root.try_clone()?;
+        for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
+            at = rfs::openat(&at, name, NO_LINK, Mode::empty())?.into();
+        }
+        Ok(at)
+    }
+
+    /// Calls `change` with the parent and the name of a path. A read-only parent is writable meanwhile, as the version
+    /// may have given it that mode.
+    fn at<T>(&self, path: &[u8], change: impl Fn(&File, &[u8]) -> Result<T, Errno>) -> Result<T, Failure> {
+        let (parent, name) = split(path);
+        let parent = self.open(parent)?;
+
+        let done = change(&parent, name).or_else(|error| {
+            let mode = Mode::from_raw_mode(rfs::fstat(&parent)?.st_mode);
+            if error != Errno::ACCESS || rfs::fchmod(&parent, mode | Mode::WUSR).is_err() {
+                return Err(error);
+            }
+
+            let done = change(&parent, name);
+            rfs::fchmod(&parent, mode).and(done)
+        });
+        done.map_err(|error| failure(&self.whole(path), error))
+    }
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        if self.is_staging {
+            let _ = self.remove_staging();
+        }
+    }
+}
+
+fn look_at(entry: &fs::DirEntry) -> io::Result<Found> {
+    Ok(match entry.file_type()? {
+        kind if kind.is_file() => Found::File(Stamp::of(&entry.metadata()?)),
+        kind if kind.is_dir() => Found::Folder,
+        kind if kind.is_symlink() => Found::Link(fs::read_link(entry.path())?.into_os_string().into_vec()),
+        _ => Found::Other,
+    })
+}

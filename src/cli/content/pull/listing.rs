@@ -1,0 +1,101 @@
+//! Lists a version, and asks the node only about what differs from the known items.
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::{
+    CONCURRENT_REQUESTS,
+    record::{Item, Items, MAX_ITEMS, join},
+};
+use crate::{
+    cli::Failure,
+    content::MAX_DEPTH,
+    dag::dir::check_name,
+    http::{
+        Client,
+        rest::entries::{EntryReply, EntrySelection, EntryType, MAX_CIDS, unescape},
+    },
+};
+
+type Nodes = Vec<(Bytes, EntryReply)>;
+
+/// All items of the folder `root`. A known file without a CID is taken to be the version's.
+pub async fn read(client: &Client, root: &str, known: &Items) -> Result<Items, Failure> {
+    let top = client.entry(root).await?;
+    if top.kind != EntryType::Directory {
+        return Err(Failure::new("this version is a file without a folder, so pull it without `--update`"));
+    }
+
+    let mut items = Items::new();
+    let mut level = insert(&mut items, vec![(Bytes::new(), top)], known)?;
+    for _ in 0..=MAX_DEPTH {
+        let folders = stream::iter(std::mem::take(&mut level));
+        let mut listed =
+            folders.map(|(path, node)| entries(client, root, path, node, known)).buffer_unordered(CONCURRENT_REQUESTS);
+
+        while let Some(nodes) = listed.try_next().await? {
+            level.extend(insert(&mut items, nodes, known)?);
+        }
+        if level.is_empty() {
+            return Ok(items);
+        }
+    }
+    Err(Failure::new(format!("this version has more than {MAX_DEPTH} levels of folders")))
+}
+
+/// Returns the folders that are still to be listed.
+fn insert(items: &mut Items, nodes: Nodes, known: &Items) -> Result<Nodes, Failure> {
+    let mut changed = Vec::new();
+    for (path, node) in nodes {
+        if node.kind == EntryType::Directory {
+            if known.get(&path).is_some_and(|item| item.node.cid == node.cid) {
+                let prefix = join(&path, b"");
+                let below = known.range(prefix.clone()..).take_while(|(path, _)| path.starts_with(&prefix));
+                items.extend(below.map(|(path, item)| (path.clone(), Item::new(item.node.clone()))));
+            } else {
+                changed.push((path.clone(), node.clone()));
+            }
+        }
+        items.insert(path, Item::new(node));
+    }
+
+    if items.len() > MAX_ITEMS {
+        return Err(Failure::new(format!("a version of more than {MAX_ITEMS} files and folders cannot be updated")));
+    }
+    Ok(changed)
+}
+
+async fn entries(
+    client: &Client,
+    root: &str,
+    folder: Bytes,
+    node: EntryReply,
+    known: &Items,
+) -> Result<Nodes, Failure> {
+    let address = node.address(root, &folder);
+    let mut nodes = Vec::new();
+    let mut unknown = Vec::new();
+
+    for link in client.entries(&address, EntrySelection::Links).await? {
+        let name = unescape(&link.name);
+        check_name(&name)?;
+
+        let path = join(&folder, &name);
+        match known.get(&path).map(|item| &item.node) {
+            Some(old) if old.cid == link.cid || (old.cid.is_empty() && old.kind == EntryType::File) => {
+                nodes.push((path, EntryReply { cid: link.cid, ..old.clone() }));
+            }
+            _ => unknown.push((path, link.cid)),
+        }
+    }
+
+    for batch in unknown.chunks(MAX_CIDS) {
+        let (paths, cids): (Vec<Bytes>, Vec<String>) = batch.iter().cloned().unzip();
+        let described = client.entries(&address, EntrySelection::Cids(cids)).await?;
+        if described.len() != paths.len() {
+            return Err(Failure::new(format!("the node did not describe all entries of {address}")));
+        }
+        nodes.extend(paths.into_iter().zip(described));
+    }
+    Ok(nodes)
+}

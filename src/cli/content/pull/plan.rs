@@ -1,0 +1,152 @@
+//! Compares the record, the disk and the version, and changes none of the folder.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::{
+    files::has_content,
+    folder::{Folder, Found, Scan},
+    record::{Item, Items, Record, split},
+};
+use crate::{
+    cli::Failure,
+    http::{
+        Client,
+        rest::entries::{EntryType, unescape},
+    },
+};
+
+/// Paths, each list with a folder's entries before the folder.
+#[derive(Default)]
+pub struct Plan {
+    pub remove: Vec<Bytes>,
+    pub write: Vec<Bytes>,
+    /// Local changes, which stop the update.
+    pub conflicts: Vec<Bytes>,
+    /// Not in the version, and not written by a pull.
+    pub kept: Vec<Bytes>,
+    /// Pulled, then deleted, and now written again.
+    pub restored: Vec<Bytes>,
+}
+
+/// Enters into the record what an interrupted update had put in place.
+pub fn recover(record: &mut Record, folder: &Folder) -> Result<(), Failure> {
+    let pending = std::mem::take(&mut record.pending);
+    if pending.is_empty() {
+        return Ok(());
+    }
+
+    let scan = folder.scan(&|path| pending.contains_key(path) || record.items.contains_key(path))?;
+    for (path, item) in pending {
+        let is_placed = match scan.get(&path) {
+            Some(Found::File(found)) => item.stamp.is_some_and(|stamp| stamp.inode == found.inode),
+            Some(found) => is_untouched(found, &item),
+            None => false,
+        };
+        if is_placed {
+            record.items.insert(path, item);
+        }
+    }
+
+    // The CID of a folder no longer stands for the items below it.
+    for item in record.items.values_mut().filter(|item| item.is_folder()) {
+        item.node.cid.clear();
+    }
+    Ok(())
+}
+
+pub struct Planner<'a> {
+    pub client: &'a Client,
+    pub root: &'a str,
+    pub folder: &'a Folder,
+    pub scan: &'a Scan,
+    pub pulled: &'a Items,
+}
+
+impl Planner<'_> {
+    /// Also completes those of the `wanted` items that are already in place.
+    pub async fn plan(&self, wanted: &mut Items) -> Result<Plan, Failure> {
+        let mut plan = Plan::default();
+        // Folders in which something stays.
+        let mut occupied = BTreeSet::new();
+        let paths: BTreeSet<Bytes> = self.scan.keys().chain(wanted.keys()).cloned().collect();
+
+        for path in paths.into_iter().rev() {
+            let old = self.pulled.get(&path);
+            let Some(found) = self.scan.get(&path) else {
+                plan.restored.extend(old.map(|_| path.clone()));
+                plan.write.push(path);
+                continue;
+            };
+
+            let is_clean = self.is_clean(&path, found, old).await?;
+            let is_written = old.is_some_and(|old| old.is_written);
+            let Some(new) = wanted.get_mut(&path) else {
+                if is_written && !is_clean {
+                    plan.conflicts.push(path);
+                } else if is_written && !occupied.contains(&path) {
+                    plan.remove.push(path);
+                } else {
+                    occupied.insert(Bytes::copy_from_slice(split(&path).0));
+                    plan.kept.push(path);
+                }
+                continue;
+            };
+
+            if self.is_current(&path, found, old.filter(|_| is_clean), new).await? {
+                new.is_written = is_written;
+                new.stamp = if let Found::File(stamp) = found { Some(*stamp) } else { None };
+            } else if !is_clean || occupied.contains(&path) {
+                plan.conflicts.push(path);
+            } else {
+                // Otherwise the rename replaces it.
+                if *found == Found::Folder || new.is_folder() {
+                    plan.remove.push(path.clone());
+                }
+                plan.write.push(path);
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Whether it is as the last pull left it.
+    async fn is_clean(&self, path: &[u8], found: &Found, old: Option<&Item>) -> Result<bool, Failure> {
+        let Some(old) = old else { return Ok(false) };
+        if is_untouched(found, old) {
+            return Ok(true);
+        }
+        if !has_size(found, old) {
+            return Ok(false);
+        }
+
+        // The old version may be gone, so the network is not searched for it.
+        let file = self.folder.open(path)?;
+        Ok(has_content(&self.client.clone().offline(), &old.node.cid, old, file).await.unwrap_or(false))
+    }
+
+    /// Whether it is as the version has it. `clean` is what it is known to be.
+    async fn is_current(&self, path: &[u8], found: &Found, clean: Option<&Item>, new: &Item) -> Result<bool, Failure> {
+        match clean {
+            Some(old) if !new.is_folder() => Ok(old.node.cid == new.node.cid),
+            _ if has_size(found, new) => {
+                has_content(self.client, &new.node.address(self.root, path), new, self.folder.open(path)?).await
+            }
+            _ => Ok(is_untouched(found, new)),
+        }
+    }
+}
+
+/// Whether it is the item, as far as that shows without reading a file.
+fn is_untouched(found: &Found, item: &Item) -> bool {
+    match (found, item.node.kind) {
+        (Found::File(stamp), EntryType::File) => item.stamp == Some(*stamp),
+        (Found::Link(target), EntryType::Symlink) => *target == unescape(&item.node.target),
+        (Found::Folder, EntryType::Directory) => true,
+        _ => false,
+    }
+}
+
+fn has_size(found: &Found, item: &Item) -> bool {
+    item.node.kind == EntryType::File && matches!(found, Found::File(stamp) if stamp.size == item.node.size)
+}

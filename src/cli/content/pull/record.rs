@@ -1,0 +1,205 @@
+//! What pulls have put into a folder. The record is in the user's cache, so that the folder has only the version.
+
+use std::{
+    collections::BTreeMap,
+    ffi::OsStr,
+    fs::{self, File, Metadata},
+    io::{self, BufReader, BufWriter, Write},
+    os::unix::{ffi::OsStrExt, fs::MetadataExt},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::{
+    base::time,
+    cli::{Failure, upload::failure},
+    dag::unixfs::Attributes,
+    http::rest::entries::{EntryReply, EntryType},
+};
+
+/// Most files, links and folders of a version that can be updated: all are in memory.
+pub const MAX_ITEMS: usize = 2_000_000;
+/// The longest tick of the kernel's clock for files.
+const CLOCK_TICK: Duration = Duration::from_millis(10);
+/// The same on file systems that keep no fractions of seconds.
+const COARSE_TICK_SECONDS: i64 = 2;
+/// The age at which the record of a missing folder is removed. Its disk may only be unplugged.
+const ORPHAN_SECONDS: i64 = 90 * 24 * 3600;
+
+/// By the path below the folder, which has the empty one. A folder sorts before its entries.
+pub type Items = BTreeMap<Bytes, Item>;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Item {
+    pub node: EntryReply,
+    /// Of a file, when it last had this content.
+    pub stamp: Option<Stamp>,
+    /// False if a pull found it already there.
+    pub is_written: bool,
+}
+
+/// Changes with every write to a file.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    pub size: u64,
+    pub inode: u64,
+    mtime: (i64, i64),
+    ctime: (i64, i64),
+}
+
+/// Stored as two CBOR values: the folder's path, then `items` and `pending`.
+pub struct Record {
+    file: PathBuf,
+    folder: PathBuf,
+    pub items: Items,
+    /// What an update is about to put in place.
+    pub pending: Items,
+}
+
+impl Item {
+    pub fn new(node: EntryReply) -> Item {
+        Item { node, stamp: None, is_written: false }
+    }
+
+    /// A file of a tar stream, which does not tell its CID.
+    pub fn streamed(attributes: Attributes, metadata: &Metadata) -> Item {
+        let node = EntryReply {
+            name: String::new(),
+            cid: String::new(),
+            kind: EntryType::File,
+            size: metadata.len(),
+            target: String::new(),
+            mode: attributes.mode,
+            mtime: attributes.mtime,
+        };
+        Item { node, stamp: Some(Stamp::of(metadata)), is_written: true }
+    }
+
+    pub fn is_folder(&self) -> bool {
+        self.node.kind == EntryType::Directory
+    }
+
+    pub fn attributes(&self) -> Attributes {
+        Attributes { mode: self.node.mode, mtime: self.node.mtime }
+    }
+}
+
+impl Stamp {
+    pub fn of(metadata: &Metadata) -> Stamp {
+        Stamp {
+            size: metadata.len(),
+            inode: metadata.ino(),
+            mtime: (metadata.mtime(), metadata.mtime_nsec()),
+            ctime: (metadata.ctime(), metadata.ctime_nsec()),
+        }
+    }
+}
+
+impl Record {
+    /// An empty record of an existing folder.
+    pub fn new(folder: &Path) -> Result<Record, Failure> {
+        let named = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+        let cache = named.or_else(|| Some(std::env::home_dir()?.join(".cache")));
+        let cache = cache.ok_or_else(|| Failure::new("the record of a pull needs HOME or XDG_CACHE_HOME"))?;
+
+        let folder = folder.canonicalize().map_err(|error| failure(folder, error))?;
+        let name = HEXLOWER.encode(&Sha256::digest(folder.as_os_str().as_bytes()));
+        Ok(Record { file: cache.join("ipfs_kit/pulls").join(name), folder, items: Items::new(), pending: Items::new() })
+    }
+
+    /// A damaged record counts as none, with which an update replaces and removes nothing.
+    pub fn load(folder: &Path) -> Result<Record, Failure> {
+        let mut record = Record::new(folder)?;
+        let mut reader = match File::open(&record.file) {
+            Ok(file) => BufReader::new(file),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(record),
+            Err(error) => return Err(failure(&record.file, error)),
+        };
+
+        if read_folder(&mut reader).as_ref() == Some(&record.folder) {
+            (record.items, record.pending) = ciborium::from_reader::<(Items, Items), _>(reader).unwrap_or_default();
+        }
+        Ok(record)
+    }
+
+    pub fn save(&self) -> Result<(), Failure> {
+        self.write().map_err(|error| {
+            failure(self.records(), format!("cannot record the pull: {error}; XDG_CACHE_HOME names another place"))
+        })
+    }
+
+    /// Saves the record of a complete pull. Any edit after this changes a stamp.
+    pub async fn finish(mut self) -> Result<(), Failure> {
+        let tick = tokio::time::sleep(CLOCK_TICK);
+        let now = (time::unix_ms() / 1000) as i64;
+        for item in self.items.values_mut() {
+            item.stamp.take_if(|stamp| stamp.ctime.1 == 0 && stamp.ctime.0 >= now - COARSE_TICK_SECONDS);
+        }
+
+        self.pending.clear();
+        self.save()?;
+        self.remove_orphans(now);
+        tick.await;
+        Ok(())
+    }
+
+    fn records(&self) -> &Path {
+        self.file.parent().expect("a record is in a folder")
+    }
+
+    fn write(&self) -> io::Result<()> {
+        fs::create_dir_all(self.records())?;
+        let temporary = tempfile::NamedTempFile::new_in(self.records())?;
+
+        let mut writer = BufWriter::new(temporary.as_file());
+        let folder = Bytes::copy_from_slice(self.folder.as_os_str().as_bytes());
+        ciborium::into_writer(&folder, &mut writer).map_err(io::Error::other)?;
+        ciborium::into_writer(&(&self.items, &self.pending), &mut writer).map_err(io::Error::other)?;
+        writer.flush()?;
+        drop(writer);
+
+        // A first pull syncs no file either.
+        let is_durable = self.file.exists() || !self.pending.is_empty();
+        if is_durable {
+            temporary.as_file().sync_data()?;
+        }
+        temporary.persist(&self.file)?;
+        if is_durable {
+            File::open(self.records())?.sync_all()?;
+        }
+        Ok(())
+    }
+
+    fn remove_orphans(&self, now: i64) {
+        for entry in fs::read_dir(self.records()).into_iter().flatten().flatten() {
+            if entry.metadata().is_ok_and(|metadata| metadata.mtime() < now - ORPHAN_SECONDS)
+                && let Ok(file) = File::open(entry.path())
+                && read_folder(&mut BufReader::new(file)).is_none_or(|folder| !folder.exists())
+            {
+                let _ = fs::remove_file(entry.path());
+            }
+        }
+    }
+}
+
+fn read_folder(reader: &mut BufReader<File>) -> Option<PathBuf> {
+    let path: Bytes = ciborium::from_reader(reader).ok()?;
+    Some(OsStr::from_bytes(&path).into())
+}
+
+pub fn join(folder: &[u8], name: &[u8]) -> Bytes {
+    if folder.is_empty() { Bytes::copy_from_slice(name) } else { [folder, name].join(&b'/').into() }
+}
+
+/// The folder and the name of a path.
+pub fn split(path: &[u8]) -> (&[u8], &[u8]) {
+    match path.iter().rposition(|byte| *byte == b'/') {
+        Some(at) => (&path[..at], &path[at + 1..]),
+        None => (&[], path),
+    }
+}
