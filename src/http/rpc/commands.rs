@@ -29,7 +29,7 @@ const INSTEAD: &[(&str, &str)] = &[
     ("init", "run 'ipfs-kit init'"),
     ("key/export", "no route gives a private key away; run 'ipfs-kit key export' on the node's machine"),
     ("key/rotate", "make a new repo, and fill it by 'ipfs-kit repo export' and 'ipfs-kit repo import'"),
-    ("mount", "use get, files/read or the gateway"),
+    ("mount", "use the command 'ipfs-kit mount'"),
     ("name/pubsub", "use name/publish with a short ttl, and name/resolve"),
     ("object/diff", "compare the results of refs or ls"),
     ("object/links", "use refs or ls"),
